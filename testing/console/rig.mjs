@@ -1,6 +1,7 @@
 // An ensemble with admin servers, and what is put into it.
 
 import { spawn, spawnSync } from "node:child_process";
+import { createSocket } from "node:dgram";
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
@@ -22,7 +23,11 @@ export const fetchOnce = (url, options) => fetch(url, { ...options, headers: { .
 /** Removes a folder in which programs that were just killed may still write. */
 export const removeFolder = (path) => rmSync(path, { recursive: true, force: true, maxRetries: 20 });
 
-const taken = new Set();
+/** Reserves a port until this process exits by binding the UDP port of the same number, as testkit's `free_port` does. */
+const claim = (port) => new Promise((tell) => {
+  const socket = createSocket("udp4").unref();
+  socket.once("error", () => socket.close(() => tell(false))).bind(port, "127.0.0.1", () => tell(true));
+});
 
 const isFree = (port) => new Promise((tell) => {
   const server = createServer().once("error", () => tell(false)).listen(port, "127.0.0.1", () => server.close(() => tell(true)));
@@ -33,8 +38,7 @@ export async function freePort(wanted = 1) {
   for (;;) {
     const port = PORTS[0] + Math.floor(Math.random() * (PORTS[1] - PORTS[0] - wanted));
     const row = Array.from({ length: wanted }, (_, more) => port + more);
-    if (row.some((each) => taken.has(each)) || (await Promise.all(row.map(isFree))).includes(false)) continue;
-    row.forEach((each) => taken.add(each));
+    if ((await Promise.all(row.map(async (each) => (await claim(each)) && isFree(each)))).includes(false)) continue;
     return port;
   }
 }
