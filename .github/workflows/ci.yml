@@ -1,0 +1,74 @@
+name: CI
+
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+    inputs:
+      area:
+        description: Area for `cargo xtask long` (leave empty to run all areas)
+        type: string
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}-${{ inputs.area }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  xtask:
+    strategy:
+      matrix:
+        task:
+          - ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'long' || 'check' }}
+    name: ${{ matrix.task }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ matrix.task == 'long' && 180 || 35 }}
+    container:
+      # Debian rather than the runner's Ubuntu, because Corral's test guests boot Debian's kernel package.
+      # The Rust version is pinned so that a new clippy lint cannot fail an unrelated change.
+      image: rust:1.95-bookworm
+      # --privileged: the chaos and packaging tests create namespaces and mounts, as root.
+      # --init: tests wait for killed servers to disappear, so orphaned processes must be reaped.
+      # --volume: the packaging tests keep overlayfs upper layers in /tmp, which cannot itself be on overlayfs.
+      options: --privileged --init --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # packaging/reproduce needs the full history.
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Trust the checkout, which belongs to the runner's user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+
+      - name: Set up Rust components, Java, Maven, Python and CMake
+        run: |
+          rustup component add clippy rustfmt
+          apt-get update -qq
+          DEBIAN_FRONTEND=noninteractive apt-get install -y -qq cmake maven openjdk-17-jdk-headless python3-venv
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: "20"
+          package-manager-cache: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+
+      - name: Install test dependencies
+        run: .ci/install ${{ matrix.task }}
+
+      - name: cargo xtask ${{ matrix.task }}
+        env:
+          AREA: ${{ inputs.area }}
+        run: cargo xtask ${{ matrix.task }} ${AREA:+"$AREA"}
