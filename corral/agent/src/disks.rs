@@ -353,6 +353,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs qemu-img"]
     async fn a_disk_keeps_its_image_whatever_the_records_say_and_outlasts_a_failed_restoration() {
         let directory = tempfile::tempdir().unwrap();
         let (disks, raw) = (Disks::open(directory.path(), true).unwrap(), directory.path().join("raw"));

@@ -182,6 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs curl"]
     async fn each_redirection_is_looked_at() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("image");

@@ -305,10 +305,8 @@ mod tests {
 
     /// With the daemon itself: a volume is there under the name of one start at a time.
     #[tokio::test]
+    #[ignore = "needs qemu-img and qemu-storage-daemon"]
     async fn a_volume_is_open_for_one_start() {
-        if Command::new("qemu-storage-daemon").arg("--version").output().await.is_err() {
-            return zabra_testkit::skip("a_volume_is_open_for_one_start", "install qemu-system-common");
-        }
         let directory = tempfile::tempdir().unwrap();
         let disk = directory.path().join("disk.qcow2");
         let mut create = Command::new("qemu-img");

@@ -1,7 +1,7 @@
 //! `zabra data`: snapshots and transaction logs, of servers that run or not.
 //!
 //! What the genuine toolkits print is an interface that scripts read, so it is printed here the same way, down to the
-//! order of children; `tests/toolkits.rs` compares the two.
+//! order of children; `tests/it/toolkits.rs` compares the two.
 
 mod arguments;
 mod compare;

@@ -1,6 +1,7 @@
 //! Servers that form an ensemble, each of whatever kind.
 
-use crate::server::{HarnessError, Program, ServerProcess, ServerSpec, free_port};
+use crate::port::free_port;
+use crate::server::{HarnessError, Program, ServerProcess, ServerSpec};
 use std::fs;
 use std::time::{Duration, Instant};
 
@@ -56,6 +57,7 @@ impl EnsembleSpec {
     /// # Errors
     /// There is no room for them.
     pub fn create(self) -> Result<Ensemble, HarnessError> {
+        crate::serial::require("an ensemble");
         let mut members = Vec::new();
         for id in 1..=self.voters + self.observers {
             let mut server = self.server.clone().create()?;

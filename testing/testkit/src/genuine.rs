@@ -6,22 +6,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The environment variable that turns a test that cannot run here into a failure. `.ci/run` sets it.
-pub const REQUIRE_GENUINE: &str = "ZABRA_REQUIRE_GENUINE";
-
-/// Says on stderr that a test does not run, as something it needs is not installed or built.
-///
-/// # Panics
-/// [`REQUIRE_GENUINE`] is set, so that the test must run.
-#[expect(clippy::print_stderr, reason = "a skipped test has to say so")]
-pub fn skip(test: &str, why: &str) {
-    assert!(
-        std::env::var_os(REQUIRE_GENUINE).is_none(),
-        "{test} must run, as {REQUIRE_GENUINE} is set: {why}"
-    );
-    eprintln!("SKIPPED {test}: {why}");
-}
-
 /// How the Java virtual machine of a genuine server is set up.
 #[derive(Clone, Debug)]
 pub struct JvmOptions {
@@ -82,12 +66,14 @@ impl Genuine {
         Ok(Self { jars, logback: interop.join("logback.xml") })
     }
 
-    /// As [`Genuine::find`]; when it is not installed, says on stderr which test is skipped and how to get it.
+    /// As [`Genuine::find`], for a test. Mark the test `#[ignore = "needs ZooKeeper"]`, so that `cargo test` reports it as
+    /// ignored on a machine that has only Rust. `cargo xtask check` runs the ignored tests.
     ///
     /// # Panics
-    /// It is not installed, and [`REQUIRE_GENUINE`] is set.
-    pub fn find_or_skip(test: &str) -> Option<Self> {
-        Self::find().map_err(|error| skip(test, &error.to_string())).ok()
+    /// ZooKeeper is not installed, or the test is not in nextest's serial group.
+    pub fn require() -> Self {
+        crate::serial::require("a JVM");
+        Self::find().unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// Java, ready to run a program that uses the genuine client. It logs nothing.
@@ -104,18 +90,14 @@ impl Genuine {
         self.jars.with_file_name("venv").join("bin/python")
     }
 
-    /// As [`Genuine::kazoo_python`]; when it is not installed, says on stderr which test is skipped and how to get it.
+    /// As [`Genuine::kazoo_python`], for a test.
     ///
     /// # Panics
-    /// It is not installed, and [`REQUIRE_GENUINE`] is set.
-    pub fn kazoo_or_skip(&self, test: &str) -> Option<PathBuf> {
+    /// kazoo is not installed.
+    pub fn require_kazoo(&self) -> PathBuf {
         let python = self.kazoo_python();
-        if !python.exists() {
-            let (python, install) = (python.display(), self.logback.with_file_name("install"));
-            skip(test, &format!("there is no {python}: run `{} kazoo`", install.display()));
-            return None;
-        }
-        Some(python)
+        assert!(python.exists(), "{} is missing: run `testing/interop/install kazoo`", python.display());
+        python
     }
 
     /// Compiles a Java program against the jars into the folder `classes`, and returns the class path to run it with.

@@ -1,6 +1,5 @@
-//! What the tests of several crates share: a blocking client that can say anything on the wire, replies taken apart
-//! field by field, servers (Zabra or the genuine Apache ZooKeeper) as child processes, alone or as
-//! an ensemble, and a seeded generator.
+//! The shared test rig: Zabra and ZooKeeper servers as child processes, `zoo.cfg` files, ports, a TCP proxy,
+//! network namespaces, a raw blocking client and a seeded random number generator.
 //!
 //! The client shares only the jute primitives with the server under test: requests are built and replies taken apart
 //! here a second time, so that one mistake cannot hide in both. Start with [`RawClient`], [`ServerProcess`] and [`Ensemble`].
@@ -9,18 +8,27 @@ mod client;
 mod ensemble;
 mod four_letter;
 mod genuine;
+mod lab;
+mod port;
+mod proxy;
 mod reply;
 mod request;
 mod rng;
 mod rounds;
+mod serial;
 mod server;
+mod zoo_cfg;
 
 pub use client::{RECEIVE_TIMEOUT, RawClient, Received, new_session_request};
 pub use ensemble::{Ensemble, EnsembleSpec, Member};
 pub use four_letter::four_letter;
-pub use genuine::{Genuine, JvmOptions, REQUIRE_GENUINE, skip};
+pub use genuine::{Genuine, JvmOptions};
+pub use lab::{Host, Lab, LabError};
+pub use port::{free_port, free_ports};
+pub use proxy::{Direction, Proxy, ProxyBuilder, ProxyConnection, Verdict};
 pub use reply::{AclRow, Blob, Body, ClientInfo, Connected, Event, MultiResult, Reply, Shape};
 pub use request::{MultiBuilder, RawRequest, Text, WatchLists, open_acl, put_acl_vector};
 pub use rng::Rng;
 pub use rounds::rounds;
-pub use server::{HarnessError, Program, ServerProcess, ServerSpec, await_stop, free_port, zabra_program};
+pub use server::{HarnessError, Program, ServerProcess, ServerSpec, await_stop, zabra_program};
+pub use zoo_cfg::{ZooCfg, write_myid};

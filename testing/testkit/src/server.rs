@@ -1,15 +1,14 @@
 //! Servers as child processes.
 
 use crate::four_letter::four_letter;
+use crate::port::free_port;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::hash::{BuildHasher, RandomState};
-use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -164,34 +163,6 @@ impl ServerSpec {
         let port = free_port().map_err(HarnessError::io("finding a free port"))?;
         Ok(ServerProcess { spec: self, home, port, child: None })
     }
-}
-
-/// A loopback TCP port nobody listens on, which stays the caller's until this process ends.
-///
-/// It lies below those that systems give to outgoing connections, and is given to nobody else who asks here or in
-/// `interop/harness.py`, so that it is still free when a server that was killed comes back. Who has the UDP port of the
-/// same number has the port.
-///
-/// # Errors
-/// There is none.
-pub fn free_port() -> io::Result<u16> {
-    const PORTS: std::ops::Range<u16> = 10_000..32_000;
-    static TAKEN: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
-    let mut error = None;
-    for _ in 0..100 {
-        // Hashers are seeded at random, which will do.
-        let random = RandomState::new().hash_one(()) % u64::from(PORTS.end - PORTS.start);
-        let port = PORTS.start + random as u16;
-        let address = (Ipv4Addr::LOCALHOST, port);
-        match UdpSocket::bind(address).and_then(|claim| TcpListener::bind(address).map(|_| claim)) {
-            Ok(claim) => {
-                TAKEN.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
-                return Ok(port);
-            }
-            Err(taken) => error = Some(taken),
-        }
-    }
-    Err(error.unwrap_or_else(|| ErrorKind::AddrInUse.into()))
 }
 
 /// A server process with a directory and a port that survive its restarts. Dropping it kills it and removes the

@@ -4,8 +4,9 @@ use zabra_proto::OpCode;
 use zabra_testkit::{Body, EnsembleSpec, Genuine, JvmOptions, RawClient, RawRequest, ServerSpec};
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn an_ensemble_outlives_its_leader() {
-    let Some(genuine) = Genuine::find_or_skip("an_ensemble_outlives_its_leader") else { return };
+    let genuine = Genuine::require();
     let server = ServerSpec::new(genuine.program(&JvmOptions::small()));
     let mut ensemble = EnsembleSpec::new(server, 3).with_observers(1).start().unwrap();
     let leader = ensemble.wait_leader().unwrap();

@@ -6,8 +6,9 @@ use zabra_testkit::{Body, Genuine, JvmOptions, RawClient, RawRequest, ServerSpec
 use zabra_types::SessionId;
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn a_session_outlives_kill_and_restart() {
-    let Some(genuine) = Genuine::find_or_skip("a_session_outlives_kill_and_restart") else { return };
+    let genuine = Genuine::require();
     let mut server = ServerSpec::new(genuine.program(&JvmOptions::small())).start().unwrap();
     let (mut client, connected) = RawClient::connect(server.addr(), 30_000).unwrap();
     let created = client.call(&RawRequest::create("/a", b"data", 1)).unwrap();

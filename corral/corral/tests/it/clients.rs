@@ -1,0 +1,69 @@
+//! Clients that others wrote for CloudStack, unchanged.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::cloud::Cloud;
+
+/// A program in the virtual environment of CloudStack's clients.
+fn installed(program: &str) -> PathBuf {
+    let program = root().join("testing/interop/.cache/cs/bin").join(program);
+    assert!(program.exists(), "{} is missing: run `testing/interop/install cs`", program.display());
+    program
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// What a client says that finds the cloud by its environment.
+fn said(client: &mut Command, cloud: &Cloud) -> String {
+    let output = client.envs(cloud.environment()).env("NO_PROXY", "127.0.0.1").output().unwrap();
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
+#[test]
+#[ignore = "needs CloudStack's clients"]
+fn cs() {
+    let python = installed("python");
+    let data = tempfile::tempdir().unwrap();
+    let image = data.path().join("image");
+    fs::write(&image, "anything").unwrap();
+    let life = root().join("corral/testing/cs/life.py");
+    let said = said(Command::new(python).arg(life).arg(image), &Cloud::start(data.path()));
+    assert!(said.contains("passed"), "{said}");
+}
+
+#[test]
+#[ignore = "needs CloudStack's clients"]
+fn libcloud() {
+    let python = installed("python");
+    let data = tempfile::tempdir().unwrap();
+    let life = root().join("corral/testing/libcloud/life.py");
+    let said = said(Command::new(python).arg(life), &Cloud::start(data.path()));
+    assert!(said.contains("passed"), "{said}");
+}
+
+#[test]
+#[ignore = "needs CloudStack's clients"]
+fn ansible() {
+    let playbook = installed("ansible-playbook");
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let home = playbook.parent().unwrap().parent().unwrap();
+    let play = |wanted: &str| {
+        let mut ansible = Command::new(&playbook);
+        ansible.arg(root().join("corral/testing/ansible/playbook.yml")).args(["-e", wanted]);
+        ansible.env("ANSIBLE_COLLECTIONS_PATH", home.join("collections")).env("ANSIBLE_PIPELINING", "true");
+        ansible.env("ANSIBLE_PYTHON_INTERPRETER", home.join("bin/python")).env("ANSIBLE_HOME", data.path());
+        said(&mut ansible, &cloud)
+    };
+    for (wanted, changes) in
+        [("wanted=present", "changed=5 "), ("wanted=present", "changed=0 "), ("wanted=absent", "changed=5 ")]
+    {
+        let said = play(wanted);
+        assert!(said.contains(changes) && said.contains("failed=0"), "{wanted}: {said}");
+    }
+    assert_eq!(cloud.api(&["listVirtualMachines"]), serde_json::json!({}));
+}

@@ -1,0 +1,116 @@
+//! A running `corral up --pretend` in a directory of its own, and the commands given to it.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+
+use serde_json::Value;
+
+/// The program under test, without what the environment of whoever runs the tests would tell it.
+pub(crate) fn corral(data: &Path) -> Command {
+    let mut corral = Command::new(crate::corral_bin());
+    for name in ["ENDPOINT", "KEY", "SECRET"] {
+        corral.env_remove(format!("CLOUDSTACK_{name}"));
+    }
+    corral.env("CORRAL_DATA", data).env("NO_PROXY", "127.0.0.1");
+    corral
+}
+
+/// A cloud that runs. It is killed when this is dropped.
+pub(crate) struct Cloud {
+    data: PathBuf,
+    program: Child,
+    /// What it said until it was ready.
+    pub(crate) greeting: String,
+}
+
+impl Drop for Cloud {
+    fn drop(&mut self) {
+        let _ = self.program.kill();
+        let _ = self.program.wait();
+    }
+}
+
+impl Cloud {
+    /// Starts a cloud that pretends to run machines.
+    pub(crate) fn start(data: &Path) -> Self {
+        Self::start_with(data, |up| up.arg("--pretend"))
+    }
+
+    /// Starts a cloud on a free port, with more arguments or another environment, and waits until it is ready.
+    pub(crate) fn start_with(data: &Path, change: impl FnOnce(&mut Command) -> &mut Command) -> Self {
+        Self::spawn(data, change).ready()
+    }
+
+    /// Starts a cloud, or a host of one, that may not be ready before others are there.
+    pub(crate) fn spawn(data: &Path, change: impl FnOnce(&mut Command) -> &mut Command) -> Self {
+        let mut up = corral(data);
+        let program = change(up.args(["up", "--port", "0"])).stdout(Stdio::piped()).spawn().unwrap();
+        Self { data: data.into(), program, greeting: String::new() }
+    }
+
+    /// Waits until it says that it is ready.
+    pub(crate) fn ready(mut self) -> Self {
+        let mut said = BufReader::new(self.program.stdout.as_mut().unwrap());
+        while !self.greeting.contains("Try: ") {
+            let read = said.read_line(&mut self.greeting).unwrap();
+            assert!(read > 0, "it ended before it was ready: {}", self.greeting);
+        }
+        self
+    }
+
+    /// Sends a signal, as Ctrl-C does, and returns whether the program says that it ended well.
+    pub(crate) fn end(mut self, signal: &str) -> bool {
+        self.signal(signal);
+        self.program.wait().unwrap().success()
+    }
+
+    pub(crate) fn signal(&self, signal: &str) {
+        let id = self.program.id().to_string();
+        assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
+    }
+
+    /// Holds it with SIGSTOP.
+    pub(crate) fn pause(&self) {
+        self.signal("-STOP");
+        assert!(zabra_testkit::await_stop(self.program.id()));
+    }
+
+    pub(crate) fn run(&self, words: &[&str]) -> Output {
+        corral(&self.data).args(words).output().unwrap()
+    }
+
+    /// What a command prints that succeeds.
+    pub(crate) fn does(&self, words: &[&str]) -> String {
+        let output = self.run(words);
+        assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// What a command says that is refused.
+    pub(crate) fn refuses(&self, words: &[&str]) -> String {
+        let output = self.run(words);
+        assert!(!output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stdout));
+        String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// The answer to a command of the API.
+    pub(crate) fn api(&self, words: &[&str]) -> Value {
+        serde_json::from_str(&self.does(&[&["api"], words].concat())).unwrap()
+    }
+
+    /// Makes an image of nothing, which is enough for pretended machines.
+    pub(crate) fn add_image(&self, name: &str) {
+        let file = self.data.join("an image.qcow2");
+        fs::write(&file, "anything").unwrap();
+        self.does(&["image", "add", name, file.to_str().unwrap()]);
+    }
+
+    /// Endpoint and keys, as `corral env` prints them for other clients.
+    pub(crate) fn environment(&self) -> Vec<(String, String)> {
+        let printed = self.does(&["env"]);
+        let words = printed.split_whitespace().filter_map(|word| word.split_once('='));
+        words.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+}

@@ -1,0 +1,446 @@
+//! Several hosts, a process each, which pretend to run machines: hosts and the ensemble are killed, and machines migrate.
+
+use std::net::{TcpListener, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use corral_model::{Host, Lease, Transaction, path};
+use corral_store::Store;
+use serde_json::Value;
+use zabra_testkit::{Genuine, JvmOptions, ServerSpec};
+
+use crate::cloud::{Cloud, corral};
+
+/// How long the others may take to notice and to start the machines of a lost host. They take some seven seconds.
+const FAIL_OVER: Duration = Duration::from_secs(60);
+
+/// An address whose port and the three after it are free: a host uses four.
+fn free_address() -> String {
+    // As `free_port` does, a UDP socket keeps other tests from each port until this process ends.
+    let claim = |port| {
+        std::mem::forget(UdpSocket::bind(("127.0.0.1", port))?);
+        TcpListener::bind(("127.0.0.1", port))
+    };
+    let is_free = |port: &u16| (1..4).all(|next| claim(port + next).is_ok());
+    let port = std::iter::repeat_with(|| zabra_testkit::free_port().unwrap()).find(is_free).unwrap();
+    format!("127.0.0.1:{port}")
+}
+
+/// What every host is started with.
+struct Plan {
+    key: PathBuf,
+    addresses: [String; 3],
+    directories: [PathBuf; 3],
+}
+
+impl Plan {
+    fn start(&self, number: usize) -> Cloud {
+        // The last one keeps the disks, and is not the one that is lost.
+        let parts = if number == 2 { "agent,api,controller,storage" } else { "agent,api,controller" };
+        Cloud::spawn(&self.directories[number], |up| {
+            up.args([
+                "--pretend",
+                "--hosts",
+                &self.addresses.join(","),
+                "--address",
+                &self.addresses[number],
+            ]);
+            up.arg("--key").arg(&self.key).args(["--only", parts])
+        })
+    }
+
+    /// The machines that a host pretends to run.
+    fn runs(&self, number: usize) -> Vec<String> {
+        let guests =
+            std::fs::read(self.directories[number].join("pretended.json")).unwrap_or_else(|_| b"{}".to_vec());
+        let guests: Value = serde_json::from_slice(&guests).unwrap();
+        guests.as_object().unwrap().keys().cloned().collect()
+    }
+}
+
+fn until(what: &str, mut is_true: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !is_true() {
+        assert!(start.elapsed() < FAIL_OVER, "it never came true that {what}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn machines_of_a_lost_host_run_elsewhere_once() {
+    let data = tempfile::tempdir().unwrap();
+    let key = data.path().join("corral.key");
+    std::fs::write(&key, corral(Path::new("/")).arg("key").output().unwrap().stdout).unwrap();
+    let addresses = std::array::from_fn(|_| free_address());
+    let directories = std::array::from_fn(|number| data.path().join(format!("h{number}")));
+    let plan = Plan { key, addresses, directories };
+    let [first, second, third] = [0, 1, 2].map(|number| plan.start(number)).map(Cloud::ready);
+    third.add_image("debian");
+    for _ in 0..3 {
+        // Every host's API answers alike.
+        second.does(&["run", "debian", "--size", "tiny"]);
+    }
+    let lost = plan.runs(0);
+    assert_eq!([lost.len(), plan.runs(1).len(), plan.runs(2).len()], [1, 1, 1], "machines are spread");
+
+    for _ in 0..5 {
+        let job = second.api(&["startVirtualMachine", &format!("id={}", lost[0])]);
+        let job = format!("jobid={}", job["jobid"].as_str().unwrap());
+        until("another host has the job's result", || {
+            third.api(&["queryAsyncJobResult", &job])["jobstatus"] == 2
+        });
+    }
+
+    // As `kill -9`: nobody is told.
+    drop(first);
+    until("all machines run on the other two", || {
+        let elsewhere = [plan.runs(1), plan.runs(2)].concat();
+        elsewhere.len() == 3 && elsewhere.contains(&lost[0])
+    });
+    until("the API says so", || third.api(&["listVirtualMachines", "state=Running"])["count"] == 3);
+    assert_eq!(plan.runs(0), lost, "nobody was there to end it");
+
+    let first = plan.start(0).ready();
+    until("the lost host has let go of what runs elsewhere", || plan.runs(0).is_empty());
+    assert_eq!(first.api(&["listVirtualMachines", "state=Running"])["count"], 3);
+    assert_eq!([plan.runs(1), plan.runs(2)].concat().len(), 3);
+
+    // One that somebody ends rests only, and keeps its machines.
+    let (on_second, is_well) = (plan.runs(1), second.end("-INT"));
+    assert!(is_well && !on_second.is_empty());
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!([plan.runs(0), on_second, plan.runs(2)].concat().len(), 3, "what rests was started elsewhere");
+}
+
+/// Hosts that join one that keeps the records and runs no machines.
+struct Joined {
+    data: tempfile::TempDir,
+    address: String,
+}
+
+impl Joined {
+    /// Changes the records behind the back of all hosts.
+    fn meddle(&self, change: impl AsyncFnOnce(Store)) {
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            change(Store::connect(&self.address, "/corral", "of this test", FAIL_OVER).await.unwrap()).await;
+        });
+    }
+
+    fn new() -> Self {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(data.path().join("key"), "of this test").unwrap();
+        Self { data, address: free_address() }
+    }
+
+    fn start(&self, name: &str, parts: &str) -> Cloud {
+        Cloud::start_with(&self.data.path().join(name), |up| {
+            match name {
+                "records" => up.args(["--hosts", &self.address, "--address", &self.address]),
+                _ => up.args(["--join", &self.address]),
+            };
+            up.args(["--pretend", "--session-timeout", "10", "--only", parts, "--key"])
+                .arg(self.data.path().join("key"))
+        })
+    }
+
+    fn id(&self, name: &str) -> String {
+        std::fs::read_to_string(self.data.path().join(name).join("host.id")).unwrap()
+    }
+}
+
+#[test]
+fn a_group_leaves_a_drained_and_a_lost_host_together() {
+    let hosts = Joined::new();
+    let (cloud, first) = (hosts.start("records", "api,controller,storage"), hosts.start("a", "agent"));
+    cloud.api(&["createAffinityGroup", "name=pair", "type=host affinity"]);
+    for name in ["web", "db"] {
+        cloud.does(&["run", "hello", "--name", name]);
+        cloud.does(&["stop", name]);
+        let machine = &cloud.api(&["listVirtualMachines", &format!("name={name}")])["virtualmachine"][0];
+        cloud.api(&[
+            "updateVMAffinityGroup",
+            &format!("id={}", machine["id"].as_str().unwrap()),
+            "affinitygroupnames=pair",
+        ]);
+        cloud.does(&["start", name]);
+    }
+    let mut others = Vec::from(["b", "c"].map(|name| (hosts.start(name, "agent"), hosts.id(name))));
+    let has_both = |id: &str| {
+        cloud.api(&["listVirtualMachines", "state=Running", &format!("hostid={id}")])["count"] == 2
+    };
+    cloud.does(&["host", "drain", &hosts.id("a")]);
+    until("both have left", || others.iter().any(|(_, id)| has_both(id)));
+    others.retain(|(_, id)| !has_both(id));
+    until("both run on the host that is left", || has_both(&others[0].1));
+
+    assert!(cloud.refuses(&["down"]).contains("--all"));
+    assert!(first.refuses(&["ls"]).contains("serves no API") && !first.greeting.contains("http"));
+    assert!(cloud.does(&["hosts"]).contains("at 127.0.0.1 answers"));
+    let name = &cloud.api(&["listHosts"])["host"][0]["name"];
+    assert!(cloud.refuses(&["host", "drain", name.as_str().unwrap()]).contains(&hosts.id("b")));
+}
+
+#[test]
+fn a_host_that_is_gone_is_forgotten_and_an_outage_is_told() {
+    let hosts = Joined::new();
+    let (records, cloud, host) =
+        (hosts.start("records", "controller"), hosts.start("api", "api"), hosts.start("a", "agent"));
+    cloud.does(&["run", "hello", "--name", "web"]);
+    assert!(cloud.refuses(&["host", "rm", &hosts.id("a")]).contains("Corral runs on that host"));
+    assert!(host.end("-TERM"));
+    until("its disk is in the way", || cloud.refuses(&["host", "rm", &hosts.id("a")]).contains("--force"));
+    cloud.does(&["host", "rm", "--force", &hosts.id("a")]);
+    until("the loss is told", || cloud.does(&["why", "web"]).contains("had its disk was removed"));
+    cloud.does(&["rm", "web"]);
+
+    let admin = &cloud.api(&["listUsers"])["user"][0]["id"];
+    cloud.api(&["registerUserKeys", &format!("id={}", admin.as_str().unwrap())]);
+    until("the command line has the new keys", || cloud.run(&["ls"]).status.success());
+    let elsewhere =
+        corral(&hosts.data.path().join("none")).envs(cloud.environment()).arg("ls").output().unwrap();
+    assert!(!elsewhere.status.success(), "the environment went before the directory that was named");
+
+    drop(records);
+    until("lists come with a warning", || {
+        String::from_utf8_lossy(&cloud.run(&["ls"]).stderr).contains("out of date")
+    });
+    assert!(cloud.refuses(&["run", "hello"]).contains("nothing was changed"));
+}
+
+#[test]
+fn a_removed_host_that_was_only_cut_off_comes_back() {
+    let hosts = Joined::new();
+    let (cloud, host) = (hosts.start("records", "api,controller,storage"), hosts.start("a", "agent"));
+    cloud.does(&["run", "hello", "--name", "web"]);
+    cloud.does(&["stop", "web"]);
+    host.pause();
+    let id = format!("id={}", hosts.id("a"));
+    assert!(
+        cloud.refuses(&["api", "deleteHost", &id, "forcedestroylocalstorage=false"]).contains("cannot do")
+    );
+    until("it is removed", || cloud.run(&["host", "rm", "--force", &hosts.id("a")]).status.success());
+    host.signal("-CONT");
+    until("it is back", || cloud.does(&["hosts"]).contains(" Up "));
+    cloud.does(&["start", "web"]);
+}
+
+#[test]
+fn a_machine_tells_that_its_host_was_removed() {
+    let hosts = Joined::new();
+    let (cloud, host) = (hosts.start("records", "api,controller,storage"), hosts.start("a", "agent"));
+    cloud.does(&["run", "hello", "--name", "web"]);
+    drop(host);
+    until("it is removed", || cloud.run(&["host", "rm", "--force", &hosts.id("a")]).status.success());
+    until("the reason is told", || cloud.does(&["why", "web"]).contains("Its host was removed"));
+    let _other = hosts.start("b", "agent");
+    let there = format!("hostid={}", hosts.id("b"));
+    until("it runs again", || cloud.api(&["listVirtualMachines", "state=Running", &there])["count"] == 1);
+}
+
+#[test]
+fn a_host_has_the_name_with_which_it_starts() {
+    let hosts = Joined::new();
+    let (cloud, host) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
+    let listed = || cloud.api(&["listHosts"])["host"][0].clone();
+    until("it is listed", || listed()["name"].is_string());
+    let first = listed();
+    assert!(host.end("-TERM"));
+    let id = hosts.id("a").parse().unwrap();
+    let path = path::host(first["zoneid"].as_str().unwrap().parse().unwrap(), id);
+    hosts.meddle(async |store| {
+        let world = store.read([path.clone()]).await.unwrap();
+        let known = world.hosts[&id].host.as_ref().unwrap();
+        let renamed = Host { name: "its old name".into(), ..known.record.clone() };
+        store.commit(&Transaction::default().set(path, known, &renamed)).await.unwrap();
+    });
+    until("the old name is listed", || listed()["name"] == "its old name");
+    let _host = hosts.start("a", "agent");
+    until("the new name is listed", || listed()["name"] == first["name"]);
+}
+
+#[test]
+fn damaged_records_of_one_machine_hold_up_no_other() {
+    let hosts = Joined::new();
+    let (cloud, _host) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
+    cloud.does(&["run", "hello", "--name", "web"]);
+    let web = &cloud.api(&["listVirtualMachines"])["virtualmachine"][0];
+    let names = format!("/{}/names", web["zoneid"].as_str().unwrap());
+    hosts.meddle(async |store| {
+        for account in store.client().children(&names).await.unwrap() {
+            store.client().delete(format!("{names}/{account}/web")).await.unwrap();
+        }
+    });
+    cloud.api(&["destroyVirtualMachine", &format!("id={}", web["id"].as_str().unwrap()), "expunge=true"]);
+    until("its guest has ended", || cloud.api(&["listVirtualMachines", "state=Expunging"])["count"] == 1);
+    std::thread::scope(|scope| {
+        let other = scope.spawn(|| cloud.run(&["run", "hello", "--name", "db"]));
+        let begun = Instant::now();
+        while !other.is_finished() && begun.elapsed() < FAIL_OVER {
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        let is_done = other.is_finished();
+        cloud.signal("-KILL");
+        assert!(is_done && other.join().unwrap().status.success(), "the other machine was held up");
+    });
+}
+
+#[test]
+fn an_address_that_is_in_the_way_of_new_machines_holds_up_no_other() {
+    let hosts = Joined::new();
+    let (cloud, _host) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
+    cloud.does(&["run", "hello", "--name", "web"]);
+    let web = &cloud.api(&["listVirtualMachines"])["virtualmachine"][0];
+    let given = |name: &str| format!("{name}={}", web[name].as_str().unwrap());
+    let next = Lease(web["ipaddress"].as_str().unwrap().replace(".0.2", ".0.3").parse().unwrap());
+    let next = path::lease(web["zoneid"].as_str().unwrap().parse().unwrap(), next);
+    hosts.meddle(async |store| {
+        store.commit(&Transaction::default().create(next, &web["id"])).await.unwrap();
+    });
+    for _ in 0..2 {
+        cloud.api(&[
+            "deployVirtualMachine",
+            &given("zoneid"),
+            &given("templateid"),
+            &given("serviceofferingid"),
+        ]);
+    }
+    cloud.api(&["stopVirtualMachine", &given("id")]);
+    until("it has stopped", || {
+        cloud.api(&["listVirtualMachines", "name=web", "state=Stopped"])["count"] == 1
+    });
+}
+
+#[test]
+fn down_waits_for_a_machine_that_is_stopping() {
+    let hosts = Joined::new();
+    let (cloud, slow) = (hosts.start("records", "agent,api,controller"), hosts.start("a", "agent"));
+    for name in ["web", "db"] {
+        cloud.does(&["run", "hello", "--name", name]);
+    }
+    let there =
+        &cloud.api(&["listVirtualMachines", &format!("hostid={}", hosts.id("a"))])["virtualmachine"][0];
+    slow.pause();
+    cloud.api(&["stopVirtualMachine", &format!("id={}", there["id"].as_str().unwrap())]);
+    until("it is stopping", || cloud.api(&["listVirtualMachines", "state=Stopping"])["count"] == 1);
+    std::thread::scope(|scope| {
+        let down = scope.spawn(|| cloud.does(&["down", "--all"]));
+        until("the other has stopped", || cloud.api(&["listVirtualMachines", "state=Stopped"])["count"] == 1);
+        slow.signal("-CONT");
+        let said = down.join().unwrap();
+        assert!(said.contains("web  Stopped") && said.contains("db  Stopped"), "{said}");
+    });
+    assert_eq!(std::fs::read_to_string(hosts.data.path().join("a/pretended.json")).unwrap().trim(), "{}");
+}
+
+#[test]
+fn a_copied_directory_is_no_second_host() {
+    let data = tempfile::tempdir().unwrap();
+    let key = data.path().join("corral.key");
+    std::fs::write(&key, corral(Path::new("/")).arg("key").output().unwrap().stdout).unwrap();
+    let [address, other] = std::array::from_fn(|_| free_address());
+    let [original, copy] = ["original", "copy"].map(|name| data.path().join(name));
+    let host = Cloud::spawn(&original, |up| {
+        up.args(["--pretend", "--hosts", &address, "--address", &address, "--key"]).arg(&key)
+    });
+    let host = host.ready();
+    // What makes it a copy. Other files come and go while the first one runs.
+    std::fs::create_dir(&copy).unwrap();
+    std::fs::copy(original.join("host.id"), copy.join("host.id")).unwrap();
+
+    let mut up = Command::new("timeout");
+    up.args(["60", crate::corral_bin(), "up", "--pretend", "--port", "0", "--join", &address]);
+    let up = up.args(["--address", &other, "--key"]).arg(&key).env("CORRAL_DATA", &copy).output().unwrap();
+    let said = String::from_utf8(up.stderr).unwrap();
+    assert!(said.contains(&format!("{} on ", original.display())) && said.contains("is a copy"), "{said}");
+    host.add_image("debian");
+    assert!(host.does(&["run", "debian"]).ends_with("Running\n"), "the first one goes on");
+}
+
+/// The life of a cloud whose records Apache ZooKeeper keeps, below a path that is not there yet.
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn on_apache_zookeeper_machines_migrate_outlast_an_outage_and_fail_over() {
+    let genuine = Genuine::require();
+    // Sessions that a busy machine does not end.
+    let spec = ServerSpec::new(genuine.program(&JvmOptions::small())).with("minSessionTimeout", "8000");
+    let mut zookeeper = spec.with("maxSessionTimeout", "8000").start().unwrap();
+    let ensemble = format!("{}/clouds/first", zookeeper.addr());
+    let data = tempfile::tempdir().unwrap();
+    let key = data.path().join("corral.key");
+    std::fs::write(&key, corral(Path::new("/")).arg("key").output().unwrap().stdout).unwrap();
+    let start = |name: &str, parts: &str| {
+        Cloud::start_with(&data.path().join(name), |up| {
+            up.args([
+                "--pretend",
+                "--ensemble",
+                &ensemble,
+                "--only",
+                parts,
+                "--network",
+                "10.80.0.0/20",
+                "--key",
+            ])
+            .arg(&key)
+        })
+    };
+    let file = |host: &str, name: &str| {
+        std::fs::read_to_string(data.path().join(host).join(name)).unwrap_or("{}".into())
+    };
+    let guests =
+        || ["a", "b"].map(|host| serde_json::from_str::<Value>(&file(host, "pretended.json")).unwrap());
+    let counts = || guests().map(|guests| guests.as_object().unwrap().len());
+    let cloud = start("s", "api,controller,storage");
+    let (first, second) = (start("a", "agent"), start("b", "agent"));
+    let [a, b] = ["a", "b"].map(|host| file(host, "host.id"));
+
+    cloud.add_image("debian");
+    cloud.does(&["set", "placement.strategy", "pack"]);
+    cloud.does(&["host", "drain", &b]);
+    assert!(cloud.does(&["run", "debian", "--name", "web", "--size", "large"]).contains("10.80.0.2"));
+    assert!(cloud.refuses(&["move", "web"]).contains("1 running it already, 1 in maintenance"));
+    assert!(cloud.refuses(&["move", "web", &a]).contains("runs on that host already"));
+    cloud.does(&["host", "return", &b]);
+    cloud.does(&["run", "debian", "--name", "db", "--size", "large"]);
+    assert_eq!(counts(), [2, 0], "machines are packed");
+
+    let web = &cloud.api(&["listVirtualMachines", "name=web"])["virtualmachine"][0];
+    assert_eq!(web["nic"][0]["netmask"], "255.255.240.0");
+    let found =
+        cloud.api(&["findHostsForMigration", &format!("virtualmachineid={}", web["id"].as_str().unwrap())]);
+    assert!(found["count"] == 1 && found["host"][0]["suitableformigration"] == true, "{found}");
+    cloud.does(&["move", "web", &b]);
+    assert_eq!(counts(), [1, 1]);
+    cloud.does(&["host", "drain", &a]);
+    until("the host in maintenance is empty", || counts() == [0, 2]);
+    cloud.does(&["host", "return", &a]);
+
+    // Those that have migrated rest for an hour; this one has not.
+    cloud.does(&["run", "debian", "--name", "new", "--size", "large"]);
+    assert!(cloud.refuses(&["set", "mem.overprovisioning.factor", "NaN"]).contains("from 0.1 to 100"));
+    cloud.does(&["set", "mem.overprovisioning.factor", "0.2"]);
+    cloud.does(&["set", "placement.strategy", "spread"]);
+    assert_eq!(counts(), [0, 3]);
+    cloud.does(&["set", "drs.automatic.enable", "true"]);
+    until("the hosts are evened out", || counts() == [1, 2]);
+    cloud.does(&["set", "drs.automatic.enable", "false"]);
+
+    // Longer than a session. When the server goes on it ends all of them.
+    let before = guests();
+    zookeeper.pause().unwrap();
+    std::thread::sleep(Duration::from_secs(12));
+    zookeeper.resume().unwrap();
+    let tries = |words: &[&str]| corral(&data.path().join("s")).args(words).output().unwrap();
+    until("the controller answers jobs again", || {
+        String::from_utf8_lossy(&tries(&["start", "web"]).stderr).contains("only a stopped")
+    });
+    assert_eq!(guests(), before, "a machine was started anew");
+
+    drop(second);
+    until("all machines run on the host that is left", || counts()[0] == 3);
+    drop(first);
+    until("the reason is told", || {
+        cloud.does(&["why", "web"]).contains("no host has room: 2 silent. Add a host")
+    });
+    zookeeper.kill().unwrap();
+}

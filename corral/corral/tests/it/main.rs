@@ -1,0 +1,301 @@
+//! The program as people use it: `corral up` without a hypervisor, its command line, and clients of CloudStack.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod clients;
+mod cloud;
+mod hosts;
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use cloud::{Cloud, corral};
+use serde_json::{Value, json};
+
+/// The binary under test. `cargo xtask test` sets `CORRAL_BIN` to the binary that users build, because the one that Cargo
+/// builds for tests has the features of all dev-dependencies turned on.
+fn corral_bin() -> &'static str {
+    static PATH: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    PATH.get_or_init(|| {
+        std::env::var("CORRAL_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_corral").to_owned())
+    })
+}
+
+#[test]
+fn a_machine_from_its_first_start_to_its_end() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    assert!(cloud.greeting.contains("pretended"), "{}", cloud.greeting);
+    cloud.add_image("debian");
+    assert!(cloud.does(&["run", "debian", "--name", "web"]).starts_with("web  10.77.0.2  Running"));
+    cloud.does(&["run", "debian", "--name", "db", "--size", "large"]);
+    let machines: Value = serde_json::from_str(&cloud.does(&["ls", "--json"])).unwrap();
+    let of =
+        |field: &str| machines.as_array().unwrap().iter().map(|row| row[field].clone()).collect::<Value>();
+    assert_eq!((of("name"), of("memory")), (json!(["web", "db"]), json!([512, 8192])));
+    for (words, state) in
+        [(["stop", "web"], "Stopped"), (["start", "web"], "Running"), (["reboot", "web"], "Running")]
+    {
+        assert!(cloud.does(&words).ends_with(&format!("{state}\n")), "{words:?}");
+        assert!(cloud.does(&["why", "web"]).contains(&state.to_lowercase()), "{words:?}");
+    }
+    cloud.does(&["rm", "web"]);
+    cloud.does(&["image", "rm", "debian"]);
+    assert!(!cloud.does(&["ls"]).contains("web"));
+}
+
+#[test]
+fn many_machines_at_once() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    cloud.add_image("debian");
+    std::thread::scope(|scope| {
+        for _ in 0..12 {
+            scope.spawn(|| cloud.does(&["run", "debian", "--size", "tiny"]));
+        }
+    });
+    let machines = cloud.api(&["listVirtualMachines", "state=Running"]);
+    assert_eq!(machines["count"], 12);
+    for machine in machines["virtualmachine"].as_array().unwrap() {
+        assert_eq!(machine["details"], Value::Null, "its first start is its only one");
+    }
+}
+
+#[test]
+fn what_is_wrong_is_said() {
+    let data = tempfile::tempdir().unwrap();
+    let nowhere = corral(&data.path().join("none")).arg("ls").output().unwrap();
+    assert!(String::from_utf8_lossy(&nowhere.stderr).contains("start one with `corral up`"));
+
+    let cloud = Cloud::start(data.path());
+    cloud.add_image("debian");
+    cloud.does(&["run", "debian", "--name", "web"]);
+    for (words, said) in [
+        (&["run", "debain"][..], "no template is named debain; there are: hello, debian"),
+        (&["run", "debian", "--size", "huge"], "there are: tiny, small, medium, large"),
+        (&["run", "debian", "--name", "web"], "there is a machine named web already"),
+        (&["run", "debian", "--name", "WEB"], "there is a machine named WEB already"),
+        (&["run", "debian", "--name", "a b"], "is no host name"),
+        (&["stop", "db"], "there are: web"),
+        (&["start", "web"], "only a stopped machine can be started"),
+        (&["log", "web"], "web has said nothing"),
+        (&["image", "add", "x", "/no/such/file"], "/no/such/file"),
+        (&["image", "add", "x", "ftp://host/file"], "begins with none of http://"),
+        (&["api", "createKubernetesCluster"], "does not exist"),
+        (&["api", "listZones", "name"], "is no NAME=VALUE"),
+    ] {
+        let error = cloud.refuses(words);
+        assert!(error.contains(said) && error.lines().count() == 1, "{words:?}: {error}");
+    }
+
+    let early = format!("{} ls | true", corral_bin());
+    let early = Command::new("sh").args(["-c", &early]).env("CORRAL_DATA", data.path()).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&early.stderr), "", "who stops reading has had enough");
+
+    let (_, endpoint) = cloud.environment().swap_remove(0);
+    let port = endpoint.split(['/', ':']).nth(4).unwrap().to_owned();
+    let second = |directory: &Path, port: &str| {
+        let output = corral(directory).args(["up", "--pretend", "--port", port]).output().unwrap();
+        assert!(!output.status.success());
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let taken = second(&data.path().join("other"), &port);
+    assert!(taken.contains(&format!("port {port}")) && taken.contains("--port"), "{taken}");
+    let held = second(data.path(), "0");
+    assert!(held.contains("is in use by process"), "{held}");
+    assert!(cloud.does(&["ls"]).contains("Running"), "the first one goes on");
+}
+
+#[test]
+fn without_qemu_it_says_so_and_pretends() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start_with(data.path(), |up| up.env("PATH", "/nonexistent"));
+    assert!(cloud.greeting.contains("There is no QEMU here. For real machines: "), "{}", cloud.greeting);
+    cloud.add_image("debian");
+    assert!(cloud.does(&["run", "debian"]).ends_with("Running\n"));
+}
+
+#[test]
+fn a_host_in_maintenance_gets_no_machines() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let hosts: Value = serde_json::from_str(&cloud.does(&["hosts", "--json"])).unwrap();
+    let name = hosts[0]["name"].as_str().unwrap();
+    assert!(cloud.does(&["host", "drain", name]).ends_with("Maintenance\n"));
+    assert!(cloud.refuses(&["run", "hello"]).contains("1 in maintenance"));
+    assert!(cloud.does(&["host", "return", name]).ends_with("Enabled\n"));
+    assert!(cloud.does(&["run", "hello"]).ends_with("Running\n"));
+}
+
+#[test]
+fn a_refused_machine_that_is_renamed_takes_no_name_from_another() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let host = cloud.api(&["listHosts"])["host"][0]["id"].as_str().unwrap().to_owned();
+    // Unlike the API, the command line waits until the image is ready.
+    cloud.does(&["run", "hello", "--name", "first"]);
+    cloud.does(&["rm", "first"]);
+    cloud.does(&["host", "drain", &host]);
+    let first = |command, key: &str| {
+        cloud.api(&[command, "templatefilter=all"])[key][0]["id"].as_str().unwrap().to_owned()
+    };
+    let deployed = cloud.api(&[
+        "deployVirtualMachine",
+        "name=web",
+        &format!("zoneid={}", first("listZones", "zone")),
+        &format!("templateid={}", first("listTemplates", "template")),
+        &format!("serviceofferingid={}", first("listServiceOfferings", "serviceoffering")),
+    ]);
+    let refused = format!("id={}", deployed["id"].as_str().unwrap());
+    let status = |job: &Value| loop {
+        let job = cloud.api(&["queryAsyncJobResult", &format!("jobid={}", job["jobid"].as_str().unwrap())]);
+        if job["jobstatus"] != 0 {
+            break job["jobstatus"].clone();
+        }
+    };
+    assert_eq!(status(&deployed), 2);
+    cloud.does(&["host", "return", &host]);
+    cloud.does(&["run", "hello", "--name", "web"]);
+    assert_eq!(status(&cloud.api(&["destroyVirtualMachine", &refused])), 1);
+    cloud.api(&["recoverVirtualMachine", &refused]);
+    cloud.api(&["updateVirtualMachine", &refused, "name=old"]);
+    for name in ["web", "old"] {
+        cloud.does(&["rm", name]);
+        cloud.does(&["run", "hello", "--name", name]);
+    }
+}
+
+#[test]
+fn what_clients_note_comes_back() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let offering =
+        ["createServiceOffering", "name=a", "displaytext=Big one", "cpunumber=1", "cpuspeed=1", "memory=64"];
+    assert_eq!(cloud.api(&offering)["serviceoffering"]["displaytext"], "Big one");
+    let user = format!("id={}", cloud.api(&["listUsers"])["user"][0]["id"].as_str().unwrap());
+    assert_eq!(
+        cloud.api(&["updateUser", &user, "timezone=Europe/Zurich"])["user"]["timezone"],
+        "Europe/Zurich"
+    );
+    cloud.does(&["run", "hello"]);
+    assert_eq!(cloud.api(&["listAsyncJobs"])["asyncjobs"][0]["cmd"], "deployVirtualMachine");
+}
+
+#[test]
+fn down_ends_no_other_cloud_than_the_environment_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let [usual, other] = ["corral-data", "other"].map(|name| Cloud::start(&folder.path().join(name)));
+    let mut down = corral(folder.path());
+    let down =
+        down.env_remove("CORRAL_DATA").envs(other.environment()).current_dir(folder.path()).arg("down");
+    let said = String::from_utf8(down.output().unwrap().stderr).unwrap();
+    assert!(said.contains("say with --data"), "{said}");
+    usual.does(&["ls"]);
+}
+
+#[test]
+fn machines_outlive_the_program() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    cloud.add_image("debian");
+    cloud.does(&["run", "debian", "--name", "web"]);
+    cloud.does(&["run", "debian", "--name", "off"]);
+    cloud.does(&["stop", "off"]);
+    let (machines, keys) = (cloud.does(&["ls", "--json"]), cloud.environment().split_off(2));
+    assert!(cloud.end("-INT"), "Ctrl-C is a good end");
+    // Without any option, it does not try to run what was pretended.
+    assert!(Cloud::start_with(data.path(), |up| up).end("-TERM"));
+    let cloud = Cloud::start(data.path());
+    assert_eq!(cloud.does(&["ls", "--json"]), machines);
+    assert_eq!(cloud.environment().split_off(2), keys);
+    assert!(cloud.does(&["start", "off"]).ends_with("Running\n"));
+}
+
+#[test]
+fn a_machine_without_any_preparation() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    assert!(cloud.greeting.contains("Try: corral run hello"), "{}", cloud.greeting);
+    let key = data.path().join("laptop.pub");
+    fs::write(&key, KEY).unwrap();
+    let script = data.path().join("script");
+    fs::write(&script, "#!/bin/sh\n").unwrap();
+    let (key, script) = (key.to_str().unwrap(), script.to_str().unwrap());
+    for name in ["web", "db"] {
+        // The second time the key is known.
+        cloud.does(&["run", "hello", "--name", name, "--key", key, "--user-data", script]);
+    }
+    let machines = cloud.api(&["listVirtualMachines", "userdata=true", "keypair=laptop"]);
+    assert_eq!(machines["count"], 2);
+    assert_eq!(machines["virtualmachine"][0]["userdata"], "IyEvYmluL3NoCg==");
+    assert!(cloud.refuses(&["run", "hello", "--key", "desktop"]).contains("no key pair named desktop"));
+
+    let said = cloud.does(&["down"]);
+    assert!(said.contains("web  Stopped") && said.contains("db  Stopped"), "{said}");
+    assert!(cloud.refuses(&["ls"]).contains("Is `corral up` running?"));
+    let cloud = Cloud::start(data.path());
+    assert!(!cloud.does(&["ls"]).contains("Running"));
+}
+
+/// A public key of somebody who does not exist.
+const KEY: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGk1n2RgRpNNwwZTnlEVMQy2fNWDSPBQMRoSpJqrTvKY nobody@example.com\n";
+
+/// The program is killed right after it has promised to do something, again and again.
+#[test]
+fn a_job_outlives_the_program() {
+    let data = tempfile::tempdir().unwrap();
+    let mut cloud = Cloud::start(data.path());
+    cloud.add_image("debian");
+    let id = |command: &str, key: &str, filter: &str| {
+        cloud.api(&[command, filter])[key][0]["id"].as_str().unwrap().to_owned()
+    };
+    let chosen = [
+        ("zoneid", id("listZones", "zone", "name=here")),
+        ("templateid", id("listTemplates", "template", "templatefilter=all")),
+        ("serviceofferingid", id("listServiceOfferings", "serviceoffering", "name=tiny")),
+    ];
+    let mut begun_late = 0;
+    for round in 0..3 {
+        let mut request = vec![("command".to_owned(), "deployVirtualMachine".to_owned())];
+        request.extend(chosen.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
+        request.push(("name".into(), format!("vm-{round}")));
+        let answer = signed(&cloud, request);
+        let ran = running(data.path());
+        drop(cloud);
+        begun_late += usize::from(ran <= round);
+        cloud = Cloud::start(data.path());
+        let job = format!("jobid={}", answer["deployvirtualmachineresponse"]["jobid"].as_str().unwrap());
+        let result = loop {
+            let result = cloud.api(&["queryAsyncJobResult", &job]);
+            if result["jobstatus"] != 0 {
+                break result;
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        };
+        assert_eq!(result["jobresult"]["virtualmachine"]["state"], "Running", "{result}");
+        assert_eq!(running(data.path()), round + 1);
+    }
+    assert!(begun_late > 0, "every job was done before the program could be killed");
+}
+
+/// How many guests the pretending host has.
+fn running(data: &Path) -> usize {
+    let guests = fs::read(data.join("pretended.json")).unwrap_or_else(|_| b"{}".to_vec());
+    serde_json::from_slice::<Value>(&guests).unwrap().as_object().unwrap().len()
+}
+
+/// Sends a request without the delay of starting another program.
+fn signed(cloud: &Cloud, mut request: Vec<(String, String)>) -> Value {
+    let environment = cloud.environment();
+    let value = |name: &str| {
+        environment.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone()).unwrap()
+    };
+    request.push(("apiKey".into(), value("CLOUDSTACK_KEY")));
+    request.push(("response".into(), "json".into()));
+    request.push(("signature".into(), corral_api::sign(&request, &value("CLOUDSTACK_SECRET"))));
+    let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
+    let mut answer = agent.post(value("CLOUDSTACK_ENDPOINT")).send_form(request).unwrap();
+    serde_json::from_str(&answer.body_mut().read_to_string().unwrap()).unwrap()
+}

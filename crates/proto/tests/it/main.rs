@@ -1,0 +1,6 @@
+//! Integration tests of the wire formats.
+
+mod client_records;
+mod quorum;
+mod recorded;
+mod round_trip;

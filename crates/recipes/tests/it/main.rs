@@ -1,0 +1,9 @@
+//! Integration tests of the recipes against real servers.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod data;
+mod following;
+mod foreign;
+mod locks;
+mod support;

@@ -1,0 +1,71 @@
+//! What members say of themselves in `mntr`, beside what genuine ones do.
+
+use std::collections::BTreeMap;
+
+use zabra_server::config::FourLetterWords;
+
+use super::*;
+
+/// The names that genuine members (3.9.5) have, and how they are on a leader and on a follower after what [`work`] does to an
+/// ensemble of three: `+` is more than 0, `-` is not there. Of summaries only the counts are here.
+const GENUINE: &str = include_str!("monitor.txt");
+
+/// Where operators read which names are left out.
+const DOCS: &str = include_str!("../../../../../docs/monitoring.md");
+
+/// A client at each member writes and reads: 522 transactions with those of its session.
+fn work(members: &Members) {
+    for at in 0..3 {
+        let (mut client, _) = members.client(at);
+        let node = format!("/n{at}");
+        assert_eq!(call(&mut client, &RawRequest::create(&node, b"x", 0)).err, 0);
+        for write in 0..170 {
+            assert_eq!(call(&mut client, &RawRequest::set_data(&node, Some(b"y"), -1)).err, 0);
+            if write % 10 == 0 {
+                call(&mut client, &RawRequest::read(OpCode::GetData, &node, false));
+            }
+        }
+        assert_eq!(call(&mut client, &RawRequest::create(&format!("{node}/e"), b"", 1)).err, 0);
+        call(&mut client, &RawRequest::bare(OpCode::CloseSession));
+    }
+}
+
+fn monitor(members: &Members, at: usize) -> BTreeMap<String, String> {
+    let told = zabra_testkit::four_letter(members.addr(at), "mntr", PATIENCE).expect("an answer");
+    let pairs = told.lines().map(|line| line.split_once('\t').expect("a name and a value"));
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+#[test]
+fn what_moves_on_genuine_members_moves_here_or_is_left_out() {
+    let members = Members::start(|config| config.four_letter_words = FourLetterWords::All);
+    let leader = members.leader();
+    work(&members);
+    let follower = (leader + 1) % 3;
+    // The follower has heard of everything then.
+    assert!(exists(&mut members.client(follower).0, "/n2"));
+    for (column, at) in [(1, leader), (2, follower)] {
+        let ours = monitor(&members, at);
+        let part = &ours["zk_server_state"];
+        let mut wrong = Vec::new();
+        for line in GENUINE.lines() {
+            let columns: Vec<_> = line.split(' ').collect();
+            let name = columns[0];
+            let bare = name.trim_start_matches("zk_").trim_start_matches("cnt_");
+            match (columns[column], ours.get(name)) {
+                ("+", Some(value)) if matches!(&**value, "0" | "0.0") => {
+                    wrong.push(format!("{name} stays 0"))
+                }
+                ("+" | "0", None) if !DOCS.contains(&format!("`{bare}`")) => {
+                    wrong.push(format!("{name} is left out, and docs/monitoring.md does not say so"));
+                }
+                _ => {}
+            }
+        }
+        assert!(wrong.is_empty(), "{part}: {wrong:#?}");
+        for name in ["zk_cnt_proposal_ack_creation_latency", "zk_request_commit_queued"] {
+            let count: u64 = ours[name].parse().expect("a number");
+            assert!(count >= 522, "{part}: {name} {count}");
+        }
+    }
+}

@@ -1,0 +1,352 @@
+//! Members that come, go and move while clients write, with the files of the configuration as operators have them.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Child;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+
+use zabra_server::config::Flags;
+use zabra_testkit::{Blob, Body, Genuine};
+
+use super::*;
+
+/// Servers with files of their own, from 1 on; more may follow.
+struct Ensemble {
+    runtime: Runtime,
+    dir: TempDir,
+    lines: Vec<String>,
+    clients: Vec<u16>,
+    servers: Vec<Option<Server>>,
+    genuine: Vec<Child>,
+}
+
+impl Drop for Ensemble {
+    fn drop(&mut self) {
+        for server in &mut self.genuine {
+            let _ = server.kill();
+            let _ = server.wait();
+        }
+    }
+}
+
+impl Ensemble {
+    /// Starts so many.
+    fn start(servers: usize) -> Self {
+        let mut ensemble = Self::configured(servers);
+        (0..servers).for_each(|at| ensemble.run(at));
+        ensemble
+    }
+
+    /// So many with their files, none of which runs yet.
+    fn configured(servers: usize) -> Self {
+        let mut ensemble = Self {
+            runtime: Runtime::new().expect("a runtime"),
+            dir: tempfile::tempdir().expect("a directory"),
+            lines: Vec::new(),
+            clients: Vec::new(),
+            servers: Vec::new(),
+            genuine: Vec::new(),
+        };
+        (0..servers).for_each(|_| ensemble.configure());
+        (0..servers).for_each(|at| ensemble.write_file(at));
+        ensemble
+    }
+
+    /// Runs a genuine server in the place of one of ours.
+    fn run_genuine(&mut self, at: usize, genuine: &Genuine) {
+        let mut java = genuine.java(128);
+        java.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(self.path(at, "zoo.cfg"));
+        self.genuine.push(java.spawn().expect("java starts"));
+    }
+
+    /// Changes members with zkCli.
+    fn zk_cli(&self, genuine: &Genuine, at: usize, change: [&str; 2]) {
+        let said = self.zk_cli_says(genuine, at, &["reconfig", change[0], change[1]]);
+        assert!(said.contains("Committed new configuration:"), "{said}");
+    }
+
+    fn zk_cli_says(&self, genuine: &Genuine, at: usize, command: &[&str]) -> String {
+        let mut java = genuine.java(64);
+        java.arg("org.apache.zookeeper.ZooKeeperMain")
+            .arg("-server")
+            .arg(format!("127.0.0.1:{}", self.clients[at]));
+        let output = java.args(command).output().expect("zkCli runs");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    fn leader(&self) -> usize {
+        eventually(|| {
+            (0..self.clients.len()).find(|at| {
+                let address = SocketAddr::from(([127, 0, 0, 1], self.clients[*at]));
+                zabra_testkit::four_letter(address, "srvr", PATIENCE)
+                    .is_ok_and(|told| told.contains("Mode: leader"))
+            })
+        })
+    }
+
+    /// Takes ports for one more server.
+    fn configure(&mut self) {
+        let port = || free_port().expect("a free port");
+        let client = port();
+        self.lines.push(format!(
+            "server.{}=127.0.0.1:{}:{}:participant;127.0.0.1:{client}",
+            self.lines.len() + 1,
+            port(),
+            port()
+        ));
+        self.clients.push(client);
+        self.servers.push(None);
+    }
+
+    fn path(&self, at: usize, name: &str) -> PathBuf {
+        self.dir.path().join(format!("{}", at + 1)).join(name)
+    }
+
+    /// Writes the file of a server: all members that are configured by now.
+    fn write_file(&self, at: usize) {
+        let home = self.path(at, "");
+        fs::create_dir_all(&home).expect("a directory");
+        fs::write(self.path(at, "myid"), format!("{}", at + 1)).expect("written");
+        let text = format!(
+            "tickTime=200\ninitLimit=50\nsyncLimit=25\nadmin.enableServer=false\nskipACL=yes\nreconfigEnabled=true\n\
+             standaloneEnabled=false\ndataDir={}\n{}\n",
+            home.display(),
+            self.lines.join("\n")
+        );
+        fs::write(self.path(at, "zoo.cfg"), text).expect("written");
+    }
+
+    fn run(&mut self, at: usize) {
+        let loaded = Config::load(&self.path(at, "zoo.cfg"), &Flags::default()).expect("a configuration");
+        let server = self.runtime.block_on(Server::start(loaded.config)).expect("the server starts");
+        self.servers[at] = Some(server);
+    }
+
+    fn stop(&mut self, at: usize) {
+        let server = self.servers[at].take().expect("it runs");
+        self.runtime.block_on(server.stop()).expect("it ends in good order");
+    }
+
+    fn client(&self, at: usize) -> RawClient {
+        let address = SocketAddr::from(([127, 0, 0, 1], self.clients[at]));
+        eventually(|| RawClient::connect(address, 10_000).ok()).0
+    }
+
+    /// Asks any server that runs until the change is made; the connection may end with the leader's role.
+    fn reconfigure(&self, joining: Option<&str>, leaving: Option<&str>) {
+        let at = self.servers.iter().position(Option::is_some).expect("one runs");
+        let request = RawRequest::reconfig(joining, leaving, None, -1);
+        eventually(|| match self.client(at).call(&request) {
+            Ok(reply) if [0, -13, -14].contains(&reply.err) => (reply.err == 0).then_some(()),
+            Ok(reply) => panic!("refused: {reply:?}"),
+            Err(_) => None,
+        });
+    }
+
+    /// Waits until a server says that these are the members, and returns their version.
+    fn wait_for_members(&self, at: usize, expected: &[usize]) -> String {
+        eventually(|| {
+            let text = members_at(&mut self.client(at))?;
+            let mut lines = text.lines().collect::<Vec<_>>();
+            let version = lines.pop()?.strip_prefix("version=")?.to_owned();
+            let wanted: Vec<_> = expected.iter().map(|at| self.lines[*at].as_str()).collect();
+            (lines == wanted).then_some(version)
+        })
+    }
+}
+
+fn members_at(client: &mut RawClient) -> Option<String> {
+    let reply = client.call(&RawRequest::read(OpCode::GetData, "/zookeeper/config", false)).ok()?;
+    let Body::DataStat(Blob(Some(text)), _) = reply.body else { return None };
+    String::from_utf8(text).ok()
+}
+
+/// Writes nodes without end; those that were acknowledged are noted.
+fn load(addresses: Arc<Mutex<Vec<u16>>>, stop: Arc<AtomicBool>) -> std::thread::JoinHandle<Vec<String>> {
+    std::thread::spawn(move || {
+        let mut acknowledged = Vec::new();
+        let mut number = 0;
+        while !stop.load(SeqCst) {
+            let ports = addresses.lock().expect("nobody fails with it").clone();
+            let address = SocketAddr::from(([127, 0, 0, 1], ports[number % ports.len()]));
+            let Ok((mut client, _)) = RawClient::connect(address, 5_000) else {
+                number += 1;
+                continue;
+            };
+            while !stop.load(SeqCst) {
+                number += 1;
+                let path = format!("/load-{number}");
+                match client.call(&RawRequest::create(&*path, b"", 0)) {
+                    Ok(reply) if reply.err == 0 => acknowledged.push(path),
+                    _ => break,
+                }
+                std::thread::sleep(PAUSE);
+            }
+        }
+        acknowledged
+    })
+}
+
+#[test]
+fn an_ensemble_grows_and_shrinks_under_load() {
+    let mut ensemble = Ensemble::start(3);
+    let first = ensemble.wait_for_members(0, &[0, 1, 2]);
+    assert_eq!(first, "100000000", "the first leader gives the list a version");
+    let (addresses, stop) =
+        (Arc::new(Mutex::new(ensemble.clients.clone())), Arc::new(AtomicBool::new(false)));
+    let load = load(Arc::clone(&addresses), Arc::clone(&stop));
+
+    ensemble.configure();
+    ensemble.write_file(3);
+    ensemble.run(3);
+    // It serves as a follower without a vote, and knows that it is none of the members.
+    ensemble.wait_for_members(3, &[0, 1, 2]);
+    let joining = ensemble.lines[3].clone();
+    ensemble.reconfigure(Some(&joining), None);
+    for at in 0..4 {
+        ensemble.wait_for_members(at, &[0, 1, 2, 3]);
+    }
+
+    // Whoever leads goes first.
+    let leader = ensemble.leader();
+    let mut members: Vec<_> = (0..4).collect();
+    for leaving in [leader, (leader + 1) % 4] {
+        ensemble.reconfigure(None, Some(&format!("{}", leaving + 1)));
+        members.retain(|at| *at != leaving);
+        for at in &members {
+            ensemble.wait_for_members(*at, &members);
+        }
+        *addresses.lock().expect("nobody fails with it") =
+            members.iter().map(|at| ensemble.clients[*at]).collect();
+        ensemble.stop(leaving);
+    }
+
+    stop.store(true, SeqCst);
+    let acknowledged = load.join().expect("the load ends");
+    assert!(!acknowledged.is_empty());
+    // Both start again from what their files say now.
+    for at in &members {
+        ensemble.stop(*at);
+    }
+    for at in &members {
+        let main = fs::read_to_string(ensemble.path(*at, "zoo.cfg")).expect("a file");
+        assert!(main.contains("dynamicConfigFile=") && !main.contains("server."), "{main}");
+        assert!(ensemble.path(*at, "zoo.cfg.bak").exists());
+        ensemble.run(*at);
+    }
+    for at in &members {
+        ensemble.wait_for_members(*at, &members);
+        let mut client = ensemble.client(*at);
+        let lost: Vec<_> = acknowledged.iter().filter(|path| !exists(&mut client, path)).collect();
+        assert!(lost.is_empty(), "{lost:?} of {} are lost", acknowledged.len());
+    }
+}
+
+#[test]
+fn a_server_that_could_not_remember_its_members_does_not_start() {
+    let ensemble = Ensemble::configured(2);
+    // Not even root can put a file in the place of a directory.
+    fs::create_dir(ensemble.path(0, "zoo.cfg.bak")).expect("a directory");
+    let loaded = Config::load(&ensemble.path(0, "zoo.cfg"), &Flags::default()).expect("a configuration");
+    let started = ensemble.runtime.block_on(Server::start(loaded.config));
+    let error = started.expect_err("it is refused").to_string();
+    assert!(error.starts_with("reconfigEnabled=true needs to write files beside "), "{error}");
+}
+
+#[test]
+fn a_member_moves_its_client_port_and_becomes_an_observer() {
+    let mut ensemble = Ensemble::start(3);
+    ensemble.wait_for_members(0, &[0, 1, 2]);
+    let mut kept = ensemble.client(2);
+    let port = free_port().expect("a free port");
+    let moved = ensemble.lines[2]
+        .replace("participant", "observer")
+        .replace(&format!(";127.0.0.1:{}", ensemble.clients[2]), &format!(";127.0.0.1:{port}"));
+    ensemble.reconfigure(Some(&moved), None);
+    let before = std::mem::replace(&mut ensemble.clients[2], port);
+    ensemble.lines[2] = moved;
+    ensemble.wait_for_members(2, &[0, 1, 2]);
+    // Its role has begun anew, so who was connected comes again.
+    eventually(|| closes(&mut kept).then_some(()));
+    assert!(RawClient::connect(SocketAddr::from(([127, 0, 0, 1], before)), 5_000).is_err());
+    eventually(|| {
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        let told = zabra_testkit::four_letter(address, "srvr", PATIENCE).ok()?;
+        told.contains("Mode: observer").then_some(())
+    });
+}
+
+#[test]
+fn a_running_leader_moves_to_another_address_and_is_given_the_weight_to_do_alone() {
+    let mut ensemble = Ensemble::start(3);
+    let all = [0, 1, 2];
+    all.iter().for_each(|at| drop(ensemble.wait_for_members(*at, &all)));
+    let (moves, port) = (ensemble.leader(), || free_port().expect("a free port"));
+    let (id, client, quorum) = (moves + 1, ensemble.clients[moves], port());
+    ensemble.lines[moves] =
+        format!("server.{id}=127.0.0.2:{quorum}:{}:participant;127.0.0.1:{client}", port());
+    ensemble.reconfigure(Some(&ensemble.lines[moves]), None);
+    all.iter().for_each(|at| drop(ensemble.wait_for_members(*at, &all)));
+    eventually(|| std::net::TcpStream::connect(("127.0.0.2", quorum)).ok());
+
+    let list = format!("{},group.1=1:2:3,weight.{id}=3", ensemble.lines.join(","));
+    let succeeds = |ensemble: &Ensemble, request: RawRequest| {
+        eventually(|| ensemble.client(moves).call(&request).ok().filter(|reply| reply.err == 0));
+    };
+    succeeds(&ensemble, RawRequest::reconfig(None, None, Some(&list), -1));
+    all.iter().filter(|at| **at != moves).for_each(|at| ensemble.stop(*at));
+    succeeds(&ensemble, RawRequest::set_data("/", Some(b"alone"), -1));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn members_change_beside_genuine_ones_in_every_role() {
+    let genuine = Genuine::require();
+    let mut ensemble = Ensemble::configured(3);
+    // With the greatest id and as much history as the other it leads.
+    ensemble.run_genuine(2, &genuine);
+    ensemble.run(0);
+    assert_eq!(ensemble.leader(), 2);
+    ensemble.run(1);
+    for at in 0..3 {
+        ensemble.wait_for_members(at, &[0, 1, 2]);
+    }
+
+    // One of ours joins it.
+    ensemble.configure();
+    ensemble.write_file(3);
+    ensemble.run(3);
+    ensemble.wait_for_members(3, &[0, 1, 2]);
+    ensemble.zk_cli(&genuine, 1, ["-add", &ensemble.lines[3]]);
+    for at in 0..4 {
+        ensemble.wait_for_members(at, &[0, 1, 2, 3]);
+    }
+
+    let said = ensemble.zk_cli_says(&genuine, 0, &["config"]);
+    assert!(said.contains(&ensemble.lines.join("\n")), "{said}");
+
+    // It hands over to one of ours, and follows without a vote.
+    ensemble.reconfigure(None, Some("3"));
+    for at in 0..4 {
+        ensemble.wait_for_members(at, &[0, 1, 3]);
+    }
+    let leader = ensemble.leader();
+    assert_ne!(leader, 2);
+
+    // It comes back, and ours that leads hands over in its turn.
+    ensemble.zk_cli(&genuine, leader, ["-add", &ensemble.lines[2]]);
+    for at in 0..4 {
+        ensemble.wait_for_members(at, &[0, 1, 2, 3]);
+    }
+    ensemble.reconfigure(None, Some(&format!("{}", leader + 1)));
+    let left: Vec<_> = (0..4).filter(|at| *at != leader).collect();
+    for at in 0..4 {
+        ensemble.wait_for_members(at, &left);
+    }
+    assert_ne!(ensemble.leader(), leader);
+    assert_eq!(call(&mut ensemble.client(2), &RawRequest::create("/after", b"", 0)).err, 0);
+    for at in 0..4 {
+        assert!(exists(&mut ensemble.client(at), "/after"));
+    }
+}

@@ -1,0 +1,60 @@
+//! A tiny HTTP client.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use crate::operators::common::PATIENCE;
+
+/// What came back.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) status: u16,
+    pub(crate) headers: String,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Answer {
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8(self.body.clone()).unwrap()
+    }
+
+    /// A header's value; its name in lower case.
+    pub(crate) fn header(&self, name: &str) -> Option<String> {
+        let of = |line: &str| {
+            line.split_once(": ").filter(|(key, _)| key.eq_ignore_ascii_case(name))?.1.to_owned().into()
+        };
+        self.headers.lines().find_map(of)
+    }
+}
+
+/// Sends a request and takes the whole answer.
+pub(crate) fn request(
+    address: SocketAddr,
+    method: &str,
+    target: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Answer {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+    let head = format!(
+        "{method} {target} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: {}\r\n{headers}\r\n",
+        body.len()
+    );
+    stream.write_all(head.as_bytes()).unwrap();
+    // The server may answer before it has taken the whole body, and close.
+    let _ = stream.write_all(body);
+    let mut bytes = Vec::new();
+    let _ = stream.read_to_end(&mut bytes);
+    let end = bytes.windows(4).position(|four| four == b"\r\n\r\n").expect("an answer has a head");
+    let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
+    let (first, headers) = head.split_once("\r\n").unwrap_or((&head, ""));
+    let status = first.split(' ').nth(1).unwrap().parse().unwrap();
+    Answer { status, headers: headers.to_owned(), body: bytes[end + 4..].to_vec() }
+}
+
+/// A GET without more.
+pub(crate) fn get(address: SocketAddr, target: &str) -> Answer {
+    request(address, "GET", target, &[], b"")
+}

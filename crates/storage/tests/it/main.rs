@@ -1,0 +1,14 @@
+//! Integration tests of the transaction log and snapshots.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod common;
+mod crash;
+mod epochs;
+mod hostile;
+mod learners;
+mod log;
+mod recover;
+mod replace;
+mod snapshot;
+mod wire;

@@ -1,0 +1,23 @@
+//! Integration tests of the `zabra` binary and the scripts in `bin/`.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod data;
+mod ensemble;
+mod log;
+mod members;
+mod released;
+mod sasl;
+mod scripts;
+mod secure;
+mod server;
+mod shell;
+mod shell_extra;
+mod toolkits;
+
+/// The binary under test. `cargo xtask test` sets `ZABRA_BIN` to the binary that users build, because the one that Cargo
+/// builds for tests has the features of all dev-dependencies turned on.
+fn zabra_bin() -> &'static str {
+    static PATH: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    PATH.get_or_init(|| std::env::var("ZABRA_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zabra").to_owned()))
+}

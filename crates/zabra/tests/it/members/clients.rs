@@ -1,0 +1,66 @@
+//! Clients that change the members, and follow them.
+
+use std::io::{BufRead, BufReader};
+
+use zabra_client::blocking::Client;
+use zabra_client::{CreateMode, RetryPolicy};
+
+use super::*;
+
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/members");
+
+/// Kazoo moves an ensemble from one server to another. Curator and our client know the first only, and keep their sessions.
+fn follow_a_move(genuine: &Genuine, python: &Path, run_first: impl FnOnce(&mut Server)) {
+    let root = TempDir::new().unwrap();
+    let [mut one, mut two] = ["one", "two"].map(|name| Server::new(&root, name));
+    let [first, second] = [(1, &one), (2, &two)].map(|(id, server)| {
+        format!(
+            "server.{id}=127.0.0.1:{}:{}:participant;{}",
+            free_port().unwrap(),
+            free_port().unwrap(),
+            server.at()
+        )
+    });
+    let keys =
+        "reconfigEnabled=true\nstandaloneEnabled=false\nmaxSessionTimeout=120000\nsyncLimit=30\ninitLimit=60";
+    one.configure(1, &format!("{keys}\n{first}\n"));
+    two.configure(2, &format!("{keys}\n{first}\n{second}\n"));
+    run_first(&mut one);
+    one.serves();
+    two.run_zabra(&two.config());
+    two.write("/follows-without-a-vote");
+
+    let again = RetryPolicy::forever(Duration::from_millis(50)).within(PATIENCE);
+    let ours = Client::builder().retry(again).connect_within(PATIENCE).connect_blocking(&one.at()).unwrap();
+    ours.create("/ours", "").mode(CreateMode::Ephemeral).wait().unwrap();
+    let tracker = ours.track_ensemble();
+    let mut java = genuine.java(128);
+    java.arg("-XX:TieredStopAtLevel=1").arg(format!("{PROGRAMS}/Tracking.java")).args([one.at(), two.at()]);
+    let mut curator = java.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut says = BufReader::new(curator.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(says.next().as_deref(), Some("connected"));
+
+    let kazoo = Command::new(python)
+        .arg(format!("{PROGRAMS}/reconfig.py"))
+        .args([one.at(), first, second])
+        .output()
+        .unwrap();
+    assert!(kazoo.status.success(), "{}", said(&kazoo));
+    assert_eq!(says.next(), Some(two.at()));
+    eventually(&two, || tracker.servers().iter().map(ToString::to_string).eq([two.at()]));
+    eventually(&two, || two.mode().as_deref() == Some("leader"));
+    one.kill();
+
+    ours.set("/ours", "the session lives").idempotent().wait().unwrap();
+    assert!(curator.wait().unwrap().success());
+    assert_eq!(says.next().as_deref(), Some("the session lives"));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper and kazoo"]
+fn clients_move_an_ensemble_and_follow_it() {
+    let genuine = Genuine::require();
+    let python = genuine.require_kazoo();
+    follow_a_move(&genuine, &python, |first| first.run_zabra(&first.config()));
+    follow_a_move(&genuine, &python, |first| first.run_genuine(&genuine));
+}

@@ -1,0 +1,606 @@
+//! `zabra ensemble add`, `remove`, `replace`, `recover` and `zabra server --join`, with real servers of both kinds; and
+//! what else an ensemble may be made of.
+
+mod addresses;
+mod clients;
+mod observers;
+mod oracle;
+mod rig;
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tempfile::TempDir;
+use zabra_proto::{ConnectRequest, OpCode};
+use zabra_testkit::{
+    Body, Genuine, RawClient, RawRequest, Received, four_letter, free_port, new_session_request,
+};
+use zabra_types::Zxid;
+
+/// Longer than anything takes, however busy the machine is.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// How all servers know the super user, who may change members, and how he shows himself.
+const SUPER: &str = "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+const SUPER_AUTH: &str = "digest:super:secret";
+
+/// A server with a directory of its own. It is killed at the end.
+struct Server {
+    child: Option<Child>,
+    clients: u16,
+    dir: PathBuf,
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+impl Server {
+    /// One that does not run yet.
+    fn new(root: &TempDir, name: &str) -> Self {
+        let dir = root.path().join(name);
+        fs::create_dir(&dir).unwrap();
+        Self { child: None, clients: free_port().unwrap(), dir }
+    }
+
+    fn at(&self) -> String {
+        format!("127.0.0.1:{}", self.clients)
+    }
+
+    fn addr(&self) -> SocketAddr {
+        self.at().parse().unwrap()
+    }
+
+    fn config(&self) -> PathBuf {
+        self.dir.join("zoo.cfg")
+    }
+
+    fn configure(&self, id: i64, lines: &str) {
+        let dir = self.dir.display();
+        let text = format!(
+            "dataDir={dir}\ntickTime=1000\ninitLimit=10\nsyncLimit=5\nadmin.enableServer=false\n{lines}"
+        );
+        fs::write(self.config(), text).unwrap();
+        fs::write(self.dir.join("myid"), format!("{id}\n")).unwrap();
+    }
+
+    fn run(&mut self, mut command: Command) {
+        let log = File::options().create(true).append(true).open(self.dir.with_extension("log")).unwrap();
+        let command = command.current_dir(&self.dir).stdin(Stdio::null());
+        self.child = Some(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    }
+
+    fn run_zabra(&mut self, config: &Path) {
+        let mut command = zabra(&["server"]);
+        command.arg(config);
+        self.run(command);
+    }
+
+    fn run_genuine(&mut self, genuine: &Genuine) {
+        let mut command = genuine.java(128);
+        command.arg(SUPER).arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(self.config());
+        self.run(command);
+    }
+
+    /// Starts a new server that knows the address of a member and nothing else, but for ports that are free here.
+    fn join(&mut self, member: &Self, options: &[&str]) {
+        let mut command = self.joining(member);
+        command.args(options);
+        self.run(command);
+    }
+
+    /// The command that starts this server as a new one beside `member`.
+    fn joining(&self, member: &Self) -> Command {
+        let (quorum, election) = (free_port().unwrap(), free_port().unwrap());
+        let mut command = zabra(&["server", "--join", &member.at(), "--port", &self.clients.to_string()]);
+        command.args(["--address", &format!("127.0.0.1:{quorum}:{election}"), "--data"]).arg(&self.dir);
+        command
+    }
+
+    fn kill(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+
+    fn mode(&self) -> Option<String> {
+        let told = four_letter(self.addr(), "srvr", PATIENCE).ok()?;
+        told.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
+    }
+
+    /// Waits until it serves.
+    fn serves(&self) {
+        eventually(self, || self.mode().is_some());
+    }
+
+    fn write(&self, path: &str) {
+        let reply = self.client().call(&RawRequest::create(path, b"kept", 0)).unwrap();
+        assert_eq!(reply.err, 0, "{path}");
+    }
+
+    fn has(&self, path: &str) -> bool {
+        let mut client = self.client();
+        assert_eq!(client.call(&RawRequest::path(OpCode::Sync, "/")).unwrap().err, 0);
+        let reply = client.call(&RawRequest::read(OpCode::GetData, path, false)).unwrap();
+        matches!(reply.body, Body::DataStat(..))
+    }
+
+    fn client(&self) -> RawClient {
+        let begun = Instant::now();
+        loop {
+            match RawClient::connect(self.addr(), 10_000) {
+                Ok((client, _)) => return client,
+                Err(_) if begun.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(50)),
+                Err(error) => panic!("{error}\n{}", self.log()),
+            }
+        }
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.dir.with_extension("log")).unwrap_or_default()
+    }
+}
+
+fn eventually(server: &Server, mut is_so: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_so() {
+        assert!(begun.elapsed() < PATIENCE, "it never came to that\n{}", server.log());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn zabra(arguments: &[&str]) -> Command {
+    let mut command = Command::new(crate::zabra_bin());
+    command.args(arguments).stdin(Stdio::null()).env("SERVER_JVMFLAGS", SUPER).env("ZABRA_AUTH", SUPER_AUTH);
+    command
+}
+
+fn ensemble(arguments: &[&str]) -> Output {
+    let mut command = zabra(&["ensemble"]);
+    command.args(arguments).output().unwrap()
+}
+
+fn said(output: &Output) -> String {
+    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+}
+
+/// Carries a change out and returns the members.
+fn change(arguments: &[&str], at: &Server) -> Value {
+    let output = ensemble(&[arguments, &["--yes", "--json", "-s", &at.at()]].concat());
+    assert!(output.status.success(), "{arguments:?}: {}", said(&output));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+/// The ids of those who vote.
+fn voters(at: &Server) -> Vec<i64> {
+    let output = ensemble(&["plan", "--json", "-s", &at.at()]);
+    let Ok(members) = serde_json::from_slice::<Value>(&output.stdout) else { return Vec::new() };
+    ids(&members)
+}
+
+fn ids(members: &Value) -> Vec<i64> {
+    let servers = members["servers"].as_array().unwrap().iter();
+    servers.filter(|server| server["votes"] == true).map(|server| server["id"].as_i64().unwrap()).collect()
+}
+
+/// A server that is alone, and lets others join.
+fn first(root: &TempDir) -> Server {
+    let server = Server::new(root, "first");
+    let (quorum, election) = (free_port().unwrap(), free_port().unwrap());
+    server.configure(
+        1,
+        &format!(
+            "reconfigEnabled=true\nstandaloneEnabled=false\nserver.1=127.0.0.1:{quorum}:{election};{}\n",
+            server.at()
+        ),
+    );
+    server
+}
+
+/// Grown from one to three, one replaced, one lost, and shrunk again.
+fn come_and_go(root: &TempDir, mut one: Server) {
+    one.serves();
+    one.write("/before");
+    let [mut two, mut three, mut four] = ["two", "three", "four"].map(|name| Server::new(root, name));
+    // They would take any ids.
+    for (id, server) in (2..).zip([&two, &three, &four]) {
+        fs::write(server.dir.join("myid"), id.to_string()).unwrap();
+    }
+    two.join(&one, &[]);
+    eventually(&two, || voters(&one) == [1, 2]);
+    three.join(&one, &[]);
+    eventually(&three, || voters(&one) == [1, 2, 3]);
+    // One without the right to it follows, and tells what those who have it can do.
+    four.join(&two, &["--auth", "digest:super:guess"]);
+    eventually(&four, || four.log().contains("Who may change that: zabra ensemble add"));
+    assert!(four.has("/before"));
+    assert_eq!(voters(&one), [1, 2, 3]);
+    let line = fs::read_to_string(four.dir.join("joining")).unwrap();
+    assert_eq!(ids(&change(&["replace", "1", line.trim()], &two)), [2, 3, 4]);
+    eventually(&four, || !four.dir.join("joining").exists());
+    one.kill();
+    four.write("/after");
+
+    let mut stranger =
+        zabra(&["ensemble", "remove", "2", "--yes", "--auth", "digest:super:guess", "-s", &four.at()]);
+    let refused = stranger.output().unwrap();
+    assert!(said(&refused).contains("only who may write /zookeeper/config"), "{}", said(&refused));
+    three.kill();
+    let refused = ensemble(&["remove", "2", "--yes", "-s", &four.at()]);
+    assert!(
+        said(&refused).contains("that would stop the ensemble") && !refused.status.success(),
+        "{}",
+        said(&refused)
+    );
+    assert_eq!(voters(&four), [2, 3, 4]);
+    assert_eq!(ids(&change(&["remove", "3"], &four)), [2, 4]);
+    assert_eq!(ids(&change(&["remove", "2"], &four)), [4]);
+    two.kill();
+    assert!(four.has("/before") && four.has("/after"));
+    // Nothing is left to do for a command that is given again.
+    assert_eq!(ids(&change(&["remove", "2"], &four)), [4]);
+    // The same command line starts the member that it made, also one that was not told yet that it is one, and whoever else is gone.
+    let port = four.clients;
+    four.kill();
+    fs::rename(four.dir.join("joined"), four.dir.join("joining")).unwrap();
+    four.join(&one, &[]);
+    assert_eq!(four.clients, port);
+    eventually(&four, || four.mode().as_deref() == Some("leader"));
+    assert!(four.has("/after"));
+    eventually(&four, || four.dir.join("joined").exists());
+    // The data of one ensemble does not get into another.
+    let mut stray = Server::new(root, "stray");
+    fs::create_dir(stray.dir.join("version-2")).unwrap();
+    fs::write(stray.dir.join("version-2/log.1"), "").unwrap();
+    stray.join(&four, &[]);
+    assert!(!stray.child.take().unwrap().wait().unwrap().success());
+    assert!(stray.log().contains("move it away"), "{}", stray.log());
+}
+
+#[test]
+fn members_come_and_go() {
+    let root = TempDir::new().unwrap();
+    let mut one = first(&root);
+    let config = one.config();
+    one.run_zabra(&config);
+    come_and_go(&root, one);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn members_come_to_a_genuine_server_and_take_over() {
+    let genuine = Genuine::require();
+    let root = TempDir::new().unwrap();
+    let mut one = first(&root);
+    one.run_genuine(&genuine);
+    come_and_go(&root, one);
+}
+
+#[test]
+fn an_observer_is_promoted_and_a_command_that_was_killed_goes_on() {
+    let root = TempDir::new().unwrap();
+    let mut one = first(&root);
+    let known = fs::read_to_string(one.config()).unwrap();
+    let known = &known[known.find("reconfigEnabled").unwrap()..];
+    one.run_zabra(&one.config());
+    one.serves();
+    let members = || said(&zabra(&["shell", "-s", &one.at(), "config"]).output().unwrap());
+    let [mut two, mut three] = ["two", "three"].map(|name| Server::new(&root, name));
+    fs::write(two.dir.join("myid"), "2").unwrap();
+    two.join(&one, &["--observer"]);
+    eventually(&two, || members().contains("server.2=") && two.mode().as_deref() == Some("observer"));
+    assert_eq!(ids(&change(&["promote", "2"], &one)), [1, 2]);
+    eventually(&two, || two.mode().as_deref() == Some("follower"));
+
+    // The command is killed while it waits for a server that does not run yet.
+    let line = format!("3=127.0.0.1:{}:{};{}", free_port().unwrap(), free_port().unwrap(), three.at());
+    let mut command = Server::new(&root, "command");
+    command.run(zabra(&["ensemble", "add", &line, "--yes", "-s", &one.at()]));
+    eventually(&command, || members().contains("server.3="));
+    command.kill();
+    three.configure(3, &format!("{known}server.{}\n", line.replace(';', ":observer;")));
+    three.run_zabra(&three.config());
+    three.serves();
+    assert_eq!(ids(&change(&["add", &line], &one)), [1, 2, 3]);
+}
+
+#[test]
+fn a_server_that_is_removed_while_it_joins_stays_out() {
+    let root = TempDir::new().unwrap();
+    let mut one = first(&root);
+    one.run_zabra(&one.config());
+    one.serves();
+    let mut two = Server::new(&root, "two");
+    fs::write(two.dir.join("myid"), "2").unwrap();
+    two.join(&one, &[]);
+    eventually(&two, || two.dir.join("joined").exists());
+    let members = || said(&zabra(&["shell", "-s", &one.at(), "config"]).output().unwrap());
+    // It never catches up, as it asks for a proof that the leader does not have.
+    let mut three = Server::new(&root, "three");
+    three.configure(3, "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\n");
+    let logins = root.path().join("jaas.conf");
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    let text = format!(
+        "QuorumServer {{ {module} user_a=\"b\"; }};\nQuorumLearner {{ {module} username=\"a\" password=\"b\"; }};\n"
+    );
+    fs::write(&logins, text).unwrap();
+    let mut command = three.joining(&one);
+    command.env("SERVER_JVMFLAGS", format!("-Djava.security.auth.login.config={}", logins.display()));
+    three.run(command);
+    eventually(&three, || three.log().contains("waiting until server 3 has caught up"));
+    assert!(members().contains("server.3="));
+    change(&["remove", "3"], &one);
+    eventually(&three, || three.log().contains("somebody has taken server 3 out of the members"));
+    let members = members();
+    assert!(members.contains("server.2=") && !members.contains("server.3="), "{members}");
+}
+
+#[test]
+fn a_server_that_ends_when_it_is_listed_goes_on_with_the_same_command() {
+    let root = TempDir::new().unwrap();
+    let mut one = first(&root);
+    one.run_zabra(&one.config());
+    one.serves();
+    let mut two = Server::new(&root, "two");
+    let mut command = two.joining(&one);
+    // It asks for its place, and cannot write its number.
+    let obstacle = two.dir.join("myid.new");
+    fs::create_dir(&obstacle).unwrap();
+    let ended = said(&command.output().unwrap());
+    assert!(ended.contains("joins as an observer") && ended.contains("cannot use"), "{ended}");
+    fs::remove_dir(obstacle).unwrap();
+    two.run(command);
+    eventually(&two, || voters(&one).len() == 2);
+}
+
+#[test]
+fn a_server_whose_request_was_lost_is_as_new_as_before() {
+    let root = TempDir::new().unwrap();
+    let mut one = first(&root);
+    one.run_zabra(&one.config());
+    one.serves();
+    let mut two = Server::new(&root, "two");
+    // A member has the port for which it has asked.
+    fs::write(two.dir.join("joining"), format!("server.7=127.0.0.1:{}:1\n", one.clients)).unwrap();
+    let foreign = two.dir.join("version-2");
+    fs::create_dir(&foreign).unwrap();
+    fs::write(foreign.join("log.1"), "").unwrap();
+    two.join(&one, &[]);
+    eventually(&two, || two.log().contains("move it away"));
+    two.kill();
+    fs::remove_dir_all(foreign).unwrap();
+    two.join(&one, &[]);
+    eventually(&two, || voters(&one).len() == 2);
+}
+
+#[test]
+fn a_server_asks_for_no_port_that_a_member_has() {
+    let root = TempDir::new().unwrap();
+    let mut one = first(&root);
+    one.run_zabra(&one.config());
+    one.serves();
+    let mut two = Server::new(&root, "two");
+    two.clients = one.clients;
+    let refused = said(&two.joining(&one).output().unwrap());
+    assert!(refused.contains("server 1 is a member at this address"), "{refused}");
+    assert!(!two.dir.join("joining").exists());
+}
+
+#[test]
+fn a_server_that_is_not_there_gets_no_vote_by_the_port_of_another() {
+    let root = TempDir::new().unwrap();
+    let mut one = Server::new(&root, "one");
+    let between = || format!("127.0.0.1:{}:{}", free_port().unwrap(), free_port().unwrap());
+    one.configure(
+        1,
+        &format!("reconfigEnabled=true\nstandaloneEnabled=false\nserver.1={};{}\n", between(), one.at()),
+    );
+    one.run_zabra(&one.config());
+    one.serves();
+    let line = format!("7={};{}", between(), one.at());
+    let refused = ensemble(&["add", &line, "--yes", "--wait", "1", "-s", &one.at()]);
+    assert!(said(&refused).contains("a server with another id answers there"), "{}", said(&refused));
+}
+
+/// Without reconfiguration it is told what to write where, and in which order to restart.
+#[test]
+fn fixed_members_are_changed_by_restarts() {
+    let root = TempDir::new().unwrap();
+    let [mut one, mut two] = ["one", "two"].map(|name| Server::new(&root, name));
+    start_fixed(&mut [&mut one, &mut two]);
+    let refused = ensemble(&["add", "3=zoo3", "--yes", "-s", &one.at()]);
+    assert!(
+        said(&refused).contains("reconfigEnabled=true") && !refused.status.success(),
+        "{}",
+        said(&refused)
+    );
+    let plan = said(&ensemble(&["plan", "add", "3=zoo3", "-s", &one.at()]));
+    assert!(plan.contains("server.3=zoo3:2888:3888:participant;0.0.0.0:2181"), "{plan}");
+    let last = plan.lines().rfind(|line| line.contains(", then server")).unwrap();
+    assert!(last.ends_with("the leader)"), "{plan}");
+}
+
+fn start_fixed(servers: &mut [&mut Server]) {
+    let line = |server: &Server| {
+        format!("127.0.0.1:{}:{};{}", free_port().unwrap(), free_port().unwrap(), server.at())
+    };
+    let lines: String =
+        (1..).zip(&*servers).map(|(id, server)| format!("server.{id}={}\n", line(server))).collect();
+    for (id, server) in (1..).zip(servers.iter_mut()) {
+        server.configure(id, &lines);
+        let config = server.config();
+        server.run_zabra(&config);
+    }
+    for server in servers {
+        server.serves();
+    }
+}
+
+/// A copy of a directory that the genuine server wrote, with only its oldest snapshot, so that all logs count.
+fn survivor(root: &TempDir, name: &str, id: i64) -> PathBuf {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/fixtures/datadir-plain/version-2");
+    let dir = root.path().join(name);
+    fs::create_dir_all(dir.join("version-2")).unwrap();
+    fs::write(dir.join("myid"), id.to_string()).unwrap();
+    for entry in fs::read_dir(source).unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        if !name.starts_with("snapshot.") || name == "snapshot.0" {
+            fs::copy(entry.path(), dir.join("version-2").join(name)).unwrap();
+        }
+    }
+    dir
+}
+
+#[test]
+fn the_best_is_taken_and_damage_is_cut_off_in_the_copy() {
+    let root = TempDir::new().unwrap();
+    let (whole, damaged) = (survivor(&root, "whole", 1), survivor(&root, "damaged", 2));
+    let mut logs: Vec<_> =
+        fs::read_dir(damaged.join("version-2")).unwrap().map(|entry| entry.unwrap().path()).collect();
+    logs.retain(|path| path.file_name().unwrap().to_str().unwrap().starts_with("log."));
+    logs.sort();
+    let mut bytes = fs::read(&logs[0]).unwrap();
+    // In the middle of the second transaction.
+    let first_len = u32::from_be_bytes(bytes[24..28].try_into().unwrap()) as usize;
+    bytes[16 + 12 + first_len + 1 + 12 + 20] ^= 1;
+    fs::write(&logs[0], &bytes).unwrap();
+
+    let recover = |arguments: &[&Path], options: &[&str]| {
+        let mut command = zabra(&["ensemble", "recover", "--json"]);
+        let output = command.args(arguments).args(options).output().unwrap();
+        assert!(output.status.success(), "{}", said(&output));
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()
+    };
+    let told = recover(&[&damaged, &whole], &[]);
+    let survivors = told["survivors"].as_array().unwrap();
+    assert_eq!(
+        (&survivors[0]["state"], &survivors[0]["best"]),
+        (&"damaged after that".into(), &false.into())
+    );
+    assert_eq!((&survivors[1]["state"], &survivors[1]["best"]), (&"whole".into(), &true.into()));
+
+    let new = root.path().join("new");
+    let options = ["--to", new.to_str().unwrap(), "--address", "127.0.0.1:1:2"];
+    let told = recover(&[&damaged], &options);
+    assert_eq!(told["server"]["last_zxid"], told["survivors"][0]["last_zxid"]);
+    assert!(told["missing"].as_str().unwrap().contains("what followed is lost"), "{told}");
+    assert_eq!(fs::read(&logs[0]).unwrap(), bytes, "the original stays as it is");
+    assert_ne!(fs::read_to_string(new.join("myid")).unwrap(), "2\n", "an id that no old server has");
+
+    let refused = |place: &Path, name: &str| {
+        let to = root.path().join(name);
+        let mut command = zabra(&["ensemble", "recover", "--address", "127.0.0.1:1:2"]);
+        let output = command.arg(place).arg("--to").arg(&to).output().unwrap();
+        assert!(!output.status.success() && !to.exists(), "{}", said(&output));
+        said(&output)
+    };
+    let again = refused(&damaged, "again");
+    assert!(again.contains("was recovered into") && again.contains("Start that one"), "{again}");
+    // As it looks when dataLogDir is elsewhere.
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/fixtures/datadir-plain/version-2");
+    let first = survivor(&root, "first", 3);
+    for entry in fs::read_dir(first.join("version-2")).unwrap().map(Result::unwrap) {
+        if entry.file_name().to_str().unwrap().starts_with("log.") {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    assert!(
+        refused(&first, "empty").contains("no logs"),
+        "the snapshot of the first start passed for all data"
+    );
+    let snapshots = root.path().join("snapshots");
+    fs::create_dir_all(snapshots.join("version-2")).unwrap();
+    for entry in fs::read_dir(source).unwrap().map(Result::unwrap) {
+        if entry.file_name().to_str().unwrap().starts_with("snapshot.") {
+            fs::copy(entry.path(), snapshots.join("version-2").join(entry.file_name())).unwrap();
+        }
+    }
+    let alone = refused(&snapshots, "alone");
+    assert!(alone.contains("there are snapshots, but no logs"), "{alone}");
+}
+
+#[test]
+fn the_lost_do_not_come_back_into_a_recovered_ensemble() {
+    lost_servers_return_after_recovery(None);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn a_lost_zookeeper_server_does_not_come_back_into_a_recovered_ensemble() {
+    lost_servers_return_after_recovery(Some(&Genuine::require()));
+}
+
+/// Two of three servers are lost, and return after the third was recovered into a new ensemble. With `zookeeper`, one of the
+/// two returns as a ZooKeeper server.
+fn lost_servers_return_after_recovery(zookeeper: Option<&Genuine>) {
+    let root = TempDir::new().unwrap();
+    let [mut one, mut two, mut three] = ["one", "two", "three"].map(|name| Server::new(&root, name));
+    start_fixed(&mut [&mut one, &mut two, &mut three]);
+    one.write("/old");
+    assert!(one.has("/old"));
+    let new = root.path().join("new");
+    let recover = |one: &Server| {
+        ensemble(&["recover", one.config().to_str().unwrap(), "--to", new.to_str().unwrap(), "--json"])
+    };
+    let refused = recover(&one);
+    assert!(said(&refused).contains("stop it first") && !new.exists(), "{}", said(&refused));
+    one.kill();
+    two.serves();
+    let refused = recover(&one);
+    assert!(said(&refused).contains("the ensemble is not lost") && !new.exists(), "{}", said(&refused));
+    [&mut two, &mut three].into_iter().for_each(Server::kill);
+
+    let output = recover(&one);
+    assert!(output.status.success(), "{}", said(&output));
+    let told: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(told["missing"].as_str().unwrap().contains("Servers 2 and 3 were a majority"), "{told}");
+    assert_eq!(told["server"]["clients"].as_str(), Some(&*one.at()));
+    assert!(told["server"]["id"].as_i64().unwrap() > 3);
+    let settings = fs::read_to_string(new.join("zoo.cfg")).unwrap();
+    assert!(settings.contains("tickTime=1000\n") && settings.matches("server.").count() == 1, "{settings}");
+    // The old server does not start any more.
+    let config = one.config();
+    one.run_zabra(&config);
+    assert!(!one.child.take().unwrap().wait().unwrap().success());
+    assert!(one.log().contains("was recovered into"), "{}", one.log());
+
+    // The new one is where clients knew the old one.
+    one.run_zabra(&new.join("zoo.cfg"));
+    eventually(&one, || one.mode().as_deref() == Some("leader"));
+    assert!(one.has("/old"));
+    one.write("/new");
+    let seen = four_letter(one.addr(), "srvr", PATIENCE).unwrap();
+    let seen = seen.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).unwrap().to_owned();
+    let seen = Zxid::from_raw(i64::from_str_radix(&seen, 16).unwrap());
+
+    // Both old ones are a majority of the old ensemble. One of them may be genuine.
+    let config = two.config();
+    two.run_zabra(&config);
+    match zookeeper {
+        Some(zookeeper) => three.run_genuine(zookeeper),
+        None => {
+            let config = three.config();
+            three.run_zabra(&config);
+        }
+    }
+    two.serves();
+    three.serves();
+    for old in [&two, &three] {
+        assert!(old.has("/old") && !old.has("/new"), "they are another ensemble");
+        let mut client = RawClient::open(old.addr()).unwrap();
+        client.send_connect(&ConnectRequest { last_zxid_seen: seen, ..new_session_request(10_000) }).unwrap();
+        assert_eq!(
+            client.receive(PATIENCE).unwrap(),
+            Received::Closed,
+            "a client of the new ensemble is turned away"
+        );
+    }
+    assert!(one.has("/new") && one.mode().as_deref() == Some("leader"), "nothing was taken back");
+}

@@ -1,0 +1,129 @@
+//! Followers that serve observers (`observerMasterPort`).
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use zabra_client::CreateMode;
+use zabra_proto::OpCode;
+use zabra_testkit::{Ensemble, EnsembleSpec, Genuine, JvmOptions, RawClient, RawRequest, free_port};
+use zabra_types::SessionId;
+
+use crate::members::PATIENCE;
+use crate::members::rig::{connect, has, set_address, start, voters, wait_for_metric, write};
+
+const TLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/tests/fixtures");
+
+/// Server N is at 127.0.0.N, as all have the same port for observers.
+fn create(spec: EnsembleSpec, port: u16) -> Ensemble {
+    let mut ensemble = spec.with("observerMasterPort", &port.to_string()).create().unwrap();
+    for id in ensemble.members().map(|member| member.id()).collect::<Vec<_>>() {
+        let member = ensemble.member(id);
+        let address = member.address(member.quorum_port(), member.election_port());
+        set_address(&mut ensemble, id, &address.replace("127.0.0.1", &format!("127.0.0.{id}")));
+    }
+    ensemble
+}
+
+/// Observers 4 and 5 are with `master`, and one session writes, syncs and reads at each of the three in turn.
+fn expect_service(ensemble: &Ensemble, leader: u8, master: u8) {
+    wait_for_metric(ensemble.server(leader), "server_state", "leader");
+    wait_for_metric(ensemble.server(master), "synced_observers", 2);
+    wait_for_metric(ensemble.server(leader), "synced_observers", 0);
+    for observer in [4, 5] {
+        wait_for_metric(ensemble.server(observer), "observer_master_id", master);
+    }
+    let mut last = format!("/by-{master}-of-{leader}");
+    write(ensemble.server(4), &last);
+    let (_, session) = RawClient::connect(ensemble.server(5).addr(), 120_000).unwrap();
+    for id in [4, master, 5] {
+        let (at, number) = (ensemble.server(id).addr(), SessionId::from_raw(session.session));
+        let (mut client, _) = RawClient::renew(at, 120_000, number, &session.password).unwrap();
+        let (sync, read) =
+            (RawRequest::path(OpCode::Sync, "/"), RawRequest::read(OpCode::Exists, &*last, false));
+        last = format!("{last}/{id}");
+        for request in [sync, read, RawRequest::create(&*last, b"", 0)] {
+            assert_eq!(client.call(&request).unwrap().err, 0, "{request:?} at {id}");
+        }
+    }
+}
+
+/// Voter 2 and observer 5 are genuine. All speak TLS and log in.
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn followers_and_observers_of_both_kinds_work_together() {
+    let genuine = Genuine::require();
+    let mut jaas = tempfile::NamedTempFile::new().unwrap();
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    writeln!(jaas, r#"QuorumServer {{ {module} user_servers="secret"; }};"#).unwrap();
+    writeln!(jaas, r#"QuorumLearner {{ {module} username="servers" password="secret"; }};"#).unwrap();
+    let spec = voters(3)
+        .with_observers(2)
+        .with("sslQuorum", "true")
+        .with("ssl.quorum.keyStore.location", &format!("{TLS}/stores/plain.pem"))
+        .with("ssl.quorum.trustStore.location", &format!("{TLS}/certificates/ca.pem"))
+        .with("ssl.quorum.hostnameVerification", "false")
+        .with("quorum.auth.enableSasl", "true")
+        .with("quorum.auth.learnerRequireSasl", "true")
+        .with("quorum.auth.serverRequireSasl", "true")
+        .with_property("java.security.auth.login.config", jaas.path().to_str().unwrap())
+        .with_property("zookeeper.fips-mode", "false");
+    let mut ensemble = create(spec, free_port().unwrap());
+    for id in [2, 5] {
+        ensemble.member_mut(id).set_program(genuine.program(&JvmOptions::small()));
+    }
+    start(&mut ensemble, &[1, 3]);
+    write(ensemble.server(3), "/first");
+    start(&mut ensemble, &[4, 5]);
+    expect_service(&ensemble, 3, 1);
+
+    start(&mut ensemble, &[2]);
+    ensemble.server_mut(1).kill().unwrap();
+    expect_service(&ensemble, 3, 2);
+
+    // The genuine voter knows more, and so it leads. Observers get a whole database this time.
+    ensemble.server_mut(3).kill().unwrap();
+    ensemble.server_mut(1).spec_mut().properties.insert("zookeeper.forceSnapshotSync".into(), "true".into());
+    start(&mut ensemble, &[1]);
+    expect_service(&ensemble, 2, 1);
+    assert!(has(ensemble.server(4), "/first") && has(ensemble.server(5), "/first"));
+
+    // The leader hears of a session that only pings an observer.
+    let idle = connect(ensemble.server(5), Duration::from_secs(12));
+    idle.create("/idle", "").mode(CreateMode::Ephemeral).idempotent().wait().unwrap();
+    std::thread::sleep(Duration::from_secs(14));
+    assert!(has(ensemble.server(1), "/idle"));
+}
+
+#[test]
+fn an_observer_that_no_follower_serves_goes_to_the_leader() {
+    let mut ensemble = create(voters(2).with_observers(1), free_port().unwrap());
+    ensemble.server_mut(1).spec_mut().config.remove("observerMasterPort");
+    let observer = &mut ensemble.server_mut(3).spec_mut().config;
+    observer.insert("syncLimit".into(), "6".into());
+    observer.insert("observer.reconnectDelayMs".into(), "200".into());
+    start(&mut ensemble, &[1, 2, 3]);
+    wait_for_metric(ensemble.server(3), "observer_master_id", 2);
+    write(ensemble.server(3), "/served");
+}
+
+#[test]
+fn only_a_follower_has_the_port_and_only_for_observers() {
+    let port = free_port().unwrap();
+    let mut ensemble = create(voters(2).with_observers(1), port);
+    start(&mut ensemble, &[1, 2, 3]);
+    wait_for_metric(ensemble.server(3), "observer_master_id", 1);
+    for other in ["127.0.0.2", "127.0.0.3"] {
+        assert_eq!(TcpStream::connect((other, port)).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+    }
+    // The kind, zxid 0, twelve bytes of data (server 9, the version of the protocol), no identities.
+    let is_answered = |kind: i32| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all(&[kind, 0, 0, 12, 0, 9, 0x10000, -1].map(i32::to_be_bytes).concat()).unwrap();
+        stream.read(&mut [0]).unwrap() > 0
+    };
+    assert!(is_answered(16), "OBSERVERINFO");
+    assert!(!is_answered(11), "FOLLOWERINFO");
+    write(ensemble.server(3), "/served");
+}

@@ -1,0 +1,95 @@
+//! Two voters, of which an oracle lets one go on alone (`oraclePath`).
+
+use std::fs;
+
+use zabra_testkit::{Ensemble, Genuine, JvmOptions};
+
+use crate::members::PATIENCE;
+use crate::members::rig::{connect, has, set_address, start, voters, wait_for_metric, wait_until, write};
+
+fn pair() -> Ensemble {
+    let mut ensemble = voters(2).create().unwrap();
+    for member in ensemble.members_mut() {
+        let file = member.server().home().join("oracle").display().to_string();
+        member.server_mut().spec_mut().config.insert("oraclePath".into(), file);
+    }
+    ensemble
+}
+
+fn tell(ensemble: &Ensemble, id: u8, word: &str) {
+    fs::write(ensemble.server(id).home().join("oracle"), word).unwrap();
+}
+
+/// Server 1 is genuine. Each goes on without the other, and joins the other that did.
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn either_kind_goes_on_alone_and_the_other_comes_back() {
+    let genuine = Genuine::require();
+    let mut ensemble = pair();
+    ensemble.member_mut(1).set_program(genuine.program(&JvmOptions::small()));
+    tell(&ensemble, 1, "0");
+    tell(&ensemble, 2, "1\n");
+    start(&mut ensemble, &[2]);
+    write(ensemble.server(2), "/0");
+    start(&mut ensemble, &[1]);
+    assert!(has(ensemble.server(1), "/0"));
+    for (step, stays) in (1..).zip([1, 2]) {
+        let goes = 3 - stays;
+        tell(&ensemble, goes, "0");
+        tell(&ensemble, stays, "1");
+        ensemble.server_mut(goes).kill().unwrap();
+        wait_for_metric(ensemble.server(stays), "server_state", "leader");
+        write(ensemble.server(stays), &format!("/{step}"));
+        if goes == 2 {
+            start(&mut ensemble, &[goes]);
+        }
+        assert!((0..=step).all(|step| has(ensemble.server(2), &format!("/{step}"))));
+    }
+}
+
+#[test]
+fn a_server_that_is_alone_serves_as_long_as_the_oracle_says_so() {
+    let mut ensemble = pair();
+    // Together they need no oracle.
+    start(&mut ensemble, &[1, 2]);
+    write(ensemble.server(1), "/together");
+    ensemble.server_mut(1).kill().unwrap();
+    let server = ensemble.server(2);
+    wait_until(server, "it does not serve without the file", |server| server.mode().is_none());
+    wait_until(server, "it says why", |server| server.log_tail(200).contains("cannot read oraclePath"));
+    for (step, no) in ["0", "", "yes"].into_iter().enumerate() {
+        tell(&ensemble, 2, "1");
+        write(server, &format!("/alone-{step}"));
+        tell(&ensemble, 2, no);
+        wait_until(server, "it does not serve", |server| server.mode().is_none());
+    }
+    start(&mut ensemble, &[1]);
+    assert!(has(ensemble.server(1), "/together") && has(ensemble.server(1), "/alone-2"));
+}
+
+#[test]
+fn a_leader_goes_on_in_its_epoch_and_removes_the_voter_that_it_lost() {
+    let mut ensemble = pair();
+    for id in [1, 2] {
+        let member = ensemble.member(id);
+        let line = format!(
+            "{};{}",
+            member.address(member.quorum_port(), member.election_port()),
+            member.server().addr()
+        );
+        set_address(&mut ensemble, id, &line);
+        let keys = [("reconfigEnabled", "true"), ("standaloneEnabled", "false"), ("skipACL", "yes")];
+        ensemble.server_mut(id).spec_mut().config.extend(keys.map(|(key, value)| (key.into(), value.into())));
+    }
+    tell(&ensemble, 2, "1");
+    start(&mut ensemble, &[2]);
+    start(&mut ensemble, &[1]);
+    let client = connect(ensemble.server(2), PATIENCE);
+    let epoch = || client.set("/", "").idempotent().wait().unwrap().mzxid >> 32;
+    let before = epoch();
+    ensemble.server_mut(1).kill().unwrap();
+    assert_eq!(epoch(), before);
+    client.reconfig().leaving("1").wait().unwrap();
+    tell(&ensemble, 2, "0");
+    assert_eq!(epoch(), before);
+}

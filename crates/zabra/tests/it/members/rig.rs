@@ -1,0 +1,60 @@
+//! Ensembles of both kinds of servers whose members do not change.
+
+use std::time::{Duration, Instant};
+
+use zabra_client::RetryPolicy;
+use zabra_client::blocking::Client;
+use zabra_testkit::{Ensemble, EnsembleSpec, Program, ServerProcess, ServerSpec, four_letter};
+
+use crate::members::PATIENCE;
+
+/// So many voters of ours, with limits that a busy machine keeps.
+pub(crate) fn voters(count: u8) -> EnsembleSpec {
+    let zabra = Program::Native(vec![crate::zabra_bin().into(), "server".into()]);
+    let spec = EnsembleSpec::new(ServerSpec::new(zabra), count).with("tickTime", "500");
+    spec.with("initLimit", "120").with("syncLimit", "60").with("maxSessionTimeout", "120000")
+}
+
+/// Starts these servers and waits until they serve.
+pub(crate) fn start(ensemble: &mut Ensemble, ids: &[u8]) {
+    ids.iter().for_each(|id| ensemble.server_mut(*id).spawn().unwrap());
+    ids.iter().for_each(|id| ensemble.server_mut(*id).wait_serving().unwrap());
+}
+
+/// Gives a server this line in the lists of all.
+pub(crate) fn set_address(ensemble: &mut Ensemble, id: u8, address: &str) {
+    ensemble.members_mut().for_each(|member| member.set_address_of(id, address));
+}
+
+/// A client of one server, whose requests outlive elections.
+pub(crate) fn connect(server: &ServerProcess, session_timeout: Duration) -> Client {
+    let again = RetryPolicy::forever(Duration::from_millis(50)).within(PATIENCE);
+    let builder = Client::builder().retry(again).session_timeout(session_timeout).connect_within(PATIENCE);
+    builder.connect_blocking(&server.addr().to_string()).unwrap()
+}
+
+pub(crate) fn write(server: &ServerProcess, path: &str) {
+    connect(server, PATIENCE).create(path, "kept").idempotent().wait().unwrap();
+}
+
+pub(crate) fn has(server: &ServerProcess, path: &str) -> bool {
+    let client = connect(server, PATIENCE);
+    client.sync("/").wait().unwrap();
+    client.exists(path).wait().unwrap().is_some()
+}
+
+pub(crate) fn wait_until(server: &ServerProcess, what: &str, is_so: impl Fn(&ServerProcess) -> bool) {
+    let begun = Instant::now();
+    while !is_so(server) {
+        assert!(begun.elapsed() < PATIENCE, "it never came to this: {what}\n{}", server.log_tail(60));
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Waits until `mntr` tells this value.
+pub(crate) fn wait_for_metric(server: &ServerProcess, name: &str, value: impl ToString) {
+    let wanted = format!("zk_{name}\t{}", value.to_string());
+    wait_until(server, &wanted, |server| {
+        four_letter(server.addr(), "mntr", PATIENCE).is_ok_and(|told| told.lines().any(|line| line == wanted))
+    });
+}

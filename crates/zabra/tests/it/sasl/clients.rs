@@ -1,0 +1,340 @@
+//! Clients that log in by SASL (DIGEST-MD5), to the genuine server and to ours, with the same JAAS file.
+
+use std::io::{ErrorKind, Write};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use zabra_auth::sasl::digest_md5::{ClientLogin, Service};
+use zabra_client::sasl::DigestMd5;
+use zabra_client::{Acl, Client, Error, Perms};
+use zabra_proto::{AclEntry, OpCode};
+use zabra_testkit::{
+    Body, Genuine, JvmOptions, Program, RawClient, RawRequest, ServerProcess, ServerSpec, free_port,
+};
+
+use crate::sasl::zabra;
+
+const PROVIDER: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+
+const USERS: &str = r#"
+// One user has a password that needs escapes, another one that a flag gives.
+Server {
+    org.apache.zookeeper.server.auth.DigestLoginModule required
+    user_bob="se\"cret" user_root="r" /* everything */ user_super="\163" user_flo="${flo.password}${flo.more}" also_user_root="r2" also_user_eve="";
+};
+"#;
+
+/// A server with these users and settings; `root` is a super user.
+fn start(program: Program, folder: &Path, settings: &[(&str, &str)]) -> ServerProcess {
+    let file = folder.join("jaas.conf");
+    std::fs::write(&file, USERS).unwrap();
+    let spec = ServerSpec::new(program)
+        .with("authProvider.1", PROVIDER)
+        .with("superUser", "root")
+        .with_property("flo.password", "by")
+        .with_property("flo.more", "flags")
+        .with_property("java.security.auth.login.config", file.to_str().unwrap());
+    settings.iter().fold(spec, |spec, (key, value)| spec.with(key, value)).start().unwrap()
+}
+
+/// What a server says to a request, without what differs from time to time.
+fn told(zk: &mut RawClient, request: &RawRequest) -> String {
+    match zk.call(request) {
+        Ok(reply) => match reply.body {
+            Body::Token(token) => {
+                let text = token.0.as_deref().map(String::from_utf8_lossy);
+                let nonce = |text: &str| text.split("nonce=\"").nth(1)?.split('"').next().map(str::to_owned);
+                let text = text.map(|text| match nonce(&text) {
+                    Some(nonce) => text.replace(&nonce, "N"),
+                    None => text.split('=').next().unwrap_or_default().to_owned(),
+                });
+                format!("{}: {text:?}", reply.err)
+            }
+            Body::Identities(Some(mut who)) => {
+                who.sort();
+                format!("{who:?}")
+            }
+            _ => format!("{} {:?}", reply.err, reply.rest),
+        },
+        Err(error) if error.kind() == ErrorKind::TimedOut => "nothing".to_owned(),
+        Err(_) => "the connection is closed".to_owned(),
+    }
+}
+
+/// Logs in, and asks for something afterwards.
+fn log_in(addr: SocketAddr, user: &str, password: &str) -> Vec<String> {
+    let (mut zk, _) = RawClient::connect(addr, 10_000).unwrap();
+    let challenge = zk.call(&RawRequest::sasl(Some(b""))).unwrap();
+    let Body::Token(challenge) = challenge.body else { panic!("no challenge: {challenge:?}") };
+    let mut login = ClientLogin::new(Service::Clients, user, password, "client".to_owned());
+    let answer = login.answer(&challenge.0.unwrap()).unwrap().unwrap();
+    let mut said = vec![told(&mut zk, &RawRequest::sasl(Some(&answer)))];
+    said.push(told(&mut zk, &RawRequest::bare(OpCode::WhoAmI)));
+    let acl = [AclEntry { perms: Perms::ALL, scheme: Some("sasl".into()), id: Some(user.into()) }];
+    let node = RawRequest::create_with(OpCode::Create, &*format!("/{user}"), Some(b""), Some(&acl), 0, 0);
+    said.push(told(&mut zk, &node));
+    said.extend(["/bob", "/root"].map(|path| told(&mut zk, &RawRequest::read(OpCode::GetData, path, false))));
+    // A login cannot be repeated.
+    said.push(told(&mut zk, &RawRequest::sasl(Some(b""))));
+    said.push(told(&mut zk, &RawRequest::bare(OpCode::WhoAmI)));
+    said
+}
+
+/// Everything that clients can do right and wrong, and what they are told.
+fn conversation(addr: SocketAddr) -> Vec<(&'static str, Vec<String>)> {
+    let alone = |requests: &[RawRequest]| {
+        let (mut zk, _) = RawClient::connect(addr, 10_000).unwrap();
+        requests.iter().map(|request| told(&mut zk, request)).collect()
+    };
+    let who = RawRequest::bare(OpCode::WhoAmI);
+    vec![
+        ("right", log_in(addr, "bob", "se\"cret")),
+        ("super user", log_in(addr, "root", "r")),
+        ("a user that every sasl entry lets in", log_in(addr, "super", "s")),
+        ("a password by flags", log_in(addr, "flo", "byflags")),
+        ("the names of the flags", log_in(addr, "flo", "${flo.password}${flo.more}")),
+        ("wrong password", log_in(addr, "bob", "secret")),
+        ("unknown user", log_in(addr, "eve", "")),
+        ("no login", alone(std::slice::from_ref(&who))),
+        ("a first token", alone(&[RawRequest::sasl(Some(b"x")), who.clone()])),
+        ("nonsense", alone(&[RawRequest::sasl(Some(b"")), RawRequest::sasl(Some(b"x")), who.clone()])),
+        ("by an auth packet", alone(&[RawRequest::auth("sasl", Some(b"bob"))])),
+    ]
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn clients_are_told_what_the_genuine_server_tells_them() {
+    let genuine = Genuine::require();
+    let settings: [&[(&str, &str)]; 3] =
+        [&[], &[("sessionRequireClientSASLAuth", "true")], &[("allowSaslFailedClients", "true")]];
+    for settings in settings {
+        let folder = tempfile::tempdir().unwrap();
+        let both = [genuine.program(&JvmOptions::small()), zabra()];
+        let [theirs, ours] = both.map(|program| {
+            let server = start(program, folder.path(), settings);
+            conversation(server.addr())
+        });
+        for (theirs, ours) in theirs.iter().zip(&ours) {
+            assert_eq!(theirs, ours, "{settings:?}");
+        }
+    }
+}
+
+/// The genuine command line client logs in with a `Client` section.
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn the_java_client_logs_in() {
+    let genuine = Genuine::require();
+    let folder = tempfile::tempdir().unwrap();
+    let server = start(zabra(), folder.path(), &[("sessionRequireClientSASLAuth", "true")]);
+    let file = folder.path().join("client.conf");
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
+    std::fs::write(
+        &file,
+        format!("Client {{ {module} required username=\"bob\" password=\"se\\\"cret\"; }};"),
+    )
+    .unwrap();
+    let mut shell = genuine.java(64);
+    let mut shell = shell
+        .arg(format!("-Djava.security.auth.login.config={}", file.display()))
+        .args(["-Dzookeeper.fips-mode=false", "org.apache.zookeeper.ZooKeeperMain"])
+        .args(["-server", &server.addr().to_string()])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let commands = "create /java x sasl:bob:cdrwa\nget /java\nwhoami\nquit\n";
+    shell.stdin.take().unwrap().write_all(commands.as_bytes()).unwrap();
+    let output = shell.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains("CONNECTED) 1] x\n") && said.contains("\nsasl: bob\n"), "{said}");
+}
+
+/// kazoo, with the package that it takes for SASL.
+#[test]
+#[ignore = "needs ZooKeeper and kazoo"]
+fn kazoo_logs_in() {
+    let genuine = Genuine::require();
+    let python = genuine.require_kazoo();
+    let folder = tempfile::tempdir().unwrap();
+    let server = start(zabra(), folder.path(), &[("sessionRequireClientSASLAuth", "true")]);
+    let program = "import sys\n\
+        from kazoo.client import KazooClient\n\
+        options = {'mechanism': 'DIGEST-MD5', 'username': 'bob', 'password': sys.argv[2]}\n\
+        zk = KazooClient(sys.argv[1], sasl_options=options)\n\
+        zk.start(20)\n\
+        print(zk.get_children('/'))\n\
+        zk.stop()\n";
+    let log_in = |password: &str| {
+        let addr = server.addr().to_string();
+        Command::new(&python).args(["-c", program, &addr, password]).output().unwrap()
+    };
+    let right = log_in("se\"cret");
+    let said = String::from_utf8_lossy(&right.stdout);
+    assert!(said.contains("zookeeper"), "{said}{}", String::from_utf8_lossy(&right.stderr));
+    assert!(!log_in("guess").status.success());
+}
+
+/// Our own client, and a user that is added while the server runs.
+#[test]
+fn users_are_known_as_soon_as_the_file_has_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = start(zabra(), folder.path(), &[("audit.enable", "true")]);
+    let connect = async |user, password| {
+        let client = Client::builder().connect_within(Duration::from_secs(20));
+        client.sasl(DigestMd5::new(user, password)).connect(&server.addr().to_string()).await
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.block_on(async {
+        let bob = connect("bob", "se\"cret").await.unwrap();
+        bob.create("/his", "x").acl([Acl::new(Perms::ALL, "sasl", "bob")]).await.unwrap();
+        assert!(matches!(connect("ann", "new").await, Err(Error::AuthFailed { .. })));
+        let log = server.log_tail(100);
+        for (user, result) in [("bob", "success"), ("ann", "failure")] {
+            assert!(
+                log.contains(&format!("user={user}\tip=127.0.0.1\toperation=login\tresult={result}")),
+                "{log}"
+            );
+        }
+        for password in ["r", "r2"] {
+            connect("root", password).await.unwrap().get("/his").await.unwrap();
+        }
+        assert!(matches!(connect("bob", "r2").await, Err(Error::AuthFailed { .. })));
+
+        let file = folder.path().join("jaas.conf");
+        std::fs::write(&file, USERS.replace("user_bob", "user_ann=\"new\" user_bob")).unwrap();
+        let ann = connect("ann", "new").await.unwrap();
+        assert!(ann.get("/his").await.unwrap_err().is_no_auth());
+        // Half a file is none: those who were known before stay.
+        for half in ["Server {", ""] {
+            std::fs::write(&file, half).unwrap();
+            connect("ann", "new").await.unwrap();
+        }
+        let log = server.log_tail(100);
+        assert!(
+            log.contains("what the JAAS file said before") && log.contains("JAAS file is empty"),
+            "{log}"
+        );
+    });
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn the_admin_server_tells_no_flag_that_the_file_names() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_port().unwrap().to_string());
+    let admin =
+        [("admin.enableServer", "true"), ("admin.serverAddress", "127.0.0.1"), ("admin.serverPort", &port)];
+    let _server = start(zabra(), folder.path(), &admin);
+    let address = format!("http://127.0.0.1:{port}/commands/system_properties");
+    let told = Command::new("curl")
+        .args(["-s", "--noproxy", "*", "--retry", "9", "--retry-connrefused", &address])
+        .output();
+    let told = String::from_utf8(told.unwrap().stdout).unwrap();
+    assert!(told.contains("zookeeper.superUser") && !told.contains("flo."), "{told}");
+}
+
+#[test]
+fn the_check_of_a_connection_misses_the_login() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = start(zabra(), folder.path(), &[("sessionRequireClientSASLAuth", "true")]);
+    let mut check = Command::new(crate::zabra_bin());
+    let done = check
+        .args(["connection-check", &server.addr().to_string()])
+        .env_remove("CLIENT_JVMFLAGS")
+        .output()
+        .unwrap();
+    assert!(
+        !done.status.success() && String::from_utf8_lossy(&done.stdout).contains("serves only who logs in"),
+        "{done:?}"
+    );
+}
+
+#[test]
+fn a_server_warns_when_it_asks_for_a_login_that_nobody_can_give() {
+    let (folder, required) = (tempfile::tempdir().unwrap(), ("sessionRequireClientSASLAuth", "true"));
+    let spec = ServerSpec::new(zabra()).with("authProvider.1", PROVIDER);
+    let without_file = spec.with(required.0, required.1).start().unwrap();
+    let without_section = start(zabra(), folder.path(), &[required, ("sasl.serverconfig", "Other")]);
+    for (server, warning) in
+        [(without_file, "names no file with users"), (without_section, "nobody can log in by SASL")]
+    {
+        let log = server.log_tail(100);
+        assert!(log.contains(warning), "{log}");
+    }
+}
+
+#[test]
+fn a_server_that_knows_nobody_says_why() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("zoo.cfg");
+    let data = folder.path().join("data");
+    std::fs::write(&config, format!("dataDir={}\nclientPort=0\n", data.display())).unwrap();
+    let file = folder.path().join("jaas.conf");
+    let start = |users: Option<&str>| {
+        users.into_iter().for_each(|users| std::fs::write(&file, users).unwrap());
+        let flags = format!("-Djava.security.auth.login.config={}", file.display());
+        let mut server = Command::new(crate::zabra_bin());
+        let output = server.arg("server").arg(&config).env("SERVER_JVMFLAGS", flags).output().unwrap();
+        assert!(!output.status.success());
+        assert!(!server.arg("--check").output().unwrap().status.success());
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert!(start(None).contains("cannot read the JAAS file"), "{}", start(None));
+    let said = start(Some("Server {\n};;"));
+    assert!(said.contains("line 2: expected the name of a section"), "{said}");
+    let said = start(Some("Server { com.sun.security.auth.module.Krb5LoginModule required; };"));
+    assert!(
+        said.contains("section Server of the JAAS file") && said.contains("names no principal"),
+        "{said}"
+    );
+}
+
+/// How people find out why a login fails.
+#[test]
+fn a_check_says_as_whom_one_is_known() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = start(zabra(), folder.path(), &[("sessionRequireClientSASLAuth", "true")]);
+    let check = |password: &str| {
+        let file = folder.path().join("client.conf");
+        let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+        std::fs::write(&file, format!("Client {{ {module} username=root password=\"{password}\"; }};"))
+            .unwrap();
+        let flags = format!("-Djava.security.auth.login.config={}", file.display());
+        let mut command = Command::new(crate::zabra_bin());
+        let done = command
+            .args(["connection-check", &server.addr().to_string()])
+            .env("CLIENT_JVMFLAGS", flags)
+            .output()
+            .unwrap();
+        (done.status.success(), String::from_utf8(done.stdout).unwrap())
+    };
+    let (is_good, told) = check("r");
+    assert!(
+        is_good && told.contains("ok    login        the server knows us as ") && told.contains("sasl:root"),
+        "{told}"
+    );
+    let (is_good, told) = check("guess");
+    assert!(!is_good && told.contains("ok    answer") && told.contains("FAIL  login"), "{told}");
+}
+
+#[test]
+fn a_load_logs_in() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = start(zabra(), folder.path(), &[("sessionRequireClientSASLAuth", "true")]);
+    let bench = |password: &str| {
+        let file = folder.path().join("client.conf");
+        let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+        std::fs::write(&file, format!("Client {{ {module} username=root password={password}; }};")).unwrap();
+        let line = format!("bench run {} --load 2x1 --nodes 2 --warm-up 0 --seconds 0.1", server.addr());
+        let flags = format!("-Djava.security.auth.login.config={}", file.display());
+        Command::new(crate::zabra_bin()).args(line.split(' ')).env("CLIENT_JVMFLAGS", flags).output().unwrap()
+    };
+    let done = bench("r");
+    assert!(done.status.success(), "{done:?}");
+    let done = bench("guess");
+    assert!(String::from_utf8_lossy(&done.stderr).contains("the server refused the login"), "{done:?}");
+}

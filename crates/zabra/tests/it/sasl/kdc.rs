@@ -1,0 +1,115 @@
+//! A Kerberos of our own: MIT's KDC, on loopback and with everything in one folder.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use tempfile::TempDir;
+use zabra_testkit::free_port;
+
+/// Its realm.
+pub(crate) const REALM: &str = "ZABRA.TEST";
+
+/// A KDC that runs until it is dropped.
+pub(crate) struct Kdc {
+    folder: TempDir,
+    child: Child,
+}
+
+impl Kdc {
+    /// Starts one that knows these principals, each with a key table named after the part before its `/`.
+    pub(crate) fn start(principals: &[&str]) -> Self {
+        let programs =
+            ["krb5kdc", "kdb5_util", "kadmin.local"].map(|name| PathBuf::from("/usr/sbin").join(name));
+        if let Some(missing) = programs.iter().find(|program| !program.exists()) {
+            panic!("there is no {}: install krb5-kdc and krb5-admin-server", missing.display());
+        }
+        let [kdc, database, admin] = programs;
+        let folder = tempfile::tempdir().unwrap();
+        let place = folder.path().display();
+        let address = format!("127.0.0.1:{}", free_port().unwrap());
+        let client = format!(
+            "[libdefaults]\n default_realm = {REALM}\n dns_lookup_kdc = false\n dns_lookup_realm = false\n \
+             dns_canonicalize_hostname = false\n rdns = false\n udp_preference_limit = 1\n\
+             [realms]\n {REALM} = {{\n  kdc = {address}\n }}\n"
+        );
+        let server = format!(
+            "[kdcdefaults]\n kdc_listen = \"\"\n kdc_tcp_listen = {address}\n\
+             [realms]\n {REALM} = {{\n  database_name = {place}/principal\n  key_stash_file = {place}/stash\n }}\n\
+             [logging]\n kdc = FILE:{place}/kdc.log\n"
+        );
+        fs::write(folder.path().join("krb5.conf"), client).unwrap();
+        fs::write(folder.path().join("kdc.conf"), server).unwrap();
+        let command = |program: &PathBuf| {
+            let mut command = Command::new(program);
+            command
+                .env("KRB5_CONFIG", folder.path().join("krb5.conf"))
+                .env("KRB5_KDC_PROFILE", folder.path().join("kdc.conf"))
+                .stdin(Stdio::null())
+                .stdout(Stdio::null());
+            command
+        };
+        let made = command(&database).args(["create", "-s", "-r", REALM, "-P", "master"]).status();
+        assert!(made.unwrap().success());
+        for principal in principals {
+            let name = principal.split('/').next().unwrap();
+            let made =
+                command(&admin).args(["-r", REALM, "-q", &format!("addprinc -randkey {principal}")]).status();
+            assert!(made.unwrap().success());
+            let key = format!("ktadd -k {place}/{name}.keytab {principal}");
+            assert!(command(&admin).args(["-r", REALM, "-q", &key]).status().unwrap().success());
+        }
+        let child = command(&kdc).args(["-n", "-r", REALM]).spawn().unwrap();
+        let mut kdc = Self { folder, child };
+        while std::net::TcpStream::connect(&address).is_err() {
+            let log = || fs::read_to_string(kdc.folder.path().join("kdc.log"));
+            assert!(kdc.child.try_wait().unwrap().is_none(), "the KDC ended: {:?}", log());
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        kdc
+    }
+
+    /// Runs one of MIT's programs in this realm.
+    pub(crate) fn run(&self, program: &str, words: &[&str]) {
+        let done = Command::new(program)
+            .args(words)
+            .env("KRB5_CONFIG", self.config())
+            .env("KRB5_KDC_PROFILE", self.file("kdc.conf"))
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "{program}: {done:?}");
+    }
+
+    /// The configuration of its clients.
+    pub(crate) fn config(&self) -> String {
+        self.file("krb5.conf")
+    }
+
+    /// The key table of a principal.
+    pub(crate) fn keytab(&self, name: &str) -> String {
+        self.file(&format!("{name}.keytab"))
+    }
+
+    /// A file in its folder.
+    pub(crate) fn file(&self, name: &str) -> String {
+        self.folder.path().join(name).to_str().unwrap().to_owned()
+    }
+
+    /// A section of a JAAS file, for a principal with its key table.
+    pub(crate) fn section(&self, section: &str, principal: &str) -> String {
+        let keytab = self.keytab(principal.split(['/', '@']).next().unwrap());
+        format!(
+            "{section} {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
+             useTicketCache=false keyTab=\"{keytab}\" principal=\"{principal}@{REALM}\"; }};\n"
+        )
+    }
+}
+
+impl Drop for Kdc {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}

@@ -1,0 +1,145 @@
+//! Tickets of Kerberos (GSSAPI), with genuine clients and servers on the other side.
+
+use std::fs;
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use zabra_testkit::{EnsembleSpec, Genuine, JvmOptions, Program, ServerProcess, ServerSpec};
+
+use crate::sasl::kdc::{Kdc, REALM};
+use crate::sasl::zabra;
+
+/// A server whose clients log in by tickets.
+fn start(program: Program, kdc: &Kdc) -> ServerProcess {
+    let file = kdc.file("server.conf");
+    fs::write(&file, kdc.section("Server", "zookeeper/localhost")).unwrap();
+    ServerSpec::new(program)
+        .with("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+        .with("sessionRequireClientSASLAuth", "true")
+        .with("kerberos.removeRealmFromPrincipal", "true")
+        .with_property("java.security.auth.login.config", &file)
+        .with_property("java.security.krb5.conf", &kdc.config())
+        .start()
+        .unwrap()
+}
+
+/// What both kinds of shells say to both kinds of servers.
+#[test]
+#[ignore = "needs ZooKeeper and a KDC"]
+fn clients_log_in_by_tickets() {
+    let genuine = Genuine::require();
+    let kdc = Kdc::start(&["zookeeper/localhost", "app"]);
+    let file = kdc.file("client.conf");
+    fs::write(&file, kdc.section("Client", "app")).unwrap();
+    let flags = [
+        format!("-Djava.security.auth.login.config={file}"),
+        format!("-Djava.security.krb5.conf={}", kdc.config()),
+        "-Dzookeeper.server.principal=zookeeper/localhost".to_owned(),
+    ];
+    for program in [genuine.program(&JvmOptions::small()), zabra()] {
+        let server = start(program, &kdc);
+        let address = format!("localhost:{}", server.addr().port());
+        let mut java = genuine.java(64);
+        java.args(&flags).args(["org.apache.zookeeper.ZooKeeperMain", "-server", &address]);
+        let mut ours = Command::new(crate::zabra_bin());
+        ours.args(["zkcli", "-server", &address]).env("CLIENT_JVMFLAGS", flags[..2].join(" "));
+        for (shell, node) in [(&mut java, "/java"), (&mut ours, "/ours")] {
+            let mut shell =
+                shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+            let commands = format!("create {node} x sasl:app:cdrwa\nget {node}\nwhoami\nquit\n");
+            shell.stdin.take().unwrap().write_all(commands.as_bytes()).unwrap();
+            let output = shell.wait_with_output().unwrap();
+            let said = String::from_utf8_lossy(&output.stdout);
+            let log =
+                || format!("{said}{}\n{}", String::from_utf8_lossy(&output.stderr), server.log_tail(20));
+            assert!(said.contains("x\n") && said.contains("sasl: app\n"), "{}", log());
+        }
+    }
+}
+
+/// The server gets a new key while it runs; a ticket that was made for the old one still counts.
+#[test]
+#[ignore = "needs a KDC"]
+fn the_key_of_a_server_is_changed_without_a_gap() {
+    let kdc = Kdc::start(&["zookeeper/localhost", "app"]);
+    let server = start(zabra(), &kdc);
+    let bench = |section: &str| {
+        let file = kdc.file("client.conf");
+        fs::write(&file, section).unwrap();
+        let flags =
+            format!("-Djava.security.auth.login.config={file} -Djava.security.krb5.conf={}", kdc.config());
+        let line = format!(
+            "bench run localhost:{} --op get --load 2x1 --nodes 2 --warm-up 0 --seconds 0.1",
+            server.addr().port()
+        );
+        let done = Command::new(crate::zabra_bin())
+            .args(line.split(' '))
+            .env("CLIENT_JVMFLAGS", flags)
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "{done:?}\n{}", server.log_tail(20));
+    };
+    let cache = kdc.file("tickets");
+    kdc.run("kinit", &["-k", "-t", &kdc.keytab("app"), "-c", &cache, "app"]);
+    let module = "com.sun.security.auth.module.Krb5LoginModule required";
+    let cached = format!("Client {{ {module} useTicketCache=true ticketCache=\"{cache}\"; }};");
+    bench(&cached);
+    kdc.run(
+        "/usr/sbin/kadmin.local",
+        &["-r", REALM, "ktadd", "-k", &kdc.keytab("zookeeper"), "zookeeper/localhost"],
+    );
+    bench(&kdc.section("Client", "app"));
+    bench(&cached);
+}
+
+/// Three servers, the first of them genuine, and one more whose principal is no server's.
+#[test]
+#[ignore = "needs ZooKeeper and a KDC"]
+fn servers_log_in_by_tickets() {
+    let genuine = Genuine::require();
+    let kdc = Kdc::start(&["zkquorum/localhost", "app"]);
+    let mut ensemble = EnsembleSpec::new(ServerSpec::new(zabra()), 3)
+        .with("quorum.auth.enableSasl", "true")
+        .with("quorum.auth.learnerRequireSasl", "true")
+        .with("quorum.auth.serverRequireSasl", "true")
+        .with("quorum.auth.kerberos.servicePrincipal", "zkquorum/_HOST")
+        .with_property("java.security.krb5.conf", &kdc.config())
+        .create()
+        .unwrap();
+    let lines: Vec<_> = ensemble
+        .members()
+        .map(|member| (member.id(), format!("localhost:{}:{}", member.quorum_port(), member.election_port())))
+        .collect();
+    for member in ensemble.members_mut() {
+        // The first two know all by their addresses, and have to find the name.
+        let canonicalizes = member.id() < 3;
+        if !canonicalizes {
+            lines.iter().for_each(|(id, line)| member.set_address_of(*id, line));
+        }
+        let file = kdc.file(&format!("{}.conf", member.id()));
+        let server = kdc.section("QuorumServer", "zkquorum/localhost");
+        fs::write(&file, server + &kdc.section("QuorumLearner", "zkquorum/localhost")).unwrap();
+        let spec = member.server_mut().spec_mut();
+        *spec = spec
+            .clone()
+            .with_property("java.security.auth.login.config", &file)
+            .with_property("zookeeper.kerberos.canonicalizeHostNames", &canonicalizes.to_string());
+    }
+    ensemble.member_mut(1).set_program(genuine.program(&JvmOptions::small()));
+    ensemble.start().unwrap();
+
+    // A ticket is not enough.
+    let file = kdc.file("3.conf");
+    let server = kdc.section("QuorumServer", "zkquorum/localhost");
+    fs::write(&file, server + &kdc.section("QuorumLearner", "app")).unwrap();
+    ensemble.server_mut(3).stop().unwrap();
+    ensemble.server_mut(3).spawn().unwrap();
+    let told = format!("its principal names no host, as that of a server does (app@{REALM})");
+    let begun = Instant::now();
+    while !ensemble.server(2).log_tail(100).contains(&told) {
+        assert!(ensemble.server(3).mode().is_none(), "it got in");
+        assert!(begun.elapsed() < Duration::from_secs(60), "{}", ensemble.server(2).log_tail(40));
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}

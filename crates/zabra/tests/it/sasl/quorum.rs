@@ -1,0 +1,167 @@
+//! Servers that log in to each other, some of them genuine.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use zabra_client::blocking::Client;
+use zabra_client::{CreateMode, RetryPolicy};
+use zabra_testkit::{Ensemble, EnsembleSpec, Genuine, JvmOptions, ServerSpec};
+
+use crate::sasl::zabra;
+
+/// Longer than anything here takes on a busy machine.
+const LONG: Duration = Duration::from_secs(120);
+
+/// Writes the JAAS file of a server that proves itself with this password.
+fn write_jaas(file: &Path, password: &str) {
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    let sections = format!(
+        "QuorumServer {{ {module} user_servers=\"secret\"; }};\n\
+         QuorumLearner {{ {module} username=\"servers\" password=\"{password}\"; }};\n"
+    );
+    std::fs::write(file, sections).unwrap();
+}
+
+/// A client of all members, whose requests outlive the restart of any.
+fn connect(ensemble: &Ensemble) -> Client {
+    let servers: Vec<_> = ensemble.members().map(|member| member.server().addr().to_string()).collect();
+    connect_to(&servers.join(","))
+}
+
+fn connect_to(servers: &str) -> Client {
+    let again = RetryPolicy::forever(Duration::from_millis(50)).within(LONG);
+    Client::builder()
+        .retry(again)
+        .session_timeout(Duration::from_secs(20))
+        .connect_within(LONG)
+        .connect_blocking(servers)
+        .unwrap()
+}
+
+/// The steps of ZooKeeper's manual for SASL and for TLS, each through all servers, one at a time, amid writes.
+/// The first server is genuine.
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn a_running_ensemble_is_secured_step_by_step() {
+    let genuine = Genuine::require();
+    let folder = tempfile::tempdir().unwrap();
+    let file = |id: u8| folder.path().join(format!("{id}.conf"));
+    let mut ensemble = EnsembleSpec::new(ServerSpec::new(zabra()), 3).create().unwrap();
+    for member in ensemble.members_mut() {
+        let file = file(member.id());
+        write_jaas(&file, "secret");
+        let spec = member.server_mut().spec_mut();
+        *spec = spec
+            .clone()
+            .with_property("java.security.auth.login.config", file.to_str().unwrap())
+            .with_property("zookeeper.fips-mode", "false");
+    }
+    ensemble.member_mut(1).set_program(genuine.program(&JvmOptions::small()));
+    ensemble.start().unwrap();
+
+    let client = connect(&ensemble);
+    let session = client.session_id();
+    client.create("/here", "").mode(CreateMode::Ephemeral).wait().unwrap();
+    let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/tests/fixtures");
+    let (key, trusted) = (format!("{fixtures}/stores/plain.pem"), format!("{fixtures}/certificates/ca.pem"));
+    let rounds: [&[(&str, &str)]; 3] = [
+        &[
+            ("quorum.auth.enableSasl", "true"),
+            ("portUnification", "true"),
+            ("ssl.quorum.keyStore.location", &key),
+            ("ssl.quorum.trustStore.location", &trusted),
+        ],
+        &[("quorum.auth.learnerRequireSasl", "true"), ("sslQuorum", "true")],
+        &[("quorum.auth.serverRequireSasl", "true"), ("portUnification", "false")],
+    ];
+    let mut acknowledged = vec!["here".to_owned()];
+    std::thread::scope(|scope| {
+        let operator = scope.spawn(|| {
+            for round in rounds {
+                for id in 1..=3 {
+                    let server = ensemble.server_mut(id);
+                    let spec = server.spec_mut();
+                    *spec = round.iter().fold(spec.clone(), |spec, (key, value)| spec.with(key, value));
+                    server.restart().unwrap();
+                    ensemble.wait_serving().unwrap();
+                    client.set("/here", "still").idempotent().wait().unwrap();
+                }
+            }
+        });
+        for n in (0..).take_while(|_| !operator.is_finished()) {
+            // A write whose answer went down with its server was not acknowledged.
+            if client.create(format!("/{n}"), "").wait().is_ok() {
+                acknowledged.push(n.to_string());
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    });
+    assert!(acknowledged.len() > 9, "{acknowledged:?}");
+    for member in ensemble.members() {
+        let reader = connect_to(&member.server().addr().to_string());
+        reader.sync("/").wait().unwrap();
+        let there = reader.children("/").wait().unwrap();
+        let lost: Vec<_> = acknowledged.iter().filter(|name| !there.contains(name)).collect();
+        assert!(lost.is_empty(), "server {} has lost {lost:?}", member.id());
+    }
+    assert_eq!(client.session_id(), session, "the session lives");
+
+    // Who has a wrong password stays outside, until it has the right one.
+    write_jaas(&file(2), "guess");
+    let server = ensemble.server_mut(2);
+    server.stop().unwrap();
+    server.spawn().unwrap();
+    let told = "it refused our login; is the password of servers in section QuorumLearner right?";
+    let begun = Instant::now();
+    while !server.log_tail(100).contains(told) {
+        assert!(begun.elapsed() < LONG, "{}", server.log_tail(40));
+        assert!(server.mode().is_none(), "it got in: {}", server.log_tail(100));
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    write_jaas(&file(2), "secret");
+    server.wait_serving().unwrap();
+}
+
+/// CVE-2018-8012: anybody could join an ensemble.
+#[test]
+fn both_ports_are_closed_to_who_does_not_log_in() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("jaas.conf");
+    write_jaas(&file, "secret");
+    let mut ensemble = EnsembleSpec::new(ServerSpec::new(zabra()), 3)
+        .with_property("java.security.auth.login.config", file.to_str().unwrap())
+        .with("quorum.auth.enableSasl", "true")
+        .with("quorum.auth.learnerRequireSasl", "true")
+        .with("quorum.auth.serverRequireSasl", "true")
+        .start()
+        .unwrap();
+    // Its place is free for the stranger. On the election port, only the connection of the larger id is kept.
+    let away = 3;
+    ensemble.server_mut(away).stop().unwrap();
+    let leader = ensemble.member(ensemble.wait_leader().unwrap());
+
+    let id = i64::from(away).to_be_bytes();
+    // The greeting of a server before 3.5, and a vote, which a leader answers: looking, for itself, of round and epoch 0.
+    let vote = [&id[..], &40_i32.to_be_bytes(), &[0; 4], &id, &[0; 24], &1_i32.to_be_bytes()].concat();
+    // FOLLOWERINFO with epoch 0, which a leader answers with its epoch.
+    let learner = [&id[..], &0x10000_i32.to_be_bytes(), &[0; 8]].concat();
+    let info = [&11_i32.to_be_bytes()[..], &[0; 8], &20_i32.to_be_bytes(), &learner, &[0xff; 4]].concat();
+    for (name, port, words) in
+        [("election", leader.election_port(), vote), ("quorum", leader.quorum_port(), info)]
+    {
+        let mut stranger = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stranger.set_read_timeout(Some(LONG)).unwrap();
+        stranger.write_all(&words).unwrap();
+        let answer = stranger.read(&mut [0]).map_err(|error| error.kind());
+        assert!(matches!(answer, Ok(0) | Err(ErrorKind::ConnectionReset)), "{name}: {answer:?}");
+        let is_told =
+            |line: &str| line.contains(&format!("the {name} port")) && line.contains("it does not log in");
+        let begun = Instant::now();
+        while !leader.server().log_tail(100).lines().any(is_told) {
+            assert!(begun.elapsed() < LONG, "{}", leader.server().log_tail(40));
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+}

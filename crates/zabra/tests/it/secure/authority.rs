@@ -1,0 +1,201 @@
+//! A certificate authority of openssl's, with its OCSP responder and its revocation list on loopback.
+//!
+//! `openssl ocsp -port` would listen on every address, so HTTP is spoken here, and openssl makes each answer.
+
+use std::fs;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use tempfile::TempDir;
+use zabra_client::{StoreOptions, TlsOptions};
+use zabra_testkit::{Program, ServerProcess, ServerSpec, free_port};
+
+const NEW_KEY: &str = "req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
+const CONFIG: &str = "[ca]\ndefault_ca=own\n[own]\ndatabase=index\nnew_certs_dir=.\nrand_serial=yes\nserial=serial\n\
+                      certificate=ca.pem\nprivate_key=ca.key\ndefault_md=sha256\ndefault_days=2\ndefault_crl_days=2\n\
+                      policy=any\n[any]\ncommonName=supplied\n";
+
+/// The authority `ca`. `/list` is its list; at `/NAME` the holder of that certificate answers OCSP, and nobody if there is none.
+pub(crate) struct Authority {
+    folder: Arc<TempDir>,
+    address: SocketAddr,
+}
+
+/// A server with the certificate `server`.
+pub(crate) struct Secured {
+    pub(crate) process: ServerProcess,
+    /// Its port with TLS.
+    pub(crate) address: SocketAddr,
+}
+
+impl Authority {
+    /// Begins with a certificate `server`, for 127.0.0.1.
+    pub(crate) fn new() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let authority =
+            Self { folder: Arc::new(tempfile::tempdir().unwrap()), address: listener.local_addr().unwrap() };
+        authority.write("config", CONFIG);
+        authority.write("index", "");
+        authority.self_signed("ca", "");
+        authority.issue("server", &format!("subjectAltName=IP:127.0.0.1\n{}", authority.asks("ca")));
+        let folder = Arc::downgrade(&authority.folder);
+        std::thread::spawn(move || {
+            while let (Ok((stream, _)), Some(folder)) = (listener.accept(), folder.upgrade()) {
+                // Who asked may have left.
+                let _ = answer(folder.path(), &stream);
+            }
+        });
+        authority
+    }
+
+    pub(crate) fn file(&self, name: &str) -> String {
+        self.folder.path().join(name).to_str().unwrap().to_owned()
+    }
+
+    /// Writes a file in its folder, and says where it is.
+    pub(crate) fn write(&self, name: &str, text: &str) -> String {
+        fs::write(self.file(name), text).unwrap();
+        self.file(name)
+    }
+
+    /// Puts files together into one, and says where it is.
+    pub(crate) fn join(&self, name: &str, parts: &[&str]) -> String {
+        self.write(
+            name,
+            &parts.iter().map(|part| fs::read_to_string(self.file(part)).unwrap()).collect::<String>(),
+        )
+    }
+
+    /// The extension that names this responder.
+    pub(crate) fn asks(&self, responder: &str) -> String {
+        format!("authorityInfoAccess=OCSP;URI:http://{}/{responder}\n", self.address)
+    }
+
+    /// The extension that names the list.
+    pub(crate) fn listed(&self) -> String {
+        format!("crlDistributionPoints=URI:http://{}/list\n", self.address)
+    }
+
+    /// A file of Java's security properties by which only this responder is asked.
+    pub(crate) fn only(&self, responder: &str) -> String {
+        self.write(
+            &format!("{responder}.security"),
+            &format!("ocsp.responderURL=http://{}/{responder}\n", self.address),
+        )
+    }
+
+    /// Makes `NAME.key`, `NAME.pem` and the key store `NAME.store.pem`, of which the authority knows nothing.
+    pub(crate) fn self_signed(&self, name: &str, options: &str) {
+        self.openssl(&format!(
+            "{NEW_KEY} -x509 -subj /CN={name} -keyout {name}.key -out {name}.pem {options}"
+        ));
+        self.join(&format!("{name}.store.pem"), &[&format!("{name}.key"), &format!("{name}.pem")]);
+    }
+
+    /// Makes the same files for a certificate of the authority.
+    pub(crate) fn issue(&self, name: &str, extensions: &str) {
+        self.issue_with(name, extensions, "");
+    }
+
+    /// The same with more options of `openssl ca`.
+    pub(crate) fn issue_with(&self, name: &str, extensions: &str, options: &str) {
+        self.write("extensions", &format!("basicConstraints=CA:false\n{extensions}\n"));
+        self.openssl(&format!("{NEW_KEY} -subj /CN={name} -keyout {name}.key -out request"));
+        self.openssl(&format!(
+            "ca -config config -batch -notext -in request -extfile extensions -out {name}.pem {options}"
+        ));
+        self.join(&format!("{name}.store.pem"), &[&format!("{name}.key"), &format!("{name}.pem"), "ca.pem"]);
+    }
+
+    pub(crate) fn revoke(&self, name: &str) {
+        self.openssl(&format!("ca -config config -revoke {name}.pem"));
+    }
+
+    /// TLS of a client with this certificate.
+    pub(crate) fn client(&self, name: &str) -> TlsOptions {
+        let store =
+            |file: &str| StoreOptions { location: Some(self.file(file).into()), ..StoreOptions::default() };
+        TlsOptions {
+            key_store: store(&format!("{name}.store.pem")),
+            trust_store: store("ca.pem"),
+            ..TlsOptions::client()
+        }
+    }
+
+    /// The same as flags of Java.
+    pub(crate) fn flags(&self, name: &str) -> String {
+        format!(
+            "-Dzookeeper.client.secure=true -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty \
+             -Dzookeeper.ssl.keyStore.location={}.store.pem -Dzookeeper.ssl.trustStore.location={}",
+            self.file(name),
+            self.file("ca.pem")
+        )
+    }
+
+    /// Starts a server that trusts the authority.
+    pub(crate) fn serve(&self, program: Program, more: impl FnOnce(ServerSpec) -> ServerSpec) -> Secured {
+        let port = free_port().unwrap();
+        let spec = crate::secure::secured(ServerSpec::new(program), port)
+            .with("ssl.keyStore.location", &self.file("server.store.pem"))
+            .with("ssl.keyStore.password", "")
+            .with("ssl.trustStore.location", &self.file("ca.pem"));
+        Secured { process: more(spec).start().unwrap(), address: ([127, 0, 0, 1], port).into() }
+    }
+
+    fn openssl(&self, line: &str) {
+        openssl(self.folder.path(), line).unwrap();
+    }
+}
+
+impl Secured {
+    /// Asks for a session, once.
+    pub(crate) fn knock(&self, client: TlsOptions) -> io::Result<()> {
+        let route = zabra_load::Route::from(self.address).with_tls(client, "127.0.0.1").unwrap();
+        zabra_load::connect(route, 1, zabra_load::Handshake::default()).map(drop)
+    }
+
+    /// Whether its log has these words.
+    pub(crate) fn has_logged(&self, words: &str) -> Result<(), String> {
+        crate::secure::has(&self.process.log_tail(200), words)
+    }
+}
+
+fn openssl(folder: &Path, line: &str) -> io::Result<()> {
+    let done = Command::new("openssl").args(line.split_whitespace()).current_dir(folder).output()?;
+    if done.status.success() { Ok(()) } else { Err(io::Error::other(format!("openssl {line}: {done:?}"))) }
+}
+
+fn answer(folder: &Path, mut stream: &TcpStream) -> io::Result<()> {
+    let mut input = BufReader::new(stream);
+    let head: Vec<_> =
+        input.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let path = head.first().and_then(|line| line.split(' ').nth(1)?.strip_prefix('/')).unwrap_or_default();
+    // Java puts short questions into the path.
+    let (name, encoded) = path.split_once('/').unwrap_or((path, ""));
+    let mut question =
+        STANDARD.decode(encoded.replace("%2B", "+").replace("%2F", "/").replace("%3D", "=")).unwrap();
+    let len = head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
+    input.take(len.unwrap_or(0)).read_to_end(&mut question)?;
+    fs::write(folder.join("question"), question)?;
+    let made = match name {
+        "list" => openssl(folder, "ca -config config -gencrl -out list")
+            .and_then(|()| openssl(folder, "crl -in list -outform der -out answer")),
+        _ => openssl(
+            folder,
+            &format!(
+                "ocsp -index index -CA ca.pem -rsigner {name}.pem -rkey {name}.key -reqin question -respout answer"
+            ),
+        ),
+    };
+    let (status, body) = match made {
+        Ok(()) => ("200 OK", fs::read(folder.join("answer"))?),
+        Err(_) => ("503 Service Unavailable", Vec::new()),
+    };
+    write!(stream, "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len())?;
+    stream.write_all(&body)
+}

@@ -1,0 +1,182 @@
+//! Which certificates are let in, by the genuine server and by ours.
+
+use std::net::TcpListener;
+
+use zabra_client::TlsOptions;
+use zabra_testkit::{EnsembleSpec, Genuine, JvmOptions, ServerSpec};
+
+use crate::secure::authority::Authority;
+use crate::secure::{builder, eventually, has, ours};
+
+pub(crate) const STAPLING: &str = "jdk.tls.server.enableStatusRequestExtension";
+
+#[test]
+#[ignore = "needs ZooKeeper and openssl"]
+fn both_servers_refuse_the_same_certificates_and_ours_says_why() {
+    let genuine = Genuine::require();
+    let ca = Authority::new();
+    ca.issue("responder", "extendedKeyUsage=OCSPSigning");
+    ca.self_signed("stranger", "-addext extendedKeyUsage=OCSPSigning");
+    ca.self_signed("unknown", &format!("-CA ca.pem -CAkey ca.key -addext {}", ca.asks("ca")));
+    ca.issue_with("expired", &ca.asks("ca"), "-startdate 20190101000000Z -enddate 20200101000000Z");
+    for (name, extensions) in [
+        ("good", ca.asks("ca")),
+        ("revoked", ca.asks("ca")),
+        ("delegated", ca.asks("responder")),
+        ("by-holder", ca.asks("good")),
+        ("by-stranger", ca.asks("stranger")),
+        ("unanswered", ca.asks("nobody")),
+        ("good-by-list", ca.asks("nobody") + &ca.listed()),
+        ("revoked-by-list", ca.asks("nobody") + &ca.listed()),
+        ("bare", String::new()),
+        ("for-servers", ca.asks("ca") + "extendedKeyUsage=serverAuth"),
+    ] {
+        ca.issue(name, &extensions);
+    }
+    ca.revoke("revoked");
+    ca.revoke("revoked-by-list");
+    let [theirs, ours] = [genuine.program(&JvmOptions::small()), ours()].map(|program| {
+        ca.serve(program, |spec| spec.with("ssl.ocsp", "true").with_property(STAPLING, "true"))
+    });
+    for server in [&theirs, &ours] {
+        for name in ["good", "delegated", "good-by-list"] {
+            eventually(|| {
+                server
+                    .knock(ca.client(name))
+                    .map_err(|error| format!("{name}: {error}\n{}", server.process.log_tail(30)))
+            });
+        }
+        // This client has nobody to ask, so only a stapled answer convinces it.
+        let client =
+            TlsOptions { ocsp: true, security_properties: Some(ca.only("nobody")), ..ca.client("good") };
+        eventually(|| builder(client.clone()).connect_blocking(&server.address.to_string()));
+    }
+    for (name, cause) in [
+        ("revoked", "the certificate CN=revoked is revoked"),
+        ("revoked-by-list", "the certificate CN=revoked-by-list is revoked"),
+        ("unknown", "/ca: it does not know the certificate"),
+        ("by-holder", "/good: its answer is signed neither by"),
+        ("by-stranger", "/stranger: its answer is signed neither by"),
+        ("unanswered", "/nobody: http status: 503"),
+        ("bare", "it names no responder"),
+        ("expired", "CN=expired expired on 2020-01-01"),
+        ("stranger", "CN=stranger is self-signed"),
+        ("for-servers", "CN=for-servers is not meant for clients"),
+    ] {
+        assert!(theirs.knock(ca.client(name)).is_err(), "the genuine server lets {name} in");
+        eventually(|| {
+            assert!(ours.knock(ca.client(name)).is_err(), "{name} is let in");
+            ours.has_logged(cause)
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn a_configured_responder_is_asked_and_asked_again() {
+    let ca = Authority::new();
+    ca.issue("app", "");
+    let server = ca.serve(ours(), |spec| {
+        spec.with("ssl.ocsp", "true").with_property("java.security.properties", &ca.only("ca"))
+    });
+    let careful = TlsOptions { ocsp: true, ..ca.client("app") };
+    eventually(|| server.knock(careful.clone()));
+    let refusal = |client| server.knock(client).unwrap_err().to_string();
+    has(
+        &refusal(TlsOptions { security_properties: Some(ca.only("nobody")), ..careful.clone() }),
+        "nobody can tell",
+    )
+    .unwrap();
+
+    // A client that would resume its session of TLS does not get around the question.
+    let resuming = builder(ca.client("app")).connect_within(std::time::Duration::from_secs(3));
+    let connect = || resuming.clone().connect_blocking(&server.address.to_string());
+    eventually(connect);
+    ca.revoke("app");
+    eventually(|| {
+        drop(connect());
+        server.has_logged("the certificate CN=app is revoked")
+    });
+    ca.revoke("server");
+    eventually(|| has(&refusal(careful.clone()), "the certificate CN=server is revoked"));
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn a_silent_responder_is_given_up() {
+    let ca = Authority::new();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let asks = format!("authorityInfoAccess=OCSP;URI:http://{}/\n", silent.local_addr().unwrap());
+    ca.issue("app", &(asks + &ca.listed()));
+    let server = ca.serve(ours(), |spec| spec.with("ssl.ocsp", "true"));
+    eventually(|| server.knock(ca.client("app")));
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn a_revoked_server_is_no_member() {
+    let ca = Authority::new();
+    ca.issue("lost", &ca.asks("ca"));
+    ca.revoke("lost");
+    let mut ensemble = EnsembleSpec::new(ServerSpec::new(ours()), 3)
+        .with("sslQuorum", "true")
+        .with("ssl.quorum.ocsp", "true")
+        .with("ssl.quorum.keyStore.location", &ca.file("server.store.pem"))
+        .with("ssl.quorum.trustStore.location", &ca.file("ca.pem"))
+        .create()
+        .unwrap();
+    let spec = ensemble.server_mut(3).spec_mut();
+    *spec = spec.clone().with("ssl.quorum.keyStore.location", &ca.file("lost.store.pem"));
+    (1..=3).for_each(|id| ensemble.server_mut(id).spawn().unwrap());
+    ensemble.server_mut(1).wait_serving().unwrap();
+    eventually(|| has(&ensemble.server(1).log_tail(100), "the certificate CN=lost is revoked"));
+    assert_eq!(ensemble.server(3).mode(), None);
+}
+
+/// CVE-2026-24281: a certificate for the name of an address was taken without anybody having asked for that.
+#[test]
+#[ignore = "needs openssl"]
+fn addresses_are_looked_up_backwards_only_where_that_is_allowed() {
+    let ca = Authority::new();
+    let name = zabra_tls::confirmed_name([127, 0, 0, 1].into()).unwrap();
+    ca.issue("named", &format!("subjectAltName=DNS:{name}"));
+    ca.issue("other", "subjectAltName=DNS:other.invalid");
+    let checking = |spec: ServerSpec| {
+        spec.with("ssl.clientHostnameVerification", "true")
+            .with("ssl.keyStore.location", &ca.file("named.store.pem"))
+    };
+    let lenient = |name| TlsOptions { allow_reverse_dns: true, ..ca.client(name) };
+    let wrong = format!("CN=named is for {name}, not for 127.0.0.1");
+
+    let server = ca.serve(ours(), checking);
+    server.knock(lenient("named")).unwrap_err();
+    eventually(|| server.has_logged(&wrong));
+
+    let server = ca.serve(ours(), |spec| checking(spec).with("ssl.allowReverseDnsLookup", "true"));
+    server.knock(lenient("named")).unwrap();
+    server.knock(lenient("other")).unwrap_err();
+    has(&server.knock(ca.client("named")).unwrap_err().to_string(), &wrong).unwrap();
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn an_authority_is_replaced_without_a_gap() {
+    let ca = Authority::new();
+    ca.issue("old", "");
+    ca.self_signed("next", "");
+    ca.self_signed("new", "-CA next.pem -CAkey next.key");
+    let trust = |authorities: &[&str]| ca.join("trusted.pem", authorities);
+    let server = ca.serve(ours(), |spec| spec.with("ssl.trustStore.location", &trust(&["ca.pem"])));
+    let knock = |name| server.knock(ca.client(name));
+    knock("new").unwrap_err();
+    trust(&["ca.pem", "next.pem"]);
+    eventually(|| {
+        knock("old").unwrap();
+        knock("new")
+    });
+    trust(&["next.pem"]);
+    eventually(|| {
+        knock("new").unwrap();
+        knock("old").err().ok_or("the old authority is still trusted")
+    });
+}

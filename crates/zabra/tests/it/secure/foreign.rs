@@ -1,0 +1,99 @@
+//! The clients of others, with a certificate and a login by SASL at once. Their programs are in `testing/interop/secured`.
+//!
+//! Each makes a node that belongs to whoever the server takes it for.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use zabra_testkit::{Genuine, JvmOptions, Program};
+
+use crate::secure::authority::{Authority, Secured};
+use crate::secure::certificates::STAPLING;
+use crate::secure::{builder, eventually, ours};
+
+const INTEROP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/interop");
+const BOTH: &[&str] = &["sasl:bob", "x509:CN=app"];
+
+struct Stage {
+    server: Secured,
+    ca: Authority,
+}
+
+impl Stage {
+    fn new(program: Program) -> Self {
+        let ca = Authority::new();
+        ca.issue("app", "");
+        let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+        let sections = format!(
+            "Server {{ {module} user_bob=secret; }}; Client {{ {module} username=bob password=secret; }};"
+        );
+        let server = ca.serve(program, |spec| {
+            spec.with("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+                .with_property("java.security.auth.login.config", &ca.write("jaas.conf", &sections))
+                .with_property(STAPLING, "true")
+        });
+        eventually(|| server.knock(ca.client("app")));
+        Self { server, ca }
+    }
+
+    fn expect(&self, client: &mut Command, node: &str, owners: &[&str]) {
+        let address = self.server.address.to_string();
+        let done = client.args([&address, node]).current_dir(self.ca.file("")).output().unwrap();
+        assert!(done.status.success(), "{node}: {done:?}\n{}", self.server.process.log_tail(30));
+        let reader = eventually(|| builder(self.ca.client("app")).connect_blocking(&address));
+        let (acl, _) = reader.acl(node).wait().unwrap();
+        let mut found: Vec<_> = acl.iter().map(|entry| format!("{}:{}", entry.scheme, entry.id)).collect();
+        found.sort();
+        assert_eq!(found, owners, "{node}");
+    }
+
+    fn meets_all(&self, genuine: &Genuine) {
+        self.meets_curator_and_kazoo(genuine);
+        self.meets_go_and_c();
+    }
+
+    fn meets_go_and_c(&self) {
+        let [go, c] =
+            ["go", "c"].map(|language| PathBuf::from(format!("{INTEROP}/.cache/secured-{language}")));
+        assert!(
+            go.exists() && c.exists(),
+            "the Go and C clients are missing: run `testing/interop/install secured`"
+        );
+        // go-zookeeper has no SASL.
+        self.expect(&mut Command::new(go), "/go", &["x509:CN=app"]);
+        self.ca.write("password", "secret\n");
+        self.expect(Command::new(c).arg(self.server.process.addr().to_string()), "/c", BOTH);
+    }
+
+    fn meets_curator_and_kazoo(&self, genuine: &Genuine) {
+        let mut java = genuine.java(128);
+        java.args(self.ca.flags("app").split(' '))
+            .args([
+                "-XX:TieredStopAtLevel=1",
+                "-Djava.security.auth.login.config=jaas.conf",
+                "-Dzookeeper.fips-mode=false",
+            ])
+            // It has nobody to ask, so only a stapled answer convinces it.
+            .args([
+                "-Dzookeeper.ssl.ocsp=true",
+                &format!("-Djava.security.properties={}", self.ca.only("nobody")),
+            ]);
+        self.expect(java.arg(format!("{INTEROP}/secured/WithCurator.java")), "/curator", BOTH);
+        let python = genuine.require_kazoo();
+        self.expect(Command::new(python).arg(format!("{INTEROP}/secured/with_kazoo.py")), "/kazoo", BOTH);
+    }
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn zabra_knows_each_client() {
+    let genuine = Genuine::require();
+    Stage::new(ours()).meets_all(&genuine);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn the_genuine_server_takes_them_for_the_same() {
+    let genuine = Genuine::require();
+    Stage::new(genuine.program(&JvmOptions::small())).meets_all(&genuine);
+}

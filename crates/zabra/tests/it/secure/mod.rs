@@ -1,0 +1,322 @@
+//! The client, the shell and the tools over TLS, set up as Java clients are.
+
+mod authority;
+mod certificates;
+mod foreign;
+mod members;
+mod operators;
+mod weaknesses;
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use zabra_client::{Acl, Client, ClientBuilder, Perms, StoreOptions, Tls, TlsOptions};
+use zabra_testkit::{EnsembleSpec, Genuine, JvmOptions, Program, ServerSpec, free_port};
+
+/// Stores and certificates, made by `make` there.
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/fixtures").join(name).canonicalize().unwrap()
+}
+
+fn store(name: &str) -> StoreOptions {
+    StoreOptions { location: Some(fixture(name)), ..StoreOptions::default() }
+}
+
+fn builder(options: TlsOptions) -> ClientBuilder {
+    Client::builder().connect_within(Duration::from_secs(10)).dial(Tls::new(options).unwrap())
+}
+
+fn zabra(words: &[&str], flags: &str) -> Output {
+    Command::new(crate::zabra_bin())
+        .args(words)
+        .env_remove("ZABRA_SERVER")
+        .env("CLIENT_JVMFLAGS", flags)
+        .output()
+        .unwrap()
+}
+
+/// Our server.
+fn ours() -> Program {
+    Program::Native(vec![crate::zabra_bin().into(), "server".into()])
+}
+
+/// Tries until it works, for longer than a busy machine needs.
+#[track_caller]
+fn eventually<T, E: std::fmt::Display>(mut attempt: impl FnMut() -> Result<T, E>) -> T {
+    let begun = std::time::Instant::now();
+    loop {
+        match attempt() {
+            Ok(done) => return done,
+            Err(error) => assert!(begun.elapsed() < Duration::from_secs(90), "{error}"),
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// Whether a text has these words.
+fn has(text: &str, words: &str) -> Result<(), String> {
+    if text.contains(words) { Ok(()) } else { Err(format!("no {words:?} in:\n{text}")) }
+}
+
+fn text(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).unwrap()
+}
+
+/// With its key for 127.0.0.1, on a port of its own.
+fn secured(spec: ServerSpec, port: u16) -> ServerSpec {
+    spec.with("secureClientPort", &port.to_string())
+        .with("secureClientPortAddress", "127.0.0.1")
+        .with("serverCnxnFactory", "org.apache.zookeeper.server.NettyServerCnxnFactory")
+        .with("ssl.keyStore.location", fixture("stores/keytool.jks").to_str().unwrap())
+        .with("ssl.keyStore.password", "secret")
+        .with("ssl.trustStore.location", fixture("certificates/ca.pem").to_str().unwrap())
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn with_a_genuine_server() {
+    let genuine = Genuine::require();
+    let port = free_port().unwrap();
+    let server = secured(ServerSpec::new(genuine.program(&JvmOptions::small())), port).start().unwrap();
+    meets_clients(port);
+    drop(server);
+}
+
+#[test]
+fn with_a_server_of_ours() {
+    let port = free_port().unwrap();
+    let server = secured(ServerSpec::new(ours()), port).start().unwrap();
+    meets_clients(port);
+
+    // What the configuration is worth is told without a start.
+    let config = server.home().join("zoo.cfg");
+    let done = zabra(&["server", "--check", config.to_str().unwrap()], "");
+    let expected = "secureClientPort: certificate CN=zk1.example.com for zk1.example.com, 127.0.0.1, issued by CN=Test \
+                    CA,O=Zabra, until 2124-01-01 00:00 UTC\n";
+    assert!(done.status.success() && text(&done.stderr).contains(expected), "{done:?}");
+}
+
+#[test]
+fn a_check_says_what_is_wrong_with_stores() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("zoo.cfg");
+    let check = |key: &str, trusted: &str| {
+        let lines = format!(
+            "dataDir={0}\nsecureClientPort=1\nssl.keyStore.location={1}\nssl.trustStore.location={2}\n",
+            folder.path().display(),
+            fixture(key).display(),
+            fixture(trusted).display()
+        );
+        std::fs::write(&config, lines).unwrap();
+        let done = zabra(&["server", "--check", config.to_str().unwrap()], "");
+        (done.status.success(), text(&done.stderr).to_owned())
+    };
+    let (is_good, told) = check("stores/mismatch.pem", "certificates/ca.pem");
+    assert!(!is_good && told.contains("the private key key does not belong to its certificate"), "{told}");
+    let (is_good, told) = check("stores/plain.pem", "certificates/expired.pem");
+    let expected = "warning: the trusted certificate CN=expired has expired on 2020-01-01 00:00 UTC";
+    assert!(is_good && told.contains(expected), "{told}");
+}
+
+/// What holds for every server that is set up so.
+fn meets_clients(port: u16) {
+    let server = format!("127.0.0.1:{port}");
+    let known = TlsOptions {
+        key_store: store("stores/client.pem"),
+        trust_store: store("certificates/ca.pem"),
+        ..TlsOptions::client()
+    };
+    // The genuine server opens this port some time after the plain one.
+    let client = eventually(|| builder(known.clone()).connect_blocking(&server));
+    client.create("/hers", "x").acl([Acl::new(Perms::ALL, "x509", "CN=client")]).wait().unwrap();
+    assert_eq!(client.get("/hers").wait().unwrap().0, "x");
+    // More than one record of TLS.
+    let long = vec![7; 500_000];
+    client.set("/hers", long.clone()).wait().unwrap();
+    assert_eq!(client.get("/hers").wait().unwrap().0, long);
+
+    let refused = |options: TlsOptions, server: &str| {
+        let connect = || {
+            let builder = builder(options.clone()).connect_within(Duration::from_secs(2));
+            builder.connect_blocking(server).unwrap_err().to_string()
+        };
+        // It may give up while the server's word on another try is still to come.
+        let mut told = (0..10).map(|_| connect()).skip_while(|told| told.ends_with("does not answer"));
+        told.next().unwrap()
+    };
+    for (options, server, expected) in [
+        (
+            TlsOptions { trust_store: store("certificates/other-ca.pem"), ..known.clone() },
+            &server,
+            "CN=zk1.example.com was issued by CN=Test CA,O=Zabra, which is not in the trust store",
+        ),
+        (
+            known.clone(),
+            &format!("localhost:{port}"),
+            "the certificate CN=zk1.example.com is for zk1.example.com, 127.0.0.1, not for localhost",
+        ),
+        (
+            TlsOptions { key_store: StoreOptions::default(), ..known.clone() },
+            &server,
+            "the other side refused: it wants a certificate",
+        ),
+        (
+            TlsOptions { key_store: store("stores/sha1.pem"), ..known.clone() },
+            &server,
+            "the other side refused: it does not trust our certificate",
+        ),
+    ] {
+        let error = refused(options, server);
+        assert!(error.contains(expected), "{error}");
+    }
+
+    // The same for people, by flags and by a file.
+    let properties = [
+        "zookeeper.client.secure=true".to_owned(),
+        "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty".to_owned(),
+        format!("zookeeper.ssl.keyStore.location={}", fixture("stores/client.pem").display()),
+        format!("zookeeper.ssl.trustStore.location={}", fixture("stores/trust.jks").display()),
+        "zookeeper.ssl.trustStore.password=secret".to_owned(),
+    ];
+    let flags = properties.iter().map(|property| format!("-D{property} ")).collect::<String>();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("client.cfg");
+    std::fs::write(&file, properties.join("\n")).unwrap();
+    let file = file.to_str().unwrap();
+    for (words, flags, expected) in [
+        (&["shell", "-s", &server, "getAcl", "/hers"][..], flags.as_str(), "'x509,'CN=client"),
+        (&["shell", "-client-configuration", file, "-s", &server, "ls", "/"], "", "hers"),
+        (&["zkcli", "-client-configuration", file, "-server", &server, "ls", "/"], "", "[hers, zookeeper]"),
+        (&["status", &server], &flags, "standalone"),
+        (&["status", "--client-configuration", file, &server], "", "standalone"),
+        (&["ask", "--server", &server, "ruok"], &flags, "imok"),
+    ] {
+        let done = zabra(words, flags);
+        assert!(text(&done.stdout).contains(expected), "{words:?}: {done:?}");
+        assert!(done.status.success(), "{words:?}: {done:?}");
+    }
+    // Values of many records, and more of them than a socket takes at once.
+    for more in ["--size 200000 --load 2x8", "--rate 50 --load 2x1"] {
+        let line = format!("bench run {server} --nodes 2 --warm-up 0 --seconds 0.2 {more}");
+        let done = zabra(&line.split(' ').collect::<Vec<_>>(), &flags);
+        assert!(done.status.success() && !text(&done.stdout).contains("ERRORS"), "{done:?}");
+    }
+    let client = eventually(|| builder(known.clone()).connect_blocking(&server));
+    assert_eq!(client.get(zabra_load::node(1)).wait().unwrap().0.len(), 100);
+    let done = zabra(&["ask", "--secure=false", "--server", &server, "ruok"], &flags);
+    assert!(!done.status.success() && done.stdout.is_empty(), "{done:?}");
+
+    // Step by step.
+    let check = |server: &str, flags: &str| {
+        let done = zabra(&["tls-check", server], flags);
+        (done.status.success(), text(&done.stdout).to_owned() + text(&done.stderr))
+    };
+    let (is_good, told) = check(&server, &flags);
+    assert!(
+        is_good && told.contains("ok    answer       the server lets us in and serves: standalone"),
+        "{told}"
+    );
+    let (is_good, told) = check(&format!("localhost:{port}"), &flags);
+    assert!(!is_good && told.contains("ok    certificate  CN=zk1") && told.contains("FAIL  host"), "{told}");
+    let anonymous = flags.replace("-Dzookeeper.ssl.keyStore.location", "-Dx");
+    let (is_good, told) = check(&server, &anonymous);
+    let expected = "FAIL  answer       the other side refused: it wants a certificate";
+    assert!(!is_good && told.contains(expected), "{told}");
+}
+
+/// A server tells nobody its passwords, however they were given and misspelt: neither in its log nor to those who ask.
+#[test]
+fn secrets_stay_secret() {
+    const SECRET: &str = "hunter2";
+    let folder = tempfile::tempdir().unwrap();
+    let users = folder.path().join("jaas.conf");
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    std::fs::write(&users, format!("Server {{ {module} user_bob=\"{SECRET}\"; }};")).unwrap();
+    let (client, admin) = (free_port().unwrap(), free_port().unwrap());
+    let config = folder.path().join("zoo.cfg");
+    let lines = format!(
+        "dataDir={}\nclientPort={client}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n\
+         4lw.commands.whitelist=*\nDigestAuthenticationProvider.superDigest=super:{SECRET}\n\
+         ssl.keyStore.password={SECRET}\nssl.trustStore.password {SECRET}\n\
+         ssl.quorum.keyStore.password=\\\n  {SECRET}\nssl.keystore.password={SECRET}\n\
+         ssl.keyStore.pasword={SECRET}\nSASLAuthenticationProvider.superPassword={SECRET}\n",
+        folder.path().join("data").display()
+    );
+    std::fs::write(&config, lines).unwrap();
+    let flags = format!(
+        "-Djava.security.auth.login.config={} -Dzookeeper.ssl.keyStore.password={SECRET} \
+         -Dzookeeper.ssl.keystore.pasword={SECRET} -Djavax.net.ssl.keyStorePassword={SECRET}",
+        users.display()
+    );
+    let log = folder.path().join("log");
+    let mut server = Command::new(crate::zabra_bin())
+        .args(["server", config.to_str().unwrap()])
+        .env("SERVER_JVMFLAGS", flags)
+        .env("RUST_LOG", "debug")
+        .env("TMPDIR", folder.path())
+        .stderr(std::fs::File::create(&log).unwrap())
+        .spawn()
+        .unwrap();
+    let get = |path: &str| {
+        use std::io::{Read, Write};
+        let mut answer = Vec::new();
+        let mut stream = std::net::TcpStream::connect(("127.0.0.1", admin))?;
+        write!(stream, "GET {path} HTTP/1.0\r\n\r\n")?;
+        stream.read_to_end(&mut answer)?;
+        Ok::<_, std::io::Error>(String::from_utf8_lossy(&answer).into_owned())
+    };
+    let begun = std::time::Instant::now();
+    let list = loop {
+        match get("/commands") {
+            Ok(list) => break list,
+            Err(_) => {
+                assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", std::fs::read_to_string(&log))
+            }
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    };
+    let mut told: Vec<_> = list
+        .split('"')
+        .filter(|link| link.starts_with("/commands/"))
+        .map(|path| (path, get(path).unwrap()))
+        .collect();
+    assert!(told.len() > 20 && told.iter().any(|(_, answer)| answer.contains("superDigest=***")));
+    let process = format!("/proc/{}/cmdline", server.id());
+    told.push(("the command line", std::fs::read_to_string(process).unwrap()));
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], client));
+    for word in ["conf", "envi", "mntr", "srvr"] {
+        told.push((word, zabra_testkit::four_letter(address, word, Duration::from_secs(10)).unwrap()));
+    }
+    server.kill().unwrap();
+    server.wait().unwrap();
+    told.push(("the log", std::fs::read_to_string(&log).unwrap()));
+    for (place, text) in told {
+        assert!(!text.contains(SECRET), "{place}: {text}");
+    }
+}
+
+/// With `fips-mode=false`, whose certificate is for no member does not become one, though its authority is trusted.
+#[test]
+fn members_show_certificates_of_members() {
+    let mut ensemble = EnsembleSpec::new(ServerSpec::new(ours()), 3)
+        .with("sslQuorum", "true")
+        .with("fips-mode", "false")
+        .with("ssl.quorum.keyStore.location", fixture("stores/plain.pem").to_str().unwrap())
+        .with("ssl.quorum.trustStore.location", fixture("certificates/ca.pem").to_str().unwrap())
+        .start()
+        .unwrap();
+    let server = ensemble.server_mut(3);
+    server.stop().unwrap();
+    let spec = server.spec_mut();
+    let client = fixture("stores/client.pem");
+    *spec = spec.clone().with("ssl.quorum.keyStore.location", client.to_str().unwrap());
+    server.spawn().unwrap();
+    let begun = std::time::Instant::now();
+    let told = "the certificate CN=client";
+    while !ensemble.server(1).log_tail(100).contains(told) {
+        assert!(ensemble.server(3).mode().is_none(), "it got in");
+        assert!(begun.elapsed() < Duration::from_secs(60), "{}", ensemble.server(1).log_tail(40));
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}

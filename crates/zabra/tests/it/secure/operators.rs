@@ -1,0 +1,199 @@
+//! What operators of secured servers see and do.
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use zabra_auth::DigestAlgorithm;
+use zabra_client::{Acl, Client, Perms};
+use zabra_testkit::{EnsembleSpec, Genuine, JvmOptions, Program, ServerSpec, four_letter, free_port};
+
+use crate::secure::authority::Authority;
+use crate::secure::{builder, eventually, has, ours, text, zabra};
+
+#[test]
+#[ignore = "needs openssl and curl"]
+fn expiry_dates_and_logins_are_told() {
+    let ca = Authority::new();
+    ca.issue_with("long", "subjectAltName=IP:127.0.0.1", "-enddate 21000101000000Z");
+    ca.self_signed("stranger", "");
+    let [admin, metrics, plain_metrics] = [(); 3].map(|()| free_port().unwrap().to_string());
+    let (key, trusted) = (ca.file("long.store.pem"), ca.file("ca.pem"));
+    let server = ca.serve(ours(), |spec| {
+        spec.with("ssl.keyStore.location", &key)
+            .with("audit.enable", "true")
+            .with("X509AuthenticationProvider.superUser", "CN=long")
+            .with("admin.enableServer", "true")
+            .with("admin.serverAddress", "127.0.0.1")
+            .with("admin.serverPort", &admin)
+            .with(
+                "metricsProvider.className",
+                "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
+            )
+            .with("metricsProvider.httpHost", "127.0.0.1")
+            .with("metricsProvider.httpPort", &plain_metrics)
+            .with("metricsProvider.httpsPort", &metrics)
+            .with("metricsProvider.ssl.keyStore.location", &key)
+            .with("metricsProvider.ssl.keyStore.type", "PEM")
+            .with("metricsProvider.ssl.trustStore.location", &trusted)
+            .with("metricsProvider.ssl.trustStore.type", "PEM")
+    });
+    for (url, expected) in [
+        (format!("http://127.0.0.1:{admin}/commands"), "/commands/certificates"),
+        (format!("http://127.0.0.1:{admin}/commands/certificates"), "\"2100-01-01 00:00 UTC\""),
+        (
+            format!("https://127.0.0.1:{metrics}/metrics"),
+            "zabra_certificate_expiry_timestamp_seconds{key=\"secureClientPort\"",
+        ),
+    ] {
+        let words = ["-s", "-m", "30", "--noproxy", "*", "--cacert", &trusted, "--cert", &key, &url];
+        eventually(|| has(text(&Command::new("curl").args(words).output().unwrap().stdout), expected));
+    }
+
+    let client = eventually(|| builder(ca.client("long")).connect_blocking(&server.address.to_string()));
+    client.create("/other", "").acl([Acl::new(Perms::ALL, "x509", "CN=other")]).wait().unwrap();
+    client.get("/other").wait().expect("the super user passes every list");
+    server.knock(ca.client("stranger")).unwrap_err();
+    eventually(|| server.has_logged("user=CN=long\tip=127.0.0.1\toperation=login\tresult=success"));
+    eventually(|| server.has_logged("ip=127.0.0.1\toperation=login\tresult=failure"));
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn handshakes_under_way_are_limited() {
+    let ca = Authority::new();
+    let server = ca.serve(ours(), |spec| spec.with("netty.server.outstandingHandshake.limit", "1"));
+    eventually(|| {
+        let _silent = TcpStream::connect(server.address).unwrap();
+        server.knock(ca.client("server")).err().ok_or("a second handshake is let through")
+    });
+    let figures = four_letter(server.process.addr(), "mntr", Duration::from_secs(60)).unwrap();
+    assert!(
+        figures.lines().any(|line| line.starts_with("zk_tls_handshake_exceeded") && !line.ends_with("\t0"))
+    );
+    eventually(|| server.knock(ca.client("server")));
+}
+
+#[test]
+fn the_super_password_is_changed_without_a_gap() {
+    let [old, new] = ["super:old", "super:new"].map(|login| DigestAlgorithm::Sha1.identity(login));
+    let key = "DigestAuthenticationProvider.superDigest";
+    let server = ServerSpec::new(ours()).with(key, &old).with("audit.enable", "true").start().unwrap();
+    let connect = |login: &str| {
+        let builder = Client::builder().connect_within(Duration::from_secs(60));
+        builder.auth("digest", login.to_owned()).connect_blocking(&server.addr().to_string()).unwrap()
+    };
+    connect("a:b").create("/locked", "").acl([Acl::new(Perms::ALL, "auth", "")]).wait().unwrap();
+    let file = server.home().join("zoo.cfg");
+    let first = fs::read_to_string(&file).unwrap();
+    for (line, expected) in [
+        (format!("{key}={old}"), [true, false]),
+        (format!("{key}={old}, {new}"), [true, true]),
+        (format!("{key}={new}"), [false, true]),
+        (String::new(), [false, false]),
+    ] {
+        fs::write(&file, first.replace(&format!("{key}={old}"), &line)).unwrap();
+        let pass = || ["super:old", "super:new"].map(|login| connect(login).get("/locked").wait().is_ok());
+        eventually(|| (pass() == expected).then_some(()).ok_or(&line));
+    }
+    for result in ["success", "failure"] {
+        has(&server.log_tail(5000), &format!("user=super\tip=127.0.0.1\toperation=login\tresult={result}"))
+            .unwrap();
+    }
+    assert!(!server.log_tail(5000).contains(&new));
+}
+
+/// An ensemble of one, whose `server.N` line has no address for clients.
+#[test]
+#[ignore = "needs openssl"]
+fn tools_for_ensembles_ask_with_tls() {
+    let ca = Authority::new();
+    ca.issue("elsewhere", "subjectAltName=DNS:elsewhere.invalid");
+    let port = free_port().unwrap();
+    let mut ensemble = EnsembleSpec::new(ServerSpec::new(ours()), 1)
+        .with("standaloneEnabled", "false")
+        .with("secureClientPort", &port.to_string())
+        .with("secureClientPortAddress", "127.0.0.1")
+        .with("ssl.keyStore.location", &ca.file("server.store.pem"))
+        .with("ssl.trustStore.location", &ca.file("ca.pem"))
+        .create()
+        .unwrap();
+    let member = ensemble.member_mut(1);
+    member.set_address_of(1, &format!("127.0.0.1:{}:{}", member.quorum_port(), member.election_port()));
+    ensemble.start().unwrap();
+    let told = |words: &[&str], flags: &str| format!("{:?}", zabra(words, flags));
+    let flags = ca.flags("server");
+    eventually(|| {
+        has(&told(&["ensemble", "plan", "--json", "-s", &format!("127.0.0.1:{port}")], &flags), "leader")
+    });
+
+    // A copy of its data makes no second ensemble, though nobody answers on the plain port that its file names.
+    let server = ensemble.server(1);
+    assert!(
+        Command::new("cp").arg("-r").arg(server.data_dir()).arg(ca.file("copy")).status().unwrap().success()
+    );
+    let lines = fs::read_to_string(server.home().join("zoo.cfg")).unwrap();
+    let copy = ca.write(
+        "copy.cfg",
+        &format!("{lines}dataDir={}\nclientPort={}\n", ca.file("copy"), free_port().unwrap()),
+    );
+    let recover = ["ensemble", "recover", &copy, "--to", &ca.file("new")];
+    has(&told(&recover, ""), "cannot be asked whether it serves").unwrap();
+    eventually(|| has(&told(&recover, &flags), "the ensemble is not lost"));
+
+    let check = ["server", "--check", &copy];
+    assert!(!told(&check, "").contains("not for"));
+    ca.write("copy.cfg", &lines.replace("server.store", "elsewhere.store"));
+    has(&told(&check, ""), "CN=elsewhere is for elsewhere.invalid, not for 127.0.0.1").unwrap();
+}
+
+#[test]
+fn snapshots_go_to_the_holder_of_a_certificate() {
+    gives_snapshots_by_certificate(ours());
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn the_genuine_server_gives_snapshots_to_the_same() {
+    let genuine = Genuine::require();
+    gives_snapshots_by_certificate(genuine.program(&JvmOptions::small()));
+}
+
+fn gives_snapshots_by_certificate(program: Program) {
+    let ca = Authority::new();
+    ca.issue("backup", "");
+    ca.issue("app", "");
+    // The same name, trusted among servers only.
+    ca.self_signed("namesake", "-subj /CN=backup");
+    let port = free_port().unwrap();
+    let server = ca.serve(program, |spec| {
+        spec.with("admin.enableServer", "true")
+            .with("admin.serverAddress", "127.0.0.1")
+            .with("admin.serverPort", &port.to_string())
+            .with("admin.forceHttps", "true")
+            .with("admin.needClientAuth", "true")
+            .with("admin.rateLimiterIntervalInMS", "0")
+            .with("ssl.quorum.keyStore.location", &ca.file("server.store.pem"))
+            .with("ssl.quorum.trustStore.location", &ca.join("servers.pem", &["ca.pem", "namesake.pem"]))
+    });
+    let client = eventually(|| builder(ca.client("backup")).connect_blocking(&server.address.to_string()));
+    client.set_acl("/", [Acl::new(Perms::ALL, "x509", "CN=backup")]).wait().unwrap();
+    for (name, status) in [("backup", 200), ("app", 403), ("namesake", 401)] {
+        let mut curl = Command::new("curl");
+        curl.args([
+            "-si",
+            "-m",
+            "60",
+            "--noproxy",
+            "*",
+            "-H",
+            "Authorization: x509",
+            "--cacert",
+            &ca.file("ca.pem"),
+        ])
+        .args(["--cert", &ca.file(&format!("{name}.store.pem"))])
+        .arg(format!("https://127.0.0.1:{port}/commands/snapshot?streaming=false"));
+        eventually(|| has(text(&curl.output().unwrap().stdout), &format!("HTTP/1.1 {status}")));
+    }
+}

@@ -1,0 +1,86 @@
+//! Published weaknesses of ZooKeeper. `git grep CVE- crates` finds the tests of the others.
+
+use std::process::Command;
+use std::time::Duration;
+
+use zabra_proto::{AclEntry, OpCode};
+use zabra_testkit::{Body, RawClient, RawRequest, ServerProcess, ServerSpec, Shape, four_letter};
+use zabra_types::Perms;
+
+use crate::secure::authority::Authority;
+use crate::secure::ours;
+
+fn connect(server: &ServerProcess) -> RawClient {
+    RawClient::connect(server.addr(), 40_000).unwrap().0
+}
+
+/// Makes a node of somebody else, with which everybody may do this much.
+fn create(server: &ServerProcess, path: &str, everybody: Perms) {
+    let acl = [(Perms::ALL, "digest", "ann:hash"), (everybody, "world", "anyone")]
+        .map(|(perms, scheme, id)| AclEntry { perms, scheme: Some(scheme.into()), id: Some(id.into()) });
+    let request = RawRequest::create_with(OpCode::Create, path, Some(b""), Some(&acl), 0, 0);
+    assert_eq!(connect(server).call(&request).unwrap().err, 0);
+}
+
+/// CVE-2026-24308: clients wrote the values of their settings to the log.
+#[test]
+#[ignore = "needs openssl"]
+fn clients_tell_no_passwords() {
+    let ca = Authority::new();
+    let server = ca.serve(ours(), |spec| spec);
+    let file =
+        ca.write("client.cfg", "zookeeper.ssl.keyStore.password=hunter2\nssl.keyStore.password=hunter2\n");
+    let done = Command::new(crate::zabra_bin())
+        .args(["zkcli", "-client-configuration", &file, "-server", &server.address.to_string(), "ls", "/"])
+        .env("CLIENT_JVMFLAGS", ca.flags("server") + " -Dzookeeper.ssl.trustStore.password=hunter2")
+        .env("ZABRA_LOG", "trace")
+        .output()
+        .unwrap();
+    let told = format!("{done:?}");
+    assert!(
+        told.contains("[zookeeper]") && told.contains("ssl.keyStore.password") && !told.contains("hunter2"),
+        "{told}"
+    );
+}
+
+/// CVE-2024-23944: persistent watches told the names of nodes that one may not read.
+#[test]
+fn watches_tell_only_of_what_one_may_read() {
+    let server = ServerSpec::new(ours()).start().unwrap();
+    let mut watcher = connect(&server);
+    assert_eq!(watcher.call(&RawRequest::path_and_number(OpCode::AddWatch, "/", 1)).unwrap().err, 0);
+    create(&server, "/hidden", Perms::WRITE);
+    create(&server, "/open", Perms::READ);
+    let first = watcher.receive_reply(Shape::Nothing).unwrap();
+    assert_eq!(first.event().unwrap().path.0.as_deref(), Some(&b"/open"[..]));
+}
+
+/// CVE-2019-0201: `getAcl` told hashes of passwords to anybody.
+#[test]
+fn hashes_are_told_only_to_who_may_change_the_list() {
+    let server = ServerSpec::new(ours()).start().unwrap();
+    for (path, everybody, expected) in [
+        ("/a", Perms::ADMIN, Some("ann:hash")),
+        ("/r", Perms::READ, Some("ann:x")),
+        ("/w", Perms::WRITE, None),
+    ] {
+        create(&server, path, everybody);
+        let told = match connect(&server).call(&RawRequest::path(OpCode::GetAcl, path)).unwrap().body {
+            Body::AclStat(Some(rows), _) => rows[0].id.0.clone(),
+            _ => None,
+        };
+        assert_eq!(told.as_deref(), expected.map(str::as_bytes), "{path}");
+    }
+}
+
+/// CVE-2017-5637: anybody could keep a server busy with lists of all watches.
+#[test]
+fn watches_are_not_listed_unless_that_is_switched_on() {
+    let mut spec = ServerSpec::new(ours());
+    spec.config.remove("4lw.commands.whitelist");
+    let server = spec.start().unwrap();
+    for word in ["wchp", "wchc"] {
+        let told = four_letter(server.addr(), word, Duration::from_secs(60)).unwrap();
+        assert!(told.contains("is not executed"), "{told}");
+    }
+}

@@ -1,0 +1,153 @@
+//! `zabra server` as a process: its arguments, signals, and others on the same machine.
+
+use std::io::{BufRead, BufReader, Lines};
+use std::path::Path;
+use std::process::{Child, ChildStderr, Command, Stdio};
+
+use tempfile::TempDir;
+
+/// How a terminal starts a program, whoever started the tests: some ignore signals, as `nohup` does.
+const FOREGROUND: &str = "exec env --default-signal \"$@\"";
+/// How shells start what runs in the background.
+const BACKGROUND: &str = "trap '' INT HUP QUIT; exec \"$@\"";
+
+/// A server that runs, and what it says.
+struct Running {
+    process: Child,
+    said: Lines<BufReader<ChildStderr>>,
+    greeting: Vec<String>,
+}
+
+impl Running {
+    /// Starts it by a line of a shell, and waits until it serves.
+    fn start(line: &str, dir: &Path, arguments: &[&str]) -> Self {
+        let mut process = Command::new("sh")
+            .args(["-c", line, "sh", crate::zabra_bin(), "server"])
+            .args(arguments)
+            .current_dir(dir)
+            .env_remove("ZABRA_LOG")
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut said = BufReader::new(process.stderr.take().unwrap()).lines();
+        let mut greeting = Vec::new();
+        while !greeting.last().is_some_and(|line: &String| line.starts_with("  found ")) {
+            greeting.push(said.next().unwrap_or_else(|| panic!("ended: {greeting:#?}")).unwrap());
+        }
+        Self { process, said, greeting }
+    }
+
+    /// What stands behind a word of the greeting.
+    fn told(&self, word: &str) -> &str {
+        let mut lines = self.greeting.iter().filter_map(|line| line.strip_prefix("  ")?.strip_prefix(word));
+        lines.next().unwrap_or_else(|| panic!("no {word} in {:#?}", self.greeting)).trim()
+    }
+
+    fn signal(&self, name: &str) {
+        let sent = Command::new("kill").args(["-s", name, &self.process.id().to_string()]).status().unwrap();
+        assert!(sent.success());
+    }
+
+    fn wait_for(&mut self, words: &str) -> String {
+        let line = self.said.by_ref().map(Result::unwrap).find(|line| line.contains(words));
+        line.unwrap_or_else(|| panic!("it ended without saying {words}"))
+    }
+
+    fn is_up(&self) -> bool {
+        let server = self.told("clients");
+        let asked = Command::new(crate::zabra_bin()).args(["ask", "-s", server, "srvr"]).output().unwrap();
+        asked.status.success()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have ended, as it should.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn port_and_directory_can_be_told_without_a_file() {
+    let dir = TempDir::new().unwrap();
+    let server = Running::start(FOREGROUND, dir.path(), &["--port", "0", "--data", "here"]);
+    assert!(server.told("clients").starts_with("127.0.0.1:"));
+    assert_eq!(Path::new(server.told("data")), dir.path().join("here"), "in full");
+    assert!(dir.path().join("here/version-2").is_dir());
+    assert!(server.is_up());
+
+    // The one way to say it or the other.
+    let both = Command::new(crate::zabra_bin()).args(["server", "--port", "0", "zoo.cfg"]).output();
+    assert_eq!(both.unwrap().status.code(), Some(2));
+}
+
+#[test]
+fn signals_that_were_ignored_at_the_start_stay_ignored() {
+    let dir = TempDir::new().unwrap();
+    let mut server = Running::start(BACKGROUND, dir.path(), &["--port", "0", "--data", "."]);
+    server.signal("INT");
+    server.signal("HUP");
+    server.signal("QUIT");
+    assert!(server.wait_for("SIGQUIT").contains("goes on"));
+    assert!(server.wait_for("  log ").contains("of processor time"));
+    assert!(server.is_up());
+    server.signal("TERM");
+    server.wait_for("stopped; everything acknowledged is on disk");
+    assert!(server.process.wait().unwrap().success());
+}
+
+#[test]
+fn the_end_of_the_terminal_stops_a_server_in_good_order() {
+    let dir = TempDir::new().unwrap();
+    for signal in ["HUP", "INT", "TERM"] {
+        let mut server = Running::start(FOREGROUND, dir.path(), &["--port", "0", "--data", "."]);
+        server.signal(signal);
+        server.wait_for("stopped; everything acknowledged is on disk");
+        assert!(server.process.wait().unwrap().success(), "{signal}");
+    }
+}
+
+#[test]
+fn who_has_the_directory_or_the_port_is_told() {
+    let dir = TempDir::new().unwrap();
+    let server = Running::start(FOREGROUND, dir.path(), &["--port", "0", "--data", "data"]);
+    let (_, port) = server.told("clients").rsplit_once(':').unwrap();
+    let refused = |arguments: &[&str]| {
+        let output = Command::new(crate::zabra_bin()).args(arguments).current_dir(dir.path()).output();
+        let output = output.unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let process = format!("process {}", server.process.id());
+    for arguments in [
+        &["server", "--port", "0", "--data", "data"][..],
+        &["server", "--port", port, "--data", "other"],
+        &["data", "repair", "--apply", "data"],
+        &["script", "free", "data"],
+    ] {
+        let told = refused(arguments);
+        assert!(told.contains(&process), "{arguments:?}: {told}");
+    }
+    assert!(server.is_up());
+
+    // A killed server is no hindrance.
+    drop(server);
+    assert!(Running::start(FOREGROUND, dir.path(), &["--port", "0", "--data", "data"]).is_up());
+}
+
+#[test]
+fn who_keeps_old_files_for_ever_without_having_said_so_is_told() {
+    let dir = TempDir::new().unwrap();
+    for (more, is_told) in
+        [("", true), ("autopurge.purgeInterval=0\n", false), ("autopurge.purgeInterval=1\n", false)]
+    {
+        let text = format!(
+            "dataDir=./data\nclientPort=0\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n{more}"
+        );
+        std::fs::write(dir.path().join("zoo.cfg"), text).unwrap();
+        let server = Running::start(FOREGROUND, dir.path(), &["zoo.cfg"]);
+        let lines = "autopurge.snapRetainCount=3 and autopurge.purgeInterval=1";
+        assert_eq!(server.greeting.iter().any(|line| line.contains(lines)), is_told, "{more}");
+    }
+}

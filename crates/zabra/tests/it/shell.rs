@@ -1,0 +1,459 @@
+//! `zabra shell` and `zabra zkcli` as programs see them: streams, exit codes, JSON. That the second says what zkCli says is
+//! checked beside zkCli, in `testing/shell`, and so is what is on a terminal.
+
+use std::io::Write as _;
+use std::process::{Command, Output, Stdio};
+
+use serde_json::{Value, json};
+use zabra_client::blocking::Client;
+use zabra_client::{Acl, Perms};
+use zabra_embedded::blocking::Server;
+
+/// What people run.
+fn shell(servers: &str, words: &[&str], input: &str) -> Output {
+    run(&["shell", "-server", servers], words, input)
+}
+
+/// What bin/zkCli.sh runs.
+fn zkcli(servers: &str, words: &[&str], input: &str) -> Output {
+    run(&["zkcli", "-server", servers], words, input)
+}
+
+fn run(start: &[&str], words: &[&str], input: &str) -> Output {
+    let mut shell = Command::new(crate::zabra_bin())
+        .args(start)
+        .args(words)
+        .env_remove("ZABRA_SERVER")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    // One that has ended already reads nothing.
+    let _ = shell.stdin.take().unwrap().write_all(input.as_bytes());
+    shell.wait_with_output().unwrap()
+}
+
+fn text(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).unwrap()
+}
+
+/// The one line of JSON that a command gives.
+fn answer(server: &Server, words: &[&str]) -> Value {
+    let done = shell(&server.connect_string(), &[&["--json"], words].concat(), "");
+    let out = text(&done.stdout);
+    assert!(done.status.success(), "{words:?}: {}", text(&done.stderr));
+    let lines: Vec<_> = out.lines().collect();
+    assert_eq!(lines.len(), 1, "{words:?}: {out}");
+    serde_json::from_str(lines[0]).expect(out)
+}
+
+#[test]
+fn zkcli_tells_by_streams_and_exit_codes() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    let connected = format!(
+        "Connecting to {hosts}\n\nWATCHER::\n\nWatchedEvent state:SyncConnected type:None path:null zxid: -1\n"
+    );
+    for (words, out, err, code) in [
+        (&["ls", "/"][..], "[zookeeper]\n", "", 0),
+        (&["create", "/a", "two words"], "", "Created /a\n", 0),
+        (&["get", "/a"], "two words\n", "", 0),
+        (&["create", "/a"], "", "Node already exists: /a\n", 1),
+        (&["get", "/b"], "", "Node does not exist: /b\n", 1),
+        (&["get", "b"], "", "Path must start with / character\n", 1),
+        (&["delete", "-v", "7", "/a"], "", "version No is not valid : /a\n", 1),
+        (&["delete", "/a"], "", "", 0),
+    ] {
+        let done = zkcli(&hosts, words, "");
+        assert_eq!(text(&done.stdout), format!("{connected}{out}"), "{words:?}");
+        assert_eq!(text(&done.stderr), err, "{words:?}");
+        assert_eq!(done.status.code(), Some(code), "{words:?}");
+    }
+    let done = zkcli(&hosts, &["nonsense"], "");
+    assert_eq!(done.status.code(), Some(127));
+    assert!(text(&done.stderr).starts_with("ZooKeeper -server host:port"), "{}", text(&done.stderr));
+    assert!(text(&done.stderr).ends_with("Command not found: Command not found nonsense\n"));
+}
+
+#[test]
+fn an_event_is_dealt_with_before_the_next_command() {
+    const ROUNDS: usize = 1000;
+    let round = "printwatches off\nset /a x\nprintwatches on\nset /b y\n";
+    let input = format!("create /a\ncreate /b\naddWatch /\n{}", round.repeat(ROUNDS));
+    // Several at once, so that the threads of a shell are held up at any point.
+    std::thread::scope(|scope| {
+        for _ in 0..6 {
+            scope.spawn(|| {
+                let server = Server::start().unwrap();
+                let done = zkcli(&server.connect_string(), &[], &input);
+                let events =
+                    |path| text(&done.stdout).matches(&format!("NodeDataChanged path:{path} ")).count();
+                assert_eq!((events("/a"), events("/b")), (0, ROUNDS));
+            });
+        }
+    });
+}
+
+#[test]
+fn commands_come_in_by_standard_input() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    let done = shell(&hosts, &[], "create /a \"two words\"\n\nget /a\nget /b\n");
+    assert_eq!(
+        (text(&done.stdout), text(&done.stderr)),
+        ("two words\n", "Created /a\nNode does not exist: /b\n")
+    );
+    assert_eq!(done.status.code(), Some(1), "the code of the last command");
+    let done = shell(&hosts, &[], "ls /\nquit\nget /b\n");
+    assert_eq!(
+        (done.status.code(), text(&done.stdout), text(&done.stderr)),
+        (Some(0), "[a, zookeeper]\n", "")
+    );
+}
+
+#[test]
+fn zkcli_puts_prompts_around_piped_commands() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    let done = zkcli(&hosts, &[], "create /a \"two words\"\n\nget /a\nget /b\n");
+    let at = |number| format!("[zk: {hosts}(CONNECTED) {number}] ");
+    let expected = format!(
+        "Connecting to {hosts}\nWelcome to ZooKeeper!\nJLine support is enabled\n\nWATCHER::\n\nWatchedEvent \
+         state:SyncConnected type:None path:null zxid: -1\n{}{}{}two words\n{}{}JLine support is disabled\n",
+        at(0),
+        at(1),
+        at(1),
+        at(2),
+        at(3)
+    );
+    assert_eq!(text(&done.stdout), expected);
+    assert_eq!(text(&done.stderr), "Created /a\nNode does not exist: /b\n");
+    assert_eq!(done.status.code(), Some(1), "the code of the last command");
+    let done = zkcli(&hosts, &[], "ls /\nquit\nget /b\n");
+    assert_eq!((done.status.code(), text(&done.stderr)), (Some(0), ""));
+}
+
+#[test]
+fn a_server_out_of_reach_is_told_soon() {
+    // Nobody listens on port 1.
+    let done = shell("127.0.0.1:1", &["get", "/a"], "");
+    assert_eq!((done.status.code(), text(&done.stdout)), (Some(1), ""));
+    let err = text(&done.stderr);
+    assert!(err.starts_with("cannot reach 127.0.0.1:1: ") && err.contains("ZABRA_SERVER"), "{err}");
+    let done = zkcli("127.0.0.1:1", &["get", "/a"], "");
+    assert_eq!(done.status.code(), Some(1));
+    assert_eq!(text(&done.stdout), "Connecting to 127.0.0.1:1\n");
+    let err = text(&done.stderr);
+    assert!(
+        err.starts_with("KeeperErrorCode = ConnectionLoss for /a\nzabra: cannot reach 127.0.0.1:1: "),
+        "{err}"
+    );
+    let done = shell("127.0.0.1:1", &["-waitforconnection", "-timeout", "200", "ls", "/"], "");
+    assert_eq!(done.status.code(), Some(1));
+    assert!(
+        text(&done.stderr)
+            .starts_with("KeeperErrorCode = ConnectionLoss: no session with 127.0.0.1:1 within 200 ms")
+    );
+    let done = shell("127.0.0.1:1", &["help"], "");
+    assert!(done.status.success(), "help needs no server");
+}
+
+#[test]
+fn every_command_answers_in_json() {
+    let server = Server::start().unwrap();
+    let no_data = Value::Null;
+    assert_eq!(answer(&server, &["create", "/a"]), json!({ "created": "/a" }));
+    assert_eq!(answer(&server, &["get", "/a"])["data"], no_data);
+    assert_eq!(answer(&server, &["set", "/a", "x"])["stat"]["version"], 1);
+    assert_eq!(answer(&server, &["set", "-b", "/a", "/w=="])["stat"]["dataLength"], 1);
+    assert_eq!(answer(&server, &["get", "/a"])["dataBase64"], "/w==");
+    assert_eq!(answer(&server, &["ls", "/"])["children"], json!(["a", "zookeeper"]));
+    assert_eq!(answer(&server, &["ls", "-R", "/a"]), json!({ "path": "/a" }));
+    assert_eq!(answer(&server, &["stat", "/a"])["stat"]["numChildren"], 0);
+    assert_eq!(answer(&server, &["sync", "/"])["synced"], true);
+    assert_eq!(answer(&server, &["getAllChildrenNumber", "/a"])["allChildrenNumber"], 0);
+    assert_eq!(answer(&server, &["getEphemerals"])["ephemerals"], json!([]));
+    assert_eq!(answer(&server, &["getAcl", "/a"])["acl"][0]["perms"], "cdrwa");
+    assert_eq!(answer(&server, &["setAcl", "/a", "world:anyone:cdrwa"])["stat"]["aversion"], 1);
+    assert_eq!(answer(&server, &["addauth", "digest", "me:pw"]), json!({ "added": "digest" }));
+    assert_eq!(answer(&server, &["whoami"])["identities"][0]["scheme"], "ip");
+    assert_eq!(answer(&server, &["setquota", "-n", "7", "/a"])["quota"]["count"], 7);
+    assert_eq!(answer(&server, &["listquota", "/a"])["used"]["count"], 1);
+    assert_eq!(answer(&server, &["delquota", "/a"])["quota"], no_data);
+    assert_eq!(answer(&server, &["addWatch", "/a"])["recursive"], true);
+    assert_eq!(answer(&server, &["printwatches", "off"]), json!({ "printwatches": false }));
+    assert_eq!(answer(&server, &["config"])["client"], "");
+    assert_eq!(answer(&server, &["history"]), json!({ "history": [] }));
+    assert_eq!(answer(&server, &["close"]), json!({ "closed": true }));
+    assert!(answer(&server, &["version"])["version"].is_string());
+    assert!(answer(&server, &["help"]).as_array().unwrap().len() > 25);
+    assert_eq!(answer(&server, &["help", "ls"])["command"], "ls");
+    assert_eq!(answer(&server, &["deleteall", "/a"]), json!({ "path": "/a", "nodes": 1, "deleted": true }));
+    assert_eq!(answer(&server, &["create", "-s", "/s"])["created"], "/s0000000001");
+    assert_eq!(answer(&server, &["delete", "/s0000000001"]), json!({ "deleted": "/s0000000001" }));
+
+    let input = "create /w x\nget -w /w\nset /w y\nget /nope\nsync /\n";
+    let done = shell(&server.connect_string(), &["--json"], input);
+    let told: Vec<Value> =
+        text(&done.stdout).lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let (events, answers): (Vec<_>, Vec<_>) = told.iter().partition(|line| line.get("event").is_some());
+    assert_eq!((events.len(), &events[0]["event"]["type"]), (1, &json!("NodeDataChanged")));
+    assert_eq!((answers.len(), &answers[3]["synced"]), (4, &json!(true)));
+
+    let done = shell(&server.connect_string(), &["get", "/nope", "--json"], "");
+    let refused: Value = serde_json::from_slice(&done.stderr).unwrap();
+    let expected =
+        json!({ "error": "Node does not exist: /nope", "name": "NoNode", "code": -101, "path": "/nope" });
+    assert_eq!((refused, done.status.code()), (expected, Some(1)));
+}
+
+#[test]
+fn a_dry_run_changes_nothing() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    shell(&hosts, &[], "create /a x\ncreate /a/b y\nsetquota -n 5 /a\n");
+    let before = answer(&server, &["get", "/a"]);
+    for words in [
+        &["set", "/a", "new"][..],
+        &["delete", "/a/b"],
+        &["deleteall", "/a"],
+        &["rmr", "/a"],
+        &["setAcl", "/a", "world:anyone:r"],
+        &["setAcl", "-R", "/a", "world:anyone:r"],
+        &["delquota", "/a"],
+    ] {
+        let done = shell(&hosts, &[words, &["--dry-run"]].concat(), "");
+        assert!(done.status.success(), "{words:?}: {}", text(&done.stderr));
+        assert!(text(&done.stdout).starts_with("would "), "{words:?}: {}", text(&done.stdout));
+    }
+    let done = shell(&hosts, &["delete", "--dry-run", "/a"], "");
+    assert_eq!((text(&done.stderr), done.status.code()), ("Node not empty: /a\n", Some(1)));
+    assert_eq!(answer(&server, &["get", "/a"]), before);
+    assert_eq!(answer(&server, &["listquota", "/a"])["quota"]["count"], 5);
+}
+
+#[test]
+fn a_session_that_holds_nodes_outlives_its_shell() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    shell(&hosts, &["create", "-e", "/held"], "");
+    assert_eq!(answer(&server, &["ls", "/"])["children"], json!(["held", "zookeeper"]));
+    // One that says goodbye takes them along.
+    shell(&hosts, &[], "create -e /released\nquit\n");
+    assert_eq!(answer(&server, &["ls", "/"])["children"], json!(["held", "zookeeper"]));
+}
+
+#[test]
+fn standard_output_holds_the_answer_and_nothing_else() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    let client = Client::connect(&hosts).unwrap();
+    let bytes: Vec<u8> = (0..=255).collect();
+    client.create("/bin", &bytes).wait().unwrap();
+    client.create("/json", "{\"a\":1}").wait().unwrap();
+    client.create("/none", "").null().wait().unwrap();
+    for (words, out, err) in [
+        (&["get", "/bin"][..], bytes.as_slice(), ""),
+        (&["get", "/json"], b"{\"a\":1}", ""),
+        (&["get", "-w", "/json"], b"{\"a\":1}", ""),
+        (&["get", "/none"], b"", ""),
+        (&["get", "-b", "/json"], b"eyJhIjoxfQ==\n", ""),
+        (&["ls", "/"], b"[bin, json, none, zookeeper]\n", ""),
+        (&["ls"], b"[bin, json, none, zookeeper]\n", ""),
+        (&["create", "-s", "/n-", "x"], b"/n-0000000003\n", "Created /n-0000000003\n"),
+        (&["create", "/a"], b"", "Created /a\n"),
+        (&["deleteall", "/a"], b"", "Deleted 1 node\n"),
+    ] {
+        let done = shell(&hosts, words, "");
+        assert_eq!((done.stdout.as_slice(), text(&done.stderr)), (out, err), "{words:?}");
+        assert!(done.status.success(), "{words:?}");
+    }
+    let done = shell(&hosts, &[], "get /json\nget /none\nget -s /json\n");
+    assert!(text(&done.stdout).starts_with("{\"a\":1}\n\n{\"a\":1}\ncZxid = "), "{}", text(&done.stdout));
+}
+
+#[test]
+fn mistakes_end_a_command_before_it_does_anything() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    shell(&hosts, &[], "create /app x\ncreate /app/config y\n");
+    for (words, told, code) in [
+        (&["gte", "/app"][..], "did you mean get?", 127),
+        (&["deleteall", "--yse", "/app"], "did you mean --yes?", 2),
+        (&["deleteall", "/app", "/tmp"], "/tmp is left over", 2),
+        (&["delete", "/app/config", "/app"], "/app is no version", 2),
+        (&["delete", "/"], "/ cannot be deleted; nothing was done", 2),
+        (&["addWatch", "-m", "sometimes", "/app"], "PERSISTENT or PERSISTENT_RECURSIVE", 2),
+        (&["create", "-t", "0", "/ttl"], "ttl must be positive", 2),
+        (&["grep", "[", "/app"], "unclosed character class", 2),
+        (&["setAcl", "/app", "worl:anyone:r"], "Acl is not valid : /app\n  did you mean world?", 1),
+        (&["setAcl", "/app", "world:all:r"], "did you mean world:anyone?", 1),
+        (&["create", "/acl", "x", "digest:me:r"], "Acl is not valid : /acl\n  digest has USER:HASH", 1),
+        (&["create", "/acl", "x", "ip:here:r"], "here is no address", 1),
+        (&["create", "/acl", "x", "auth::r"], "`addauth` comes first", 1),
+        (&["delete", "/app/config", "7"], "version No is not valid", 1),
+        (&["delete", "-v", "many", "/app/config"], "must be an int", 2),
+        (
+            &["set", "/app", "a", "b", "c"],
+            "b c are left over; nothing was done\n  data with blanks belongs in quotes",
+            2,
+        ),
+        (&["set", "/app"], "data is missing", 2),
+        (&["create", "/hw", "hello", "world"], "data with blanks belongs in quotes", 2),
+        (&["setAcl", "/app", "world:anyone:r,digest:me"], "digest:me does not have the form", 2),
+        (&["get", "/app", "/tmp"], "/tmp is left over", 2),
+        (&["ls", "-server", "a:1", "/"], "-server belongs before the command", 2),
+        (&["quit", "now"], "now is left over", 2),
+        (&["deleteall", "app"], "Path must start with /", 2),
+        (&["connect", "http://127.0.0.1:8080"], "without http://", 2),
+        (&["help", "gte"], "did you mean get?", 127),
+        (&["rm", "/app"], "did you mean delete or deleteall?", 127),
+        (&["cat", "/app"], "did you mean get?", 127),
+        (&["connect", "127.0.0.1:1:x"], "is no host:port", 2),
+    ] {
+        let done = shell(&hosts, words, "");
+        let err = text(&done.stderr);
+        assert!(err.contains(told), "{words:?}: {err}");
+        assert_eq!((text(&done.stdout), done.status.code()), ("", Some(code)), "{words:?}: {err}");
+    }
+    // A wrong letter in an option must not send the command to another server.
+    let wrong = format!("--sever={hosts}");
+    let done = run(&["shell"], &[&wrong, "deleteall", "/app"], "");
+    assert_eq!(done.status.code(), Some(2));
+    assert_eq!(text(&done.stderr), "zabra: there is no option --sever; did you mean --server?\n");
+    assert_eq!(answer(&server, &["get", "/app"])["data"], "x");
+    assert_eq!(answer(&server, &["getAcl", "/app"])["acl"][0]["perms"], "cdrwa");
+    // What old scripts write still does what it says.
+    assert_eq!(shell(&hosts, &["get", "/app", "watch"], "").stdout, b"x");
+    assert!(shell(&hosts, &["delete", "/app/config", "0"], "").status.success());
+}
+
+#[test]
+fn a_subtree_goes_as_a_whole_or_stays() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    let client = Client::connect(&hosts).unwrap();
+    client.create("/big", "").wait().unwrap();
+    let nodes: Vec<_> = (0..2500).map(|number| client.create(format!("/big/{number}"), "").send()).collect();
+    nodes.into_iter().for_each(|node| drop(node.wait().unwrap()));
+    let keep = Perms::READ | Perms::WRITE | Perms::CREATE | Perms::ADMIN;
+    client.create("/big/safe", "").acl([Acl::new(keep, "world", "anyone")]).wait().unwrap();
+    client.create("/big/safe/inside", "").wait().unwrap();
+    for (words, told, code) in [
+        (&["deleteall", "/"][..], "/ cannot be deleted; nothing was done", 2),
+        (&["deleteall", "/", "--dry-run"], "/ cannot be deleted", 2),
+        (&["deleteall", "/zookeeper", "--json"], "/zookeeper cannot be deleted", 2),
+        (&["deleteall", "/big"], "Insufficient permission : /big/safe/inside\n  nothing was deleted", 1),
+        (&["deleteall", "--dry-run", "/big"], "Insufficient permission : /big/safe/inside", 1),
+        (&["deleteall", "--json", "/big"], "Insufficient permission : /big/safe/inside", 1),
+        (&["delete", "--dry-run", "/big/safe/inside"], "Insufficient permission", 1),
+        (&["mv", "--dry-run", "/big/safe", "/moved"], "Insufficient permission", 1),
+        (&["deleteall", "/nothing"], "Node does not exist: /nothing", 1),
+    ] {
+        let done = shell(&hosts, words, "");
+        let err = text(&done.stderr);
+        assert!(err.contains(told), "{words:?}: {err}");
+        assert_eq!((text(&done.stdout), done.status.code()), ("", Some(code)), "{words:?}: {err}");
+        assert_eq!(client.all_children_number("/big").wait().unwrap(), 2502, "{words:?}");
+    }
+    client.set_acl("/big/safe", [Acl::world(Perms::ALL)]).wait().unwrap();
+    let done = shell(&hosts, &["deleteall", "/big"], "");
+    assert_eq!((text(&done.stderr), done.status.code()), ("Deleted 2503 nodes\n", Some(0)));
+    assert_eq!(answer(&server, &["ls", "/"])["children"], json!(["zookeeper"]));
+}
+
+#[test]
+fn a_missing_parent_is_named_and_can_be_created() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    shell(&hosts, &["create", "/p"], "");
+    let done = shell(&hosts, &["create", "/p/q/r/s", "v"], "");
+    let err = text(&done.stderr);
+    assert!(err.starts_with("Node does not exist: /p/q\n  --parents creates"), "{err}");
+    assert_eq!(done.status.code(), Some(1));
+    for words in [&["create", "--parents", "/p/q/r/s", "v"][..], &["create", "-p", "/t/u", "v"]] {
+        let done = shell(&hosts, words, "");
+        assert!(done.status.success(), "{words:?}: {}", text(&done.stderr));
+    }
+    assert_eq!(answer(&server, &["get", "/p/q/r/s"])["data"], "v");
+    assert_eq!(answer(&server, &["get", "/t/u"])["data"], "v");
+}
+
+#[test]
+fn a_missing_chroot_is_told() {
+    let server = Server::start().unwrap();
+    let hosts = format!("{}/apps/one", server.connect_string());
+    let told = format!("/apps/one, where paths begin on {hosts}, does not exist");
+    for words in [&["ls", "/"][..], &["get", "/a"], &["create", "/a"], &["create", "/a/b"]] {
+        let done = shell(&hosts, words, "");
+        assert!(text(&done.stderr).contains(&told), "{words:?}: {}", text(&done.stderr));
+        assert_eq!(done.status.code(), Some(1));
+    }
+    assert!(shell(&server.connect_string(), &["create", "--parents", "/apps/one"], "").status.success());
+    assert_eq!(text(&shell(&hosts, &["get", "/a"], "").stderr), "Node does not exist: /a\n");
+}
+
+#[test]
+fn a_server_that_nobody_names_is_found_and_told() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    let folder = tempfile::tempdir().unwrap();
+    let zabra = |words: &[&str], variable: Option<&str>| {
+        let mut command = Command::new(crate::zabra_bin());
+        command.args(words).current_dir(folder.path()).env_remove("ZABRA_SERVER").stdin(Stdio::null());
+        command.envs(variable.map(|servers| ("ZABRA_SERVER", servers))).output().unwrap()
+    };
+    let created = zabra(&["shell", "create", "/a"], Some(&hosts));
+    assert_eq!(text(&created.stderr), "Created /a\n", "what destroys nothing needs no word");
+    let deleted = zabra(&["shell", "delete", "/a"], Some(&hosts));
+    assert_eq!(text(&deleted.stderr), format!("on {hosts} (from ZABRA_SERVER)\n"));
+
+    let port = hosts.rsplit_once(':').unwrap().1;
+    std::fs::write(folder.path().join("zoo.cfg"), format!("clientPort={port}\n")).unwrap();
+    let deleted = zabra(&["shell", "deleteall", "/b"], None);
+    let told = format!("on 127.0.0.1:{port} (clientPort in ./zoo.cfg)\nNode does not exist: /b\n");
+    assert_eq!(text(&deleted.stderr), told);
+    // The same ways for the others, and a name on the command line counts first.
+    for words in [&["ask", "ruok"][..], &["status"]] {
+        assert!(zabra(words, None).status.success(), "{words:?}");
+        assert!(zabra(words, Some(&hosts)).status.success(), "{words:?}");
+        assert!(!zabra(words, Some("127.0.0.1:1")).status.success(), "{words:?}");
+    }
+    for start in [&["-s", &hosts][..], &["-server", &hosts], &["--server", &hosts], &[&hosts]] {
+        for (name, rest) in [("shell", &["ls", "/"][..]), ("ask", &["ruok"]), ("status", &[])] {
+            let words = [&[name], start, rest].concat();
+            let done = zabra(&words, Some("127.0.0.1:1"));
+            assert!(done.status.success(), "{words:?}: {}", text(&done.stderr));
+        }
+    }
+    assert!(zabra(&["status", "zoo.cfg"], Some("127.0.0.1:1")).status.success());
+    let refused = zabra(&["ask", "http://127.0.0.1:8080", "ruok"], None);
+    assert_eq!(refused.status.code(), Some(2));
+    assert!(text(&refused.stderr).contains("without http://"));
+}
+
+#[test]
+fn the_port_of_the_admin_server_is_known_by_its_answer() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let _ = stream.unwrap().write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+        }
+    });
+    let done = shell(&address, &["ls", "/"], "");
+    let first = text(&done.stderr).lines().next().unwrap();
+    assert!(
+        first.starts_with(&format!("cannot reach {address}")) && first.contains("an answer in HTTP"),
+        "{first}"
+    );
+}
+
+#[test]
+fn help_is_the_same_in_both_places() {
+    let help = |words: &[&str]| text(&run(words, &[], "").stdout).trim_end().to_owned();
+    let told = help(&["help", "shell"]);
+    assert!(told.contains("--server HOST:PORT") && told.contains("ZABRA_SERVER"), "{told}");
+    assert_eq!(told, help(&["shell", "--help"]));
+}

@@ -1,0 +1,12 @@
+//! Keeps the serial test group in `.config/nextest.toml` complete.
+
+/// Fails a test that starts `what` outside of the serial group. Does nothing outside of nextest.
+///
+/// The group selects tests by name. Without this check, a new or renamed test would drop out of the group unnoticed and
+/// then fail now and then on a busy machine.
+pub(crate) fn require(what: &str) {
+    assert!(
+        std::env::var("NEXTEST_TEST_GROUP").ok().is_none_or(|group| group == "serial"),
+        "this test starts {what} but is not in the serial group: add it to the filter in .config/nextest.toml"
+    );
+}
