@@ -1,6 +1,6 @@
 //! What operations do when the connection breaks at the worst moment.
 
-use crate::operations::proxy::Proxy;
+use crate::operations::proxy::LossyProxy;
 use crate::operations::{connect, zabra_server};
 use std::time::Duration;
 use zabra_client::{Client, Error, Outcome, RetryPolicy};
@@ -11,13 +11,13 @@ struct Broken {
     client: Client,
     /// Straight to the server.
     other: Client,
-    proxy: Proxy,
+    proxy: LossyProxy,
     server: Server,
 }
 
 async fn setup() -> Broken {
     let server = zabra_server().await;
-    let proxy = Proxy::to(server.address()).await;
+    let proxy = LossyProxy::to(server.address());
     let client = connect(&proxy.connect_string()).await;
     let other = connect(&server.connect_string()).await;
     // Nothing the client sends by itself is to be taken for an answer that is lost.
@@ -184,11 +184,8 @@ async fn a_retrying_view_repeats_what_is_safe() {
 #[test]
 fn blocking_clients_settle_too() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let (server, proxy) = runtime.block_on(async {
-        let server = zabra_server().await;
-        let proxy = Proxy::to(server.address()).await;
-        (server, proxy)
-    });
+    let server = runtime.block_on(zabra_server());
+    let proxy = LossyProxy::to(server.address());
     let client = zabra_client::blocking::Client::connect(&proxy.connect_string()).unwrap();
     client.create("/n", "0").wait().unwrap();
     proxy.swallow_an_answer();

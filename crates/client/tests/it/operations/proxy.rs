@@ -1,93 +1,60 @@
-//! A wire that breaks when it is told to: between a request that was executed and its answer.
+//! Loses one request or one answer on demand, together with its connection.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use std::sync::{Arc, Mutex};
 
-/// Passes everything on, and cuts connections on demand.
-pub(crate) struct Proxy {
-    address: SocketAddr,
-    orders: watch::Sender<Order>,
-    swallowed: Arc<AtomicU32>,
+use zabra_testkit::{Direction, Proxy, Verdict};
+
+/// A proxy that forwards everything until it is told to lose a message.
+pub(crate) struct LossyProxy {
+    proxy: Proxy,
+    losses: Arc<Mutex<Losses>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
-    Pass,
-    /// Let requests through, and break the connection instead of passing the next answer on.
-    SwallowAnswer,
-    /// Break the connection instead of passing the next request on.
-    SwallowRequest,
+#[derive(Default)]
+struct Losses {
+    /// The next chunk in this direction is lost.
+    next: Option<Direction>,
+    count: u32,
 }
 
-impl Proxy {
-    /// A wire to `server`.
-    pub(crate) async fn to(server: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let (orders, order) = watch::channel(Order::Pass);
-        let swallowed = Arc::new(AtomicU32::new(0));
-        let (again, count) = (orders.clone(), Arc::clone(&swallowed));
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                let Ok(server) = TcpStream::connect(server).await else { continue };
-                tokio::spawn(pass(client, server, order.clone(), again.clone(), Arc::clone(&count)));
-            }
-        });
-        Self { address, orders, swallowed }
+impl Losses {
+    fn verdict(&mut self, direction: Direction) -> Verdict {
+        if self.next.take_if(|next| *next == direction).is_none() {
+            return Verdict::Forward;
+        }
+        self.count += 1;
+        Verdict::Cut
+    }
+}
+
+impl LossyProxy {
+    pub(crate) fn to(server: SocketAddr) -> Self {
+        let losses = Arc::<Mutex<Losses>>::default();
+        let shared = Arc::clone(&losses);
+        let new_hook = move || {
+            let losses = Arc::clone(&shared);
+            move |direction, _: &[u8]| losses.lock().unwrap().verdict(direction)
+        };
+        Self { proxy: Proxy::to(server).hook(new_hook).start().unwrap(), losses }
     }
 
     pub(crate) fn connect_string(&self) -> String {
-        self.address.to_string()
+        self.proxy.addr().to_string()
     }
 
-    /// The next answer is lost, and the connection with it; what was asked for has been done.
+    /// Loses the next answer. The server has executed the request.
     pub(crate) fn swallow_an_answer(&self) {
-        self.orders.send_replace(Order::SwallowAnswer);
+        self.losses.lock().unwrap().next = Some(Direction::ToClient);
     }
 
-    /// The next request is lost, and the connection with it.
+    /// Loses the next request.
     pub(crate) fn swallow_a_request(&self) {
-        self.orders.send_replace(Order::SwallowRequest);
+        self.losses.lock().unwrap().next = Some(Direction::ToServer);
     }
 
-    /// How much was lost so far.
+    /// Returns the number of messages lost so far.
     pub(crate) fn swallowed(&self) -> u32 {
-        self.swallowed.load(Ordering::Relaxed)
-    }
-}
-
-/// Passes bytes on until an order or an end.
-async fn pass(
-    mut client: TcpStream,
-    mut server: TcpStream,
-    order: watch::Receiver<Order>,
-    orders: watch::Sender<Order>,
-    swallowed: Arc<AtomicU32>,
-) {
-    let (mut from_client, mut from_server) = (vec![0; 1 << 16], vec![0; 1 << 16]);
-    loop {
-        let (read, is_answer) = tokio::select! {
-            read = client.read(&mut from_client) => (read, false),
-            read = server.read(&mut from_server) => (read, true),
-        };
-        let Ok(len @ 1..) = read else { return };
-        let lost = if is_answer { Order::SwallowAnswer } else { Order::SwallowRequest };
-        if *order.borrow() == lost {
-            swallowed.fetch_add(1, Ordering::Relaxed);
-            orders.send_replace(Order::Pass);
-            return;
-        }
-        let passed = if is_answer {
-            client.write_all(&from_server[..len]).await
-        } else {
-            server.write_all(&from_client[..len]).await
-        };
-        if passed.is_err() {
-            return;
-        }
+        self.losses.lock().unwrap().count
     }
 }
