@@ -225,8 +225,9 @@ mod tests {
 
     #[tokio::test]
     async fn somebody_else_is_told_from_nobody() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        // The port is reserved so that no other test listens on it once this listener is gone.
+        let address = format!("127.0.0.1:{}", zabra_testkit::free_port().unwrap());
+        let listener = tokio::net::TcpListener::bind(&address).await.unwrap();
         let talk = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut word = [0; 4];

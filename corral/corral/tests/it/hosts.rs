@@ -1,6 +1,5 @@
 //! Several hosts, a process each, which pretend to run machines: hosts and the ensemble are killed, and machines migrate.
 
-use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,7 +7,7 @@ use std::time::{Duration, Instant};
 use corral_model::{Host, Lease, Transaction, path};
 use corral_store::Store;
 use serde_json::Value;
-use zabra_testkit::{Genuine, JvmOptions, ServerSpec};
+use zabra_testkit::{Genuine, JvmOptions, ServerSpec, free_ports};
 
 use crate::cloud::{Cloud, corral};
 
@@ -17,14 +16,7 @@ const FAIL_OVER: Duration = Duration::from_secs(60);
 
 /// An address whose port and the three after it are free: a host uses four.
 fn free_address() -> String {
-    // As `free_port` does, a UDP socket keeps other tests from each port until this process ends.
-    let claim = |port| {
-        std::mem::forget(UdpSocket::bind(("127.0.0.1", port))?);
-        TcpListener::bind(("127.0.0.1", port))
-    };
-    let is_free = |port: &u16| (1..4).all(|next| claim(port + next).is_ok());
-    let port = std::iter::repeat_with(|| zabra_testkit::free_port().unwrap()).find(is_free).unwrap();
-    format!("127.0.0.1:{port}")
+    format!("127.0.0.1:{}", free_ports(4).unwrap().start)
 }
 
 /// What every host is started with.
