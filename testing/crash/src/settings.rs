@@ -35,8 +35,11 @@ pub(crate) fn vary(spec: &mut ServerSpec, rng: &mut Rng) {
     for (key, value) in settings {
         set(&mut spec.properties, &format!("zookeeper.{key}"), value);
     }
-    let purges = rng.one_in(2);
-    set(&mut spec.config, "autopurge.purgeInterval", purges.then(|| "1".to_owned()));
+    if rng.one_in(2) {
+        spec.config.set("autopurge.purgeInterval", 1);
+    } else {
+        spec.config.remove("autopurge.purgeInterval");
+    }
 }
 
 /// One of the values; the empty one stands for the default.
@@ -54,7 +57,9 @@ fn set(settings: &mut BTreeMap<String, String>, key: &str, value: Option<String>
 /// The settings in one line.
 pub(crate) fn describe(spec: &ServerSpec) -> String {
     let name = |key: &str| key.trim_start_matches("zookeeper.").to_owned();
-    let varied = spec.config.iter().filter(|(key, _)| key.starts_with("autopurge") || *key == "dataLogDir");
-    let pairs = varied.chain(&spec.properties).map(|(key, value)| format!("{}={value}", name(key)));
+    let varied =
+        spec.config.settings().filter(|(key, _)| key.starts_with("autopurge") || *key == "dataLogDir");
+    let properties = spec.properties.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let pairs = varied.chain(properties).map(|(key, value)| format!("{}={value}", name(key)));
     pairs.collect::<Vec<_>>().join(" ")
 }

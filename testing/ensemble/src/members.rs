@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs;
 use std::io::{self, Write};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use zabra_testkit::{Genuine, Program, RawRequest, ServerProcess, ServerSpec, free_port, zabra_program};
+use zabra_testkit::{
+    Genuine, Program, RawRequest, ServerProcess, ServerSpec, free_port, write_myid, zabra_program,
+};
 
 use crate::kind::{Kind, Programs};
 use crate::load::{Library, Load};
@@ -112,8 +113,7 @@ impl Changes {
                 spec = spec.with(key, value);
             }
             let process = spec.create()?;
-            fs::create_dir_all(process.data_dir())?;
-            fs::write(process.data_dir().join("myid"), format!("{id}\n"))?;
+            write_myid(process.data_dir(), id)?;
             let line = format!("127.0.0.1:{}:{};{}", free_port()?, free_port()?, process.addr());
             servers.insert(id, Server { process, line });
         }
@@ -169,7 +169,7 @@ impl Changes {
         for (member, line) in known {
             // A new server that thinks it had a vote would wait for other new ones.
             let line = if member == id && id > 1 { line.replace(';', ":observer;") } else { line };
-            server.process.spec_mut().config.insert(format!("server.{member}"), line);
+            server.process.spec_mut().config.set_server(member, line);
         }
         Ok(server.process.start()?)
     }

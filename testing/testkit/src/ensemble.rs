@@ -2,7 +2,7 @@
 
 use crate::port::free_port;
 use crate::server::{HarnessError, Program, ServerProcess, ServerSpec};
-use std::fs;
+use crate::zoo_cfg::write_myid;
 use std::time::{Duration, Instant};
 
 /// How long an ensemble may take to agree on a leader and serve.
@@ -25,9 +25,7 @@ pub struct EnsembleSpec {
 impl EnsembleSpec {
     /// An ensemble of voters, all like `server`.
     pub fn new(mut server: ServerSpec, voters: u8) -> Self {
-        for (key, value) in [("tickTime", "1000"), ("initLimit", "10"), ("syncLimit", "5")] {
-            server = server.with(key, value);
-        }
+        server.config = server.config.with_ticks(1000, 10, 5);
         Self { server, voters, observers: 0 }
     }
 
@@ -64,13 +62,9 @@ impl EnsembleSpec {
             let port = || free_port().map_err(HarnessError::io("finding a free port"));
             let observer = id > self.voters;
             if observer {
-                let spec = server.spec_mut();
-                *spec = spec.clone().with("peerType", "observer");
+                server.spec_mut().config.set("peerType", "observer");
             }
-            let data_dir = server.data_dir();
-            fs::create_dir_all(&data_dir)
-                .and_then(|()| fs::write(data_dir.join("myid"), format!("{id}\n")))
-                .map_err(HarnessError::io("writing myid"))?;
+            write_myid(server.data_dir(), id).map_err(HarnessError::io("writing myid"))?;
             members.push(Member { id, observer, quorum_port: port()?, election_port: port()?, server });
         }
         let lines: Vec<_> =
@@ -148,7 +142,7 @@ impl Member {
 
     /// Tells this member where it finds another, from the next start on.
     pub fn set_address_of(&mut self, id: u8, address: &str) {
-        self.server.spec_mut().config.insert(format!("server.{id}"), address.to_owned());
+        self.server.spec_mut().config.set_server(id, address);
     }
 }
 

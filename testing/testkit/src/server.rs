@@ -2,6 +2,7 @@
 
 use crate::four_letter::four_letter;
 use crate::port::free_port;
+use crate::zoo_cfg::ZooCfg;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -99,7 +100,7 @@ pub struct ServerSpec {
     /// What to run.
     pub program: Program,
     /// zoo.cfg, without `dataDir` and `clientPort`.
-    pub config: BTreeMap<String, String>,
+    pub config: ZooCfg,
     /// Java system properties.
     pub properties: BTreeMap<String, String>,
     /// Where data directories are made; the system's place for temporary files when `None`.
@@ -109,25 +110,19 @@ pub struct ServerSpec {
 impl ServerSpec {
     /// A standalone server on loopback, all four-letter words allowed, no HTTP administration, no limit of connections.
     pub fn new(program: Program) -> Self {
-        let config = [
-            ("tickTime", "2000"),
-            ("clientPortAddress", "127.0.0.1"),
-            ("maxClientCnxns", "0"),
-            ("4lw.commands.whitelist", "*"),
-            ("admin.enableServer", "false"),
-        ];
-        Self {
-            program,
-            config: config.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
-            properties: BTreeMap::new(),
-            data_root: None,
-        }
+        let config = ZooCfg::new()
+            .with("tickTime", 2000)
+            .with("clientPortAddress", "127.0.0.1")
+            .with("maxClientCnxns", 0)
+            .with_four_letter_words()
+            .without_admin_server();
+        Self { program, config, properties: BTreeMap::new(), data_root: None }
     }
 
     /// With one more line in zoo.cfg, or another value for a key.
     #[must_use]
     pub fn with(mut self, key: &str, value: &str) -> Self {
-        self.config.insert(key.to_owned(), value.to_owned());
+        self.config.set(key, value);
         self
     }
 
@@ -222,13 +217,13 @@ impl ServerProcess {
     /// It cannot be started.
     pub fn spawn(&mut self) -> Result<(), HarnessError> {
         let home = self.home.path();
-        let mut cfg = format!("dataDir={}\nclientPort={}\n", self.data_dir().display(), self.port);
-        for (key, value) in &self.spec.config {
-            cfg.push_str(&format!("{key}={value}\n"));
-        }
+        let cfg = ZooCfg::new()
+            .with_data_dir(self.data_dir())
+            .with("clientPort", self.port)
+            .with_all(&self.spec.config);
         let cfg_path = home.join("zoo.cfg");
         fs::create_dir_all(self.data_dir()).map_err(HarnessError::io("making the data directory"))?;
-        fs::write(&cfg_path, cfg).map_err(HarnessError::io("writing zoo.cfg"))?;
+        cfg.write(&cfg_path).map_err(HarnessError::io("writing zoo.cfg"))?;
         let log = File::options()
             .create(true)
             .append(true)

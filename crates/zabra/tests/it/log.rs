@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
+use zabra_testkit::ZooCfg;
 
 fn start(format: &str, config: &Path) -> Child {
     Command::new(crate::zabra_bin())
@@ -22,13 +23,15 @@ fn start(format: &str, config: &Path) -> Child {
 /// A configuration with one key that is remarked on.
 fn config(dir: &TempDir, more: &str) -> std::path::PathBuf {
     let file = dir.path().join("zoo.cfg");
-    let data = dir.path().join("data");
-    let text = format!(
-        "clientPort=0\nclientPortAddress=127.0.0.1\ndataDir={}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort=0\n\
-         noSuchKey=1\n{more}\n",
-        data.display()
-    );
-    std::fs::write(&file, text).unwrap();
+    ZooCfg::new()
+        .with_loopback_client_port(0)
+        .with_data_dir(dir.path().join("data"))
+        .with("admin.serverAddress", "127.0.0.1")
+        .with("admin.serverPort", 0)
+        .with("noSuchKey", 1)
+        .with_lines(more)
+        .write(&file)
+        .unwrap();
     file
 }
 

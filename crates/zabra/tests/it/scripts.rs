@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
-use zabra_testkit::free_port;
+use zabra_testkit::{ZooCfg, free_port};
 
 /// The first line on standard error: it begins as that of the original, for whoever looks for it.
 const JMX: &str =
@@ -292,8 +292,11 @@ fn files_that_windows_tools_saved_are_read_like_others() {
     let (data, port) = (install.data(), install.port);
     let pid_file = install.dir.path().join("zk.pid");
     fs::create_dir(&data).unwrap();
-    let configuration =
-        format!("dataDir={}\nadmin.enableServer=false\nserver.7=h:1:2;127.0.0.1:{port}\n", data.display());
+    let configuration = ZooCfg::new()
+        .with_data_dir(&data)
+        .without_admin_server()
+        .with("server.7", format!("h:1:2;127.0.0.1:{port}"))
+        .to_string();
     for (file, text) in [
         (data.join("myid"), "7\n"),
         (install.conf().join("zoo.cfg"), &configuration),
@@ -369,14 +372,16 @@ fn status_finds_the_client_port_wherever_it_stands() {
         ),
     ];
     for (more, dynamic_text, expected) in cases {
-        let text = format!("dataDir={}\n{more}", data.display());
-        fs::write(install.conf().join("other.cfg"), text).unwrap();
+        ZooCfg::new().with_data_dir(&data).with_lines(&more).write(install.conf().join("other.cfg")).unwrap();
         fs::write(&dynamic, dynamic_text).unwrap();
         let status = install.server(&["status", "other.cfg"]);
         assert_eq!(stdout(&status), expected, "{more}");
     }
-    let text = format!("dataDir={}\nserver.4=h:1:2\n", data.display());
-    fs::write(install.conf().join("other.cfg"), text).unwrap();
+    ZooCfg::new()
+        .with_data_dir(&data)
+        .with("server.4", "h:1:2")
+        .write(install.conf().join("other.cfg"))
+        .unwrap();
     let status = install.server(&["status", "other.cfg"]);
     assert_eq!(status.status.code(), Some(1));
     assert!(

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
 
 use tempfile::TempDir;
+use zabra_testkit::ZooCfg;
 
 /// How a terminal starts a program, whoever started the tests: some ignore signals, as `nohup` does.
 const FOREGROUND: &str = "exec env --default-signal \"$@\"";
@@ -142,10 +143,9 @@ fn who_keeps_old_files_for_ever_without_having_said_so_is_told() {
     for (more, is_told) in
         [("", true), ("autopurge.purgeInterval=0\n", false), ("autopurge.purgeInterval=1\n", false)]
     {
-        let text = format!(
-            "dataDir=./data\nclientPort=0\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n{more}"
-        );
-        std::fs::write(dir.path().join("zoo.cfg"), text).unwrap();
+        let config =
+            ZooCfg::new().with_data_dir("./data").with_loopback_client_port(0).without_admin_server();
+        config.with_lines(more).write(dir.path().join("zoo.cfg")).unwrap();
         let server = Running::start(FOREGROUND, dir.path(), &["zoo.cfg"]);
         let lines = "autopurge.snapRetainCount=3 and autopurge.purgeInterval=1";
         assert_eq!(server.greeting.iter().any(|line| line.contains(lines)), is_told, "{more}");

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use zabra_client::blocking::Client;
 use zabra_client::{Acl, Perms};
 use zabra_embedded::blocking::Server;
+use zabra_testkit::ZooCfg;
 
 /// What people run.
 fn shell(servers: &str, words: &[&str], input: &str) -> Output {
@@ -410,7 +411,7 @@ fn a_server_that_nobody_names_is_found_and_told() {
     assert_eq!(text(&deleted.stderr), format!("on {hosts} (from ZABRA_SERVER)\n"));
 
     let port = hosts.rsplit_once(':').unwrap().1;
-    std::fs::write(folder.path().join("zoo.cfg"), format!("clientPort={port}\n")).unwrap();
+    ZooCfg::new().with("clientPort", port).write(folder.path().join("zoo.cfg")).unwrap();
     let deleted = zabra(&["shell", "deleteall", "/b"], None);
     let told = format!("on 127.0.0.1:{port} (clientPort in ./zoo.cfg)\nNode does not exist: /b\n");
     assert_eq!(text(&deleted.stderr), told);

@@ -11,27 +11,31 @@ use zabra_proto::{AclEntry, OpCode};
 use zabra_server::config::{Config, Flags, Loaded};
 use zabra_server::{Server, StartError, Stopped};
 use zabra_storage::{Disk, RealDisk};
-use zabra_testkit::{Body, RawClient, RawRequest, Received, Reply, four_letter};
+use zabra_testkit::{Body, RawClient, RawRequest, Received, Reply, ZooCfg, four_letter};
 use zabra_types::Perms;
 
 /// Long enough for a busy machine; only a failing test waits so long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What every file says, unless the lines of a test say otherwise: the last line counts.
-fn base(dir: &Path) -> String {
-    format!(
-        "dataDir={}\nclientPort=0\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n\
-         4lw.commands.whitelist=*\ntickTime=100\nminSessionTimeout=200\nmaxSessionTimeout=60000\n\
-         maxClientCnxns=0\npreAllocSize=64\n",
-        dir.display()
-    )
+fn base(dir: &Path) -> ZooCfg {
+    ZooCfg::new()
+        .with_data_dir(dir)
+        .with_loopback_client_port(0)
+        .without_admin_server()
+        .with_four_letter_words()
+        .with("tickTime", 100)
+        .with("minSessionTimeout", 200)
+        .with("maxSessionTimeout", 60_000)
+        .with("maxClientCnxns", 0)
+        .with("preAllocSize", 64)
 }
 
 /// What a file with these lines means; those that begin with `-D` are flags.
 pub(crate) fn load(dir: &Path, lines: &str) -> Loaded {
     let (given, lines): (Vec<_>, Vec<_>) = lines.lines().partition(|line| line.starts_with("-D"));
     let flags = Flags::from_variables(|name| (name == "SERVER_JVMFLAGS").then(|| given.join(" ").into()));
-    let file = base(dir) + &lines.join("\n");
+    let file = base(dir).with_lines(&lines.join("\n")).to_string();
     Config::from_bytes(Path::new("zoo.cfg"), file.as_bytes(), &flags).expect("a good file")
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use zabra_server::config::Flags;
-use zabra_testkit::{Blob, Body, Genuine};
+use zabra_testkit::{Blob, Body, Genuine, ZooCfg, write_myid};
 
 use super::*;
 
@@ -106,15 +106,16 @@ impl Ensemble {
     /// Writes the file of a server: all members that are configured by now.
     fn write_file(&self, at: usize) {
         let home = self.path(at, "");
-        fs::create_dir_all(&home).expect("a directory");
-        fs::write(self.path(at, "myid"), format!("{}", at + 1)).expect("written");
-        let text = format!(
-            "tickTime=200\ninitLimit=50\nsyncLimit=25\nadmin.enableServer=false\nskipACL=yes\nreconfigEnabled=true\n\
-             standaloneEnabled=false\ndataDir={}\n{}\n",
-            home.display(),
-            self.lines.join("\n")
-        );
-        fs::write(self.path(at, "zoo.cfg"), text).expect("written");
+        write_myid(&home, at + 1).expect("written");
+        ZooCfg::new()
+            .with_ticks(200, 50, 25)
+            .without_admin_server()
+            .with("skipACL", "yes")
+            .with_reconfig()
+            .with_data_dir(&home)
+            .with_lines(&self.lines.join("\n"))
+            .write(self.path(at, "zoo.cfg"))
+            .expect("written");
     }
 
     fn run(&mut self, at: usize) {

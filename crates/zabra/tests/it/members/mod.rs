@@ -17,7 +17,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 use zabra_proto::{ConnectRequest, OpCode};
 use zabra_testkit::{
-    Body, Genuine, RawClient, RawRequest, Received, four_letter, free_port, new_session_request,
+    Body, Genuine, RawClient, RawRequest, Received, ZooCfg, four_letter, free_port, new_session_request,
+    write_myid,
 };
 use zabra_types::Zxid;
 
@@ -62,12 +63,9 @@ impl Server {
     }
 
     fn configure(&self, id: i64, lines: &str) {
-        let dir = self.dir.display();
-        let text = format!(
-            "dataDir={dir}\ntickTime=1000\ninitLimit=10\nsyncLimit=5\nadmin.enableServer=false\n{lines}"
-        );
-        fs::write(self.config(), text).unwrap();
-        fs::write(self.dir.join("myid"), format!("{id}\n")).unwrap();
+        let config = ZooCfg::new().with_data_dir(&self.dir).with_ticks(1000, 10, 5).without_admin_server();
+        config.with_lines(lines).write(self.config()).unwrap();
+        write_myid(&self.dir, id).unwrap();
     }
 
     fn run(&mut self, mut command: Command) {

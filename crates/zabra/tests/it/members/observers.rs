@@ -100,8 +100,8 @@ fn an_observer_that_no_follower_serves_goes_to_the_leader() {
     let mut ensemble = create(voters(2).with_observers(1), free_port().unwrap());
     ensemble.server_mut(1).spec_mut().config.remove("observerMasterPort");
     let observer = &mut ensemble.server_mut(3).spec_mut().config;
-    observer.insert("syncLimit".into(), "6".into());
-    observer.insert("observer.reconnectDelayMs".into(), "200".into());
+    observer.set("syncLimit", 6);
+    observer.set("observer.reconnectDelayMs", 200);
     start(&mut ensemble, &[1, 2, 3]);
     wait_for_metric(ensemble.server(3), "observer_master_id", 2);
     write(ensemble.server(3), "/served");

@@ -11,7 +11,7 @@ fn pair() -> Ensemble {
     let mut ensemble = voters(2).create().unwrap();
     for member in ensemble.members_mut() {
         let file = member.server().home().join("oracle").display().to_string();
-        member.server_mut().spec_mut().config.insert("oraclePath".into(), file);
+        member.server_mut().spec_mut().config.set("oraclePath", file);
     }
     ensemble
 }
@@ -78,8 +78,8 @@ fn a_leader_goes_on_in_its_epoch_and_removes_the_voter_that_it_lost() {
             member.server().addr()
         );
         set_address(&mut ensemble, id, &line);
-        let keys = [("reconfigEnabled", "true"), ("standaloneEnabled", "false"), ("skipACL", "yes")];
-        ensemble.server_mut(id).spec_mut().config.extend(keys.map(|(key, value)| (key.into(), value.into())));
+        let config = &mut ensemble.server_mut(id).spec_mut().config;
+        *config = config.clone().with_reconfig().with("skipACL", "yes");
     }
     tell(&ensemble, 2, "1");
     start(&mut ensemble, &[2]);

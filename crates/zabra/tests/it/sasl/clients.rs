@@ -11,7 +11,7 @@ use zabra_client::sasl::DigestMd5;
 use zabra_client::{Acl, Client, Error, Perms};
 use zabra_proto::{AclEntry, OpCode};
 use zabra_testkit::{
-    Body, Genuine, JvmOptions, Program, RawClient, RawRequest, ServerProcess, ServerSpec, free_port,
+    Body, Genuine, JvmOptions, Program, RawClient, RawRequest, ServerProcess, ServerSpec, ZooCfg, free_port,
 };
 
 use crate::sasl::zabra;
@@ -272,7 +272,7 @@ fn a_server_that_knows_nobody_says_why() {
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("zoo.cfg");
     let data = folder.path().join("data");
-    std::fs::write(&config, format!("dataDir={}\nclientPort=0\n", data.display())).unwrap();
+    ZooCfg::new().with_data_dir(data).with("clientPort", 0).write(&config).unwrap();
     let file = folder.path().join("jaas.conf");
     let start = |users: Option<&str>| {
         users.into_iter().for_each(|users| std::fs::write(&file, users).unwrap());

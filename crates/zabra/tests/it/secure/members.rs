@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::process::{Child, Command};
 
 use serde_json::Value;
-use zabra_testkit::free_port;
+use zabra_testkit::{ZooCfg, free_port, write_myid};
 
 use crate::secure::authority::Authority;
 use crate::secure::{eventually, has, text, zabra};
@@ -26,15 +26,20 @@ impl Drop for Member {
 impl Member {
     fn start(ca: &Authority, id: u8, members: &str, words: &[&str]) -> Self {
         let (dir, port) = (ca.file(&format!("data{id}")), free_port().unwrap());
-        fs::create_dir(&dir).unwrap();
-        fs::write(format!("{dir}/myid"), id.to_string()).unwrap();
-        let (key, trusted) = (ca.file("server.store.pem"), ca.file("ca.pem"));
-        let lines = format!(
-            "dataDir={dir}\ninitLimit=10\nsyncLimit=5\nadmin.enableServer=false\nreconfigEnabled=true\nstandaloneEnabled=false\n\
-             secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.keyStore.location={key}\n\
-             ssl.trustStore.location={trusted}\nX509AuthenticationProvider.superUser=CN=server\n{members}"
-        );
-        Self::run(ca, ca.write(&format!("{id}.cfg"), &lines), format!("127.0.0.1:{port}"), words)
+        write_myid(&dir, id).unwrap();
+        let config = ZooCfg::new()
+            .with_data_dir(&dir)
+            .with("initLimit", 10)
+            .with("syncLimit", 5)
+            .without_admin_server()
+            .with_reconfig()
+            .with("secureClientPort", port)
+            .with("secureClientPortAddress", "127.0.0.1")
+            .with("ssl.keyStore.location", ca.file("server.store.pem"))
+            .with("ssl.trustStore.location", ca.file("ca.pem"))
+            .with("X509AuthenticationProvider.superUser", "CN=server")
+            .with_lines(members);
+        Self::run(ca, ca.write(&format!("{id}.cfg"), &config.to_string()), format!("127.0.0.1:{port}"), words)
     }
 
     fn run(ca: &Authority, file: String, address: String, words: &[&str]) -> Self {

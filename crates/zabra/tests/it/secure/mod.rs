@@ -12,7 +12,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use zabra_client::{Acl, Client, ClientBuilder, Perms, StoreOptions, Tls, TlsOptions};
-use zabra_testkit::{EnsembleSpec, Genuine, JvmOptions, Program, ServerSpec, free_port};
+use zabra_testkit::{EnsembleSpec, Genuine, JvmOptions, Program, ServerSpec, ZooCfg, free_port};
 
 /// Stores and certificates, made by `make` there.
 fn fixture(name: &str) -> PathBuf {
@@ -102,13 +102,13 @@ fn a_check_says_what_is_wrong_with_stores() {
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("zoo.cfg");
     let check = |key: &str, trusted: &str| {
-        let lines = format!(
-            "dataDir={0}\nsecureClientPort=1\nssl.keyStore.location={1}\nssl.trustStore.location={2}\n",
-            folder.path().display(),
-            fixture(key).display(),
-            fixture(trusted).display()
-        );
-        std::fs::write(&config, lines).unwrap();
+        ZooCfg::new()
+            .with_data_dir(folder.path())
+            .with("secureClientPort", 1)
+            .with("ssl.keyStore.location", fixture(key).display())
+            .with("ssl.trustStore.location", fixture(trusted).display())
+            .write(&config)
+            .unwrap();
         let done = zabra(&["server", "--check", config.to_str().unwrap()], "");
         (done.status.success(), text(&done.stderr).to_owned())
     };
@@ -236,14 +236,20 @@ fn secrets_stay_secret() {
     let (client, admin) = (free_port().unwrap(), free_port().unwrap());
     let config = folder.path().join("zoo.cfg");
     let lines = format!(
-        "dataDir={}\nclientPort={client}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n\
-         4lw.commands.whitelist=*\nDigestAuthenticationProvider.superDigest=super:{SECRET}\n\
+        "DigestAuthenticationProvider.superDigest=super:{SECRET}\n\
          ssl.keyStore.password={SECRET}\nssl.trustStore.password {SECRET}\n\
          ssl.quorum.keyStore.password=\\\n  {SECRET}\nssl.keystore.password={SECRET}\n\
-         ssl.keyStore.pasword={SECRET}\nSASLAuthenticationProvider.superPassword={SECRET}\n",
-        folder.path().join("data").display()
+         ssl.keyStore.pasword={SECRET}\nSASLAuthenticationProvider.superPassword={SECRET}\n"
     );
-    std::fs::write(&config, lines).unwrap();
+    ZooCfg::new()
+        .with_data_dir(folder.path().join("data"))
+        .with("clientPort", client)
+        .with("admin.serverAddress", "127.0.0.1")
+        .with("admin.serverPort", admin)
+        .with_four_letter_words()
+        .with_lines(&lines)
+        .write(&config)
+        .unwrap();
     let flags = format!(
         "-Djava.security.auth.login.config={} -Dzookeeper.ssl.keyStore.password={SECRET} \
          -Dzookeeper.ssl.keystore.pasword={SECRET} -Djavax.net.ssl.keyStorePassword={SECRET}",

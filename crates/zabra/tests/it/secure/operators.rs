@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use zabra_auth::DigestAlgorithm;
 use zabra_client::{Acl, Client, Perms};
-use zabra_testkit::{EnsembleSpec, Genuine, JvmOptions, Program, ServerSpec, four_letter, free_port};
+use zabra_testkit::{EnsembleSpec, Genuine, JvmOptions, Program, ServerSpec, ZooCfg, four_letter, free_port};
 
 use crate::secure::authority::Authority;
 use crate::secure::{builder, eventually, has, ours, text, zabra};
@@ -134,10 +134,8 @@ fn tools_for_ensembles_ask_with_tls() {
         Command::new("cp").arg("-r").arg(server.data_dir()).arg(ca.file("copy")).status().unwrap().success()
     );
     let lines = fs::read_to_string(server.home().join("zoo.cfg")).unwrap();
-    let copy = ca.write(
-        "copy.cfg",
-        &format!("{lines}dataDir={}\nclientPort={}\n", ca.file("copy"), free_port().unwrap()),
-    );
+    let overrides = ZooCfg::new().with_data_dir(ca.file("copy")).with("clientPort", free_port().unwrap());
+    let copy = ca.write("copy.cfg", &format!("{lines}{overrides}"));
     let recover = ["ensemble", "recover", &copy, "--to", &ca.file("new")];
     has(&told(&recover, ""), "cannot be asked whether it serves").unwrap();
     eventually(|| has(&told(&recover, &flags), "the ensemble is not lost"));
