@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use zabra_testkit::{HarnessError, Rng};
+use zabra_testkit::{HarnessError, Host, Lab, LabError, Rng};
 
-use crate::lab::{Host, Lab, LabError};
 use crate::member::Member;
 
 /// A fault cannot be made or ended.

@@ -12,7 +12,6 @@ mod client;
 mod connection;
 mod fault;
 mod judge;
-mod lab;
 mod member;
 mod record;
 
@@ -27,12 +26,11 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use serde_json::json;
 use zabra_proto::OpCode;
-use zabra_testkit::{Body, Genuine, JvmOptions, Program, RawRequest, Rng, zabra_program};
+use zabra_testkit::{Body, Genuine, Host, JvmOptions, Lab, Program, RawRequest, Rng, zabra_program};
 
 use client::{Client, ROOT, SESSIONS, Shared, register};
 use connection::{Connection, SESSION_TIMEOUT_MS};
 use fault::{Fault, KINDS, Kind};
-use lab::{Host, Lab};
 use member::Member;
 use record::{Inner, Outcome, Record};
 

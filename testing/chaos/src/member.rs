@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use zabra_testkit::{HarnessError, Program, four_letter};
-
-use crate::lab::{Host, Lab, LabError};
+use zabra_testkit::{HarnessError, Host, Lab, LabError, Program, ZooCfg, four_letter, write_myid};
 
 /// Where clients connect, in every namespace.
 const CLIENT_PORT: u16 = 2181;
@@ -62,16 +60,19 @@ impl Member {
             return Err(io::Error::other("mount -t tmpfs failed; root is needed"));
         }
         self.mounted = true;
-        fs::write(data.join("myid"), format!("{}\n", self.host))?;
-        let mut config = format!(
-            "tickTime={TICK_MS}\ninitLimit=20\nsyncLimit=4\nmaxClientCnxns=0\nadmin.enableServer=false\n\
-             4lw.commands.whitelist=*\nmaxSessionTimeout=60000\ndataDir={}\nclientPort={CLIENT_PORT}\n",
-            data.display()
-        );
+        write_myid(&data, self.host)?;
+        let mut config = ZooCfg::new()
+            .with_data_dir(&data)
+            .with("clientPort", CLIENT_PORT)
+            .with_ticks(TICK_MS, 20, 4)
+            .with("maxClientCnxns", 0)
+            .with("maxSessionTimeout", 60_000)
+            .without_admin_server()
+            .with_four_letter_words();
         for host in lab.hosts() {
-            config.push_str(&format!("server.{host}={}:{QUORUM_PORT}:{ELECTION_PORT}\n", lab.address(host)));
+            config.set_server(host, format!("{}:{QUORUM_PORT}:{ELECTION_PORT}", lab.address(host)));
         }
-        fs::write(self.home.join("zoo.cfg"), config)
+        config.write(self.home.join("zoo.cfg"))
     }
 
     /// Which server it is.
