@@ -1,71 +1,40 @@
 //! Gates in front of the servers: connections that can be cut, and events that are counted.
 
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 
-use zabra_testkit::Rng;
+use zabra_testkit::{Direction, Proxy, Rng, Verdict};
 
-/// A gate for each of several servers.
-#[derive(Clone, Debug)]
-pub(crate) struct Gates {
-    addresses: Vec<SocketAddr>,
-    shared: Arc<Shared>,
-}
-
-#[derive(Debug, Default)]
-struct Shared {
-    open: Mutex<Vec<Arc<Link>>>,
-    /// Watch events that went to clients.
-    events: AtomicU64,
-}
-
-/// A connection through a gate.
+/// One proxy for each of several servers.
 #[derive(Debug)]
-struct Link {
-    client: TcpStream,
-    server: TcpStream,
-}
-
-impl Link {
-    fn cut(&self) {
-        for end in [&self.client, &self.server] {
-            // It may be gone already.
-            let _ = end.shutdown(Shutdown::Both);
-        }
-    }
+pub(crate) struct Gates {
+    proxies: Vec<Proxy>,
+    /// Watch events that went to clients.
+    events: Arc<AtomicU64>,
 }
 
 impl Gates {
-    /// Opens them. They live as long as the process.
+    /// Starts the proxies.
     pub(crate) fn open(servers: &[SocketAddr]) -> io::Result<Self> {
-        let shared = Arc::new(Shared::default());
-        let mut addresses = Vec::new();
-        for &server in servers {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-            addresses.push(listener.local_addr()?);
-            let shared = Arc::clone(&shared);
-            thread::spawn(move || {
-                for client in listener.incoming().flatten() {
-                    let shared = Arc::clone(&shared);
-                    // When the server is down, the client is refused.
-                    thread::spawn(move || drop(shared.pass(client, server)));
-                }
-            });
-        }
-        Ok(Self { addresses, shared })
+        let events = Arc::new(AtomicU64::new(0));
+        let start = |&server| {
+            let events = Arc::clone(&events);
+            Proxy::to(server).hook(move || count_events(Arc::clone(&events))).start()
+        };
+        let proxies = servers.iter().map(start).collect::<io::Result<_>>()?;
+        Ok(Self { proxies, events })
     }
 
-    /// What clients connect to.
+    /// Returns the connect string for clients.
     pub(crate) fn hosts(&self) -> String {
-        self.addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",")
+        self.proxies.iter().map(|proxy| proxy.addr().to_string()).collect::<Vec<_>>().join(",")
     }
 
     /// Cuts one connection; false when there is none.
     pub(crate) fn cut_one(&self, rng: &mut Rng) -> bool {
-        let open = self.shared.open();
+        let open: Vec<_> = self.proxies.iter().flat_map(Proxy::connections).collect();
         if open.is_empty() {
             return false;
         }
@@ -75,47 +44,18 @@ impl Gates {
 
     /// How many watch events went to clients.
     pub(crate) fn events(&self) -> u64 {
-        self.shared.events.load(Relaxed)
+        self.events.load(Relaxed)
     }
 }
 
-impl Shared {
-    fn open(&self) -> std::sync::MutexGuard<'_, Vec<Arc<Link>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn pass(self: Arc<Self>, client: TcpStream, server: SocketAddr) -> io::Result<()> {
-        let server = TcpStream::connect(server)?;
-        client.set_nodelay(true)?;
-        server.set_nodelay(true)?;
-        let link = Arc::new(Link { client, server });
-        self.open().push(Arc::clone(&link));
-        let up = Arc::clone(&link);
-        let upward = thread::spawn(move || {
-            let _ = copy(&up.client, &up.server, |_| ());
-            up.cut();
-        });
-        let mut frames = Frames::default();
-        let _ = copy(&link.server, &link.client, |bytes| {
-            self.events.fetch_add(frames.events_in(bytes), Relaxed);
-        });
-        link.cut();
-        // It ends when the connection does.
-        let _ = upward.join();
-        self.open().retain(|other| !Arc::ptr_eq(other, &link));
-        Ok(())
-    }
-}
-
-fn copy(mut from: &TcpStream, mut to: &TcpStream, mut see: impl FnMut(&[u8])) -> io::Result<()> {
-    let mut buffer = [0; 16 << 10];
-    loop {
-        let len = from.read(&mut buffer)?;
-        if len == 0 {
-            return Ok(());
+/// Returns a proxy hook that adds the watch events of one connection to `events`.
+fn count_events(events: Arc<AtomicU64>) -> impl FnMut(Direction, &[u8]) -> Verdict {
+    let mut frames = Frames::default();
+    move |direction, chunk| {
+        if direction == Direction::ToClient {
+            events.fetch_add(frames.events_in(chunk), Relaxed);
         }
-        see(&buffer[..len]);
-        to.write_all(&buffer[..len])?;
+        Verdict::Forward
     }
 }
 

@@ -1,12 +1,12 @@
 //! Proxies between servers, which keep what goes through.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use zabra_testkit::{Direction, Proxy, Verdict};
 
 /// How long a connection waits for a server that does not listen yet.
 const REACH_TIMEOUT: Duration = Duration::from_secs(15);
@@ -42,162 +42,83 @@ pub(crate) struct Capture {
 /// All proxies of an ensemble: one for each server that dials, each that is dialled, and each port.
 #[derive(Debug)]
 pub(crate) struct Taps {
-    shared: Arc<Shared>,
-    ports: BTreeMap<(u8, u8, Port), u16>,
-}
-
-#[derive(Debug)]
-struct Shared {
-    captures: Mutex<Vec<Capture>>,
-    links: Mutex<Vec<Link>>,
-    /// The server that nobody hears and that hears nobody, 0 for none.
-    silenced: Mutex<u8>,
-    over: AtomicBool,
-}
-
-#[derive(Debug)]
-struct Link {
-    servers: (u8, u8),
-    stream: TcpStream,
+    captures: Arc<Mutex<Vec<Capture>>>,
+    proxies: BTreeMap<(u8, u8, Port), Proxy>,
 }
 
 impl Taps {
     /// Proxies to the given ports of servers: id, quorum port, election port.
     pub(crate) fn open(servers: &[(u8, u16, u16)]) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
-            captures: Mutex::default(),
-            links: Mutex::default(),
-            silenced: Mutex::new(0),
-            over: AtomicBool::new(false),
-        });
-        let mut ports = BTreeMap::new();
+        let captures = Arc::default();
+        let mut proxies = BTreeMap::new();
         for &(acceptor, quorum, election) in servers {
             for &(dialler, ..) in servers.iter().filter(|(id, ..)| *id != acceptor) {
-                for (port, target) in [(Port::Quorum, quorum), (Port::Election, election)] {
-                    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-                    ports.insert((dialler, acceptor, port), listener.local_addr()?.port());
-                    let shared = Arc::clone(&shared);
-                    let capture = Capture { port, dialler, acceptor, chunks: Vec::new() };
-                    thread::spawn(move || shared.accept(&listener, target, &capture));
+                // A learner retries a refused connection, but treats a closed one as the loss of its leader,
+                // so the proxy waits for the quorum port. It must not wait for the election port: a server
+                // that gets a late greeting from a smaller id dials back directly, bypassing the proxy.
+                for (port, target, wait) in
+                    [(Port::Quorum, quorum, REACH_TIMEOUT), (Port::Election, election, Duration::ZERO)]
+                {
+                    let captures = Arc::clone(&captures);
+                    let empty = Capture { port, dialler, acceptor, chunks: Vec::new() };
+                    let proxy = Proxy::to((Ipv4Addr::LOCALHOST, target).into())
+                        .wait_for_target(wait)
+                        .hook(move || record(Arc::clone(&captures), empty.clone()))
+                        .start()?;
+                    proxies.insert((dialler, acceptor, port), proxy);
                 }
             }
         }
-        Ok(Self { shared, ports })
+        Ok(Self { captures, proxies })
     }
 
     /// The port on which `dialler` reaches a port of `acceptor`.
     pub(crate) fn port(&self, dialler: u8, acceptor: u8, port: Port) -> u16 {
-        self.ports[&(dialler, acceptor, port)]
+        self.proxies[&(dialler, acceptor, port)].addr().port()
     }
 
     /// What has been said so far on the newest connection of this kind where anything was said.
     pub(crate) fn last(&self, port: Port, dialler: u8) -> Option<Capture> {
         let is_it = |c: &&Capture| c.port == port && c.dialler == dialler && !c.chunks.is_empty();
-        lock(&self.shared.captures).iter().rfind(is_it).cloned()
+        lock(&self.captures).iter().rfind(is_it).cloned()
     }
 
     /// What has been said so far on connections where anything was said, oldest first.
     pub(crate) fn captures(&self) -> Vec<Capture> {
-        lock(&self.shared.captures).iter().filter(|capture| !capture.chunks.is_empty()).cloned().collect()
+        lock(&self.captures).iter().filter(|capture| !capture.chunks.is_empty()).cloned().collect()
     }
 
     /// Lets nothing through to or from a server, though its connections stay, and nobody connect. What it says is
     /// written down all the same.
     pub(crate) fn silence(&self, server: u8) {
-        *lock(&self.shared.silenced) = server;
+        for (&(dialler, acceptor, _), proxy) in &self.proxies {
+            if dialler == server || acceptor == server {
+                proxy.refuse();
+                proxy.black_hole();
+            }
+        }
     }
 
     /// Ends the silence. Connections that were silenced are closed: bytes are missing on them.
     pub(crate) fn heal(&self) {
-        let server = std::mem::take(&mut *lock(&self.shared.silenced));
-        lock(&self.shared.links).retain(|link| {
-            let silenced = link.servers.0 == server || link.servers.1 == server;
-            if silenced {
-                let _ = link.stream.shutdown(Shutdown::Both);
-            }
-            !silenced
-        });
+        self.proxies.values().for_each(Proxy::heal);
     }
 }
 
-impl Drop for Taps {
-    fn drop(&mut self) {
-        self.shared.over.store(true, Ordering::Relaxed);
-        for link in lock(&self.shared.links).drain(..) {
-            let _ = link.stream.shutdown(Shutdown::Both);
-        }
-    }
-}
-
-impl Shared {
-    fn accept(self: &Arc<Self>, listener: &TcpListener, target: u16, capture: &Capture) {
-        while let Ok((near, _)) = listener.accept() {
-            if self.over.load(Ordering::Relaxed) {
-                return;
-            }
-            if self.is_silenced(capture) {
-                continue;
-            }
-            let (shared, capture) = (Arc::clone(self), capture.clone());
-            thread::spawn(move || drop(shared.connect(near, target, capture)));
-        }
-    }
-
-    fn is_silenced(&self, capture: &Capture) -> bool {
-        let silenced = *lock(&self.silenced);
-        silenced == capture.dialler || silenced == capture.acceptor
-    }
-
-    fn connect(self: &Arc<Self>, near: TcpStream, target: u16, capture: Capture) -> io::Result<()> {
-        let target = (Ipv4Addr::LOCALHOST, target).into();
-        // A learner takes the end of a connection that stood for the end of its leader, where a refusal would have had it
-        // try again. Votes are better lost: a server greeted by one with a smaller id dials back, past this proxy.
-        let far = match capture.port {
-            Port::Quorum => reach(target)?,
-            Port::Election => TcpStream::connect(target)?,
-        };
-        near.set_nodelay(true)?;
-        far.set_nodelay(true)?;
-        let servers = (capture.dialler, capture.acceptor);
-        for stream in [near.try_clone()?, far.try_clone()?] {
-            lock(&self.links).push(Link { servers, stream });
-        }
-        let mut captures = lock(&self.captures);
-        let number = captures.len();
+/// Adds `capture` to `captures` and returns a proxy hook that appends the data of one connection to it.
+fn record(captures: Arc<Mutex<Vec<Capture>>>, capture: Capture) -> impl FnMut(Direction, &[u8]) -> Verdict {
+    let index = {
+        let mut captures = lock(&captures);
         captures.push(capture);
-        drop(captures);
-        let (near_again, far_again) = (near.try_clone()?, far.try_clone()?);
-        let shared = Arc::clone(self);
-        thread::spawn(move || shared.pump(far_again, near_again, number, Side::Acceptor));
-        self.pump(near, far, number, Side::Dialler);
-        Ok(())
-    }
-
-    fn pump(&self, mut from: TcpStream, mut to: TcpStream, number: usize, side: Side) {
-        let mut chunk = vec![0; 64 * 1024];
-        while let Ok(len @ 1..) = from.read(&mut chunk) {
-            let silenced = {
-                let mut captures = lock(&self.captures);
-                captures[number].chunks.push((side, chunk[..len].to_vec()));
-                self.is_silenced(&captures[number])
-            };
-            if !silenced && to.write_all(&chunk[..len]).is_err() {
-                break;
-            }
-        }
-        let _ = from.shutdown(Shutdown::Both);
-        let _ = to.shutdown(Shutdown::Both);
-    }
-}
-
-/// Connects, waiting for whoever does not listen yet.
-fn reach(addr: SocketAddr) -> io::Result<TcpStream> {
-    let deadline = Instant::now() + REACH_TIMEOUT;
-    loop {
-        match TcpStream::connect(addr) {
-            Err(_) if Instant::now() < deadline => thread::sleep(Duration::from_millis(20)),
-            connected => return connected,
-        }
+        captures.len() - 1
+    };
+    move |direction, chunk| {
+        let side = match direction {
+            Direction::ToServer => Side::Dialler,
+            Direction::ToClient => Side::Acceptor,
+        };
+        lock(&captures)[index].chunks.push((side, chunk.to_vec()));
+        Verdict::Forward
     }
 }
 
