@@ -1,42 +1,52 @@
-//! Data directories that a release has written open, whole, in today's program.
+//! The current binary opens the data that earlier releases wrote. `testing/promises/record-data` made the recordings.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
+use serde_json::Value;
 use tempfile::TempDir;
 use zabra_testkit::free_port;
 
-/// The flags that the release ran with, too.
+/// The flags that the recordings were made with.
 const FLAGS: &str = "-Dzookeeper.extendedTypesEnabled=true -Dzookeeper.admin.enableServer=false";
-/// The ports in the recorded configurations: clients', followers', votes.
-const PORTS: [u16; 3] = [20951, 21051, 21151];
+/// The first client, quorum and election port in the recorded configuration files.
+const RECORDED_PORTS: [u16; 3] = [20951, 21051, 21151];
 
-/// A copy of what `testing/promises/record-data` recorded with the program of a release.
-struct Recorded {
-    dir: TempDir,
-    record: PathBuf,
+/// A temporary copy of one release's data.
+struct Recording {
+    release: String,
+    copy: TempDir,
 }
 
-impl Recorded {
-    fn copy() -> Self {
-        let record = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/promises/data/6a37474");
-        let dir = tempfile::tempdir().unwrap();
-        let copied = Command::new("cp").arg("-r").arg(&record).arg(dir.path().join("copy")).status().unwrap();
-        assert!(copied.success());
-        Self { dir, record }
+impl Recording {
+    /// Copies the data of every recorded release.
+    fn all() -> Vec<Self> {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/promises/data");
+        let all: Vec<_> =
+            fs::read_dir(data).unwrap().map(|entry| Self::copy(&entry.unwrap().path())).collect();
+        assert!(all.len() >= 2, "recordings are missing from testing/promises/data");
+        all
     }
 
-    fn folder(&self) -> PathBuf {
-        self.dir.path().join("copy")
+    fn copy(source: &Path) -> Self {
+        let copy = tempfile::tempdir().unwrap();
+        assert!(
+            Command::new("cp").arg("-r").arg(source.join(".")).arg(copy.path()).status().unwrap().success()
+        );
+        Self { release: source.file_name().unwrap().display().to_string(), copy }
     }
 
-    /// Starts today's program on the copy.
+    fn path(&self, name: &str) -> PathBuf {
+        self.copy.path().join(name)
+    }
+
     fn start(&self, arguments: &[&str]) -> Running {
         let process = Command::new(crate::zabra_bin())
             .args(arguments)
-            .current_dir(self.folder())
+            .current_dir(self.copy.path())
             .env("SERVER_JVMFLAGS", FLAGS)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -44,77 +54,150 @@ impl Recorded {
         Running(process.unwrap())
     }
 
-    /// Compares what a server holds with what it held when the release stopped.
-    fn assert_whole(&self, server: &str, record: &str) {
-        let recorded = fs::read_to_string(self.record.join(record)).unwrap();
-        let recorded = told(&recorded);
-        let mut found = nodes(server, &["tree", "/", "--json"]);
-        found.extend(nodes(server, &["export", "/"]));
-        assert_eq!(found, recorded, "{server}");
+    /// Starts a standalone server on a data directory of the copy, and returns its address once it serves.
+    fn start_standalone(&self, data: &str) -> (Running, String) {
+        let port = free_port().unwrap();
+        let data = self.path(data);
+        let configuration =
+            format!("dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={port}\n", data.display());
+        fs::write(self.path("zoo.cfg"), configuration).unwrap();
+        let (running, server) = (self.start(&["server", "zoo.cfg"]), format!("127.0.0.1:{port}"));
+        wait_until_serving(&server);
+        (running, server)
+    }
+
+    /// Moves the recorded ensemble to free ports and returns its client addresses.
+    fn relocate_ensemble(&self) -> Vec<String> {
+        let ports: Vec<u16> = (0..9).map(|_| free_port().unwrap()).collect();
+        for server in 1..=3 {
+            let file = self.path(&format!("ensemble/server.{server}/zoo.cfg"));
+            let mut text = fs::read_to_string(&file).unwrap();
+            // Two passes, because a new port may equal a recorded one.
+            for index in 0..ports.len() {
+                let old = RECORDED_PORTS[index / 3] + (index % 3) as u16;
+                text = text.replace(&format!(":{old}"), &format!(":PORT{index}"));
+            }
+            for (index, port) in ports.iter().enumerate() {
+                text = text.replace(&format!("PORT{index}"), &port.to_string());
+            }
+            fs::write(file, text.replace("FOLDER", self.copy.path().to_str().unwrap())).unwrap();
+        }
+        ports[..3].iter().map(|port| format!("127.0.0.1:{port}")).collect()
+    }
+
+    fn nodes(&self, file: &str) -> Vec<Value> {
+        parse_nodes(&fs::read_to_string(self.path(file)).unwrap())
+    }
+
+    /// Asserts that a server has exactly the recorded znodes, with every recorded field. New fields are allowed.
+    fn assert_holds(&self, server: &str, recorded: &[Value]) {
+        let found =
+            parse_nodes(&(shell(server, &["tree", "/", "--json"]) + &shell(server, &["export", "/"])));
+        let paths =
+            |nodes: &[Value]| nodes.iter().map(|node| node["path"].to_string()).collect::<BTreeSet<_>>();
+        assert!(recorded.len() > 10, "{}: the recording is incomplete", self.release);
+        assert_eq!(paths(&found), paths(recorded), "{}", self.release);
+        for node in recorded {
+            let same_path: Vec<_> = found.iter().filter(|other| other["path"] == node["path"]).collect();
+            let matches = |other: &&Value| {
+                node.as_object().unwrap().iter().all(|(key, value)| other.get(key) == Some(value))
+            };
+            assert!(same_path.iter().any(matches), "{}: recorded {node}, found {same_path:?}", self.release);
+        }
     }
 }
 
-/// A process, told to end when the test does.
+/// A process that is stopped on drop.
 struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // An ensemble ends its servers when it is told, not when it is killed.
-        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
+        // SIGTERM, because `ensemble up` cannot stop its servers after SIGKILL.
+        let _ = zabra_testkit::signal(self.0.id(), "TERM");
         let _ = self.0.wait();
     }
 }
 
-/// The lines about nodes that a command of the shell prints, once the server answers.
-fn nodes(server: &str, command: &[&str]) -> BTreeSet<String> {
-    for _ in 0..120 {
-        let run = Command::new(crate::zabra_bin()).args(["shell", "-server", server]).args(command).output();
-        let run = run.unwrap();
-        if run.status.success() {
-            return told(&String::from_utf8(run.stdout).unwrap());
-        }
-        std::thread::sleep(std::time::Duration::from_millis(500));
-    }
-    panic!("{server} never answered");
+fn zabra(arguments: &[&str]) -> Output {
+    Command::new(crate::zabra_bin()).args(arguments).output().unwrap()
 }
 
-/// The lines about nodes, without the one of the configuration, which members write at every start.
-fn told(text: &str) -> BTreeSet<String> {
-    let is_told = |line: &&str| line.starts_with("{\"path\"") && !line.contains("\"/zookeeper/config\"");
-    text.lines().filter(is_told).map(|line| line.trim_end_matches(',').to_owned()).collect()
+fn wait_until_serving(server: &str) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !zabra(&["status", server]).status.success() {
+        assert!(Instant::now() < deadline, "{server} did not start serving");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Runs a shell command that must succeed, and returns its output.
+fn shell(server: &str, command: &[&str]) -> String {
+    let output = zabra(&[&["shell", "-server", server], command].concat());
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The znodes in the output of `tree --json` or `export`, except `/zookeeper/config`, which servers rewrite on start.
+fn parse_nodes(text: &str) -> Vec<Value> {
+    let lines = text.lines().filter(|line| line.starts_with("{\"path\""));
+    let nodes = lines.map(|line| serde_json::from_str::<Value>(line.trim_end_matches(',')).unwrap());
+    nodes.filter(|node| node["path"] != "/zookeeper/config").collect()
 }
 
 #[test]
-fn a_server_alone_goes_on_with_its_data() {
-    let recorded = Recorded::copy();
-    let port = free_port().unwrap();
-    let data = recorded.folder().join("alone");
-    fs::write(recorded.folder().join("zoo.cfg"), format!("dataDir={}\nclientPort={port}\n", data.display()))
-        .unwrap();
-    let _running = recorded.start(&["server", "zoo.cfg"]);
-    recorded.assert_whole(&format!("127.0.0.1:{port}"), "alone.json");
+fn a_standalone_server_opens_released_data() {
+    for recording in Recording::all() {
+        let (running, server) = recording.start_standalone("standalone");
+        recording.assert_holds(&server, &recording.nodes("standalone.json"));
+        shell(&server, &["set", "-v", "120", "/app/empty", "upgraded"]);
+        drop(running);
+
+        let (_running, server) = recording.start_standalone("standalone");
+        assert_eq!(shell(&server, &["get", "/app/empty"]).trim(), "upgraded", "{}", recording.release);
+    }
 }
 
 #[test]
-fn an_ensemble_goes_on_with_its_data() {
-    let recorded = Recorded::copy();
-    let ports: Vec<u16> = (0..9).map(|_| free_port().unwrap()).collect();
-    for server in 1..=3 {
-        let file = recorded.folder().join(format!("ensemble/server.{server}/zoo.cfg"));
-        let mut text =
-            fs::read_to_string(&file).unwrap().replace("FOLDER", recorded.folder().to_str().unwrap());
-        // In two steps: a port of ours may be one of the recorded ones.
-        for index in 0..ports.len() {
-            let old = PORTS[index / 3] + (index % 3) as u16;
-            text = text.replace(&format!(":{old}"), &format!(":PORT{index}"));
+fn an_ensemble_opens_released_data() {
+    for recording in Recording::all() {
+        let servers = recording.relocate_ensemble();
+        let _running = recording.start(&["ensemble", "up", "--dir", "ensemble"]);
+        for server in &servers {
+            wait_until_serving(server);
+            recording.assert_holds(server, &recording.nodes("ensemble.json"));
         }
-        for (index, port) in ports.iter().enumerate() {
-            text = text.replace(&format!("PORT{index}"), &port.to_string());
+        shell(&servers[0], &["set", "-v", "120", "/app/empty", "upgraded"]);
+        for server in &servers {
+            shell(server, &["sync", "/"]);
+            assert_eq!(shell(server, &["get", "/app/empty"]).trim(), "upgraded", "{}", recording.release);
         }
-        fs::write(file, text).unwrap();
     }
-    let _running = recorded.start(&["ensemble", "up", "--dir", "ensemble"]);
-    for port in &ports[..3] {
-        recorded.assert_whole(&format!("127.0.0.1:{port}"), "ensemble.json");
+}
+
+#[test]
+fn the_shell_imports_released_exports() {
+    let mut recordings = Recording::all();
+    // No export was recorded for this release.
+    recordings.retain(|recording| recording.release != "6a37474");
+    for recording in recordings {
+        let (_running, server) = recording.start_standalone("empty");
+        shell(&server, &["import", recording.path("export.json").to_str().unwrap()]);
+
+        // An import skips ephemeral znodes and creates the others anew, so their versions and times differ.
+        let contents = |nodes: Vec<Value>| -> Vec<_> {
+            let persistent = nodes.iter().filter(|node| node["ephemeralOwner"].is_null());
+            persistent
+                .map(|node| ["path", "data", "dataBase64", "acl"].map(|key| node[key].clone()))
+                .collect()
+        };
+        let recorded = contents(recording.nodes("export.json"));
+        assert!(recorded.len() > 10, "{}: the export is incomplete", recording.release);
+        assert_eq!(
+            contents(parse_nodes(&shell(&server, &["export", "/"]))),
+            recorded,
+            "{}",
+            recording.release
+        );
+        shell(&server, &["create", "/app/upgraded"]);
     }
 }

@@ -1,0 +1,108 @@
+//! The current binary opens the data directories that earlier releases wrote.
+//! `testing/promises/record-corral-data` made the recordings.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::{Map, Value, json};
+
+use crate::cloud::Cloud;
+
+/// Fields that describe the machine or the binary running the test, not the stored data.
+const LOCAL_FIELDS: [&str; 4] = [".hostname", ".host[0].name", ".disksizetotal", ".hypervisorversion"];
+
+#[test]
+fn corral_opens_released_data_directories() {
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/promises/data");
+    let mut releases: Vec<_> = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path()).collect();
+    // No Corral data was recorded for this release.
+    releases.retain(|release| !release.ends_with("6a37474"));
+    assert!(!releases.is_empty(), "recordings are missing from testing/promises/data");
+    releases.iter().for_each(|release| open_and_change(release));
+}
+
+fn open_and_change(release: &Path) {
+    let data = tempfile::tempdir().unwrap();
+    assert!(
+        Command::new("cp")
+            .arg("-r")
+            .arg(release.join("corral/."))
+            .arg(data.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    let answers: Map<String, Value> =
+        serde_json::from_slice(&fs::read(release.join("corral.json")).unwrap()).unwrap();
+    let (history, state): (Vec<_>, Vec<_>) = answers
+        .iter()
+        .partition(|(query, _)| query.starts_with("listAsyncJobs") || query.starts_with("listEvents"));
+
+    // The controller deletes jobs and their events after a day, so they are compared before a controller runs.
+    let cloud = Cloud::start_with(data.path(), |up| up.args(["--pretend", "--only", "api"]));
+    assert_answers(&cloud, &history);
+    assert!(cloud.end("TERM"));
+
+    let cloud = Cloud::start(data.path());
+    assert_answers(&cloud, &state);
+    let login = cloud.api(&["login", "username=ada", "password=example-password", "domain=/research"]);
+    assert_eq!(login["account"], "lab");
+    for command in
+        [&["start", "stopped"][..], &["stop", "web"], &["run", "debian", "--name", "new", "--size", "fast"]]
+    {
+        cloud.does(command);
+    }
+    assert!(cloud.end("TERM"));
+
+    let cloud = Cloud::start(data.path());
+    let changed = [("stopped", "Running"), ("web", "Stopped"), ("new", "Running")].map(|(name, state)| {
+        let vms = cloud.api(&["listVirtualMachines", &format!("name={name}")]);
+        (format!("listVirtualMachines id={}", vms["virtualmachine"][0]["id"].as_str().unwrap()), state)
+    });
+    for (query, state) in changed {
+        assert_answers(&cloud, &[(&query, &json!({"virtualmachine": [{"state": state}]}))]);
+    }
+}
+
+/// Asserts that each query gets the recorded answer. Retries, because the host reports shortly after the API starts.
+fn assert_answers(cloud: &Cloud, answers: &[(&String, &Value)]) {
+    assert!(!answers.is_empty(), "the recording is incomplete");
+    let deadline = Instant::now() + Duration::from_secs(20);
+    for (query, recorded) in answers {
+        loop {
+            let found = differences("$", recorded, &cloud.api(&query.split(' ').collect::<Vec<_>>()));
+            if found.is_empty() {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{query} differs from the recording:\n{}", found.join("\n"));
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+}
+
+/// Lists the recorded values that are missing or different. New fields are allowed; new rows are not.
+fn differences(path: &str, recorded: &Value, found: &Value) -> Vec<String> {
+    match (recorded, found) {
+        (Value::Object(fields), Value::Object(_)) => fields
+            .iter()
+            .flat_map(|(key, field)| differences(&format!("{path}.{key}"), field, &found[key]))
+            .collect(),
+        (Value::Array(rows), Value::Array(others)) if rows.len() == others.len() => (0..rows.len())
+            .flat_map(|index| differences(&format!("{path}[{index}]"), &rows[index], &others[index]))
+            .collect(),
+        _ if recorded == found => Vec::new(),
+        _ if !found.is_null() && LOCAL_FIELDS.iter().any(|field| path.ends_with(field)) => Vec::new(),
+        _ => vec![format!("{path}: recorded {recorded}, found {found}")],
+    }
+}
+
+#[test]
+fn the_comparison_finds_lost_and_changed_values() {
+    let recorded = json!({"vm": [{"name": "web"}]});
+    assert!(differences("$", &recorded, &json!({"vm": [{"name": "web", "new": 1}]})).is_empty());
+    for found in [json!({}), json!({"vm": []}), json!({"vm": [{}]}), json!({"vm": [{"name": "db"}]})] {
+        assert_eq!(differences("$", &recorded, &found).len(), 1, "{found}");
+    }
+}
