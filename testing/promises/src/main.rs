@@ -1,84 +1,105 @@
-//! Compares the public items of `zabra-client`, `zabra-recipes` and `zabra-embedded` with those of a release.
-//!
-//! ```text
-//! cargo run -p zabra-promises
-//! ```
-//!
-//! Every item that the release had must be there as it was, and what a program may have listed in full (variants,
-//! fields, what a trait demands) must not have grown. The release's items are in `items/`, breaks that were decided on
-//! in `accepted.txt`.
+//! Compares the public interfaces of Zabra and Corral with the records of earlier releases. See `README.md`.
 
-#![expect(clippy::print_stdout, reason = "the comparison is what it is run for")]
+#![expect(clippy::print_stdout, reason = "the report is the output of this program")]
 
-mod items;
-mod rustdoc;
+mod compare;
+mod entries;
+mod fixtures;
+mod http;
+mod program;
+mod records;
+mod schema;
+mod shape;
+mod subject;
+mod surfaces;
 
-use std::error::Error;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::thread;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 
-use items::Items;
+use crate::entries::Entries;
+use crate::records::Records;
+use crate::subject::Subject;
+use crate::surfaces::Surface;
 
-/// The libraries that programs depend on. They show types of `zabra-types`, which is compared as far as they do.
-const LIBRARIES: [&str; 3] = ["zabra-client", "zabra-recipes", "zabra-embedded"];
-const SHOWN: &str = "zabra-types";
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Compares the public items of the libraries with those of the release.
+/// Compares the public interfaces of Zabra and Corral with every recorded release.
 #[derive(Debug, Parser)]
+#[command(
+    after_help = "ZABRA_BIN and CORRAL_BIN name the binaries [default: target/debug/ in the checkout]."
+)]
 struct Args {
-    /// Take the items of the checkout in this folder for those of the release.
-    #[arg(long, value_name = "CHECKOUT")]
-    record: Option<PathBuf>,
+    /// The surfaces to check [default: all]
+    #[arg(value_name = "SURFACE")]
+    surfaces: Vec<Surface>,
+    /// Skip this surface; may be repeated
+    #[arg(long, value_name = "SURFACE")]
+    except: Vec<Surface>,
+    /// Write the records of this release instead of comparing
+    #[arg(long, value_name = "RELEASE")]
+    record: Option<String>,
+    /// The checkout to examine [default: the one that contains this program's source]
+    #[arg(long, value_name = "DIR")]
+    checkout: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
     match run(&Args::parse()) {
-        Ok(code) => code,
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            println!("{error}");
+            println!("error: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(args: &Args) -> Result<ExitCode, Box<dyn Error>> {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let checkout = args.record.clone().unwrap_or_else(|| here.join("../.."));
-    let mut libraries = Vec::new();
-    for library in LIBRARIES {
-        libraries.push((library, rustdoc::items_of(&checkout, library)?));
+/// Returns whether every selected surface passed.
+fn run(args: &Args) -> Result<bool> {
+    let home = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let subject = Subject::new(&args.checkout.clone().unwrap_or_else(|| home.join("../..")))?;
+    let records = Records::new(home);
+    let mut selected =
+        if args.surfaces.is_empty() { Surface::value_variants().to_vec() } else { args.surfaces.clone() };
+    selected.retain(|surface| !args.except.contains(surface));
+    if selected.is_empty() {
+        return Err("--except excludes every selected surface; select at least one".into());
     }
-    let shown = rustdoc::items_of(&checkout, SHOWN)?.only_those_of(libraries.iter().map(|(_, items)| items));
-    libraries.push((SHOWN, shown));
 
-    let accepted = Items::parse(&fs::read_to_string(here.join("accepted.txt"))?);
-    let mut breaks = 0;
-    for (library, items) in &libraries {
-        let record = here.join("items").join(format!("{library}.txt"));
-        if args.record.is_some() {
-            fs::write(&record, items.to_string())?;
-            continue;
+    let process = |surface| match &args.record {
+        Some(release) => record(surface, &subject, &records, release),
+        None => check(surface, &subject, &records),
+    };
+    // The surfaces spend most of their time waiting for servers, so they run concurrently.
+    let mut passed = true;
+    thread::scope(|scope| {
+        let threads: Vec<_> =
+            selected.iter().map(|&surface| (surface, scope.spawn(move || process(surface)))).collect();
+        for (surface, thread) in threads {
+            match thread.join().unwrap_or_else(|_| Err("the check panicked".into())) {
+                Ok(summary) => println!("ok    {surface}: {summary}"),
+                Err(error) => {
+                    println!("FAIL  {surface}: {error}");
+                    passed = false;
+                }
+            }
         }
-        let released = Items::parse(&fs::read_to_string(&record)?);
-        let found = released.breaks_in(items);
-        let found: Vec<_> = found.iter().filter(|item| !accepted.contains(&item.item)).collect();
-        println!(
-            "{library}: {} items of the release, {} today, {} breaks",
-            released.len(),
-            items.len(),
-            found.len()
-        );
-        found.iter().for_each(|item| println!("  {item}"));
-        breaks += found.len();
-    }
-    if breaks > 0 {
-        println!(
-            "Programs written against the release may not compile. What has to break goes into testing/promises/accepted.txt, with its reason."
-        );
-        return Ok(ExitCode::FAILURE);
-    }
-    Ok(ExitCode::SUCCESS)
+    });
+    Ok(passed)
+}
+
+fn record(surface: Surface, subject: &Subject, records: &Records, release: &str) -> Result<String> {
+    let observed = surface.observe(subject, None)?;
+    records.write(release, &surface.to_string(), &observed)?;
+    Ok(format!("recorded {} entries", observed.len()))
+}
+
+fn check(surface: Surface, subject: &Subject, records: &Records) -> Result<String> {
+    let releases = records.read(&surface.to_string())?;
+    let recorded: Entries = releases.values().flat_map(Entries::iter).map(str::to_owned).collect();
+    let current = surface.observe(subject, Some(&recorded))?;
+    compare::with_releases(&releases, &current, &records.accepted()?, surface.rules())
 }

@@ -1,0 +1,137 @@
+//! Decides which differences between a release and the current code are breaks.
+
+use std::collections::BTreeMap;
+
+use crate::Result;
+use crate::entries::Entries;
+
+/// Separates a command or function from one of its mandatory inputs, as in `createDomain requires name`.
+const REQUIRES: &str = " requires ";
+
+/// The compatibility rules of a surface.
+#[derive(Clone, Copy)]
+pub(crate) struct Rules {
+    /// Whether a recorded entry may be absent from the current entries.
+    pub(crate) may_be_absent: fn(current: &Entries, entry: &str) -> bool,
+    /// Whether a new entry breaks programs written against the released entries.
+    pub(crate) addition_breaks: fn(released: &Entries, entry: &str) -> bool,
+}
+
+impl Rules {
+    /// The rules for every surface but Rust items.
+    ///
+    /// An input may become optional, but not mandatory. A field that was recorded as `null` has no known type,
+    /// so any type satisfies the record.
+    pub(crate) const DEFAULT: Self = Self {
+        may_be_absent: |current, entry| {
+            let has_field = |field| current.after(&format!("{field}: ")).next().is_some();
+            entry.contains(REQUIRES) || entry.strip_suffix(": null").is_some_and(has_field)
+        },
+        addition_breaks: |released, entry| {
+            entry.split_once(REQUIRES).is_some_and(|(owner, _)| {
+                released.contains(owner) || released.after(&format!("{owner}: ")).next().is_some()
+            })
+        },
+    };
+}
+
+/// Compares the current entries with every release. Returns a summary, or an error that lists the breaks.
+pub(crate) fn with_releases(
+    releases: &BTreeMap<String, Entries>,
+    current: &Entries,
+    accepted: &Entries,
+    rules: Rules,
+) -> Result<String> {
+    if releases.is_empty() || releases.values().any(Entries::is_empty) {
+        return Err("the record is missing or empty; restore testing/promises/records from git".into());
+    }
+    if current.is_empty() {
+        return Err("observed no entries; check that the surface's observer still finds its input".into());
+    }
+    let mut breaks = Vec::new();
+    for (release, released) in releases {
+        let missing = released
+            .iter()
+            .filter(|entry| !current.contains(entry) && !(rules.may_be_absent)(current, entry))
+            .map(|entry| ("removed or changed", entry));
+        let added = current
+            .iter()
+            .filter(|entry| !released.contains(entry) && (rules.addition_breaks)(released, entry))
+            .map(|entry| ("incompatible addition", entry));
+        let found = missing.chain(added).filter(|(_, entry)| !accepted.contains(entry));
+        breaks.extend(found.map(|(kind, entry)| format!("  {kind} since {release}: {entry}")));
+    }
+    if !breaks.is_empty() {
+        return Err(format!(
+            "incompatible with a release\n{}\n  Restore the old interface, or list each entry with a reason in \
+             testing/promises/accepted.txt.",
+            breaks.join("\n")
+        )
+        .into());
+    }
+    let counts: Vec<_> =
+        releases.iter().map(|(name, entries)| format!("{} in {name}", entries.len())).collect();
+    Ok(format!("{} entries now, {}", current.len(), counts.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compare(released: &str, current: &str, accepted: &str) -> Result<String> {
+        let releases = [("v1".to_owned(), Entries::parse(released))].into();
+        with_releases(&releases, &Entries::parse(current), &Entries::parse(accepted), Rules::DEFAULT)
+    }
+
+    fn passes(released: &str, current: &str) -> bool {
+        compare(released, current, "").is_ok()
+    }
+
+    #[test]
+    fn additions_pass_and_removals_fail() {
+        assert!(passes("ls", "ls\nls --all"));
+        let error = compare("ls\nls --all", "ls", "").unwrap_err().to_string();
+        assert!(error.contains("removed or changed since v1: ls --all"), "{error}");
+    }
+
+    #[test]
+    fn a_field_keeps_its_type_unless_it_was_null() {
+        assert!(!passes("$.id: number", "$.id: string"));
+        assert!(!passes("$.id: number", "$.id: null"));
+        assert!(passes("$.id: null", "$.id: string"));
+        assert!(!passes("$.id: null", "$.identity: string"));
+    }
+
+    #[test]
+    fn an_input_may_become_optional_but_not_mandatory() {
+        assert!(passes("run\nrun requires name", "run"));
+        assert!(!passes("run", "run\nrun requires name"));
+        assert!(!passes("body $: object", "body $: object\nbody $ requires name"));
+        assert!(passes("run", "run\nstop\nstop requires name"));
+    }
+
+    #[test]
+    fn an_accepted_break_passes() {
+        assert!(compare("ls\nrm", "ls", "# A reason.\nrm").is_ok());
+        assert!(compare("ls\nrm\nmv", "ls", "rm").is_err());
+    }
+
+    #[test]
+    fn empty_observations_and_records_fail() {
+        assert!(compare("ls", "", "ls").is_err());
+        assert!(!passes("", "ls"));
+        assert!(
+            with_releases(&BTreeMap::new(), &Entries::parse("ls"), &Entries::default(), Rules::DEFAULT)
+                .is_err()
+        );
+    }
+
+    #[test]
+    fn every_release_is_compared() {
+        let releases =
+            [("v1", "ls\nrm"), ("v2", "ls")].map(|(name, text)| (name.into(), Entries::parse(text)));
+        let result =
+            with_releases(&releases.into(), &Entries::parse("ls"), &Entries::default(), Rules::DEFAULT);
+        assert!(result.is_err());
+    }
+}

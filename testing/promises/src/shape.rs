@@ -1,0 +1,46 @@
+//! Lists the field paths and types of a JSON value.
+
+use serde_json::Value;
+
+use crate::entries::Entries;
+
+/// Adds an entry such as `LABEL $.servers[].id: number` for the value and everything inside it.
+pub(crate) fn add(entries: &mut Entries, label: &str, value: &Value) {
+    walk(entries, &format!("{label} $"), value);
+}
+
+fn walk(entries: &mut Entries, path: &str, value: &Value) {
+    let kind = match value {
+        Value::Null => "null",
+        Value::Bool(_) => "boolean",
+        Value::Number(_) => "number",
+        Value::String(_) => "string",
+        Value::Array(items) => {
+            items.iter().for_each(|item| walk(entries, &format!("{path}[]"), item));
+            "array"
+        }
+        Value::Object(fields) => {
+            for (key, field) in fields {
+                // IDs and znode paths are data, not field names.
+                let is_data = key.starts_with(|c: char| c == '/' || c == '-' || c.is_ascii_digit());
+                walk(entries, &format!("{path}.{}", if is_data { "*" } else { key }), field);
+            }
+            "object"
+        }
+    };
+    entries.add(format!("{path}: {kind}"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_every_path_with_its_type() {
+        let mut entries = Entries::default();
+        add(&mut entries, "ls", &serde_json::json!([{"id": 1, "by": {"0x1": true}}, {"id": null}]));
+        let expected = "ls $: array\nls $[]: object\nls $[].id: number\nls $[].id: null\n\
+                        ls $[].by: object\nls $[].by.*: boolean";
+        assert_eq!(entries, Entries::parse(expected));
+    }
+}
