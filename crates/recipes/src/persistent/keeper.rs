@@ -1,5 +1,6 @@
 //! The task that keeps a node in place.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -84,7 +85,11 @@ impl Keeper {
     }
 
     pub(super) async fn run(mut self) {
-        let end = self.keep().await;
+        let end = tokio::select! {
+            biased;
+            never = report_outages(self.client.clone(), self.state.clone()) => match never {},
+            end = self.keep() => end,
+        };
         match end {
             End::Close(answer) => {
                 let result = self.delete().await;
@@ -398,6 +403,23 @@ impl Keeper {
             result => result,
         }
     }
+}
+
+/// Changes `InPlace` to `InDoubt` when the connection is lost. This runs beside the keeper, because a request of the keeper can
+/// wait for the whole outage.
+async fn report_outages(client: Client, state: watch::Sender<NodeState>) -> Infallible {
+    let mut changes = client.states();
+    while changes.next().await.is_some() {
+        // The current state counts, not the queued one: after a short outage the keeper may have set `InPlace` again.
+        state.send_if_modified(|state| match state {
+            NodeState::InPlace { path, .. } if client.state() == SessionState::Disconnected => {
+                *state = NodeState::InDoubt { path: std::mem::take(path) };
+                true
+            }
+            _ => false,
+        });
+    }
+    std::future::pending().await
 }
 
 /// The mode of a node that has got its number.

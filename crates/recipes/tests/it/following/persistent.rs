@@ -250,6 +250,22 @@ pub(crate) async fn whatever_happens_there_is_one_node_and_none_after_the_end(wo
 const ANSWERS: u32 = 8;
 
 #[tokio::test]
+async fn a_node_is_in_doubt_when_the_connection_breaks_during_a_request() {
+    let server = Server::start().await.unwrap();
+    let wire = Wire::whole();
+    let keeper = soon("a session", wire.client(Client::builder(), &server)).await;
+    let other = soon("a session", Client::connect(&server.connect_string())).await.unwrap();
+    let node = soon("the node", PersistentNode::builder(&keeper, "/n", "1").create()).await.unwrap();
+
+    // The watch event arrives, and the reply to the `exists` that follows it is lost.
+    wire.break_after(1);
+    other.set("/n", "2").await.unwrap();
+    until("doubt", || matches!(node.state(), NodeState::InDoubt { .. })).await;
+    wire.mend();
+    until("in place", || matches!(node.state(), NodeState::InPlace { .. })).await;
+}
+
+#[tokio::test]
 async fn a_lost_answer_doubles_no_node_and_leaves_none_behind() {
     let server = Server::start().await.unwrap();
     let wire = Wire::whole();
