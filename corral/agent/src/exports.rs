@@ -325,7 +325,7 @@ mod tests {
         let exports = Exports::at(address, directory.path());
         assert_eq!(exports.open_volumes().await.unwrap(), BTreeSet::from([(VM, promise(2))]));
         let id = std::fs::read_to_string(directory.path().join("exports.pid")).unwrap();
-        assert!(Command::new("kill").arg(id.trim()).status().await.unwrap().success());
+        zabra_testkit::signal(id.trim().parse().unwrap(), "TERM").unwrap();
     }
 
     #[tokio::test]

@@ -67,7 +67,7 @@ impl Genuine {
     }
 
     /// As [`Genuine::find`], for a test. Mark the test `#[ignore = "needs ZooKeeper"]`, so that `cargo test` reports it as
-    /// ignored on a machine that has only Rust. `cargo xtask check` runs the ignored tests.
+    /// ignored on a machine that has only Rust. `cargo xtask long external` runs the ignored tests.
     ///
     /// # Panics
     /// ZooKeeper is not installed, or the test is not in nextest's serial group.

@@ -2,6 +2,7 @@
 
 use crate::four_letter::four_letter;
 use crate::port::free_port;
+use crate::process::{await_stop, signal};
 use crate::zoo_cfg::ZooCfg;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -315,10 +316,9 @@ impl ServerProcess {
         Ok(())
     }
 
-    fn signal(&self, signal: &str) -> Result<(), HarnessError> {
+    fn signal(&self, name: &str) -> Result<(), HarnessError> {
         let Some(pid) = self.pid() else { return Ok(()) };
-        let sent = Command::new("kill").args([signal, &pid.to_string()]).status();
-        sent.map(drop).map_err(HarnessError::io(format!("sending {signal}")))
+        signal(pid, name).map_err(HarnessError::io(format!("sending SIG{name}")))
     }
 
     /// Holds it with SIGSTOP: it keeps its connections and says nothing.
@@ -326,7 +326,7 @@ impl ServerProcess {
     /// # Errors
     /// The signal cannot be sent, or the server goes on.
     pub fn pause(&self) -> Result<(), HarnessError> {
-        self.signal("-STOP")?;
+        self.signal("STOP")?;
         if self.pid().is_none_or(await_stop) {
             Ok(())
         } else {
@@ -339,7 +339,7 @@ impl ServerProcess {
     /// # Errors
     /// As there.
     pub fn resume(&self) -> Result<(), HarnessError> {
-        self.signal("-CONT")
+        self.signal("CONT")
     }
 
     /// Ends it with SIGTERM and waits for it.
@@ -350,7 +350,9 @@ impl ServerProcess {
         if self.child.is_none() {
             return Ok(());
         }
-        self.signal("-TERM")?;
+        if self.exited()?.is_none() {
+            self.signal("TERM")?;
+        }
         let deadline = Instant::now() + STOP_TIMEOUT;
         while Instant::now() < deadline {
             if self.exited()?.is_some() {
@@ -381,21 +383,4 @@ impl Drop for ServerProcess {
             let _ = child.wait();
         }
     }
-}
-
-/// Waits until all threads of a process that was sent SIGSTOP stand still, and says whether they do. One thread takes the signal
-/// for all, and on a busy machine the others go on working until it has.
-pub fn await_stop(pid: u32) -> bool {
-    let runs = |thread: fs::DirEntry| {
-        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['T', 't', 'Z', 'X']))
-    };
-    let deadline = Instant::now() + START_TIMEOUT;
-    while fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().any(runs) {
-        if Instant::now() > deadline {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    true
 }

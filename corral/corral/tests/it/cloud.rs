@@ -67,13 +67,12 @@ impl Cloud {
     }
 
     pub(crate) fn signal(&self, signal: &str) {
-        let id = self.program.id().to_string();
-        assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
+        zabra_testkit::signal(self.program.id(), signal).unwrap();
     }
 
     /// Holds it with SIGSTOP.
     pub(crate) fn pause(&self) {
-        self.signal("-STOP");
+        self.signal("STOP");
         assert!(zabra_testkit::await_stop(self.program.id()));
     }
 

@@ -99,7 +99,7 @@ fn machines_of_a_lost_host_run_elsewhere_once() {
     assert_eq!([plan.runs(1), plan.runs(2)].concat().len(), 3);
 
     // One that somebody ends rests only, and keeps its machines.
-    let (on_second, is_well) = (plan.runs(1), second.end("-INT"));
+    let (on_second, is_well) = (plan.runs(1), second.end("INT"));
     assert!(is_well && !on_second.is_empty());
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!([plan.runs(0), on_second, plan.runs(2)].concat().len(), 3, "what rests was started elsewhere");
@@ -180,7 +180,7 @@ fn a_host_that_is_gone_is_forgotten_and_an_outage_is_told() {
         (hosts.start("records", "controller"), hosts.start("api", "api"), hosts.start("a", "agent"));
     cloud.does(&["run", "hello", "--name", "web"]);
     assert!(cloud.refuses(&["host", "rm", &hosts.id("a")]).contains("Corral runs on that host"));
-    assert!(host.end("-TERM"));
+    assert!(host.end("TERM"));
     until("its disk is in the way", || cloud.refuses(&["host", "rm", &hosts.id("a")]).contains("--force"));
     cloud.does(&["host", "rm", "--force", &hosts.id("a")]);
     until("the loss is told", || cloud.does(&["why", "web"]).contains("had its disk was removed"));
@@ -212,7 +212,7 @@ fn a_removed_host_that_was_only_cut_off_comes_back() {
         cloud.refuses(&["api", "deleteHost", &id, "forcedestroylocalstorage=false"]).contains("cannot do")
     );
     until("it is removed", || cloud.run(&["host", "rm", "--force", &hosts.id("a")]).status.success());
-    host.signal("-CONT");
+    host.signal("CONT");
     until("it is back", || cloud.does(&["hosts"]).contains(" Up "));
     cloud.does(&["start", "web"]);
 }
@@ -237,7 +237,7 @@ fn a_host_has_the_name_with_which_it_starts() {
     let listed = || cloud.api(&["listHosts"])["host"][0].clone();
     until("it is listed", || listed()["name"].is_string());
     let first = listed();
-    assert!(host.end("-TERM"));
+    assert!(host.end("TERM"));
     let id = hosts.id("a").parse().unwrap();
     let path = path::host(first["zoneid"].as_str().unwrap().parse().unwrap(), id);
     hosts.meddle(async |store| {
@@ -272,7 +272,7 @@ fn damaged_records_of_one_machine_hold_up_no_other() {
             std::thread::sleep(Duration::from_millis(100));
         }
         let is_done = other.is_finished();
-        cloud.signal("-KILL");
+        cloud.signal("KILL");
         assert!(is_done && other.join().unwrap().status.success(), "the other machine was held up");
     });
 }
@@ -318,7 +318,7 @@ fn down_waits_for_a_machine_that_is_stopping() {
     std::thread::scope(|scope| {
         let down = scope.spawn(|| cloud.does(&["down", "--all"]));
         until("the other has stopped", || cloud.api(&["listVirtualMachines", "state=Stopped"])["count"] == 1);
-        slow.signal("-CONT");
+        slow.signal("CONT");
         let said = down.join().unwrap();
         assert!(said.contains("web  Stopped") && said.contains("db  Stopped"), "{said}");
     });

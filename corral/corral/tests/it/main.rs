@@ -4,6 +4,7 @@
 mod clients;
 mod cloud;
 mod hosts;
+mod released;
 
 use std::fs;
 use std::path::Path;
@@ -203,9 +204,9 @@ fn machines_outlive_the_program() {
     cloud.does(&["run", "debian", "--name", "off"]);
     cloud.does(&["stop", "off"]);
     let (machines, keys) = (cloud.does(&["ls", "--json"]), cloud.environment().split_off(2));
-    assert!(cloud.end("-INT"), "Ctrl-C is a good end");
+    assert!(cloud.end("INT"), "Ctrl-C is a good end");
     // Without any option, it does not try to run what was pretended.
-    assert!(Cloud::start_with(data.path(), |up| up).end("-TERM"));
+    assert!(Cloud::start_with(data.path(), |up| up).end("TERM"));
     let cloud = Cloud::start(data.path());
     assert_eq!(cloud.does(&["ls", "--json"]), machines);
     assert_eq!(cloud.environment().split_off(2), keys);

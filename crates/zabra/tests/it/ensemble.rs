@@ -68,14 +68,14 @@ impl Up {
 
     /// Stops it as a service manager does; what it said on standard error.
     fn stop(mut self) -> String {
-        kill("-TERM", u64::from(self.child.id()));
+        kill("TERM", u64::from(self.child.id()));
         assert!(self.child.wait().unwrap().success());
         self.said.join().unwrap()
     }
 }
 
 fn kill(signal: &str, pid: u64) {
-    assert!(Command::new("kill").args([signal, &pid.to_string()]).status().unwrap().success());
+    zabra_testkit::signal(pid.try_into().unwrap(), signal).unwrap();
 }
 
 fn servers(state: &Value) -> &[Value] {
@@ -151,7 +151,7 @@ fn five_servers_bear_the_loss_of_two_and_go_on_later() {
     // The leader and one that follows it.
     let follower = servers(&state).iter().find(|server| server["mode"] == "follower").unwrap();
     for server in [leader, follower] {
-        kill("-KILL", server["pid"].as_u64().unwrap());
+        kill("KILL", server["pid"].as_u64().unwrap());
     }
     let state = up.wait_for(|state| count(state, "follower") == 2 && count(state, "observer") == 1);
     assert_eq!((count(&state, "leader"), pids(&state).len(), &state["serves"]), (1, 4, &Value::Bool(true)));
@@ -168,7 +168,7 @@ fn five_servers_bear_the_loss_of_two_and_go_on_later() {
     let config = leader["config"].as_str().unwrap();
     let mut again = zabra(&["server", config]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     up.wait_for(|state| count(state, "follower") == 3);
-    kill("-TERM", u64::from(again.id()));
+    kill("TERM", u64::from(again.id()));
     assert!(again.wait().unwrap().success());
 
     let left = pids(&state);
@@ -260,7 +260,7 @@ fn without_a_majority_everybody_says_so() {
     let temp = TempDir::new().unwrap();
     let up = Up::start(&temp.path().join("ensemble"), &["--servers", "2", "--port-base", "0"]);
     let state = up.wait_for(|state| modes(state).len() == 2);
-    kill("-KILL", servers(&state)[0]["pid"].as_u64().unwrap());
+    kill("KILL", servers(&state)[0]["pid"].as_u64().unwrap());
     up.wait_for(|state| modes(state).is_empty());
     let connect = state["connect"].as_str().unwrap();
     let expected = "the ensemble serves nobody: 1 of 2 servers answers, and a majority is 2; start 1 more";

@@ -48,8 +48,7 @@ fn serve_once(format: &str, serving: &str) -> Vec<String> {
             break;
         }
     }
-    let stopped = Command::new("kill").args(["-TERM", &server.id().to_string()]).status().unwrap();
-    assert!(stopped.success());
+    zabra_testkit::signal(server.id(), "TERM").unwrap();
     log.extend(lines);
     assert!(server.wait().unwrap().success(), "{log:#?}");
     log

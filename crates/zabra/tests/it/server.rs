@@ -45,8 +45,7 @@ impl Running {
     }
 
     fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args(["-s", name, &self.process.id().to_string()]).status().unwrap();
-        assert!(sent.success());
+        zabra_testkit::signal(self.process.id(), name).unwrap();
     }
 
     fn wait_for(&mut self, words: &str) -> String {

@@ -1,4 +1,4 @@
-//! The harness against the genuine server, when it is installed.
+//! The rig with a standalone ZooKeeper server.
 
 use std::time::Duration;
 use zabra_proto::OpCode;
