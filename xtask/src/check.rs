@@ -1,0 +1,97 @@
+//! `cargo xtask check`: the CI gate. It has to finish within 20 minutes in a fresh clone on two cores.
+
+use anyhow::Result;
+use clap::ValueEnum;
+
+use crate::steps::{Steps, name_of};
+use crate::workspace::Workspace;
+use crate::{links, product, quick_start};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Run only these steps.
+    steps: Vec<Step>,
+}
+
+/// In the order in which they run: the quick steps first, so that most mistakes show early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Step {
+    /// rustfmt
+    Format,
+    /// Linters and type checkers for Python, shell, JavaScript and workflows
+    Lint,
+    /// Licences, banned crates and sources of dependencies
+    Deny,
+    /// Links between Markdown files
+    Links,
+    /// Clippy on the whole workspace
+    Clippy,
+    /// rustdoc, including links in doc comments
+    Rustdoc,
+    /// Build zabra and corral without test features
+    Build,
+    /// The README's test command
+    Test,
+    /// Commands, flags, JSON fields, routes and other interfaces of earlier releases
+    Compatibility,
+    /// A short run of the simulator
+    Sim,
+    /// Compare replies with ZooKeeper's
+    Differential,
+    /// An ensemble of ZooKeeper and Zabra servers
+    Mixed,
+    /// An ensemble under faults (needs root)
+    Chaos,
+    /// The README's server command and Python example
+    QuickStart,
+}
+
+/// The Cargo workspaces in the checkout.
+const WORKSPACES: [&str; 4] = [".", "bindings/python", "fuzz", "testing/clients"];
+
+pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
+    // Every commit gets the same property test cases, so a failure is caused by the commit. `long` draws new ones.
+    let workspace = workspace.with_env("PROPTEST_RNG_SEED", "2181");
+    let mut steps = Steps::default();
+    for step in
+        Step::value_variants().iter().filter(|step| args.steps.is_empty() || args.steps.contains(step))
+    {
+        if !steps.run(&name_of(step), || step.run(&workspace)) {
+            break;
+        }
+    }
+    steps.finish("check")
+}
+
+impl Step {
+    fn run(self, workspace: &Workspace) -> Result<()> {
+        match self {
+            Self::Format => workspace.run("cargo fmt --all --check"),
+            Self::Lint => workspace.run_all(&["testing/lint/run", "testing/lint/run --self-test"]),
+            Self::Deny => WORKSPACES.iter().try_for_each(|dir| {
+                let checks = "--config deny.toml licenses bans sources";
+                workspace.run(&format!("cargo deny --locked --manifest-path {dir}/Cargo.toml check {checks}"))
+            }),
+            Self::Links => links::check(workspace),
+            Self::Clippy => {
+                workspace.run("cargo clippy --locked --workspace --all-targets --all-features -- -D warnings")
+            }
+            Self::Rustdoc => workspace
+                .with_env("RUSTDOCFLAGS", "-D warnings")
+                .run("cargo doc --locked --workspace --no-deps"),
+            Self::Build => product::debug(workspace).map(drop),
+            Self::Test => workspace.run("cargo xtask test"),
+            Self::Compatibility => harness(workspace, "zabra-promises -- --except rust"),
+            Self::Sim => workspace.run("cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300"),
+            Self::Differential => harness(workspace, "zabra-differential -- --seeds 1 --ops 2000"),
+            Self::Mixed => harness(workspace, "zabra-ensemble -- mixed --course whole --only z-zg-g"),
+            Self::Chaos => harness(workspace, "zabra-chaos -- --servers 3 --rounds 4 --seed 1"),
+            Self::QuickStart => quick_start::check(workspace),
+        }
+    }
+}
+
+/// Runs a package of `testing/` against the debug build of the product.
+fn harness(workspace: &Workspace, package_and_arguments: &str) -> Result<()> {
+    product::debug(workspace)?.run(&format!("cargo run --locked -p {package_and_arguments}"))
+}

@@ -1,0 +1,162 @@
+//! `cargo xtask long`: the checks that do not fit into the gate.
+
+use anyhow::Result;
+use clap::ValueEnum;
+
+use crate::steps::{Steps, name_of};
+use crate::workspace::{self, Workspace};
+use crate::{product, rust_only};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Run only these areas.
+    areas: Vec<Area>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Area {
+    /// `cargo test` with only Rust in the PATH and new property test cases
+    RustOnly,
+    /// The ignored tests, which need ZooKeeper, other clients, openssl, a KDC or QEMU
+    External,
+    /// The tests of the harnesses, the benchmarks and xtask; clippy on the separate workspaces
+    Tools,
+    /// All interfaces of earlier releases, including the public Rust items
+    Compatibility,
+    /// 3,200 simulated ensembles, and proof that the simulator finds known bugs
+    Sim,
+    /// Clients in seven languages, configuration, zkCli and random operations, compared with ZooKeeper
+    Interop,
+    /// kill -9 of a standalone server
+    Crash,
+    /// Mixed ensembles, ZooKeeper 3.5, rolling migration and membership changes
+    Ensemble,
+    /// Three and five servers under faults, and changing addresses (needs root)
+    Chaos,
+    /// Rust, Curator and kazoo recipes competing for the same znodes
+    Recipes,
+    /// Instruction counts, and a trial run of the benchmark table
+    Performance,
+    /// Crates, tarball, Debian package, image and Helm chart (needs root and a clean checkout)
+    Packages,
+    /// The Python package
+    Python,
+    /// Both consoles in a browser
+    Console,
+    /// Real guests under QEMU and a small fleet (needs root)
+    Corral,
+}
+
+pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
+    let mut steps = Steps::default();
+    // One area at a time, because most of them have timeouts that a busy machine would exceed. A failure does not stop the run.
+    for area in
+        Area::value_variants().iter().filter(|area| args.areas.is_empty() || args.areas.contains(area))
+    {
+        steps.run(&name_of(area), || area.run(workspace));
+    }
+    steps.finish("long")
+}
+
+impl Area {
+    fn run(self, workspace: &Workspace) -> Result<()> {
+        match self {
+            Self::RustOnly => rust_only::check(workspace),
+            Self::External => product::debug(workspace)?.run("cargo nextest run --locked --run-ignored=only"),
+            Self::Tools => tools(workspace),
+            Self::Compatibility => product::debug(workspace)?.run("cargo run --locked -p zabra-promises"),
+            Self::Sim => harness(
+                workspace,
+                "zabra-sim",
+                &[
+                    "--seeds 0..2000",
+                    "--seeds 0..800 --reconfig",
+                    "--seeds 0..200 --observer-masters --regroup",
+                    "--seeds 300..500 --oracle --observer-masters",
+                    "--prove",
+                ],
+            ),
+            Self::Interop => interop(&product::release(workspace)?),
+            Self::Crash => harness(&product::release(workspace)?, "zabra-crash", &["--rounds 60"]),
+            Self::Ensemble => ensemble(&product::release(workspace)?),
+            Self::Chaos => {
+                let workspace = product::release(workspace)?;
+                workspace.run("testing/ensemble/names")?;
+                let runs = ["--servers 3 --rounds 10 --seed 1", "--servers 5 --rounds 10 --seed 2"];
+                harness(&workspace, "zabra-chaos", &runs)
+            }
+            Self::Recipes => {
+                harness(&product::release(workspace)?, "zabra-contention", &["--quick", "rehearse"])
+            }
+            Self::Performance => product::release(workspace)?.run_all(&[
+                // Other CPUs take other paths through memchr and the checksums, so the default of 3 % is too strict here.
+                "cargo run --locked --release -p zabra-benches --bin instructions -- --check --tolerance 10",
+                "cargo run --locked --release -p zabra-compare -- table --quick --rounds 1 --rows 1,2",
+            ]),
+            Self::Packages => packages(&product::release(workspace)?),
+            Self::Python => workspace.run("bindings/python/test"),
+            Self::Console => product::release(&product::debug(workspace)?)?.run("testing/console/run"),
+            Self::Corral => product::debug(workspace)?.run_all(&[
+                "corral/testing/guest",
+                "corral/testing/hosts",
+                "corral/testing/fleet",
+            ]),
+        }
+    }
+}
+
+/// Runs the release build of a package in `testing/`, once for each list of arguments.
+fn harness(workspace: &Workspace, package: &str, runs: &[&str]) -> Result<()> {
+    runs.iter().try_for_each(|arguments| {
+        workspace.run(&format!("cargo run --locked --release -p {package} -- {arguments}"))
+    })
+}
+
+fn tools(workspace: &Workspace) -> Result<()> {
+    workspace.run_all(&[
+        "cargo clippy --locked --manifest-path testing/clients/Cargo.toml -- -D warnings",
+        "cargo check --locked --manifest-path fuzz/Cargo.toml",
+    ])?;
+    let packages: String = workspace.tool_packages().iter().map(|name| format!(" -p {name}")).collect();
+    product::debug(workspace)?.run_all(&[
+        &format!("cargo nextest run --locked --run-ignored=all{packages}"),
+        &format!("cargo test --locked --doc{packages}"),
+    ])
+}
+
+fn interop(workspace: &Workspace) -> Result<()> {
+    workspace.run_all(&[
+        "testing/interop/run",
+        "testing/interop/configuration/record --check",
+        "testing/shell/run",
+        "testing/languages/run",
+    ])?;
+    harness(workspace, "zabra-differential", &["--seeds 6 --ops 2000"])
+}
+
+fn ensemble(workspace: &Workspace) -> Result<()> {
+    let runs =
+        ["mixed --quick", "migrate", "members --rest 100", "members --servers mixed --size 2 --rest 100"];
+    harness(workspace, "zabra-ensemble", &runs)?;
+    workspace.run("testing/ensemble/releases --quick 3.5.10")
+}
+
+fn packages(workspace: &Workspace) -> Result<()> {
+    let excluded: String =
+        workspace.tool_packages().iter().map(|name| format!(" --exclude {name}")).collect();
+    workspace.run(&format!(
+        "cargo package --locked --no-verify --allow-dirty --workspace --exclude corral*{excluded}"
+    ))?;
+    for script in ["packaging/build", "packaging/reproduce"] {
+        let mut command = workspace.command(script);
+        command.arg("--binary").arg(product::path(workspace, "release", "zabra"));
+        workspace::run(command.args(["tarball", "debian", "image", "kubernetes"]))?;
+    }
+    workspace.run_all(&[
+        "packaging/tarball/test",
+        "packaging/debian/test",
+        "packaging/image/test",
+        "packaging/kubernetes/rehearse",
+        "packaging/kubernetes/test",
+    ])
+}

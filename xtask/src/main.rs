@@ -1,0 +1,47 @@
+//! The project's checks. `CONTRIBUTING.md` describes when to run which.
+
+#![expect(clippy::print_stderr, reason = "progress and results are written to the terminal")]
+
+mod check;
+mod links;
+mod long;
+mod product;
+mod quick_start;
+mod rust_only;
+mod steps;
+mod test;
+mod workspace;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use workspace::Workspace;
+
+/// Runs the checks of Zabra and Corral.
+#[derive(Debug, Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Task {
+    /// Run the tests of Zabra and Corral. Needs only Rust.
+    Test(test::Args),
+    /// Run the CI gate. Needs `.ci/install`.
+    Check(check::Args),
+    /// Run the slow checks. Needs `.ci/install long`.
+    Long(long::Args),
+}
+
+fn main() -> ExitCode {
+    let task = Task::parse();
+    let result = Workspace::open().and_then(|workspace| match task {
+        Task::Test(args) => test::run(&workspace, &args),
+        Task::Check(args) => check::run(&workspace, &args),
+        Task::Long(args) => long::run(&workspace, &args),
+    });
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Builds `zabra` and `corral` as users build them.
+//!
+//! Cargo unifies features over everything in one invocation. A binary that is built together with the tests or the simulator
+//! therefore contains their fault injection. The checks build the product separately and name it in `ZABRA_BIN` and `CORRAL_BIN`.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::workspace::Workspace;
+
+/// Features that only tests may turn on: the simulator's, and tokio's paused clock.
+const TEST_FEATURES: [&str; 2] = ["testing", "test-util"];
+
+/// Builds both binaries with the profile and features of the README's `cargo run`, and returns a workspace that tests them.
+pub(crate) fn debug(workspace: &Workspace) -> Result<Workspace> {
+    let messages = build(workspace, "--bins")?;
+    let zabra = keep(workspace, &messages, "debug", "zabra")?;
+    let corral = keep(workspace, &messages, "debug", "corral")?;
+    Ok(workspace.with_env("ZABRA_BIN", zabra).with_env("CORRAL_BIN", corral))
+}
+
+/// Builds `zabra` as `packaging/build` does, and returns a workspace that tests it.
+pub(crate) fn release(workspace: &Workspace) -> Result<Workspace> {
+    let messages = build(workspace, "--release -p zabra")?;
+    Ok(workspace.with_env("ZABRA_BIN", keep(workspace, &messages, "release", "zabra")?))
+}
+
+/// The location of a binary after [`debug`] or [`release`].
+pub(crate) fn path(workspace: &Workspace, profile: &str, name: &str) -> PathBuf {
+    workspace.target().join("xtask").join(profile).join(name)
+}
+
+/// Returns Cargo's JSON messages about the build.
+fn build(workspace: &Workspace, arguments: &str) -> Result<Vec<Value>> {
+    eprintln!("$ cargo build --locked {arguments}");
+    let output = workspace
+        .output(&format!("cargo build --locked {arguments} --message-format json-render-diagnostics"))?;
+    let messages = output.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
+    refuse_test_features(&messages)?;
+    Ok(messages)
+}
+
+fn refuse_test_features(messages: &[Value]) -> Result<()> {
+    for message in messages {
+        for feature in message["features"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            ensure!(
+                !TEST_FEATURES.contains(&feature),
+                "the product was built with the feature `{feature}` of {}; turn it on only in [dev-dependencies]",
+                message["target"]["name"]
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Copies a binary out of Cargo's directory, where the next `cargo test` would replace it.
+fn keep(workspace: &Workspace, messages: &[Value], profile: &str, name: &str) -> Result<PathBuf> {
+    let mut named = messages.iter().filter(|message| message["target"]["name"] == name);
+    let built = named.find_map(|message| message["executable"].as_str());
+    let built = built.with_context(|| format!("Cargo built no binary named {name}"))?;
+    let kept = path(workspace, profile, name);
+    fs::create_dir_all(kept.with_file_name(""))?;
+    // Renamed into place, because another check may be running the previous copy.
+    let copy = kept.with_extension(std::process::id().to_string());
+    fs::copy(built, &copy)
+        .and_then(|_| fs::rename(&copy, &kept))
+        .with_context(|| format!("cannot copy {built}"))?;
+    Ok(kept)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_build_with_the_simulators_features_is_refused() {
+        let built = |features: &[&str]| [json!({"target": {"name": "zabra_zab"}, "features": features})];
+        refuse_test_features(&built(&["default"])).unwrap();
+        let error = refuse_test_features(&built(&["default", "testing"])).unwrap_err().to_string();
+        assert!(error.contains("`testing` of \"zabra_zab\""), "{error}");
+    }
+}

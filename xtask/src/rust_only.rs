@@ -1,0 +1,23 @@
+//! Checks that the README's test command works on a machine that has nothing but Rust.
+
+use std::os::unix::fs::symlink;
+
+use anyhow::{Context, Result};
+
+use crate::workspace::Workspace;
+
+/// Rust, a C toolchain, and the programs from Debian's essential packages that the tests and the scripts in `bin/` call.
+const PROGRAMS: &str = "cargo rustc rustdoc cc as ld ar sh bash env basename cat chmod cp cut date dirname find grep head \
+    id ln ls mkdir mktemp mv nohup readlink realpath rm sed sleep sort tail timeout touch tr true uname wc";
+
+/// Runs `cargo test` with every other program hidden. `cargo xtask test` does the same when nextest is not installed.
+pub(crate) fn check(workspace: &Workspace) -> Result<()> {
+    let bin = tempfile::tempdir()?;
+    for name in PROGRAMS.split_whitespace() {
+        let program = workspace.find_program(name).with_context(|| format!("{name} is not in the PATH"))?;
+        symlink(program, bin.path().join(name))?;
+    }
+    let empty = tempfile::tempdir()?;
+    let bare = workspace.with_env("PATH", bin.path()).with_env("INTEROP_CACHE", empty.path());
+    bare.run("cargo test --locked --no-fail-fast")
+}

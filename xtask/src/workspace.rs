@@ -1,0 +1,124 @@
+//! Runs commands in the root of the checkout.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+/// The checkout, and the environment that commands get in addition to xtask's own.
+#[derive(Clone, Debug)]
+pub(crate) struct Workspace {
+    root: PathBuf,
+    metadata: Value,
+    env: BTreeMap<&'static str, OsString>,
+}
+
+impl Workspace {
+    pub(crate) fn open() -> Result<Self> {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask is not in a checkout")?;
+        // `.ci/install` puts pinned tools into .tools/bin. Debian leaves /usr/sbin out of an ordinary user's PATH.
+        let inherited = env::var_os("PATH").unwrap_or_default();
+        let path = [root.join(".tools/bin")].into_iter().chain(env::split_paths(&inherited));
+        let path = env::join_paths(path.chain(["/usr/sbin".into()]))?;
+        let mut workspace = Self { root: root.into(), metadata: Value::Null, env: [("PATH", path)].into() };
+
+        let metadata = workspace.output("cargo metadata --no-deps --format-version 1")?;
+        workspace.metadata = serde_json::from_str(&metadata)?;
+        Ok(workspace)
+    }
+
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Cargo's target directory.
+    pub(crate) fn target(&self) -> &Path {
+        Path::new(
+            self.metadata["target_directory"].as_str().expect("cargo metadata names the target directory"),
+        )
+    }
+
+    /// The packages that plain `cargo test` leaves out: harnesses, benchmarks and xtask.
+    pub(crate) fn tool_packages(&self) -> Vec<&str> {
+        let list = |key: &str| self.metadata[key].as_array().into_iter().flatten();
+        list("packages")
+            .filter(|package| !list("workspace_default_members").any(|id| *id == package["id"]))
+            .filter_map(|package| package["name"].as_str())
+            .collect()
+    }
+
+    /// A copy that also sets an environment variable.
+    pub(crate) fn with_env(&self, name: &'static str, value: impl AsRef<OsStr>) -> Self {
+        let mut copy = self.clone();
+        copy.env.insert(name, value.as_ref().into());
+        copy
+    }
+
+    /// Finds a program in the `PATH` that commands get.
+    pub(crate) fn find_program(&self, name: &str) -> Option<PathBuf> {
+        env::split_paths(&self.env["PATH"]).map(|dir| dir.join(name)).find(|path| path.is_file())
+    }
+
+    /// A command that runs `program` in the root of the checkout.
+    pub(crate) fn program(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        // `cargo run` describes xtask's package in these variables. Build scripts such as ring's watch them, so passing them on
+        // would make Cargo rebuild whenever a contributor switches between `cargo xtask` and plain `cargo`.
+        for (name, _) in env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+                command.env_remove(name);
+            }
+        }
+        command.current_dir(&self.root).envs(&self.env).stdin(Stdio::null());
+        command
+    }
+
+    /// A command from a line that is split at spaces. A program with a slash in its name is relative to the checkout.
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut words = line.split_whitespace();
+        let name = words.next().unwrap_or_default();
+        let mut command = self.program(if name.contains('/') { self.root.join(name) } else { name.into() });
+        command.args(words);
+        command
+    }
+
+    /// Runs a line, as [`Workspace::command`] reads it, and fails if the command fails.
+    pub(crate) fn run(&self, line: &str) -> Result<()> {
+        run(&mut self.command(line))
+    }
+
+    /// Runs lines in order, up to the first that fails.
+    pub(crate) fn run_all(&self, lines: &[&str]) -> Result<()> {
+        lines.iter().try_for_each(|line| self.run(line))
+    }
+
+    /// Runs a line and returns its standard output.
+    pub(crate) fn output(&self, line: &str) -> Result<String> {
+        let mut command = self.command(line);
+        let output = command.stderr(Stdio::inherit()).output().with_context(|| cannot_start(&command))?;
+        ensure!(output.status.success(), "`{line}` failed with {}", output.status);
+        Ok(String::from_utf8(output.stdout)?)
+    }
+}
+
+/// Prints a command, runs it, and fails if the command fails.
+pub(crate) fn run(command: &mut Command) -> Result<()> {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
+    eprintln!("$ {line}");
+    let status = command.status().with_context(|| cannot_start(command))?;
+    ensure!(status.success(), "`{line}` failed with {status}");
+    Ok(())
+}
+
+fn cannot_start(command: &Command) -> String {
+    format!(
+        "cannot start {} (`.ci/install` installs the tools that checks need)",
+        command.get_program().display()
+    )
+}
