@@ -1,7 +1,7 @@
 //! Whole lives of machines: the controller's, the agents' and the storage hosts' halves of the decisions among models of all
 //! that surrounds them, with users who ask for anything and every fault that Corral claims to survive.
 //!
-//! Every seed is another life. `ZABRA_TEST_ROUNDS=100 cargo test --release -p corral-planner --test life` tries a hundred
+//! Every seed is another life. `ZABRA_TEST_ROUNDS=100 cargo test --release -p corral-planner --test it` tries a hundred
 //! times as many.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
