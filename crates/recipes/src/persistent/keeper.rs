@@ -261,8 +261,7 @@ impl Keeper {
         let path = self.path.clone().unwrap_or_default();
         self.spec.take_over = false;
         self.was_in_place = true;
-        let in_place = NodeState::InPlace { path: path.clone(), czxid: stat.czxid };
-        self.set_state(in_place.clone());
+        self.report_in_place(&path, stat);
         loop {
             tokio::select! {
                 biased;
@@ -275,7 +274,7 @@ impl Keeper {
                 state = self.states.next() => match state {
                     Some(SessionState::Disconnected) => self.set_state(NodeState::InDoubt { path: path.clone() }),
                     // Had it gone meanwhile, the watch would tell.
-                    Some(state) if state.is_connected() => self.set_state(in_place.clone()),
+                    Some(state) if state.is_connected() => self.report_in_place(&path, stat),
                     Some(_) => {}
                     None => return Some(End::Client),
                 },
@@ -289,6 +288,15 @@ impl Keeper {
                 return None;
             }
         }
+    }
+
+    /// The connection may have broken since `stat` was read, and [`report_outages`] does not report an outage twice.
+    fn report_in_place(&self, path: &str, stat: &Stat) {
+        let path = path.to_owned();
+        self.set_state(match self.client.state() {
+            SessionState::Disconnected => NodeState::InDoubt { path },
+            _ => NodeState::InPlace { path, czxid: stat.czxid },
+        });
     }
 
     /// Another session has the place.
