@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use crate::Result;
 use crate::entries::Entries;
 
+/// The first release has a record only of its Rust items.
+const FIRST_RELEASE: &str = "6a37474";
+
 /// The records of all releases.
 pub(crate) struct Records {
     home: PathBuf,
@@ -17,13 +20,13 @@ impl Records {
         Self { home: home.into() }
     }
 
-    /// The records of a surface by release. Releases that did not record the surface are left out.
+    /// The records of a surface by release. A missing record is an error, because it would hide a break.
     pub(crate) fn read(&self, surface: &str) -> Result<BTreeMap<String, Entries>> {
         let mut releases = BTreeMap::new();
         for release in fs::read_dir(self.home.join("records"))? {
             let release = release?;
             let file = release.path().join(format!("{surface}.txt"));
-            if file.exists() {
+            if surface == "rust" || release.file_name() != FIRST_RELEASE {
                 releases.insert(release.file_name().to_string_lossy().into_owned(), read(&file)?);
             }
         }

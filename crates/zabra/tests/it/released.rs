@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use zabra_testkit::free_port;
+use zabra_testkit::{ZooCfg, free_port};
 
 /// The flags that the recordings were made with.
 const FLAGS: &str = "-Dzookeeper.extendedTypesEnabled=true -Dzookeeper.admin.enableServer=false";
@@ -57,10 +57,8 @@ impl Recording {
     /// Starts a standalone server on a data directory of the copy, and returns its address once it serves.
     fn start_standalone(&self, data: &str) -> (Running, String) {
         let port = free_port().unwrap();
-        let data = self.path(data);
-        let configuration =
-            format!("dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={port}\n", data.display());
-        fs::write(self.path("zoo.cfg"), configuration).unwrap();
+        let config = ZooCfg::new().with_data_dir(self.path(data)).with_loopback_client_port(port);
+        config.write(self.path("zoo.cfg")).unwrap();
         let (running, server) = (self.start(&["server", "zoo.cfg"]), format!("127.0.0.1:{port}"));
         wait_until_serving(&server);
         (running, server)
