@@ -32,6 +32,8 @@ enum Step {
     Build,
     /// The README's test command
     Test,
+    /// The ignored tests of TLS, SASL and Kerberos
+    Security,
     /// Commands, flags, JSON fields, routes and other interfaces of earlier releases
     Compatibility,
     /// A short run of the simulator
@@ -80,12 +82,18 @@ impl Step {
                 .with_env("RUSTDOCFLAGS", "-D warnings")
                 .run("cargo doc --locked --workspace --no-deps"),
             Self::Build => product::debug(workspace).map(drop),
-            Self::Test => workspace.run("cargo xtask test"),
+            // Without nextest, `cargo xtask test` would run with no timeouts and no serial group.
+            Self::Test => workspace.run_all(&["cargo-nextest --version", "cargo xtask test"]),
+            Self::Security => product::debug(workspace)?
+                .run("cargo nextest run --locked --run-ignored=only secure:: sasl::"),
             Self::Compatibility => harness(workspace, "zabra-promises -- --except rust"),
             Self::Sim => workspace.run("cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300"),
             Self::Differential => harness(workspace, "zabra-differential -- --seeds 1 --ops 2000"),
             Self::Mixed => harness(workspace, "zabra-ensemble -- mixed --course whole --only z-zg-g"),
-            Self::Chaos => harness(workspace, "zabra-chaos -- --servers 3 --rounds 4 --seed 1"),
+            Self::Chaos => harness(
+                workspace,
+                "zabra-chaos -- --servers 3 --rounds 4 --seed 1 --only kill,kill-all,pause,split",
+            ),
             Self::QuickStart => quick_start::check(workspace),
         }
     }

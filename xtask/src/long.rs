@@ -48,6 +48,8 @@ enum Area {
 }
 
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
+    // As in `packaging/build`: debug information would make the binary depend on the path of the checkout.
+    let workspace = &workspace.with_env("CARGO_PROFILE_RELEASE_DEBUG", "0");
     let mut steps = Steps::default();
     // One area at a time, because most of them have timeouts that a busy machine would exceed. A failure does not stop the run.
     for area in

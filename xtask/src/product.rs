@@ -22,7 +22,7 @@ pub(crate) fn debug(workspace: &Workspace) -> Result<Workspace> {
     Ok(workspace.with_env("ZABRA_BIN", zabra).with_env("CORRAL_BIN", corral))
 }
 
-/// Builds `zabra` as `packaging/build` does, and returns a workspace that tests it.
+/// Builds `zabra` with the command of `packaging/build`, and returns a workspace that tests it.
 pub(crate) fn release(workspace: &Workspace) -> Result<Workspace> {
     let messages = build(workspace, "--release -p zabra")?;
     Ok(workspace.with_env("ZABRA_BIN", keep(workspace, &messages, "release", "zabra")?))
