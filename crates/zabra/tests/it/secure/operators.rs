@@ -147,6 +147,7 @@ fn tools_for_ensembles_ask_with_tls() {
 }
 
 #[test]
+#[ignore = "needs openssl and curl"]
 fn snapshots_go_to_the_holder_of_a_certificate() {
     gives_snapshots_by_certificate(ours());
 }
