@@ -1,113 +1,142 @@
 //! Checks the links between the Markdown files of the checkout. Links to the web are not followed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+use percent_encoding::percent_decode_str;
 
+use crate::markdown::Page;
 use crate::workspace::Workspace;
 
 /// This page is installed at the top of the tarball, beside a copy of `docs/`.
 const TARBALL_README: &str = "packaging/tarball/README.md";
 
 pub(crate) fn check(workspace: &Workspace) -> Result<()> {
-    let listed = workspace.output("git ls-files -z --cached --others --exclude-standard *.md")?;
+    let listed = workspace.output("git ls-files -z --cached --others --exclude-standard")?;
+    let mut site = Site::default();
     // Git also lists files whose deletion is not committed yet.
-    let pages: Vec<_> =
-        listed.split_terminator('\0').filter(|page| workspace.root().join(page).exists()).collect();
-    ensure!(!pages.is_empty(), "git lists no Markdown files in {}", workspace.root().display());
-    let mut broken = Vec::new();
-    for page in &pages {
-        broken.extend(broken_links(workspace.root(), page)?);
+    for file in listed.split_terminator('\0').filter(|file| workspace.root().join(file).exists()) {
+        let page = file.ends_with(".md").then(|| fs::read(workspace.root().join(file)));
+        let page = page.transpose().with_context(|| format!("cannot read {file}"))?;
+        site.add(file, page.as_deref().map(String::from_utf8_lossy).as_deref());
     }
+    ensure!(!site.pages.is_empty(), "git lists no Markdown files in {}", workspace.root().display());
+    let broken = site.broken_links();
     ensure!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
-    eprintln!("the links in {} Markdown files are intact", pages.len());
+    eprintln!("the links in {} Markdown files are intact", site.pages.len());
     Ok(())
 }
 
-/// Describes each link of `page` that leads to no file or no heading.
-fn broken_links(root: &Path, page: &str) -> Result<Vec<String>> {
-    let path = root.join(page);
-    let text = read(&path)?;
-    let mut broken = Vec::new();
-    for (event, range) in Parser::new_ext(&text, Options::ENABLE_TABLES).into_offset_iter() {
-        let Event::Start(Tag::Link { dest_url: url, .. } | Tag::Image { dest_url: url, .. }) = event else {
-            continue;
-        };
-        let (file, anchor) = url.split_once('#').unwrap_or((&url, ""));
-        if file.contains(':') {
-            continue;
-        }
-        let target = match (file, file.strip_prefix('/')) {
-            ("", _) => path.clone(),
-            (_, Some(from_root)) => root.join(from_root),
-            (_, None) if page == TARBALL_README => root.join(file),
-            (_, None) => path.with_file_name("").join(file.replace("%20", " ")),
-        };
-        let is_markdown = target.extension().is_some_and(|extension| extension == "md");
-        let fault = if !target.exists() {
-            "no such file"
-        } else if is_markdown && !anchor.is_empty() && !anchors(&read(&target)?).contains(anchor) {
-            "no such heading"
-        } else {
-            continue;
-        };
-        let line = text[..range.start].matches('\n').count() + 1;
-        broken.push(format!("{page}:{line}: {url}: {fault}"));
+/// The files that a reader of the repository can reach. Paths are relative to its root.
+#[derive(Debug, Default)]
+struct Site {
+    files_and_directories: BTreeSet<PathBuf>,
+    pages: BTreeMap<PathBuf, Page>,
+}
+
+impl Site {
+    fn add(&mut self, file: &str, markdown: Option<&str>) {
+        self.files_and_directories.extend(Path::new(file).ancestors().map(Path::to_owned));
+        self.pages.extend(markdown.map(|text| (file.into(), Page::parse(text))));
     }
-    Ok(broken)
-}
 
-fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
-}
-
-/// The anchors that GitHub gives to the headings of a page.
-fn anchors(text: &str) -> BTreeSet<String> {
-    let mut anchors = BTreeSet::new();
-    let mut heading = String::new();
-    for event in Parser::new(text) {
-        match event {
-            Event::Start(Tag::Heading { .. }) => heading.clear(),
-            Event::Text(text) | Event::Code(text) => heading.push_str(&text),
-            Event::End(TagEnd::Heading(_)) => {
-                let mut slug = heading.to_lowercase().replace(' ', "-");
-                slug.retain(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
-                let repeated = (1..).map(|number| format!("{slug}-{number}"));
-                let unused =
-                    [slug.clone()].into_iter().chain(repeated).find(|anchor| !anchors.contains(anchor));
-                anchors.extend(unused);
+    fn broken_links(&self) -> Vec<String> {
+        let mut broken = Vec::new();
+        for (path, page) in &self.pages {
+            for (line, url) in &page.links {
+                if let Err(fault) = self.follow(path, url) {
+                    broken.push(format!("{}:{line}: {url}: {fault}", path.display()));
+                }
             }
-            _ => {}
+        }
+        broken
+    }
+
+    fn follow(&self, from: &Path, url: &str) -> Result<(), &'static str> {
+        let (file, anchor) = url.split_once('#').unwrap_or((url, ""));
+        let (file, query) = file.split_once('?').unwrap_or((file, ""));
+        if file.contains(':') || file.starts_with("//") {
+            return Ok(());
+        }
+        let [file, anchor] = [file, anchor].map(|part| percent_decode_str(part).decode_utf8_lossy());
+        let target = resolve(from, &file).filter(|target| self.files_and_directories.contains(target));
+        let target = target.ok_or("no such file in the repository")?;
+        // GitHub shows a directory's README. With a query such as `?plain=1`, it shows the source, whose anchors are lines.
+        match self.pages.get(&target).or_else(|| self.pages.get(&target.join("README.md"))) {
+            Some(page) if query.is_empty() && !anchor.is_empty() && !page.has_anchor(&anchor) => {
+                Err("no such heading")
+            }
+            _ => Ok(()),
         }
     }
-    anchors
+}
+
+/// Returns `None` if the link leaves the repository.
+fn resolve(from: &Path, file: &str) -> Option<PathBuf> {
+    if file.is_empty() {
+        return Some(from.into());
+    }
+    let from_root = file.starts_with('/') || from == Path::new(TARBALL_README);
+    let mut target = if from_root { PathBuf::new() } else { from.parent()?.into() };
+    for part in file.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => target = target.parent()?.into(),
+            name => target.push(name),
+        }
+    }
+    Some(target)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn broken_links(page: &str) -> Vec<String> {
+        let mut site = Site::default();
+        site.add("logo.png", None);
+        site.add("docs/README.md", Some("# Index\n"));
+        site.add("docs/größe.md", Some("\u{feff}# Größe\r\n"));
+        site.add(
+            "docs/tls.md",
+            Some("## The `zoo.cfg` file\n## Limits\n## Limits\n<a name='Old_Name'></a>\n"),
+        );
+        site.add("README.md", Some(page));
+        site.broken_links()
+    }
+
+    #[test]
+    fn links_that_work_on_github_are_accepted() {
+        for url in [
+            "docs/tls.md#the-zoocfg-file",
+            "docs/tls.md#LIMITS-1",
+            "docs/tls.md#old_name",
+            "docs/tls.md?plain=1#L3",
+            "docs/gr%C3%B6%C3%9Fe.md#gr%C3%B6%C3%9Fe",
+            "./docs/../logo.png",
+            "/docs#index",
+            "#top",
+            "https://example.org/#x",
+            "//example.org/x",
+        ] {
+            assert_eq!(broken_links(&format!("[text]({url})")), [""; 0]);
+        }
+        assert_eq!(broken_links("`[code](nowhere.md)` <img src=\"logo.png\"/>"), [""; 0]);
+    }
+
     #[test]
     fn missing_files_and_headings_are_reported() {
-        let root = tempfile::tempdir().unwrap();
-        fs::create_dir(root.path().join("docs")).unwrap();
-        fs::write(root.path().join("docs/tls.md"), "# TLS\n## The `zoo.cfg` file\n## Limits\n## Limits\n")
-            .unwrap();
-        let page = "# Top\n\
-            [a](docs/tls.md#the-zoocfg-file) [b](docs/tls.md#limits-1) [c](#top) [d](docs) [e](https://example.org/#x)\n\
-            `[code](nowhere.md)`\n\
-            [f](docs/gone.md) ![g](gone.png)\n\
-            [h](docs/tls.md#limits-2)\n";
-        fs::write(root.path().join("README.md"), page).unwrap();
+        let page = "[a](docs/gone.md) <img src=\"gone.png\"> [b](../README.md)\n[c](docs/tls.md#limits-2) [d](docs#gone)";
         assert_eq!(
-            broken_links(root.path(), "README.md").unwrap(),
+            broken_links(page),
             [
-                "README.md:4: docs/gone.md: no such file",
-                "README.md:4: gone.png: no such file",
-                "README.md:5: docs/tls.md#limits-2: no such heading",
+                "README.md:1: docs/gone.md: no such file in the repository",
+                "README.md:1: gone.png: no such file in the repository",
+                "README.md:1: ../README.md: no such file in the repository",
+                "README.md:2: docs/tls.md#limits-2: no such heading",
+                "README.md:2: docs#gone: no such heading",
             ]
         );
     }

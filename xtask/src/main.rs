@@ -5,6 +5,7 @@
 mod check;
 mod links;
 mod long;
+mod markdown;
 mod product;
 mod quick_start;
 mod rust_only;

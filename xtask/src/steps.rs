@@ -46,7 +46,8 @@ impl Steps {
         eprintln!("{:>6}  total", minutes(self.finished.iter().map(|step| step.time).sum()));
         let failed: Vec<_> =
             self.finished.iter().filter(|step| !step.passed).map(|step| &*step.name).collect();
-        ensure!(failed.is_empty(), "to repeat what failed, run `cargo xtask {task} {}`", failed.join(" "));
+        let failed = failed.join(" ");
+        ensure!(failed.is_empty(), "{failed} failed; rerun with `cargo xtask {task} {failed}`");
         Ok(())
     }
 }
