@@ -5,14 +5,17 @@
 //! | this machine | everybody | who has logged in; the lists of the nodes decide |
 //! | elsewhere | who has every permission on `/` by name, or is the super user | the same |
 //!
+//! If no client gets in without a certificate, znodes and sessions are shown only to an administrator who has logged in.
+//!
 //! A login is the header `Authorization` of the admin server's commands. There are no cookies, so a browser sends nothing by
 //! itself that another site could use, and requests that such a site makes are refused all the same. One whose name leads to
-//! this machine (DNS rebinding) counts as elsewhere.
+//! this machine (DNS rebinding) counts as elsewhere, and its loopback address matches no `ip` ACL entry.
 
 use std::net::IpAddr;
 
 use axum::http::{HeaderMap, StatusCode, header};
 use zabra_server::Peer;
+use zabra_server::config::ClientAuth;
 use zabra_server::inspect::Inspector;
 use zabra_types::Identity;
 
@@ -31,30 +34,52 @@ pub(crate) struct Caller {
     pub(crate) login: Option<(String, Vec<u8>)>,
 }
 
+/// How much a route reveals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reveals {
+    /// Only the health and statistics of servers, which the admin commands also give to everybody.
+    Health,
+    /// Znodes, their paths or sessions.
+    Data,
+}
+
 /// Lets a request through that may look.
 ///
 /// # Errors
 /// It comes from another site, or from elsewhere without a login that counts.
-pub(crate) fn admit(inspector: &Inspector, headers: &HeaderMap, peer: &Peer) -> Result<Caller, Refusal> {
+pub(crate) fn admit(
+    inspector: &Inspector,
+    headers: &HeaderMap,
+    peer: &Peer,
+    reveals: Reveals,
+) -> Result<Caller, Refusal> {
     if is_cross_site(headers) {
         return Err(Refusal::new(
             StatusCode::FORBIDDEN,
             "This request was made by a page of another site, and is refused.",
         ));
     }
-    let (identities, is_logged_in) = inspector.identify(headers, peer).map_err(|_| {
+    let (mut identities, is_logged_in) = inspector.identify(headers, peer).map_err(|_| {
         Refusal::new(
             StatusCode::UNAUTHORIZED,
             "This login proves nothing: the header Authorization has to be digest user:password, without blanks in it.",
         )
     })?;
+    let is_local = is_local(headers, peer.address().ip(), peer.local_address().map(|address| address.ip()));
+    if !is_local {
+        // The address belongs to a proxy, or to a browser that runs another site's script.
+        identities.retain(|identity| !is_loopback_identity(identity));
+    }
+    if reveals == Reveals::Data && clients_need_certificates(inspector) {
+        require_administrator_login(inspector, &identities, is_logged_in)?;
+    }
     if !inspector.serves(&identities) {
         return Err(Refusal::new(
             StatusCode::UNAUTHORIZED,
             "This server serves only who has proved who he is (enforce.auth.schemes), and so does its console: log in.",
         ));
     }
-    if !is_local(headers, peer.address().ip()) && !inspector.is_administrator(&identities) {
+    if !is_local && !inspector.is_administrator(&identities) {
         return Err(if is_logged_in {
             Refusal::new(
                 StatusCode::FORBIDDEN,
@@ -85,10 +110,47 @@ pub(crate) fn why_not_change(inspector: &Inspector, caller: &Caller) -> Option<R
     }
 }
 
-/// Whether the request was made on this machine, for this machine.
-fn is_local(headers: &HeaderMap, address: IpAddr) -> bool {
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+/// Whether no client port accepts a client that has no certificate.
+fn clients_need_certificates(inspector: &Inspector) -> bool {
+    let config = inspector.config();
+    let tls_port_is_open =
+        config.listen.secure_client.is_some() && config.client_tls.client_auth != ClientAuth::Need;
+    inspector.client_address().is_none() && !tls_port_is_open
+}
+
+/// Every digest login is accepted, so a login replaces a certificate only if the server knows its password.
+fn require_administrator_login(
+    inspector: &Inspector,
+    identities: &[Identity],
+    is_logged_in: bool,
+) -> Result<(), Refusal> {
+    let logins: Vec<_> = identities.iter().filter(|identity| identity.scheme != "ip").cloned().collect();
+    if inspector.is_administrator(&logins) {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        if is_logged_in { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED },
+        "This server accepts no client without a certificate, so its console shows data only to administrators. \
+         Log in as the super user, or as a user who has every permission in the ACL of /.",
+    ))
+}
+
+fn is_loopback_identity(identity: &Identity) -> bool {
+    identity.scheme == "ip" && identity.id.parse().is_ok_and(is_loopback)
+}
+
+fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
+}
+
+/// Whether the request was made on this machine, for this machine.
+///
+/// The source address is not enough: a service mesh's sidecar forwards remote requests from a loopback address to the
+/// machine's external one.
+fn is_local(headers: &HeaderMap, source: IpAddr, destination: Option<IpAddr>) -> bool {
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    is_loopback(source)
+        && destination.is_some_and(is_loopback)
         && is_loopback_name(host)
         && FORWARDING.iter().all(|name| !headers.contains_key(*name))
 }
@@ -129,7 +191,23 @@ mod tests {
             (&[("host", "localhost"), ("x-forwarded-for", "10.0.0.1")], here, false),
             (&[], here, false),
         ] {
-            assert_eq!(is_local(&headers(list), address), expected, "{list:?} from {address}");
+            assert_eq!(is_local(&headers(list), address, Some(here)), expected, "{list:?} from {address}");
+        }
+    }
+
+    #[test]
+    fn a_connection_to_an_external_address_is_not_local() {
+        let (headers, sidecar) = (headers(&[("host", "localhost")]), IpAddr::from([127, 0, 0, 6]));
+        assert!(!is_local(&headers, sidecar, Some([10, 0, 0, 1].into())));
+        assert!(!is_local(&headers, sidecar, None));
+        assert!(is_local(&headers, sidecar, "::ffff:127.0.0.1".parse().ok()));
+    }
+
+    #[test]
+    fn loopback_identities_are_recognised() {
+        for (id, expected) in [("127.0.0.6", true), ("0:0:0:0:0:0:0:1", true), ("10.0.0.1", false)] {
+            let identity = Identity { scheme: "ip".to_owned(), id: id.to_owned() };
+            assert_eq!(is_loopback_identity(&identity), expected, "{id}");
         }
     }
 }

@@ -21,7 +21,7 @@ use zabra_server::Peer;
 use zabra_types::KeeperError;
 
 use crate::Console;
-use crate::access::{self, Caller};
+use crate::access::{self, Caller, Reveals};
 
 /// What a request may carry at most: the data of the longest nodes, and what JSON makes of it.
 const BODY_LEN_MAX: usize = 32 << 20;
@@ -34,6 +34,15 @@ struct Route {
     method: Method,
     path: &'static str,
     run: Run,
+}
+
+impl Route {
+    fn reveals(&self) -> Reveals {
+        match self.path {
+            "/api/v1/ensemble" | "/api/v1/server" | "/api/v1/history" => Reveals::Health,
+            _ => Reveals::Data,
+        }
+    }
 }
 
 /// How an answer is made.
@@ -126,12 +135,13 @@ async fn answer_to(console: Arc<Console>, peer: &Peer, request: Request) -> Answ
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     let route = find(&head.method, path)?;
-    let caller = access::admit(&console.inspector, &head.headers, peer).inspect_err(|refusal| {
-        if head.headers.contains_key(header::AUTHORIZATION) {
-            let why = refusal.failure.error.as_str();
-            warn!(client = %peer.address(), path, why, "the console refused a login");
-        }
-    })?;
+    let caller =
+        access::admit(&console.inspector, &head.headers, peer, route.reveals()).inspect_err(|refusal| {
+            if head.headers.contains_key(header::AUTHORIZATION) {
+                let why = refusal.failure.error.as_str();
+                warn!(client = %peer.address(), path, why, "the console refused a login");
+            }
+        })?;
     if matches!(route.run, Run::Change(_))
         && let Some(refusal) = access::why_not_change(&console.inspector, &caller)
     {

@@ -33,6 +33,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 pub struct Peer {
     /// The client's address.
     pub(crate) address: SocketAddr,
+    /// The server's address that the client connected to; `None` if the system no longer knows it.
+    local_address: Option<SocketAddr>,
     /// Keeps the connection open while a request is worked on.
     pub(crate) busy: Busy,
     /// The certificate that the client has shown.
@@ -43,6 +45,11 @@ impl Peer {
     /// Where the connection comes from: a client, or a proxy in front of it.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The server's address that the client connected to; `None` if the system no longer knows it.
+    pub fn local_address(&self) -> Option<SocketAddr> {
+        self.local_address
     }
 
     /// Keeps the connection open, until the result is dropped, although nothing moves on it.
@@ -184,6 +191,7 @@ impl Connected<IncomingStream<'_, Limited>> for Peer {
     fn connect_info(stream: IncomingStream<'_, Limited>) -> Self {
         Self {
             address: *stream.remote_addr(),
+            local_address: stream.io().stream().socket().local_addr().ok(),
             busy: stream.io().busy(),
             certificate: stream.io().stream().peer(),
         }

@@ -1,0 +1,68 @@
+//! Callers that have proved nothing get no data.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+use zabra_server::config::{ClientAuth, Config, ConsoleMode, Endpoint, Secret};
+
+use crate::{ANN, BOB, ELSEWHERE, Running};
+
+/// Leaves only the TLS client port, and makes `bob:secret` the super user.
+fn tls_only(config: &mut Config, client_auth: ClientAuth) {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/fixtures");
+    config.listen.client = None;
+    config.listen.secure_client = Some(Endpoint::loopback(0));
+    config.client_tls.key_store.location = Some(fixtures.join("stores/plain.pem"));
+    config.client_tls.trust_store.location = Some(fixtures.join("certificates/ca.pem"));
+    config.client_tls.client_auth = client_auth;
+    config.access.digest.super_digest = Some(Secret::new("bob:fyVmFCwVbTJYrznoSu1koqYEYF0=".to_owned()));
+}
+
+#[test]
+fn data_needs_an_administrator_when_clients_need_certificates() {
+    let running = Running::start_with(|config| tls_only(config, ClientAuth::Need));
+    for route in ["node", "children", "export", "search?text=z", "sessions", "queues", "traffic", "login"] {
+        let status = |headers| running.ask("GET", &format!("/api/v1/{route}"), headers, &Value::Null).0;
+        assert_eq!(status(&[]), 401, "{route}");
+        assert_eq!(status(&[("Authorization", "ip")]), 401, "{route}");
+        assert_eq!(status(&[ANN]), 403, "{route}: anybody can make up a digest login");
+        assert_eq!(status(&[("Authorization", "digest bob:secret")]), 200, "{route}");
+    }
+    // `zabra status` needs this route, which holds no znodes.
+    running.get("ensemble");
+    assert_eq!(running.ask("GET", "/api/v1/ensemble", &[ELSEWHERE], &Value::Null).0, 401);
+}
+
+#[test]
+fn data_needs_no_login_when_clients_get_in_without_certificates() {
+    Running::start_with(|config| tls_only(config, ClientAuth::Want)).get("node");
+    let with_plain_port = Running::start_with(|config| {
+        tls_only(config, ClientAuth::Need);
+        config.listen.client = Some(Endpoint::loopback(0));
+    });
+    with_plain_port.get("node");
+}
+
+#[test]
+fn a_loopback_address_proves_nothing_under_a_foreign_name_or_through_a_proxy() {
+    let running = Running::start(ConsoleMode::Full);
+    let loopback = json!({ "scheme": "ip", "id": "127.0.0.1", "perms": "cdrwa" });
+    running.import(vec![json!({ "path": "/here", "data": "old", "acl": [loopback] })]);
+    let acl = json!([loopback, { "scheme": "auth", "id": "", "perms": "cdrwa" }]);
+    assert_eq!(running.change("PUT", "acl", json!({ "path": "/", "acl": acl, "version": -1 })).0, 200);
+
+    let set = json!({ "path": "/here", "data": "new", "version": -1 });
+    let rebound = [("Host", "other.example"), ("Origin", "http://other.example")];
+    for origin in [&rebound[..], &[ELSEWHERE]] {
+        // Ann is an administrator, but the node's ACL does not name her.
+        for (login, expected) in
+            [(&[][..], 401), (&[("Authorization", "ip")], 401), (&[BOB], 403), (&[ANN], 403)]
+        {
+            let headers = [origin, login].concat();
+            let read = running.ask("GET", "/api/v1/node?path=/here", &headers, &Value::Null).0;
+            let written = running.ask("PUT", "/api/v1/node", &headers, &set).0;
+            assert_eq!((read, written), (expected, expected), "{headers:?}");
+        }
+    }
+    assert_eq!(running.get("node?path=/here")["data"], "old");
+}
