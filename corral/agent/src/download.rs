@@ -52,7 +52,7 @@ async fn find(url: &str, allows: Allows<'_>) -> Result<IpAddr, Error> {
     let allowed = found.find(|address| allows(address.ip())).map(|address| address.ip());
     allowed.ok_or_else(|| {
         Error::Image(format!(
-            "{host} has no public address, and only the cloud's administrators make templates of what is elsewhere"
+            "{host} has no public address outside this cloud's hosts; use another URL, or ask an administrator to register the template"
         ))
     })
 }
@@ -100,64 +100,12 @@ async fn curl(words: &[&str], url: &str, file: &Path) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Whether everybody on the Internet can reach an address: it is none of this host, of its networks, or set apart for
-/// something else.
-pub(crate) fn is_public(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(ip) => {
-            let [a, b, c, _] = ip.octets();
-            !matches!(
-                (a, b, c),
-                (0 | 10 | 127 | 224..=255, _, _)
-                    | (100, 64..=127, _)
-                    | (169, 254, _)
-                    | (172, 16..=31, _)
-                    | (192, 168, _)
-                    | (192, 0, 0 | 2)
-                    | (198, 18 | 19, _)
-                    | (198, 51, 100)
-                    | (203, 0, 113)
-            )
-        }
-        // Of those that are given to anybody, some stand for an IPv4 address.
-        IpAddr::V6(ip) => match ip.segments() {
-            [0x2001, 0..=0x1ff | 0xdb8, ..] | [0x2002, ..] => false,
-            [first, ..] => (0x2000..0x4000).contains(&first),
-        },
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
     use super::*;
-
-    #[test]
-    fn addresses_of_this_host_and_its_networks_are_not_public() {
-        let is_public = |address: &str| is_public(address.parse().unwrap());
-        for address in
-            ["127.0.0.1", "10.77.0.1", "172.31.0.1", "192.168.1.1", "169.254.1.1", "0.0.0.0", "100.64.0.1"]
-        {
-            assert!(!is_public(address), "{address}");
-        }
-        for address in [
-            "::1",
-            "::",
-            "fe80::1",
-            "fd00::1",
-            "::ffff:127.0.0.1",
-            "64:ff9b::a4d:1",
-            "2002:7f00:1::",
-            "ff02::1",
-        ] {
-            assert!(!is_public(address), "{address}");
-        }
-        for address in ["1.1.1.1", "172.32.0.1", "100.128.0.1", "2606:4700::1111"] {
-            assert!(is_public(address), "{address}");
-        }
-    }
 
     #[test]
     fn the_host_of_an_address() {

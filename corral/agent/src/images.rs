@@ -10,8 +10,9 @@ use corral_model::{
 };
 use corral_store::{Follower, Store};
 
+use crate::addresses::{is_external, is_own};
 use crate::disks::Disks;
-use crate::download::{Allows, download, is_public};
+use crate::download::{Allows, download};
 use crate::error::Error;
 use crate::exports::Exports;
 
@@ -199,7 +200,7 @@ impl Images {
     async fn download(&self, id: TemplateId, template: &Template) -> Result<PathBuf, Error> {
         let file = self.directory.join(format!("images/{id}.download"));
         let hosts = self.hosts();
-        let is_elsewhere = |ip: IpAddr| is_public(ip) && !hosts.contains(&ip);
+        let is_elsewhere = |ip: IpAddr| is_external(ip, &hosts, is_own);
         let allows = (!template.anywhere).then_some(&is_elsewhere as Allows<'_>);
         download(&template.url, &file, allows).await?;
         Ok(file)

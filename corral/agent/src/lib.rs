@@ -6,6 +6,7 @@
 //!
 //! Never: decides. A restarted agent goes on from what it finds.
 
+mod addresses;
 mod agent;
 mod disks;
 mod download;

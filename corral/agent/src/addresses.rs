@@ -1,0 +1,121 @@
+//! Which addresses users may have images fetched from.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, UdpSocket};
+
+/// Whether a user's image may be fetched from `address`. `hosts` are the recorded addresses of the cloud's hosts, and
+/// `is_own` is [`is_own`] outside tests. The records are not enough, because they hold only one address for each host.
+pub(crate) fn is_external(
+    address: IpAddr,
+    hosts: &BTreeSet<IpAddr>,
+    is_own: impl FnOnce(IpAddr) -> io::Result<bool>,
+) -> bool {
+    is_public(address)
+        && !hosts.contains(&address)
+        && !is_own(address).unwrap_or_else(|error| {
+            tracing::warn!(%address, %error, "cannot tell whether an address belongs to this host; not fetching from it");
+            true
+        })
+}
+
+/// Whether `address` belongs to this host at present, on any interface. No packet is sent.
+pub(crate) fn is_own(address: IpAddr) -> io::Result<bool> {
+    let socket = match UdpSocket::bind((address, 0)) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => return Ok(false),
+        bound => bound?,
+    };
+    // With the sysctl `ip_nonlocal_bind`, every address can be bound, so the routing table has the last word.
+    let target = socket.local_addr()?;
+    if address.is_ipv4() {
+        // Linux finds no route from a source address that it does not have.
+        return match socket.connect(target) {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NetworkUnreachable | io::ErrorKind::InvalidInput
+                ) =>
+            {
+                Ok(false)
+            }
+            connected => connected.map(|()| true),
+        };
+    }
+    // IPv6 does not check the source, but picks a local destination as its own source.
+    let unbound = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?;
+    unbound.connect(target)?;
+    Ok(unbound.local_addr()?.ip() == address)
+}
+
+/// Whether everybody on the Internet can reach an address: it is none of this host, of its networks, or set apart for
+/// something else.
+fn is_public(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(ip) => {
+            let [a, b, c, _] = ip.octets();
+            !matches!(
+                (a, b, c),
+                (0 | 10 | 127 | 224..=255, _, _)
+                    | (100, 64..=127, _)
+                    | (169, 254, _)
+                    | (172, 16..=31, _)
+                    | (192, 168, _)
+                    | (192, 0, 0 | 2)
+                    | (198, 18 | 19, _)
+                    | (198, 51, 100)
+                    | (203, 0, 113)
+            )
+        }
+        // Of those that are given to anybody, some stand for an IPv4 address.
+        IpAddr::V6(ip) => match ip.segments() {
+            [0x2001, 0..=0x1ff | 0xdb8, ..] | [0x2002, ..] => false,
+            [first, ..] => (0x2000..0x4000).contains(&first),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_of_this_host_and_its_networks_are_not_public() {
+        let is_public = |address: &str| is_public(address.parse().unwrap());
+        for address in
+            ["127.0.0.1", "10.77.0.1", "172.31.0.1", "192.168.1.1", "169.254.1.1", "0.0.0.0", "100.64.0.1"]
+        {
+            assert!(!is_public(address), "{address}");
+        }
+        for address in [
+            "::1",
+            "::",
+            "fe80::1",
+            "fd00::1",
+            "::ffff:127.0.0.1",
+            "64:ff9b::a4d:1",
+            "2002:7f00:1::",
+            "ff02::1",
+        ] {
+            assert!(!is_public(address), "{address}");
+        }
+        for address in ["1.1.1.1", "172.32.0.1", "100.128.0.1", "2606:4700::1111"] {
+            assert!(is_public(address), "{address}");
+        }
+    }
+
+    #[test]
+    fn public_addresses_of_hosts_are_not_external() {
+        let [recorded, own, other] = [1, 2, 3].map(|last| IpAddr::from([1, 1, 1, last]));
+        let hosts = BTreeSet::from([recorded]);
+        let check = |address| is_external(address, &hosts, |address| Ok(address == own));
+        assert_eq!([recorded, own, other].map(check), [false, false, true]);
+        assert!(!is_external(other, &hosts, |_| Err(io::ErrorKind::OutOfMemory.into())), "in doubt, refuse");
+    }
+
+    #[test]
+    fn secondary_addresses_are_recognised_as_own() {
+        for address in [[127, 0, 0, 1], [127, 0, 0, 2]] {
+            assert!(is_own(address.into()).unwrap(), "{address:?}");
+        }
+    }
+}
