@@ -61,6 +61,5 @@ async fn handle(
     ConnectInfo(peer): ConnectInfo<Peer>,
     request: Request,
 ) -> Response {
-    let _working = peer.working();
     api::answer(console, &peer, request).await
 }

@@ -150,6 +150,8 @@ async fn answer_to(console: Arc<Console>, peer: &Peer, request: Request) -> Answ
     let query = head.uri.query().unwrap_or_default().as_bytes();
     let parameters = form_urlencoded::parse(query).into_owned().collect();
     let call = Call { caller, parameters, body: read(body).await? };
+    // Only from here on: waiting for the body is idle time.
+    let _working = peer.working();
     match route.run {
         Run::Ask(run) => run(&console).await,
         Run::Change(run) => {

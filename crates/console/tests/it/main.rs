@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod access;
+mod connections;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -1,118 +1,171 @@
-//! A socket that closes when nothing moves.
+//! A socket that closes when it is idle, or when its slot is needed.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::transport::Stream;
 
-/// A connection whose reads and writes fail once nothing has moved for a while. `guard` goes with it.
+/// What a connection is doing. Its socket, its handlers and the port's listener share this.
+#[derive(Clone, Debug)]
+pub(crate) struct Activity(Arc<Mutex<State>>);
+
 #[derive(Debug)]
-pub(super) struct Idle<G> {
-    stream: Stream,
-    timeout: Duration,
-    timer: Pin<Box<Sleep>>,
-    busy: Busy,
-    _guard: G,
+struct State {
+    /// The number of [`Working`] guards.
+    working: usize,
+    last_active: Instant,
+    is_closed: bool,
+    /// The task that waits for the socket.
+    waker: Option<Waker>,
 }
 
-/// Keeps a connection open although nothing moves, while the server works on a request of it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Busy(Arc<AtomicUsize>);
+impl Activity {
+    pub(super) fn new(now: Instant) -> Self {
+        Self(Arc::new(Mutex::new(State { working: 0, last_active: now, is_closed: false, waker: None })))
+    }
 
-impl Busy {
     /// Counts as busy until the result is dropped.
     pub(crate) fn begin(&self) -> Working {
-        self.0.fetch_add(1, SeqCst);
-        Working(Arc::clone(&self.0))
+        self.0.lock().working += 1;
+        Working(self.clone())
     }
 
-    fn is_busy(&self) -> bool {
-        self.0.load(SeqCst) != 0
+    /// How long the server has waited for the client; `None` while it works on a request.
+    pub(super) fn idle_time(&self, now: Instant) -> Option<Duration> {
+        let state = self.0.lock();
+        (state.working == 0).then(|| now.saturating_duration_since(state.last_active))
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.0.lock().is_closed
+    }
+
+    /// Makes all further reads and writes fail.
+    pub(super) fn close(&self) {
+        let mut state = self.0.lock();
+        state.is_closed = true;
+        let waker = state.waker.take();
+        drop(state);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 
-/// Keeps a connection open while it lives: the server works on a request of it.
+/// Keeps a connection open while the server works on one of its requests. Do not hold it while waiting for the client.
 #[derive(Debug)]
-pub struct Working(Arc<AtomicUsize>);
+pub struct Working(Activity);
 
 impl Drop for Working {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, SeqCst);
+        let mut state = self.0.0.lock();
+        state.working -= 1;
+        state.last_active = Instant::now();
     }
 }
 
-impl<G> Idle<G> {
-    pub(super) fn new(stream: Stream, timeout: Duration, guard: G) -> Self {
-        Self { stream, timeout, timer: Box::pin(sleep(timeout)), busy: Busy::default(), _guard: guard }
+/// A connection whose reads and writes fail once it has been idle for a while.
+#[derive(Debug)]
+pub(super) struct Idle {
+    stream: Stream,
+    timeout: Duration,
+    timer: Pin<Box<Sleep>>,
+    activity: Activity,
+    /// Notified when the connection is dropped.
+    on_drop: Arc<Notify>,
+}
+
+impl Idle {
+    pub(super) fn new(stream: Stream, timeout: Duration, activity: Activity, on_drop: Arc<Notify>) -> Self {
+        Self { stream, timeout, timer: Box::pin(sleep(timeout)), activity, on_drop }
     }
 
-    pub(super) fn busy(&self) -> Busy {
-        self.busy.clone()
+    pub(super) fn activity(&self) -> Activity {
+        self.activity.clone()
     }
 
     pub(super) fn stream(&self) -> &Stream {
         &self.stream
     }
 
-    /// Something moved.
-    fn moved(&mut self) {
-        self.timer.as_mut().reset(Instant::now() + self.timeout);
+    /// Polls an operation on the stream, and fails it if the connection was closed or has timed out.
+    fn poll_io<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        operation: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        {
+            let mut state = self.activity.0.lock();
+            if state.is_closed {
+                return Poll::Ready(Err(io::Error::other(
+                    "the connection's slot was given to another client",
+                )));
+            }
+            state.waker = Some(context.waker().clone());
+        }
+        if let Poll::Ready(result) = operation(Pin::new(&mut self.stream), context) {
+            return Poll::Ready(result);
+        }
+        loop {
+            ready!(self.timer.as_mut().poll(context));
+            let now = Instant::now();
+            let idle = self.activity.idle_time(now);
+            if idle >= Some(self.timeout) {
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the connection was idle")));
+            }
+            let left = self.timeout - idle.unwrap_or_default();
+            self.timer.as_mut().reset(now + left.max(Duration::from_millis(1)));
+        }
     }
 
-    /// What an operation that cannot go on means: wait, or give up.
-    fn stuck<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
-        ready!(self.timer.as_mut().poll(context));
-        if self.busy.is_busy() {
-            self.moved();
-            // Registers the new deadline.
-            ready!(self.timer.as_mut().poll(context));
-        }
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "nothing moved on the connection")))
+    /// Like [`Self::poll_io`], for an operation that moves bytes and so ends the idle time.
+    fn poll_transfer<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        operation: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        let result = ready!(self.poll_io(context, operation))?;
+        self.activity.0.lock().last_active = Instant::now();
+        Poll::Ready(Ok(result))
     }
 }
 
-impl<G: Unpin> AsyncRead for Idle<G> {
+impl Drop for Idle {
+    fn drop(&mut self) {
+        self.activity.close();
+        self.on_drop.notify_one();
+    }
+}
+
+impl AsyncRead for Idle {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        match Pin::new(&mut this.stream).poll_read(cx, buffer) {
-            Poll::Pending => this.stuck(cx),
-            ready => {
-                this.moved();
-                ready
-            }
-        }
+        self.get_mut().poll_transfer(cx, |stream, cx| stream.poll_read(cx, buffer))
     }
 }
 
-impl<G: Unpin> AsyncWrite for Idle<G> {
+impl AsyncWrite for Idle {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        match Pin::new(&mut this.stream).poll_write(cx, bytes) {
-            Poll::Pending => this.stuck(cx),
-            ready => {
-                this.moved();
-                ready
-            }
-        }
+        self.get_mut().poll_transfer(cx, |stream, cx| stream.poll_write(cx, bytes))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+        self.get_mut().poll_io(cx, AsyncWrite::poll_flush)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+        self.get_mut().poll_io(cx, AsyncWrite::poll_shutdown)
     }
 }
 
@@ -122,16 +175,17 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
-    async fn pair(timeout: Duration) -> (Idle<()>, TcpStream) {
+    async fn pair(timeout: Duration) -> (Idle, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (Idle::new(Stream::plain(listener.accept().await.unwrap().0), timeout, ()), client)
+        let stream = Stream::plain(listener.accept().await.unwrap().0);
+        (Idle::new(stream, timeout, Activity::new(Instant::now()), Arc::default()), client)
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_connection_fails_and_a_busy_one_waits() {
         let (mut server, mut client) = pair(Duration::from_millis(20)).await;
-        let busy = server.busy().begin();
+        let busy = server.activity().begin();
         let mut byte = [0];
         let sent = async {
             // Longer than the timeout.

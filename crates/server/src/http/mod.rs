@@ -2,6 +2,7 @@
 //! and closing those where nothing moves.
 
 mod idle;
+mod slots;
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,19 +12,20 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::config::{Admin, BusyPort, Endpoint, Metrics};
 use crate::listener::{self, ListeningPort};
 use crate::processes;
 use crate::server::StartError;
-use crate::transport::{Acceptor, Security};
-pub(crate) use idle::Busy;
-use idle::Idle;
+use crate::transport::{Acceptor, Security, Stream};
 pub use idle::Working;
+use idle::{Activity, Idle};
+use slots::{IDLE_MIN, Slots};
 
-/// Connections at once to one port. More wait in the backlog; an operator's tools have a few.
+/// Connections that one port serves at once. As many more may wait for a slot.
 const CONNECTIONS_MAX: usize = 200;
 /// How long to wait when the system refuses to accept, as it does when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
@@ -36,7 +38,7 @@ pub struct Peer {
     /// The server's address that the client connected to; `None` if the system no longer knows it.
     local_address: Option<SocketAddr>,
     /// Keeps the connection open while a request is worked on.
-    pub(crate) busy: Busy,
+    pub(crate) busy: Activity,
     /// The certificate that the client has shown.
     pub(crate) certificate: Option<zabra_tls::Peer>,
 }
@@ -142,7 +144,8 @@ pub(crate) fn start(bound: BoundListener, service: HttpService, stop: &watch::Re
     let HttpService { name, router, security, idle_timeout } = service;
     let mut stop = stop.clone();
     let acceptor = Acceptor::new(name, listener, security, idle_timeout);
-    let listener = Limited { acceptor, idle_timeout, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
+    let listener =
+        Limited { acceptor, idle_timeout, slots: Slots::new(CONNECTIONS_MAX), on_drop: Arc::default() };
     let service = router.into_make_service_with_connect_info::<Peer>();
     tokio::spawn(async move {
         let stopped = async move {
@@ -159,25 +162,31 @@ pub(crate) fn start(bound: BoundListener, service: HttpService, stop: &watch::Re
 struct Limited {
     acceptor: Acceptor,
     idle_timeout: Duration,
-    permits: Arc<Semaphore>,
+    slots: Slots<(Stream, SocketAddr)>,
+    /// Notified when a connection ends.
+    on_drop: Arc<Notify>,
 }
 
 impl Listener for Limited {
-    type Io = Idle<OwnedSemaphorePermit>;
+    type Io = Idle;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         loop {
-            // The semaphore is never closed.
-            let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else {
-                return std::future::pending().await;
-            };
-            match self.acceptor.accept().await {
-                Ok((stream, address)) => return (Idle::new(stream, self.idle_timeout, permit), address),
-                Err(error) => {
-                    warn!(%error, "cannot accept an HTTP connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
+            if let Some(((stream, address), activity)) = self.slots.admit(Instant::now()) {
+                return (Idle::new(stream, self.idle_timeout, activity, Arc::clone(&self.on_drop)), address);
+            }
+            // Accepting goes on while all slots are taken: in the system's backlog, one host could queue ahead of all others.
+            tokio::select! {
+                accepted = self.acceptor.accept() => match accepted {
+                    Ok((stream, address)) => self.slots.push(address.ip().to_canonical(), (stream, address)),
+                    Err(error) => {
+                        warn!(%error, "cannot accept an HTTP connection");
+                        sleep(ACCEPT_PAUSE).await;
+                    }
+                },
+                () = self.on_drop.notified(), if self.slots.has_waiting() => {}
+                () = sleep(IDLE_MIN / 4), if self.slots.has_waiting() => {}
             }
         }
     }
@@ -192,7 +201,7 @@ impl Connected<IncomingStream<'_, Limited>> for Peer {
         Self {
             address: *stream.remote_addr(),
             local_address: stream.io().stream().socket().local_addr().ok(),
-            busy: stream.io().busy(),
+            busy: stream.io().activity(),
             certificate: stream.io().stream().peer(),
         }
     }
