@@ -9,6 +9,18 @@ use serde::{Deserialize, Serialize};
 use crate::vm::{Notes, Size};
 use crate::{AccountId, HostId, ZoneId};
 
+/// What is kept of a removed template or offering, so that the VMs made from it can still name it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tombstone {
+    /// Its last name.
+    pub name: String,
+    /// Its last description.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub display_text: Option<String>,
+    /// When it was removed, in milliseconds since 1970.
+    pub removed_ms: i64,
+}
+
 /// The cloud itself. Written once, when it is made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cloud {

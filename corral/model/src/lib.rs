@@ -26,7 +26,7 @@ mod world;
 
 pub use catalog::{
     Affinity, Cloud, Group, ImageFormat, KeyPair, Offering, Placement, Strategy, Template, TemplateState,
-    Zone,
+    Tombstone, Zone,
 };
 pub use host::{
     Assignment, Ending, Facts, GuestReport, GuestState, Host, HostPlan, HostReport, Hypervisor, Resources,

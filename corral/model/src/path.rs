@@ -3,6 +3,7 @@
 //! ```text
 //! /cloud                                     Cloud
 //! /catalog/KIND/ID                           Zone, Offering, Template, KeyPair, Group, Domain, Account, User
+//! /catalog/KIND/ID.removed                   Tombstone of an offering or template
 //! /catalog/names/KIND:OWNER:NAME             keeps their names unique: the id
 //! /ZONE/leader/…                             the controllers' election
 //! /ZONE/names/ACCOUNT/NAME                   keeps names unique: the machine's id
@@ -35,6 +36,9 @@ use crate::{
 /// The record of the cloud itself.
 pub const CLOUD: &str = "/cloud";
 
+/// The suffix of a tombstone's path.
+const REMOVED: &str = ".removed";
+
 /// A zone's own record.
 pub fn zone(zone: ZoneId) -> String {
     format!("/catalog/zones/{zone}")
@@ -48,6 +52,16 @@ pub fn offering(offering: OfferingId) -> String {
 /// A template.
 pub fn template(template: TemplateId) -> String {
     format!("/catalog/templates/{template}")
+}
+
+/// The tombstone of an offering. It needs no new parent, and earlier versions ignore it.
+pub fn removed_offering(id: OfferingId) -> String {
+    offering(id) + REMOVED
+}
+
+/// The tombstone of a template.
+pub fn removed_template(id: TemplateId) -> String {
+    template(id) + REMOVED
 }
 
 /// An account.
@@ -245,6 +259,10 @@ pub enum Node {
     Offering(OfferingId),
     /// [`template`].
     Template(TemplateId),
+    /// [`removed_offering`].
+    RemovedOffering(OfferingId),
+    /// [`removed_template`].
+    RemovedTemplate(TemplateId),
     /// [`key_pair`].
     KeyPair(KeyPairId),
     /// [`group`].
@@ -295,8 +313,14 @@ impl Node {
         if first == "catalog" {
             return match (second, rest) {
                 ("zones", (None, _)) => id(third).map(Self::Zone),
-                ("offerings", (None, _)) => id(third).map(Self::Offering),
-                ("templates", (None, _)) => id(third).map(Self::Template),
+                ("offerings", (None, _)) => match third.strip_suffix(REMOVED) {
+                    Some(name) => id(name).map(Self::RemovedOffering),
+                    None => id(third).map(Self::Offering),
+                },
+                ("templates", (None, _)) => match third.strip_suffix(REMOVED) {
+                    Some(name) => id(name).map(Self::RemovedTemplate),
+                    None => id(third).map(Self::Template),
+                },
                 ("keypairs", (None, _)) => id(third).map(Self::KeyPair),
                 ("groups", (None, _)) => id(third).map(Self::Group),
                 ("domains", (None, _)) => id(third).map(Self::Domain),
@@ -343,6 +367,7 @@ mod tests {
             (CLOUD.into(), Some(Node::Cloud)),
             (zone(zone_id), Some(Node::Zone(zone_id))),
             (template(template_id), Some(Node::Template(template_id))),
+            (removed_template(template_id), Some(Node::RemovedTemplate(template_id))),
             (vm(zone_id, vm_id), Some(Node::Vm(vm_id))),
             (place(zone_id, vm_id), Some(Node::Place(vm_id))),
             (user(user_id), Some(Node::User(user_id))),

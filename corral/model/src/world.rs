@@ -8,8 +8,8 @@ use crate::path::Node;
 use crate::{
     Account, AccountId, Cloud, Domain, DomainId, Facts, Group, GroupId, GuestReport, GuestState, Host,
     HostId, HostPlan, HostReport, Job, JobId, KeyPair, KeyPairId, Offering, OfferingId, Place, Pool, PoolId,
-    PoolPlan, PoolReport, Receipt, Template, TemplateId, Transaction, User, UserId, Vm, VmId, VolumeReport,
-    VolumeState, Write, Zone, ZoneId,
+    PoolPlan, PoolReport, Receipt, Template, TemplateId, Tombstone, Transaction, User, UserId, Vm, VmId,
+    VolumeReport, VolumeState, Write, Zone, ZoneId,
 };
 
 /// A record with the version of its node when it was read, so that it is only replaced by somebody who knows it.
@@ -83,6 +83,10 @@ pub struct World {
     pub offerings: BTreeMap<OfferingId, Versioned<Offering>>,
     /// Templates.
     pub templates: BTreeMap<TemplateId, Versioned<Template>>,
+    /// Removed offerings that VMs may still name.
+    pub removed_offerings: BTreeMap<OfferingId, Versioned<Tombstone>>,
+    /// Removed templates that VMs may still name.
+    pub removed_templates: BTreeMap<TemplateId, Versioned<Tombstone>>,
     /// Public keys.
     pub key_pairs: BTreeMap<KeyPairId, Versioned<KeyPair>>,
     /// Affinity groups.
@@ -135,6 +139,8 @@ impl World {
             Node::Zone(id) => keep(&mut self.zones, id, read(node)?),
             Node::Offering(id) => keep(&mut self.offerings, id, read(node)?),
             Node::Template(id) => keep(&mut self.templates, id, read(node)?),
+            Node::RemovedOffering(id) => keep(&mut self.removed_offerings, id, read(node)?),
+            Node::RemovedTemplate(id) => keep(&mut self.removed_templates, id, read(node)?),
             Node::KeyPair(id) => keep(&mut self.key_pairs, id, read(node)?),
             Node::Group(id) => keep(&mut self.groups, id, read(node)?),
             Node::Domain(id) => keep(&mut self.domains, id, read(node)?),
@@ -220,6 +226,8 @@ impl World {
             Node::Zone(id) => of(&self.zones, id),
             Node::Offering(id) => of(&self.offerings, id),
             Node::Template(id) => of(&self.templates, id),
+            Node::RemovedOffering(id) => of(&self.removed_offerings, id),
+            Node::RemovedTemplate(id) => of(&self.removed_templates, id),
             Node::KeyPair(id) => of(&self.key_pairs, id),
             Node::Group(id) => of(&self.groups, id),
             Node::Domain(id) => of(&self.domains, id),
@@ -245,6 +253,24 @@ impl World {
     pub fn zone(&self) -> Option<(ZoneId, &Zone)> {
         let id = self.cloud.as_ref()?.zone;
         Some((id, &self.zones.get(&id)?.record))
+    }
+
+    /// The name of an offering, even after its removal.
+    pub fn offering_name(&self, id: OfferingId) -> Option<&str> {
+        let present = self.offerings.get(&id).map(|offering| offering.name.as_str());
+        present.or_else(|| Some(&self.removed_offerings.get(&id)?.name))
+    }
+
+    /// The name of a template, even after its removal.
+    pub fn template_name(&self, id: TemplateId) -> Option<&str> {
+        let present = self.templates.get(&id).map(|template| template.name.as_str());
+        present.or_else(|| Some(&self.removed_templates.get(&id)?.name))
+    }
+
+    /// The description of a template, even after its removal.
+    pub fn template_display_text(&self, id: TemplateId) -> Option<&str> {
+        let present = self.templates.get(&id).map(|template| template.display_text.as_str());
+        present.or_else(|| self.removed_templates.get(&id)?.display_text.as_deref())
     }
 
     /// Whether a machine's host or storage host has not said anything yet in its present session.

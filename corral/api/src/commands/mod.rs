@@ -18,6 +18,7 @@ mod rows;
 mod setting;
 mod tag;
 mod template;
+mod tombstone;
 mod user;
 mod vm_change;
 

@@ -1,11 +1,11 @@
 //! Sizes of machines.
 
-use corral_model::{Offering, OfferingId, Role, Size, Transaction, path};
+use corral_model::{Offering, OfferingId, Role, Size, Tombstone, Transaction, path};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::rows::filtered;
-use super::{Command, OWNERS, PAGE, flag, id, number, text};
+use super::{Command, OWNERS, PAGE, flag, id, number, text, tombstone};
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
 use crate::objects;
@@ -80,7 +80,12 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: OfferingId = request.parameters.required_id("id")?;
     let known = request.world.offerings.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
-    let transaction = Transaction::default()
+    let kept = Tombstone {
+        name: known.name.clone(),
+        display_text: known.display_text.clone(),
+        removed_ms: now_ms(),
+    };
+    let transaction = tombstone::for_offering(request.world, id, &kept)
         .check(path::offering(id), known)
         .delete(path::offering(id))
         .delete(path::catalog_name("offerings", "all", &known.name));

@@ -1,13 +1,13 @@
 //! Disk images from which machines are made.
 
 use corral_model::{
-    ImageFormat, Notes, Role, Template, TemplateId, TemplateState, Transaction, Versioned, path,
+    ImageFormat, Notes, Role, Template, TemplateId, TemplateState, Tombstone, Transaction, Versioned, path,
 };
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::rows::{filtered, keep};
-use super::{Command, OWNER, OWNERS, PAGE, flag, id, list, text};
+use super::{Command, OWNER, OWNERS, PAGE, flag, id, list, text, tombstone};
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
 use crate::objects::{self, OS_TYPE};
@@ -228,6 +228,13 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
             known.name
         )));
     }
-    let transaction = Transaction::default().check(path::template(id), known).delete(path::template(id));
+    let kept = Tombstone {
+        name: known.name.clone(),
+        display_text: Some(known.display_text.clone()),
+        removed_ms: now_ms(),
+    };
+    let transaction = tombstone::for_template(request.world, id, &kept)
+        .check(path::template(id), known)
+        .delete(path::template(id));
     Change::with_receipt(request, "deleteTemplate", transaction, json!({ "success": true }))
 }

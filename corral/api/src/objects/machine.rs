@@ -28,7 +28,7 @@ fn in_state(
     place: Option<&Place>,
     state: VmState,
 ) -> Value {
-    let (zone, template) = (world.zone(), world.templates.get(&vm.template));
+    let zone = world.zone();
     let is_on_host =
         matches!(state, VmState::Running | VmState::Migrating | VmState::Starting | VmState::Stopping);
     let is_admin = caller.role == Role::Admin;
@@ -43,10 +43,10 @@ fn in_state(
             "id": id, "name": vm.name, "displayname": vm.display_name, "state": state.to_string(),
             "created": time(vm.created_ms), "haenable": vm.restart, "zoneid": zone.map(|(id, _)| id),
             "zonename": zone.map(|(_, zone)| &zone.name), "hostid": host, "hostname": host_name,
-            "templateid": vm.template, "templatename": template.map(|template| &template.name),
-            "templatedisplaytext": template.map(|template| &template.display_text),
+            "templateid": vm.template, "templatename": world.template_name(vm.template),
+            "templatedisplaytext": world.template_display_text(vm.template),
             "serviceofferingid": vm.offering,
-            "serviceofferingname": world.offerings.get(&vm.offering).map(|offering| &offering.name),
+            "serviceofferingname": world.offering_name(vm.offering),
             "cpunumber": vm.size.cpus, "cpuspeed": vm.size.mhz, "memory": vm.size.memory_mib, "guestosid": OS_TYPE,
             "ostypeid": OS_TYPE, "osdisplayname": OS_NAME, "hypervisor": "KVM", "arch": "x86_64", "rootdeviceid": 0,
             "rootdevicetype": "ROOT", "ipaddress": place.map(|place| place.lease.0),
@@ -97,7 +97,7 @@ pub(crate) fn volume(world: &World, id: VmId, vm: &Vm) -> Value {
             "size": bytes, "deviceid": 0, "virtualmachineid": id, "vmname": vm.name, "vmdisplayname": vm.display_name,
             "vmstate": VmState::of(world, id).to_string(), "attached": time(vm.created_ms),
             "created": time(vm.created_ms), "serviceofferingid": vm.offering, "templateid": vm.template,
-            "templatename": template.map(|template| &template.name), "storagetype": "local", "hypervisor": "KVM",
+            "templatename": world.template_name(vm.template), "storagetype": "local", "hypervisor": "KVM",
             "provisioningtype": "thin", "isextractable": false, "zoneid": zone.map(|(id, _)| id),
             "zonename": zone.map(|(_, zone)| &zone.name), "tags": [],
         }),

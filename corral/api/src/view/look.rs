@@ -199,7 +199,7 @@ fn machine(world: &World, caller: Caller, id: VmId, vm: &Vm) -> Machine {
         address: place.map(|place| place.lease.0.to_string()),
         cpus: vm.size.cpus,
         asked: vm.size.running().into(),
-        image: world.templates.get(&vm.template).map(|template| template.name.clone()),
+        image: world.template_name(vm.template).map(str::to_owned),
         account: account_name(world, vm.account),
         created: vm.created_ms,
         starts: place.map_or(0, |place| place.epoch.0),

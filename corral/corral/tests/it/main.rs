@@ -47,6 +47,26 @@ fn a_machine_from_its_first_start_to_its_end() {
 }
 
 #[test]
+fn a_vm_keeps_the_names_of_its_removed_template_and_offering() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    cloud.add_image("debian");
+    cloud.does(&["run", "debian", "--size", "tiny"]);
+    let vm = || cloud.api(&["listVirtualMachines"])["virtualmachine"][0].clone();
+    let id = |field: &str| format!("id={}", vm()[field].as_str().unwrap());
+    cloud.api(&["updateTemplate", &id("templateid"), "name=bookworm", "displaytext=Debian 12"]);
+    cloud.api(&["deleteTemplate", &id("templateid")]);
+    cloud.api(&["deleteServiceOffering", &id("serviceofferingid")]);
+
+    let names =
+        ["templatename", "templatedisplaytext", "serviceofferingname"].map(|field| vm()[field].clone());
+    assert_eq!(json!(names), json!(["bookworm", "Debian 12", "tiny"]));
+    assert_eq!(cloud.api(&["listVolumes"])["volume"][0]["templatename"], "bookworm");
+    assert!(!cloud.does(&["api", "listTemplates", "templatefilter=all"]).contains("bookworm"));
+    assert!(!cloud.does(&["api", "listServiceOfferings"]).contains("tiny"));
+}
+
+#[test]
 fn many_machines_at_once() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
