@@ -21,6 +21,7 @@ use zabra_server::config::{Admin, ConsoleMode};
 use zabra_server::inspect::Inspector;
 use zabra_server::{Pages, Peer};
 
+use api::Budget;
 use ensemble::Watched;
 
 /// Where the page is.
@@ -31,6 +32,7 @@ pub const PAGE: &str = "/console/";
 struct Console {
     inspector: Inspector,
     watched: Watched,
+    budget: Budget,
 }
 
 /// The console of a server, for [`Server::start_with_pages`](zabra_server::Server::start_with_pages); none when the configuration wants
@@ -46,7 +48,7 @@ pub fn is_on(admin: &Admin) -> bool {
 }
 
 fn router(inspector: Inspector) -> Router {
-    let console = Arc::new(Console { inspector, watched: Watched::default() });
+    let console = Arc::new(Console { inspector, watched: Watched::default(), budget: Budget::default() });
     let page = any(async |request: Request| files::answer(PAGE, &[files::OWN, files::SHARED], &request));
     Router::new()
         .route("/console", page.clone())

@@ -148,6 +148,7 @@ pub(super) async fn import(console: &Console, call: &Call) -> Answer {
     }
     let mut done = Imported { created: 0, replaced: 0, kept: 0, ephemeral: 0 };
     let (mut new, mut old) = (Vec::new(), Vec::new());
+    let (mut new_len, packet_max) = (0, console.inspector.config().requests.packet_max as usize);
     for node in &nodes {
         let is_there = match console.inspector.check(&node.path, Perms::READ, &call.caller.identities) {
             Err(KeeperError::NoNode) => false,
@@ -169,7 +170,16 @@ pub(super) async fn import(console: &Console, call: &Call) -> Answer {
                 if !new.iter().any(|(have, _, _): &(&SavedNode, _, _)| have.path == parent) {
                     allow(console, call, parent, Perms::CREATE)?;
                 }
-                new.push((node, bytes_of(&node.data)?, saved_acl(node)?));
+                let bytes = bytes_of(&node.data)?;
+                // The server would refuse it too, but only after it was copied several times.
+                new_len += bytes.as_ref().map_or(0, Vec::len);
+                if new_len > packet_max {
+                    return Err(Refusal::bad(format!(
+                        "The new nodes have more data than jute.maxbuffer allows in one transaction ({packet_max} bytes). \
+                         Import fewer nodes in one request."
+                    )));
+                }
+                new.push((node, bytes, saved_acl(node)?));
             }
         }
     }

@@ -1,5 +1,7 @@
 //! The HTTP API: a table of what there is to ask for, and the way from a request to its answer.
 
+mod body;
+mod budget;
 mod change;
 mod look;
 #[cfg(test)]
@@ -8,13 +10,13 @@ mod openapi;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{HeaderName, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tracing::{error, info, warn};
 use zabra_admin_api::Failure;
 use zabra_server::Peer;
@@ -22,9 +24,20 @@ use zabra_types::KeeperError;
 
 use crate::Console;
 use crate::access::{self, Caller, Reveals};
+use body::Received;
+pub(crate) use budget::Budget;
+use budget::{MIB, WAIT_MAX};
 
-/// What a request may carry at most: the data of the longest nodes, and what JSON makes of it.
-const BODY_LEN_MAX: usize = 32 << 20;
+/// The most parameters in a query. No route has more than a few.
+const PARAMETERS_MAX: usize = 64;
+/// The most bytes of a client's text that an error or the log repeats.
+const TEXT_LEN_MAX: usize = 4096;
+/// The memory reserved for reading the tree: a large node or a list of paths, and its JSON.
+const READ_COST: usize = 16 * MIB;
+/// The same for a part of an export, whose 4 MiB of data JSON may make six times as long.
+const EXPORT_COST: usize = 32 * MIB;
+/// The same for the client session that makes a change.
+const SESSION_COST: usize = MIB;
 
 /// The description of the API, which a test keeps current.
 static OPENAPI: &[u8] = include_bytes!("../../openapi.json");
@@ -61,7 +74,7 @@ struct Call {
     caller: Caller,
     /// What stands behind the question mark.
     parameters: Vec<(String, String)>,
-    body: Bytes,
+    body: Received,
 }
 
 /// An answer that takes a while.
@@ -147,31 +160,47 @@ async fn answer_to(console: Arc<Console>, peer: &Peer, request: Request) -> Answ
     {
         return Err(refusal);
     }
-    let query = head.uri.query().unwrap_or_default().as_bytes();
-    let parameters = form_urlencoded::parse(query).into_owned().collect();
-    let call = Call { caller, parameters, body: read(body).await? };
+    let parameters = parameters(head.uri.query().unwrap_or_default())?;
+    let budget = &console.budget;
+    let body = match head.method {
+        Method::POST | Method::PUT => body::read(body, &budget.bodies).await?,
+        _ => Received::default(),
+    };
+    let call = Call { caller, parameters, body };
     // Only from here on: waiting for the body is idle time.
     let _working = peer.working();
     match route.run {
+        // All callers share one cached response.
         Run::Ask(run) => run(&console).await,
         Run::Change(run) => {
+            let packet_max = console.inspector.config().requests.packet_max as usize;
+            let listing = if call.is_set("recursive") { READ_COST } else { 0 };
+            let cost = SESSION_COST + listing + body::cost(&call.body.bytes, packet_max)?;
+            let _work = budget.work.reserve(cost).await?;
             let answer = run(&console, &call).await;
             let who: Vec<_> =
                 call.caller.identities.iter().map(|identity| console.inspector.name_of(identity)).collect();
             let result = answer.as_ref().map_or_else(|refusal| refusal.failure.error.as_str(), |_| "done");
             let node = call.subject();
             info!(client = %peer.address(), who = who.join(" "), method = %head.method, path, node, result, "a change from the console");
+            // The change is made, so its response is never refused. It holds no more than one path.
             answer
         }
         Run::Look(run) => {
-            let looked = tokio::task::spawn_blocking(move || run(&console, &call)).await;
-            looked.unwrap_or_else(|failure| {
+            let deadline = Instant::now() + WAIT_MAX;
+            let work =
+                budget.work.reserve(if path == "/api/v1/export" { EXPORT_COST } else { READ_COST }).await?;
+            let console = Arc::clone(&console);
+            // The thread takes the reservation along, because it goes on when the client disconnects.
+            let looked = tokio::task::spawn_blocking(move || (run(&console, &call), work)).await;
+            let (answer, _work) = looked.map_err(|failure| {
                 error!(%failure, "the console failed");
-                Err(Refusal::new(
+                Refusal::new(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     "The request failed; the server's log says why.",
-                ))
-            })
+                )
+            })?;
+            budget.responses.hold(answer?, deadline).await
         }
     }
 }
@@ -189,10 +218,24 @@ fn find(method: &Method, path: &str) -> Result<&'static Route, Refusal> {
     })
 }
 
-async fn read(body: Body) -> Answer {
-    to_bytes(body, BODY_LEN_MAX).await.map_err(|error| {
-        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, format!("The request cannot be read: {error}."))
-    })
+fn parameters(query: &str) -> Result<Vec<(String, String)>, Refusal> {
+    let parameters: Vec<_> =
+        form_urlencoded::parse(query.as_bytes()).into_owned().take(PARAMETERS_MAX + 1).collect();
+    if parameters.len() > PARAMETERS_MAX {
+        return Err(Refusal::bad(format!(
+            "The query has more than {PARAMETERS_MAX} parameters. Remove the unused ones."
+        )));
+    }
+    Ok(parameters)
+}
+
+/// Cuts off a text that may repeat a client's input.
+fn shorten(text: String) -> String {
+    if text.len() <= TEXT_LEN_MAX {
+        return text;
+    }
+    let kept = text.char_indices().take_while(|(index, _)| *index < TEXT_LEN_MAX);
+    kept.map(|(_, character)| character).chain(['…']).collect()
 }
 
 fn json(status: StatusCode, body: Bytes) -> Response {
@@ -206,7 +249,8 @@ fn json(status: StatusCode, body: Bytes) -> Response {
 }
 
 fn tell(value: &impl Serialize) -> Answer {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|error| {
+    // Without spare capacity, which the budget would not count.
+    serde_json::to_vec(value).map(|json| json.into_boxed_slice().into()).map_err(|error| {
         Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("The answer cannot be written: {error}."))
     })
 }
@@ -222,9 +266,9 @@ struct Subject {
 impl Call {
     /// The node that is changed, for the log; of an import the first.
     fn subject(&self) -> String {
-        let said: Option<Subject> = serde_json::from_slice(&self.body).ok();
+        let said: Option<Subject> = serde_json::from_slice(&self.body.bytes).ok();
         let said = said.and_then(|said| said.path.or_else(|| said.nodes.into_iter().next()?.path));
-        said.unwrap_or_else(|| self.path().to_owned())
+        shorten(said.unwrap_or_else(|| self.path().to_owned()))
     }
 
     /// A parameter; the first counts.
@@ -251,7 +295,7 @@ impl Call {
 
     /// What the request carries.
     fn body<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
-        serde_json::from_slice(&self.body)
+        serde_json::from_slice(&self.body.bytes)
             .map_err(|error| Refusal::bad(format!("The request is not as described: {error}.")))
     }
 }
@@ -266,7 +310,7 @@ pub(crate) struct Refusal {
 impl Refusal {
     /// A refusal in a sentence.
     pub(crate) fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self { status, failure: Failure { error: error.into(), code: None } }
+        Self { status, failure: Failure { error: shorten(error.into()), code: None } }
     }
 
     /// The same with something to add.
@@ -292,7 +336,7 @@ impl Refusal {
             | KeeperError::Unimplemented => StatusCode::BAD_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self { status, failure: Failure { error: text.into(), code: Some(error.name().to_owned()) } }
+        Self { status, failure: Failure { error: shorten(text.into()), code: Some(error.name().to_owned()) } }
     }
 
     /// The same of a node that is only looked at.

@@ -4,6 +4,7 @@
 
 mod access;
 mod connections;
+mod memory;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -1,6 +1,6 @@
 //! A socket that closes when it is idle, or when its slot is needed.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -12,6 +12,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::transport::Stream;
+
+/// Pieces of a response are joined up to this length, so that a short one goes out in one packet.
+const JOINED_MAX: usize = 16 << 10;
 
 /// What a connection is doing. Its socket, its handlers and the port's listener share this.
 #[derive(Clone, Debug)]
@@ -158,6 +161,26 @@ impl AsyncRead for Idle {
 impl AsyncWrite for Idle {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.get_mut().poll_transfer(cx, |stream, cx| stream.poll_write(cx, bytes))
+    }
+
+    /// Otherwise hyper copies each response into a buffer that stays with the connection, outside any memory budget.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if let Some(first) = pieces.first().filter(|first| pieces.len() == 1 || first.len() >= JOINED_MAX) {
+            return self.poll_write(cx, first);
+        }
+        let mut joined = Vec::new();
+        for piece in pieces {
+            joined.extend_from_slice(&piece[..piece.len().min(JOINED_MAX - joined.len())]);
+        }
+        self.poll_write(cx, &joined)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,0 +1,134 @@
+//! Reads the JSON body of a change, and refuses one that would take too much memory to parse.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::http::StatusCode;
+use tokio::time::{Instant, timeout};
+
+use super::Refusal;
+use super::budget::{MIB, Pool, Reservation, SMALL, WAIT_MAX};
+
+/// The longest body: the data of the longest nodes, escaped as JSON.
+const LEN_MAX: usize = 32 * MIB;
+/// How long a body may take to arrive. Without this, a client could hold its reservation for ever.
+const TIME_MAX: Duration = Duration::from_secs(120);
+/// The most keys and values in a body. An import of 500 nodes with 50 ACL entries each has fewer.
+const ITEMS_MAX: usize = 200_000;
+/// The most memory that the parser needs for a key or value, apart from its text. It buffers even unknown fields.
+const ITEM_COST: usize = 160;
+
+/// A body in memory.
+#[derive(Debug, Default)]
+pub(super) struct Received {
+    pub(super) bytes: Vec<u8>,
+    reservation: Option<Reservation>,
+}
+
+pub(super) async fn read(body: Body, pool: &Pool) -> Result<Received, Refusal> {
+    timeout(TIME_MAX, collect(body, pool)).await.map_err(|_| {
+        let text = format!("The request body did not arrive within {TIME_MAX:?}. Send less in one request.");
+        Refusal::new(StatusCode::REQUEST_TIMEOUT, text)
+    })?
+}
+
+async fn collect(mut body: Body, pool: &Pool) -> Result<Received, Refusal> {
+    let too_long = || too_large(&format!("is longer than {} MiB", LEN_MAX / MIB));
+    let announced = body.size_hint().exact().map_or(Ok(LEN_MAX), usize::try_from);
+    let expected = announced.ok().filter(|len| *len <= LEN_MAX).ok_or_else(too_long)?;
+    let mut received = Received::default();
+    while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+        let frame =
+            frame.map_err(|error| Refusal::bad(format!("The request body cannot be read: {error}.")))?;
+        let Ok(data) = frame.into_data() else { continue };
+        let len = received.bytes.len() + data.len();
+        if len > expected {
+            return Err(too_long());
+        }
+        if len > SMALL && received.reservation.is_none() {
+            // All at once: requests that each held a part could wait for one another.
+            received.reservation = Some(pool.reserve_by(expected, Instant::now() + WAIT_MAX).await?);
+            received.bytes.reserve_exact(expected - received.bytes.len());
+        }
+        received.bytes.extend_from_slice(&data);
+    }
+    Ok(received)
+}
+
+/// Estimates the memory for parsing `json` and sending it on as a change. `packet_max` is `jute.maxbuffer`.
+///
+/// # Errors
+/// The body has too many items, or a string that fits into no packet.
+pub(super) fn cost(json: &[u8], packet_max: usize) -> Result<usize, Refusal> {
+    let Shape { items, longest_string } = Shape::of(json);
+    if items > ITEMS_MAX {
+        return Err(too_large(&format!("has more than {ITEMS_MAX} keys and values")));
+    }
+    // Twice the limit leaves room for base64.
+    if longest_string > packet_max.saturating_mul(2).max(SMALL) {
+        return Err(too_large(&format!("has a string that exceeds jute.maxbuffer ({packet_max} bytes)")));
+    }
+    // The text is copied when it is parsed, decoded and sent. An error message may repeat one string with escapes.
+    Ok(items * ITEM_COST + json.len() * 4 + longest_string.saturating_mul(12))
+}
+
+fn too_large(problem: &str) -> Refusal {
+    Refusal::new(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        format!("The request body {problem}. Send less in one request."),
+    )
+}
+
+/// What a JSON text holds, found without allocating. The parser checks the syntax later.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Shape {
+    /// At least the number of keys and values below the top level.
+    items: usize,
+    /// In bytes; an escape counts as one.
+    longest_string: usize,
+}
+
+impl Shape {
+    fn of(json: &[u8]) -> Self {
+        let (mut shape, mut bytes) = (Self::default(), json.iter());
+        while let Some(byte) = bytes.next() {
+            match byte {
+                b'[' | b'{' | b',' | b':' => shape.items += 1,
+                b'"' => shape.longest_string = shape.longest_string.max(skip_string(&mut bytes)),
+                _ => {}
+            }
+        }
+        shape
+    }
+}
+
+/// Advances past the closing quote, and returns the string's length.
+fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) -> usize {
+    let mut len = 0;
+    while let Some(&byte) = bytes.next().filter(|byte| **byte != b'"') {
+        if byte == b'\\' && bytes.next() == Some(&b'u') {
+            bytes.nth(3);
+        }
+        len += 1;
+    }
+    len
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn punctuation_counts_only_outside_strings() {
+        for (json, items, longest_string) in [
+            (r#"{"a":[0,0]}"#, 4, 1),
+            (r#"["\",[{:\u0001"]"#, 1, 6),
+            (r#"["\\",0]"#, 2, 1),
+            (r#""open\"#, 0, 5),
+        ] {
+            assert_eq!(Shape::of(json.as_bytes()), Shape { items, longest_string }, "{json}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Requests that would take much memory are refused before they do.
+
+use std::io::Read;
+
+use serde_json::{Value, json};
+use zabra_server::config::ConsoleMode;
+
+use crate::Running;
+
+#[test]
+fn a_body_is_not_read_if_it_is_unused_or_too_long() {
+    let running = Running::start(ConsoleMode::Full);
+    for (request, len, expected) in [
+        ("GET /api/v1/server", 32 << 20, "HTTP/1.1 200"),
+        ("DELETE /api/v1/node?path=/none", 32 << 20, "HTTP/1.1 404"),
+        ("PUT /api/v1/node", 33 << 20, "HTTP/1.1 413"),
+    ] {
+        let headers = format!("Host: localhost\r\nAuthorization: digest a:b\r\nContent-Length: {len}");
+        let mut status = [0; 12];
+        running.send(&format!("{request} HTTP/1.1\r\n{headers}\r\n\r\n")).read_exact(&mut status).unwrap();
+        assert_eq!(String::from_utf8_lossy(&status), expected, "{request}");
+    }
+}
+
+#[test]
+fn requests_that_grow_when_parsed_are_refused() {
+    let running = Running::start(ConsoleMode::Full);
+    for unused in [json!(vec![0; 300_000]), json!(vec![[[0]]; 100_000]), json!("x".repeat(3 << 20))] {
+        let body = json!({ "path": "/", "data": "", "version": -1, "unused": unused });
+        let (status, refusal) = running.change("PUT", "node", body);
+        assert_eq!(status, 413, "{refusal}");
+    }
+    let nodes = ["/a", "/b"].map(|path| json!({ "path": path, "data": "x".repeat(600_000) }));
+    let (status, refusal) = running.change("POST", "import", json!({ "nodes": nodes }));
+    assert!(status == 400 && refusal.to_string().contains("Import fewer nodes"), "{refusal}");
+    let target = format!("/api/v1/server?{}", "a&".repeat(1000));
+    assert_eq!(running.ask("GET", &target, &[], &Value::Null).0, 400);
+    let (_, refusal) = running.change("POST", "node", json!({ "path": "é".repeat(100_000) }));
+    assert!(refusal["error"].as_str().unwrap().len() < 10_000, "the error repeats the whole path");
+}
+
+#[test]
+fn the_largest_nodes_are_still_written_and_read() {
+    let running = Running::start(ConsoleMode::Full);
+    // JSON needs six bytes for each of these.
+    let data = "\u{1}".repeat(1_000_000);
+    assert_eq!(running.change("POST", "node", json!({ "path": "/a", "data": data })).0, 200);
+    // Together these exceed the memory for responses, so each must return its share.
+    for _ in 0..7 {
+        assert!(running.get("node?path=/a")["data"] == data);
+    }
+}
