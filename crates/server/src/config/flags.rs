@@ -1,5 +1,7 @@
 //! The `-D` flags that operators give to the Java server through its start scripts.
 
+mod split;
+
 use std::ffi::OsString;
 
 /// One `-Dname=value`.
@@ -86,7 +88,9 @@ impl Flags {
         }
         for name in VARIABLES {
             let Some(value) = variable(name) else { continue };
-            for word in words(&value.to_string_lossy()) {
+            let split =
+                if name.ends_with("JVMFLAGS") { split::script_variable } else { split::java_variable };
+            for word in split(&value.to_string_lossy()) {
                 if ["-javaagent:", "-agentlib:", "-agentpath:"].iter().any(|agent| word.starts_with(agent)) {
                     missed.push(Missed { variable: name, word });
                 } else if let Some(property) = word.strip_prefix("-D") {
@@ -94,7 +98,8 @@ impl Flags {
                     if property == JMX_PORT_PROPERTY {
                         missed.push(Missed { variable: name, word: word.clone() });
                     }
-                    flags.push(Flag { variable: name, name: property.to_owned(), value: value.to_owned() });
+                    let value = unquoted_switch(value).to_owned();
+                    flags.push(Flag { variable: name, name: property.to_owned(), value });
                 }
             }
         }
@@ -119,42 +124,15 @@ impl Flags {
     }
 }
 
-/// Splits as a shell does: at white space outside quotes; a backslash takes the next character as it is, except
-/// inside single quotes. An open quote ends with the text.
-fn words(text: &str) -> Vec<String> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut quote = None;
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        match (c, quote) {
-            (c, Some(open)) if c == open => quote = None,
-            ('\\', None | Some('"')) => {
-                if let Some(escaped) = chars.next() {
-                    let word = word.get_or_insert_default();
-                    // Between double quotes a backslash is itself unless it stands before one of these.
-                    if quote.is_some() && !matches!(escaped, '"' | '\\' | '$' | '`') {
-                        word.push('\\');
-                    }
-                    word.push(escaped);
-                }
-            }
-            ('"' | '\'', None) => {
-                quote = Some(c);
-                word.get_or_insert_default();
-            }
-            (c, None) if c.is_ascii_whitespace() => words.extend(word.take()),
-            (c, _) => word.get_or_insert_default().push(c),
-        }
-    }
-    words.extend(word);
-    words
+/// Removes the quotes from `"true"` and `"false"`. ZooKeeper reads both as false, which would turn off a security setting that
+/// earlier releases of Zabra obeyed.
+fn unquoted_switch(value: &str) -> &str {
+    let inner = value.trim_matches(['"', '\'']);
+    if inner.eq_ignore_ascii_case("true") || inner.eq_ignore_ascii_case("false") { inner } else { value }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     fn flags(variables: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -165,21 +143,16 @@ mod tests {
     }
 
     #[test]
-    fn words_are_split_as_a_shell_does() {
-        for (text, expected) in [
-            ("", &[][..]),
-            ("  \t\n ", &[]),
-            ("-Da=b  -Dc=d", &["-Da=b", "-Dc=d"]),
-            ("-Da='b c' -Dd=\"e 'f'\"", &["-Da=b c", "-Dd=e 'f'"]),
-            ("\"-Da=b c\"", &["-Da=b c"]),
-            ("-Da=b\\ c", &["-Da=b c"]),
-            ("-Da=\"b\\\"c\\d\"", &["-Da=b\"c\\d"]),
-            ("-Da='b\\c'", &["-Da=b\\c"]),
-            ("-Da='open", &["-Da=open"]),
-            ("'' x", &["", "x"]),
-            ("x\\", &["x"]),
-        ] {
-            assert_eq!(words(text), expected, "{text:?}");
+    fn a_quote_or_backslash_in_a_password_does_not_affect_later_flags() {
+        for variable in ["SERVER_JVMFLAGS", "JVMFLAGS"] {
+            for password in ["it's", "a\"b", "'a", "\"a\"", "pa\\ss", "a\\"] {
+                let text = format!("-Da={password} -Db=true -Dc={password}");
+                let expected = [("a", password), ("b", "true"), ("c", password)];
+                assert_eq!(
+                    flags(&[(variable, &text)]),
+                    expected.map(|(name, value)| (name.into(), value.into()))
+                );
+            }
         }
     }
 
@@ -237,18 +210,9 @@ mod tests {
         assert_eq!(flags(&[("ZOO_DATADIR_AUTOCREATE_DISABLE", "")]), []);
     }
 
-    proptest! {
-        #[test]
-        fn words_of_any_text_come_back_when_quoted(text in "\\PC{0,60}") {
-            let split = words(&text);
-            let quoted: Vec<_> =
-                split.iter().map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
-            prop_assert_eq!(words(&quoted.join(" ")), split);
-        }
-
-        #[test]
-        fn quoted_words_come_back(word in "[^']{0,20}") {
-            prop_assert_eq!(words(&format!("x '{word}' y")), ["x", &word, "y"]);
-        }
+    #[test]
+    fn a_switch_in_quotes_is_not_turned_off() {
+        let expected = [("a".to_owned(), "true".to_owned()), ("b".to_owned(), "false".to_owned())];
+        assert_eq!(flags(&[("JVMFLAGS", "-Da=\"true\" -Db='false'")]), expected);
     }
 }

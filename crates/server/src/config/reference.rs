@@ -29,6 +29,10 @@ the logs that follow them.
 - A file means what it means to ZooKeeper 3.9. What has no effect there has none here, and is told with the spelling
   that has one: `zookeeper.` in front of a key, which belongs to flags; a `bare flag` in the file; the names that
   ZooKeeper's manual gives but its code does not read, after \"not\" below.
+- `SERVER_JVMFLAGS`, `CLIENT_JVMFLAGS` and `JVMFLAGS` are split at blanks, as by ZooKeeper's scripts. Quotes and
+  backslashes are part of the value. There are two exceptions: a value that contains blanks may be quoted
+  (`-Dname='a b'`), and quotes around `true` or `false` are removed. In Java's own variables, quotes group words and
+  backslashes are literal.
 - The file is a Java properties file in ISO-8859-1. The last of two lines with the same key counts, and a key in the
   file overrides the same flag. A `#` behind a value is part of the value: a comment needs a line of its own.
   So are quotation marks, `~` and `$`.

@@ -1,0 +1,134 @@
+//! Splits the value of an environment variable into JVM flags.
+
+const QUOTES: [char; 2] = ['"', '\''];
+
+/// Splits `SERVER_JVMFLAGS`, `CLIENT_JVMFLAGS` or `JVMFLAGS`.
+///
+/// ZooKeeper's scripts expand these variables without quotes, so blanks separate flags and every other character is literal.
+/// Java takes a word that does not start with `-` for the main class and fails. Quotes and backslashes are interpreted only
+/// in such input, and never beyond the start of the next flag.
+pub(super) fn script_variable(text: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    // A quote in front of several flags, as a list of variables in a Compose file leaves it.
+    let mut enclosing = None;
+    for mut piece in pieces(text) {
+        if let Some(inner) = enclosing.and_then(|quote: char| piece.strip_suffix(quote)) {
+            (piece, enclosing) = (inner, None);
+        }
+        let is_literal = !piece.starts_with(QUOTES) && !piece.contains(is_blank);
+        match unquote(piece, true).filter(|_| !is_literal) {
+            Some(unquoted) => words.extend(unquoted),
+            None => {
+                if let Some(inner) = piece.strip_prefix(QUOTES) {
+                    (piece, enclosing) = (inner, piece.chars().next());
+                }
+                words.extend(piece.split_ascii_whitespace().map(str::to_owned));
+            }
+        }
+    }
+    words
+}
+
+/// Splits a variable that Java reads itself, such as `JAVA_TOOL_OPTIONS`: quotes group words, and a backslash is literal.
+///
+/// Java does not start if a quote is not closed. Here the flags behind such a quote still apply.
+pub(super) fn java_variable(text: &str) -> Vec<String> {
+    unquote(text, false).unwrap_or_else(|| script_variable(text))
+}
+
+fn is_blank(c: char) -> bool {
+    c.is_ascii_whitespace()
+}
+
+/// Cuts the text in front of each word that looks like a flag or an `@argfile`.
+fn pieces(text: &str) -> Vec<&str> {
+    let starts_flag = |rest: &str| {
+        let name = rest.strip_prefix(QUOTES).unwrap_or(rest).strip_prefix(['-', '@']);
+        name.is_some_and(|name| name.starts_with(|c| !is_blank(c)))
+    };
+    let mut pieces = Vec::new();
+    let mut start = 0;
+    for (at, _) in text.match_indices(is_blank).filter(|(at, _)| starts_flag(&text[at + 1..])) {
+        pieces.push(text[start..at].trim_ascii());
+        start = at;
+    }
+    pieces.push(text[start..].trim_ascii());
+    pieces
+}
+
+/// Splits at blanks outside quotes and removes the quotes. With `escapes`, a backslash works as in a shell.
+/// Returns `None` if a quote is not closed.
+fn unquote(text: &str, escapes: bool) -> Option<Vec<String>> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quote = None;
+    let mut chars = text.chars().peekable();
+    while let Some(c) = chars.next() {
+        match (c, quote) {
+            (c, Some(open)) if c == open => quote = None,
+            ('\\', None | Some('"')) if escapes => {
+                let escaped = chars.next_if(|next| quote.is_none() || matches!(next, '"' | '\\' | '$' | '`'));
+                word.get_or_insert_default().push(escaped.unwrap_or(c));
+            }
+            ('"' | '\'', None) => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            (c, None) if is_blank(c) => words.extend(word.take()),
+            (c, _) => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    quote.is_none().then_some(words)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn quotes_are_interpreted_only_where_zookeeper_would_not_start() {
+        for (text, expected) in [
+            ("", &[][..]),
+            ("  \t\n ", &[]),
+            (" -Da='b'  -Dc=\\Qd\\E\r\n", &["-Da='b'", "-Dc=\\Qd\\E"]),
+            ("-Da='b -Dc=d'", &["-Da='b", "-Dc=d'"]),
+            ("-Da=\\b @file -cp x", &["-Da=\\b", "@file", "-cp", "x"]),
+            ("-Da='b - c' -Dd=\"e 'f'\"", &["-Da=b - c", "-Dd=e 'f'"]),
+            ("\"-Da=b c\" '-Dd=e'", &["-Da=b c", "-Dd=e"]),
+            ("-Da=b\\ c", &["-Da=b c"]),
+            ("-Da=\"b\\\" c\\d\"", &["-Da=b\" c\\d"]),
+            ("-Da='b c -Dd=e", &["-Da='b", "c", "-Dd=e"]),
+            ("\"-Xmx1g -Da=b -Dc=d\"", &["-Xmx1g", "-Da=b", "-Dc=d"]),
+        ] {
+            assert_eq!(script_variable(text), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn javas_own_variables_have_quotes_but_no_escapes() {
+        for (text, expected) in [
+            ("-Da=b\\c -Dd=\"e\" -Df=g'h -i'j", &["-Da=b\\c", "-Dd=e", "-Df=gh -ij"][..]),
+            ("-Da=\"b\\\" -Dc=d", &["-Da=b\\", "-Dc=d"]),
+            ("-Da=it's -Db=c", &["-Da=it's", "-Db=c"]),
+        ] {
+            assert_eq!(java_variable(text), expected, "{text:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn flags_without_blanks_are_literal(flags in prop::collection::vec("-D[a='\"\\\\é-]{0,8}", 0..6)) {
+            prop_assert_eq!(script_variable(&flags.join(" ")), flags);
+        }
+
+        #[test]
+        fn no_text_hides_a_later_flag(text in "[aD ='\"\\\\é@-]{0,20}") {
+            let text = format!("{text} -Dlast=1");
+            prop_assert_eq!(script_variable(&text).pop(), Some("-Dlast=1".to_owned()));
+            prop_assert_eq!(java_variable(&text).pop(), Some("-Dlast=1".to_owned()));
+        }
+    }
+}
