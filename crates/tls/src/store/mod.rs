@@ -101,6 +101,13 @@ pub(crate) fn open(prefix: Prefix, role: Role, options: &StoreOptions) -> Result
         return Ok(None);
     };
     let setting = |what: &str| format!("{prefix}{}.{what}", role.setting());
+    // Errors quote the path, so a key that was pasted in its place must not get that far.
+    for (name, path) in [("location", Some(path)), ("passwordPath", options.password_path.as_deref())] {
+        if path.is_some_and(|path| path.to_string_lossy().contains("--BEGIN")) {
+            let text = "contains PEM data instead of a file name; save the data in a file and name that file";
+            return Err(TlsError::setting(setting(name), text));
+        }
+    }
     let password = password_of(options)
         .map_err(|(path, error)| TlsError::store(setting("passwordPath"), &path, error.into()))?;
     let format = StoreFormat::of(options.format.as_deref(), path);
@@ -137,7 +144,7 @@ fn read(bytes: &[u8], format: StoreFormat, password: Option<&str>, role: Role) -
                 "it is of the type JCEKS; convert it: keytool -importkeystore -srcstoretype JCEKS -deststoretype PKCS12"
                     .to_owned(),
             )),
-            _ if bytes.starts_with(b"-----BEGIN") => {
+            _ if bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).trim_ascii_start().starts_with(b"-----BEGIN") => {
                 Err(StoreFault::damaged("it is a PEM file; set its type to PEM"))
             }
             _ => pkcs12::read(bytes, password, role),
@@ -252,6 +259,60 @@ mod tests {
             assert!(refused.contains(expected) && refused.contains(file), "{refused}");
             assert!(refused.starts_with("ssl.keyStore.location: "), "{refused}");
         }
+    }
+
+    fn plain_pem() -> String {
+        fs::read_to_string(options("plain.pem", "", None).location.unwrap()).unwrap()
+    }
+
+    #[test]
+    fn pem_blocks_are_read_wherever_they_begin() {
+        let plain = plain_pem();
+        let content = |bytes: &[u8]| {
+            let keys = read(bytes, StoreFormat::Pem, None, Role::Key).unwrap().keys;
+            let trusted = read(bytes, StoreFormat::Pem, None, Role::Trust).unwrap().trusted;
+            let keys: Vec<_> = keys.into_iter().map(|entry| (entry.key, entry.certificates)).collect();
+            (keys, trusted.into_iter().map(|entry| entry.certificate).collect::<Vec<_>>())
+        };
+        let expected = content(plain.as_bytes());
+        let commented: String = plain.lines().flat_map(|line| ["# ", line, "\n"]).collect();
+        for text in [
+            format!("\u{feff}{plain}"),
+            plain.replace("-----BEGIN", "\u{feff}-----BEGIN"),
+            plain.replace("-----BEGIN", "subject=CN=a-----BEGIN"),
+            plain.replace("-----\n-----", "----------"),
+            plain.replace('\n', "\r"),
+            plain.replace('\n', "\r\n"),
+            plain.replace('\n', " "),
+            plain.replace('\n', ""),
+            plain.replace('\n', "\\n"),
+            format!("{{\"pem\": \"{}\"}}", plain.replace('/', "\\/").replace('\n', "\\r\\n")),
+            format!("-- begin of the front-end's store\n{plain}"),
+            format!("{commented}{plain}"),
+            format!("# {}\n{plain}", plain.replace('\n', " ")),
+        ] {
+            assert_eq!(content(text.as_bytes()), expected, "{text}");
+        }
+        let utf16: Vec<_> = format!("\u{feff}{plain}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(content(&utf16), expected);
+    }
+
+    #[test]
+    fn errors_never_quote_a_key() {
+        let plain = plain_pem();
+        let secret = plain.lines().nth(2).unwrap()[..16].to_uppercase();
+        let unfinished = plain.split("-----END").next().unwrap();
+        for line_end in ["\n", "\\n", "", " ", "\r", "%0A", "<br>"] {
+            for text in [unfinished, &unfinished.replace("KEY-----", "KEY"), &plain.replace("\nM", "\n?")] {
+                let text = text.replace('\n', line_end);
+                let refused =
+                    read(text.as_bytes(), StoreFormat::Pem, None, Role::Key).unwrap_err().to_string();
+                assert!(refused.contains("line 1") && !refused.to_uppercase().contains(&secret), "{refused}");
+            }
+        }
+        let misplaced = StoreOptions { location: Some(plain.into()), ..StoreOptions::default() };
+        let refused = open(Prefix::Client, Role::Key, &misplaced).unwrap_err().to_string();
+        assert!(refused.contains("file name") && !refused.to_uppercase().contains(&secret), "{refused}");
     }
 
     #[test]

@@ -1,0 +1,127 @@
+//! Finds the blocks of a PEM file.
+//!
+//! Markers are recognized anywhere, because concatenation, variables and JSON lose or replace line ends. For the same reason
+//! any part of the file may be key material, so messages contain line numbers and never text from the file.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::error::StoreFault;
+use crate::store::Role;
+
+/// The content of a block, according to its label.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Certificate,
+    RsaKey,
+    EcKey,
+    EncryptedKey,
+    Key,
+}
+
+/// The data between a `BEGIN` and an `END` marker.
+pub(super) struct Block {
+    pub(super) kind: Kind,
+    /// Whether lines such as `Proc-Type:` came before the data.
+    pub(super) headers: bool,
+    pub(super) content: Vec<u8>,
+}
+
+/// A `-----BEGIN LABEL-----` or `-----END LABEL-----`.
+struct Marker {
+    is_begin: bool,
+    /// In capitals, without blanks.
+    label: String,
+    line: usize,
+    /// Whether the line starts with `#`.
+    is_commented: bool,
+    start: usize,
+    end: usize,
+}
+
+impl Marker {
+    fn kind(&self) -> Option<Kind> {
+        match self.label.as_str() {
+            "RSAPRIVATEKEY" => Some(Kind::RsaKey),
+            "ECPRIVATEKEY" => Some(Kind::EcKey),
+            "ENCRYPTEDPRIVATEKEY" => Some(Kind::EncryptedKey),
+            label if label.contains("PRIVATEKEY") => Some(Kind::Key),
+            label if label.ends_with("CERTIFICATE") => Some(Kind::Certificate),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the certificates and private keys of a file, and logs a warning for each other block.
+pub(super) fn blocks(bytes: &[u8], role: Role) -> Result<Vec<Block>, StoreFault> {
+    // PEM is ASCII, so dropping NUL bytes is enough to read UTF-16.
+    let bytes: Vec<_> = bytes.iter().copied().filter(|byte| *byte != 0).collect();
+    let text =
+        String::from_utf8_lossy(&bytes).replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n");
+    let mut found = Vec::new();
+    let mut markers = markers(&text).into_iter().peekable();
+    while let Some(marker) = markers.next() {
+        let line = marker.line;
+        let skip = |why: &str| tracing::warn!("line {line} of the PEM {} is ignored: {why}", role.setting());
+        if !marker.is_begin {
+            if marker.kind().is_some() {
+                skip("it ends a block that has no -----BEGIN marker");
+            }
+            continue;
+        }
+        let end = markers.next_if(|next| !next.is_begin);
+        let body = end.and_then(|end| text.get(marker.end..end.start));
+        let Some(kind) = marker.kind() else {
+            // `openssl ecparam -genkey` writes the parameters in front of the key, which repeats them.
+            if body.is_some() && marker.label != "ECPARAMETERS" {
+                skip("its block is neither a certificate nor a private key");
+            }
+            continue;
+        };
+        if marker.is_commented && body.is_none_or(|body| body.contains('#') || !body.contains('\n')) {
+            skip("its block is commented out");
+            continue;
+        }
+        let name = if kind == Kind::Certificate { "certificate" } else { "private key" };
+        let damaged = |fault: &str| StoreFault::damaged(format!("line {line}: the {name} {fault}"));
+        let body = body.ok_or_else(|| damaged("has no -----END marker; check that the file is complete"))?;
+        let body = body.replace("\\n", "\n").replace("\\r", "\n").replace("\\/", "/");
+        let lines = body.trim_end().trim_end_matches('-').lines().filter(|line| !line.contains(':'));
+        let data: String = lines.flat_map(str::split_whitespace).collect();
+        let content = STANDARD
+            .decode(data)
+            .map_err(|_| damaged("is not valid base64; check that its line ends were not replaced"))?;
+        found.push(Block { kind, headers: body.contains(':'), content });
+    }
+    Ok(found)
+}
+
+fn markers(text: &str) -> Vec<Marker> {
+    let mut markers = Vec::new();
+    let mut offset = 0;
+    for (index, line) in text.to_ascii_uppercase().split_inclusive('\n').enumerate() {
+        let is_commented = line.trim_start().starts_with('#');
+        for (at, _) in line.match_indices('-') {
+            let rest = line[at + 1..].trim_start();
+            let Some(label) = rest.strip_prefix("BEGIN").or_else(|| rest.strip_prefix("END")) else {
+                continue;
+            };
+            let (label, after) = label.split_at(label.find(['-', '\\']).unwrap_or(label.len()));
+            // A word such as "front-end" in a comment is not a marker.
+            let is_first = line[..at].trim_end().is_empty();
+            if !is_first && !line[..at].ends_with('-') {
+                continue;
+            }
+            markers.push(Marker {
+                is_begin: rest.starts_with("BEGIN"),
+                label: label.split_whitespace().collect(),
+                line: index + 1,
+                is_commented,
+                start: offset + at,
+                end: offset + line.len() - after.trim_start_matches('-').len(),
+            });
+        }
+        offset += line.len();
+    }
+    markers
+}
