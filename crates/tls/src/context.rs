@@ -151,7 +151,6 @@ impl TlsContext {
         let Configs { client, judge, .. } = self.current();
         let inspection = Arc::new(Inspection::default());
         let mut config = (*client).clone();
-        config.resumption = Resumption::disabled();
         config
             .dangerous()
             .set_certificate_verifier(Arc::new(Inspector { judge, inspection: Arc::clone(&inspection) }));
@@ -297,12 +296,11 @@ impl Configs {
             .map_err(unusable)?
             .with_client_cert_verifier(Arc::new(judge_of_clients))
             .with_cert_resolver(shown);
-        // Who resumes a session of TLS shows no certificate, and would go on with one that is revoked.
-        if options.checks_revocation() {
-            client.resumption = Resumption::disabled();
-            server.session_storage = Arc::new(NoServerSessionStorage {});
-            server.send_tls13_tickets = 0;
-        }
+        // A resumed session skips certificate verification, so it would admit a certificate that has expired or was revoked
+        // since. Connections are long-lived, so resumption would save little.
+        client.resumption = Resumption::disabled();
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
         let server = (!keys.0.is_empty()).then(|| Arc::new(server));
         Ok(Self { server, client: Arc::new(client), certificates: certificates.into(), judge, keys })
     }

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "in tests, a panic is a failure with its place")]
 
+mod resumption;
+
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -9,7 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zabra_tls::rustls::pki_types::ServerName;
-use zabra_tls::rustls::{ClientConfig, ClientConnection, Connection, ProtocolVersion, ServerConnection};
+use zabra_tls::rustls::{
+    ClientConfig, ClientConnection, Connection, HandshakeKind, ProtocolVersion, ServerConfig,
+    ServerConnection,
+};
 use zabra_tls::{
     ClientAuth, Holder, IdentityOptions, IdentitySource, Peer, StoreOptions, TlsContext, TlsOptions, explain,
 };
@@ -37,6 +42,7 @@ fn client() -> TlsOptions {
 
 struct Met {
     version: ProtocolVersion,
+    kind: HandshakeKind,
     /// What the server knows of the client.
     client: Option<Peer>,
 }
@@ -47,7 +53,11 @@ fn meet(server: &TlsContext, client: &TlsContext, host: &'static str) -> Result<
 }
 
 fn shake_hands(server: &TlsContext, client: Arc<ClientConfig>, host: &'static str) -> Result<Met, String> {
-    let server = ServerConnection::new(server.server_config().map_err(|error| error.to_string())?).unwrap();
+    connect(server.server_config().map_err(|error| error.to_string())?, client, host)
+}
+
+fn connect(server: Arc<ServerConfig>, client: Arc<ClientConfig>, host: &'static str) -> Result<Met, String> {
+    let server = ServerConnection::new(server).unwrap();
     let client = ClientConnection::new(client, ServerName::try_from(host).unwrap()).unwrap();
     let mut sides = [Connection::from(client), Connection::from(server)];
     for _ in 0..10 {
@@ -65,7 +75,11 @@ fn shake_hands(server: &TlsContext, client: Arc<ClientConfig>, host: &'static st
     }
     assert!(sides.iter().all(|side| !side.is_handshaking()));
     let [_, server] = sides;
-    Ok(Met { version: server.protocol_version().unwrap(), client: Peer::of(server.peer_certificates()) })
+    Ok(Met {
+        version: server.protocol_version().unwrap(),
+        kind: server.handshake_kind().unwrap(),
+        client: Peer::of(server.peer_certificates()),
+    })
 }
 
 fn meet_with(server: TlsOptions, client: TlsOptions, host: &'static str) -> Result<Met, String> {
