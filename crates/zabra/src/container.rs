@@ -2,6 +2,7 @@
 //! run there: `zkServer.sh` is `zabra container`, `zkCli.sh` is `zabra zkcli`.
 
 mod configuration;
+mod env_files;
 mod others;
 mod owner;
 
@@ -86,7 +87,7 @@ fn start(variables: &Variables, directories: &Directories, log_format: LogFormat
     owner::leave_root(&[&directories.data, &directories.log], &directories.conf)?;
     // Else a server that is told to end while it looks for the others would still join them.
     signals::end_at_once_until_caught().map_err(|error| cannot_start(&error))?;
-    look_at_flags(&directories.conf.join("java.env"))?;
+    env_files::check(&directories.conf)?;
     if !directories.configuration().exists() {
         configuration::check(variables).map_err(|text| Failure::new(Code::Invocation, text))?;
     }
@@ -113,21 +114,6 @@ fn start(variables: &Variables, directories: &Directories, log_format: LogFormat
         log_format,
         known_as: None,
     })
-}
-
-/// Refuses to start without flags that somebody gives to the server in a file: they may say whom it lets in.
-fn look_at_flags(file: &Path) -> Result<(), Failure> {
-    let Ok(text) = fs::read(file) else { return Ok(()) };
-    let text = String::from_utf8_lossy(&text);
-    let advice = format!(
-        "{} is for a shell, which this image does not have: give its flags in the variable SERVER_JVMFLAGS, and mount no such file",
-        file.display()
-    );
-    if text.lines().any(|line| !line.trim_start().starts_with('#') && line.contains("-D")) {
-        return Err(Failure::new(Code::Invocation, advice));
-    }
-    tell(&advice);
-    Ok(())
 }
 
 /// Whether a server joins an ensemble that is there already. One that the ensemble began with does so when it left since, or when its

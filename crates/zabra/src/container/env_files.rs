@@ -1,0 +1,107 @@
+//! The shell files that ZooKeeper's `zkEnv.sh` sources. The image has no shell to run them.
+
+use std::env;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use zabra_server::config::properties::plain;
+
+use crate::exit::{Code, Failure};
+use crate::stdio::tell;
+
+/// Refuses to start if one of the files may configure the server, because its settings may restrict access.
+pub(super) fn check(conf: &Path) -> Result<(), Failure> {
+    for name in ["zookeeper-env.sh", "java.env"] {
+        let file = conf.join(name);
+        let refuse = |why: String| {
+            let text = format!(
+                "{}: {why}, and this image has no shell to run the file. Put its flags into the variable SERVER_JVMFLAGS and \
+                 remove the file",
+                file.display()
+            );
+            Err(Failure::new(Code::Invocation, text))
+        };
+        let bytes = match fs::read(&file) {
+            Ok(bytes) => plain(&bytes),
+            // Docker mounts an empty directory in place of a missing file, and zkEnv.sh skips that too.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => continue,
+            Err(error) => return refuse(format!("cannot check it for server settings ({error})")),
+        };
+        let variable = |name: &str| env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+        if let Some(index) =
+            String::from_utf8_lossy(&bytes).lines().position(|line| may_configure(line, variable))
+        {
+            return refuse(format!("line {} may configure the server", index + 1));
+        }
+        tell(&format!(
+            "{} is ignored: this image has no shell to run it, and it sets no -D flags",
+            file.display()
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a line sets system properties, could get them from elsewhere, or selects another configuration.
+fn may_configure(line: &str, variable: impl Fn(&str) -> Option<String>) -> bool {
+    if line.trim_start().starts_with('#') {
+        return false;
+    }
+    let runs_file = line.split([';', '&', '|', '{', '(']).any(|command| {
+        let name = command.split_whitespace().find(|word| !["if", "then", "else", "do"].contains(word));
+        matches!(name, Some("." | "source" | "eval"))
+    });
+    let sets_flags = line.contains("JVMFLAGS") || line.contains("_OPTIONS");
+    // The server reads the flag variables itself, so a line may pass them on.
+    let imports_flags = line.split('$').skip(1).any(|rest| {
+        let mut names = rest.trim_start_matches('{').split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let name =
+            names.next().filter(|name| !name.is_empty() && !["SERVER_JVMFLAGS", "JVMFLAGS"].contains(name));
+        name.and_then(&variable).is_some_and(|value| value.contains("-D"))
+    });
+    runs_file
+        || imports_flags
+        || sets_flags && ["$(", "`", "@"].iter().any(|indirect| line.contains(indirect))
+        || ["-D", "ZOOCFG=", "ZOOCFGDIR=", "ZOO_DATADIR_AUTOCREATE_DISABLE="]
+            .iter()
+            .any(|word| line.contains(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_in_either_file_stop_the_start() {
+        let flags = "# Access\nSERVER_JVMFLAGS=\"-Dzookeeper.enforce.auth.enabled=true\"\n";
+        let utf16: Vec<_> = format!("\u{feff}{flags}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for name in ["zookeeper-env.sh", "java.env"] {
+            let conf = tempfile::tempdir().unwrap();
+            for contents in [flags.as_bytes(), &utf16] {
+                fs::write(conf.path().join(name), contents).unwrap();
+                let refused = check(conf.path()).unwrap_err();
+                assert!(refused.text().contains(&format!("{name}: line 2 ")), "{}", refused.text());
+            }
+            fs::write(conf.path().join(name), "JVMFLAGS=-Xmx1g\n").unwrap();
+            assert!(check(conf.path()).is_ok());
+        }
+    }
+
+    #[test]
+    fn indirect_settings_are_recognized() {
+        let variable = |name: &str| ["EXTRA", "JVMFLAGS"].contains(&name).then(|| "-Da=b".to_owned());
+        for (line, expected) in [
+            (". /secrets/flags.sh", true),
+            ("if [ -f x ]; then source x; fi", true),
+            ("JVMFLAGS=$(cat /secrets/flags)", true),
+            ("JVMFLAGS=@/secrets/flags", true),
+            ("export JVMFLAGS=\"-Xmx1g ${EXTRA}\"", true),
+            ("ZOOCFG=secure.cfg", true),
+            ("  # JVMFLAGS=-Da=b", false),
+            ("export JVMFLAGS=\"$JVMFLAGS -Xmx${HEAP}m\"", false),
+            ("ZOO_LOG_DIR=/logs/$(hostname)", false),
+        ] {
+            assert_eq!(may_configure(line, variable), expected, "{line}");
+        }
+    }
+}
