@@ -11,7 +11,8 @@ mod revocation;
 
 use thiserror::Error;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::ParsedExtension;
+use x509_parser::extensions::{KeyUsage, ParsedExtension};
+use x509_parser::oid_registry::OID_X509_EXT_CERT_TYPE;
 use x509_parser::oid_registry::asn1_rs::oid;
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Version;
@@ -20,6 +21,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::certificate::parse;
 use crate::name::{canonical, java_name};
+use crate::store::der::Der;
 
 pub(crate) use judge::{Judge, check_host};
 pub(crate) use key::PublicKey;
@@ -346,6 +348,7 @@ fn check_itself(certificate: &X509Certificate<'_>, now: i64) -> Result<(), Untru
                 | ParsedExtension::ParseError { .. }
                 | ParsedExtension::PolicyConstraints(_)
                 | ParsedExtension::PolicyMappings(_)
+                | ParsedExtension::NSCertType(_)
         )
     };
     match certificate
@@ -364,7 +367,9 @@ fn check_itself(certificate: &X509Certificate<'_>, now: i64) -> Result<(), Untru
 fn check_anchor(anchor: &Anchor) -> Result<(), Untrusted> {
     let certificate = parse(&anchor.certificate).ok_or(Untrusted::Malformed)?;
     // Before version 3 there was no way to say it.
-    if certificate.version() == X509Version::V3 && !certificate.is_ca() {
+    if certificate.version() == X509Version::V3
+        && !(certificate.is_ca() && allows(&certificate, KeyUsage::key_cert_sign))
+    {
         return Err(Untrusted::NotAnAuthority { subject: java_name(certificate.subject()) });
     }
     Ok(())
@@ -383,7 +388,7 @@ fn check_authority(
         .value
         .path_len_constraint
         .is_some_and(|max| below > usize::try_from(max).unwrap_or(usize::MAX));
-    let may_sign = !matches!(certificate.key_usage(), Ok(Some(usage)) if !usage.value.key_cert_sign());
+    let may_sign = allows(certificate, KeyUsage::key_cert_sign);
     if !constraints.value.ca || is_too_long || !may_sign {
         return no_authority();
     }
@@ -415,8 +420,11 @@ fn check_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<()
     let wrong = |extension| {
         Err(Untrusted::WrongUsage { subject: java_name(certificate.subject()), purpose: name, extension })
     };
-    if matches!(certificate.key_usage(), Ok(Some(usage)) if !usage.value.digital_signature()) {
+    if !allows(certificate, KeyUsage::digital_signature) {
         return wrong("keyUsage");
+    }
+    if !netscape_type_allows(certificate, purpose) {
+        return wrong("nsCertType");
     }
     match certificate.extended_key_usage() {
         Ok(Some(usage)) => {
@@ -434,6 +442,33 @@ fn check_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<()
         Ok(None) => Ok(()),
         Err(_) => Err(Untrusted::Malformed),
     }
+}
+
+/// Whether the key usage extension permits a use. Without the extension, every use is permitted.
+fn allows(certificate: &X509Certificate<'_>, is_set: fn(&KeyUsage) -> bool) -> bool {
+    certificate.iter_extensions().all(|extension| match extension.parsed_extension() {
+        ParsedExtension::KeyUsage(usage) => is_set(usage),
+        _ => true,
+    })
+}
+
+/// Whether the Netscape certificate type, a predecessor of the extended key usage, permits a purpose.
+fn netscape_type_allows(certificate: &X509Certificate<'_>, purpose: Purpose) -> bool {
+    const BIT_STRING: u8 = 3;
+    let bit = match purpose {
+        Purpose::Client => 0x80,
+        Purpose::Server => 0x40,
+    };
+    // Java accepts a bit string of any length, unlike x509-parser, and ignores a value that it cannot parse.
+    certificate.iter_extensions().filter(|extension| extension.oid == OID_X509_EXT_CERT_TYPE).all(
+        |extension| {
+            match Der(extension.value).expect(BIT_STRING) {
+                // The first byte counts the unused bits.
+                Ok(bits) => bits.get(1).is_some_and(|first| first & bit != 0),
+                Err(_) => true,
+            }
+        },
+    )
 }
 
 pub(crate) fn date(time: ASN1Time) -> String {
