@@ -1,6 +1,7 @@
 //! Changing who the members of the ensemble are.
 
 use super::{Draft, Preparer, Submitter, Surroundings};
+use alloc::collections::BTreeSet;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
@@ -69,6 +70,8 @@ impl Preparer {
         if members.voters().count() < voters_min
             || (has_many && !self.options.multi_address)
             || misleads(&members)
+            || !reads_back(&members)
+            || has_port_conflict(&members)
         {
             return Err(KeeperError::BadArguments);
         }
@@ -88,7 +91,36 @@ impl Preparer {
 /// Whether a list says what no server can start with, or where no other server gets. Genuine servers take it, and fail later.
 fn misleads(members: &Members) -> bool {
     let mut addresses = members.servers.values().flat_map(|server| &server.addresses);
-    addresses.any(|address| address.host.is_any()) || members.weights.values().any(|weight| *weight < 0)
+    addresses.any(|address| address.host.is_any())
+        || members.weights.values().any(|weight| *weight < 0)
+        || members.groups.values().flatten().any(|id| !members.contains(*id))
+}
+
+/// Whether the list is the same after it was written to the transaction and to the dynamic configuration file.
+fn reads_back(members: &Members) -> bool {
+    // The file is a properties file in ISO-8859-1, and hosts are written to it without escapes.
+    let is_plain =
+        |host: &Host| host.to_string().bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    let text = members.to_string();
+    members.servers.values().flat_map(endpoints).all(|endpoint| is_plain(&endpoint.host))
+        && Members::parse(&text).is_ok_and(|read| read.to_string() == text)
+}
+
+/// Whether a port is used twice on one host. Servers refuse to start with such a configuration.
+fn has_port_conflict(members: &Members) -> bool {
+    let mut taken = BTreeSet::new();
+    let is_listed_twice = members
+        .servers
+        .values()
+        .flat_map(endpoints)
+        .filter(|endpoint| !endpoint.host.is_any() && endpoint.port != 0)
+        .any(|endpoint| !taken.insert(endpoint.to_string().to_ascii_lowercase()));
+    is_listed_twice
+        || members.servers.values().any(|server| {
+            let wildcard = server.client.as_ref().filter(|client| client.host.is_any());
+            let mut ports = server.addresses.iter().flat_map(|at| [at.quorum_port, at.election_port]);
+            wildcard.is_some_and(|client| ports.any(|port| port == client.port))
+        })
 }
 
 /// The members as a client lists them, with commas or line ends between.
@@ -147,14 +179,19 @@ fn shares_port(one: &ServerSpec, other: &ServerSpec) -> bool {
     places(one).iter().any(|place| taken.contains(place))
 }
 
-fn places(server: &ServerSpec) -> Vec<Endpoint> {
+/// The quorum, election and client endpoints of a server.
+fn endpoints(server: &ServerSpec) -> impl Iterator<Item = Endpoint> {
     let peers = server.addresses.iter().flat_map(|address| {
         [address.quorum_port, address.election_port].map(|port| Endpoint::new(address.host.clone(), port))
     });
+    peers.chain(server.client.clone())
+}
+
+fn places(server: &ServerSpec) -> Vec<Endpoint> {
     let is_shared = |host: &Host| match host {
         Host::Any => true,
         Host::Ip(ip) => ip.is_loopback() || ip.is_unspecified(),
         Host::Name(name) => name.eq_ignore_ascii_case("localhost"),
     };
-    peers.chain(server.client.clone()).filter(|endpoint| !is_shared(&endpoint.host)).collect()
+    endpoints(server).filter(|endpoint| !is_shared(&endpoint.host)).collect()
 }

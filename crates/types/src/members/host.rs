@@ -3,7 +3,7 @@
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use core::fmt;
-use core::net::{IpAddr, Ipv4Addr};
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The host part of an [`Endpoint`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,7 +21,8 @@ impl Host {
     /// is looked up.
     pub fn new(text: &str) -> Self {
         let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-        bare.parse().map_or_else(|_| Self::Name(text.to_owned()), Self::Ip)
+        let name = if has_zone(bare) { bare } else { text };
+        bare.parse().map_or_else(|_| Self::Name(name.to_owned()), Self::Ip)
     }
 
     /// Whether this means every address of the machine.
@@ -46,9 +47,15 @@ impl fmt::Display for Host {
             Self::Any => f.write_str("0.0.0.0"),
             Self::Ip(IpAddr::V6(ip)) => write!(f, "[{ip}]"),
             Self::Ip(IpAddr::V4(ip)) => write!(f, "{ip}"),
+            Self::Name(name) if has_zone(name) => write!(f, "[{name}]"),
             Self::Name(name) => f.write_str(name),
         }
     }
+}
+
+/// Whether this is an IPv6 address with a zone, such as `fe80::1%eth0`. Only the resolver knows zones, so it is kept as a name.
+fn has_zone(text: &str) -> bool {
+    text.split_once('%').is_some_and(|(address, _)| address.parse::<Ipv6Addr>().is_ok())
 }
 
 /// See [`Host::in_full`].
@@ -56,7 +63,12 @@ pub(super) struct InFull<'a>(&'a Host);
 
 impl fmt::Display for InFull<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Host::Ip(IpAddr::V6(ip)) = self.0 else { return self.0.fmt(f) };
+        let ip = match self.0 {
+            Host::Ip(IpAddr::V6(ip)) => ip,
+            // Without brackets, the colons would be read as the start of the ports.
+            Host::Name(name) if name.contains(':') => return write!(f, "[{name}]"),
+            host => return host.fmt(f),
+        };
         for (index, group) in ip.segments().into_iter().enumerate() {
             write!(f, "{}{group:x}", if index == 0 { "[" } else { ":" })?;
         }
@@ -108,6 +120,8 @@ mod tests {
             ("10.0.0.1", "10.0.0.1:2181"),
             ("::1", "[::1]:2181"),
             ("[::1]", "[::1]:2181"),
+            ("fe80::1%eth0", "[fe80::1%eth0]:2181"),
+            ("[fe80::1%eth0]", "[fe80::1%eth0]:2181"),
             ("zoo-1.example", "zoo-1.example:2181"),
             ("0.0.0.0", "0.0.0.0:2181"),
         ] {

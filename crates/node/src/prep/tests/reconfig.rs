@@ -121,6 +121,37 @@ fn refusals_come_in_the_order_of_the_genuine_server() {
 }
 
 #[test]
+fn a_list_that_servers_could_not_load_again_is_refused() {
+    let there = ensemble(THREE, true);
+    for asked in [
+        ask("server.4=localhost\r:2888:3888:observer;2181", "", "", -1),
+        ask("server.4=d\nx:1:2;3", "", "", -1),
+        ask("server.4=d\\u12:1:2;3", "", "", -1),
+        ask("server.4=d\u{fc}:1:2;3", "", "", -1),
+        ask("server.4=[ d]:1:2;3", "", "", -1),
+        ask("server.4=[[d]:1:2;3", "", "", -1),
+        ask("server.4=d:1:2;e\r:3", "", "", -1),
+        ask("server.4=d:1:2;d:2", "", "", -1),
+        ask("server.4=d:1:2;2", "", "", -1),
+        ask("", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2:9,weight.9=1", -1),
+        ask("server.4=C:1:9;3", "", "", -1),
+        ask("server.4=localhost:1:2;3,server.5=localhost:1:4;3", "", "", -1),
+        ask("", "", "server.1=a:1:2,server.2=b\r:1:2", -1),
+        ask("", "", "server.1=a:1:2,server.2=b\\\\:1:2", -1),
+        ask("", "", "server.1=a:1:2,server.2=a:1:2", -1),
+    ] {
+        assert_eq!(outcome(&mut world(options()), ROOT, &there, &asked), Err(BadArguments), "{asked:?}");
+    }
+}
+
+#[test]
+fn an_ipv6_address_may_have_a_zone() {
+    let line = "server.4=[fe80::1%eth0]:1:2;[fe80::1%eth0]:3";
+    let members = outcome(&mut world(options()), ROOT, &ensemble(THREE, true), &ask(line, "", "", -1));
+    assert_eq!(members.unwrap().lines().last(), Some(line));
+}
+
+#[test]
 fn members_join_leave_and_change() {
     let there = ensemble(THREE, true);
     for (asked, expected) in [
