@@ -105,6 +105,11 @@ impl ClientConfiguration {
         self.sasl.is_some()
     }
 
+    /// The same settings without the SASL login.
+    pub(crate) fn without_login(&self) -> Self {
+        Self { sasl: None, ..self.clone() }
+    }
+
     /// How a client with these settings logs in, if it does.
     pub(crate) fn sasl(&self) -> Option<Arc<dyn SaslMechanism>> {
         self.sasl.clone()

@@ -3,6 +3,7 @@
 //! The new server picks an id, asks to be listed as an observer, and writes its configuration. Once it runs it asks for its vote.
 //! Until it has that, a file beside its data has its own `server.N` line, so the same command goes on after an interruption.
 
+mod access;
 mod address;
 mod entry;
 mod listing;
@@ -106,10 +107,13 @@ pub(crate) async fn prepare(
     let mut listing = Listing::Awaited;
     let (own, members) = match (ensemble, begun) {
         (Ok(ensemble), begun) => {
-            let entered =
-                Entry { ensemble: &ensemble, arguments, servers: &servers, place: &place, is_newcomer }
-                    .make(begun, say)
-                    .await;
+            let entry =
+                Entry { ensemble: &ensemble, arguments, servers: &servers, place: &place, is_newcomer };
+            let entered = match access::check(&ensemble, &configuration, credentials.is_some(), &place).await
+            {
+                Ok(()) => entry.make(begun, say).await,
+                Err(failure) => Err(failure),
+            };
             ensemble.leave().await;
             let Entered { own, members } = entered?;
             place.write(&own, &members)?;

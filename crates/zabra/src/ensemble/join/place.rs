@@ -106,6 +106,11 @@ impl Place {
         self.secure_port.is_some() && self.client_port.is_none()
     }
 
+    /// Its settings without the members, as a `zoo.cfg` that can be loaded before the server has an id and a client port.
+    pub(super) fn as_standalone(&self) -> Vec<u8> {
+        [&without(&self.text, &MEMBER_KEYS)[..], b"\nclientPort=1\n"].concat()
+    }
+
     /// Whether the server has joined before, and needs no help any more.
     pub(super) fn is_settled(&self) -> bool {
         !self.marker().exists() && self.data_dir.join(JOINED).exists() && self.names_members()

@@ -3,6 +3,7 @@
 mod authority;
 mod certificates;
 mod foreign;
+mod joining;
 mod members;
 mod operators;
 mod weaknesses;

@@ -1,0 +1,79 @@
+//! Keeps a joining server from serving anonymous clients when the members refuse them.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use zabra_client::Client;
+use zabra_server::chain;
+use zabra_server::config::{Config, Flags};
+use zabra_types::KeeperError;
+
+use super::place::Place;
+use crate::client_configuration::ClientConfiguration;
+use crate::ensemble::members::{Ensemble, client_address};
+use crate::exit::{Code, Failure};
+
+/// How long to wait for the answer to an anonymous request.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// Fails if the members require authentication and the joining server does not.
+///
+/// Servers do not publish this setting, so the check sends a request without a login.
+pub(super) async fn check(
+    ensemble: &Ensemble,
+    configuration: &ClientConfiguration,
+    has_credentials: bool,
+    place: &Place,
+) -> Result<(), Failure> {
+    let own = Config::from_bytes(&place.file, &place.as_standalone(), &Flags::from_env());
+    let enforced = own.as_ref().ok().and_then(|loaded| loaded.config.access.enforced.as_ref());
+    // Every client has an `ip` identity.
+    if enforced.is_some_and(|enforced| enforced.schemes.iter().all(|scheme| scheme != "ip")) {
+        return Ok(());
+    }
+    let servers = &ensemble.servers;
+    let mut is_closed = false;
+    if has_credentials || configuration.logs_in() {
+        is_closed = refuses(servers, &configuration.without_login()).await.map_err(|why| {
+            let text = format!("cannot check whether {servers} requires authentication: {why}; try again");
+            Failure::new(Code::Unexpected, text)
+        })?;
+    }
+    // A client certificate is a login too, which the plaintext ports do not see.
+    if !is_closed && configuration.tls_options().is_some() {
+        let plain: Vec<_> = ensemble.members().await?.servers.values().filter_map(client_address).collect();
+        // These ports may be unreachable on purpose.
+        is_closed =
+            !plain.is_empty() && refuses(&plain.join(","), &ClientConfiguration::default()).await == Ok(true);
+    }
+    if !is_closed {
+        return Ok(());
+    }
+    own.map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
+    let text = format!(
+        "cannot join {servers}: the members require authentication, but this server would serve clients without it. Give it \
+         the members' sessionRequireClientSASLAuth or enforce.auth.* settings and authentication providers, in a zoo.cfg or \
+         in SERVER_JVMFLAGS"
+    );
+    Err(Failure::new(Code::Invocation, text))
+}
+
+/// Whether the servers refuse a client with these settings for lack of authentication.
+async fn refuses(servers: &str, configuration: &ClientConfiguration) -> Result<bool, String> {
+    let ask = async {
+        let client =
+            configuration.apply(Client::builder()).connect_within(ANSWER_MAX).connect(servers).await?;
+        let answer = client.exists("/").await;
+        // The session expires by itself if the server has closed the connection.
+        let _ = timeout(Duration::from_secs(1), client.close()).await;
+        answer
+    };
+    let answer = timeout(2 * ANSWER_MAX, ask).await.map_err(|_| "the request timed out".to_owned())?;
+    let Err(error) = answer else { return Ok(false) };
+    match error.keeper() {
+        Some(KeeperError::SessionClosedRequireSaslAuth | KeeperError::AuthFailed) => Ok(true),
+        // The server got as far as the ACL.
+        Some(KeeperError::NoAuth) => Ok(false),
+        _ => Err(error.to_string()),
+    }
+}
