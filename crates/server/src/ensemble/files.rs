@@ -7,9 +7,11 @@
 //! | `zoo.cfg.dynamic.next` | the members of a change under way, with their version |
 //! | `zoo.cfg.dynamic.joining` | the members in force and a server that is still to become one; only this server has it |
 //! | `zoo.cfg.bak` | `zoo.cfg` as it was while it had the members itself |
+//!
+//! A `zoo.cfg` that is a mount point cannot be replaced. It is overwritten in place, and the file that it names is in `dataDir`.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::net::{IpAddr, ToSocketAddrs};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,7 @@ use tracing::warn;
 use zabra_types::{Host, Members, PeerRole, ServerId, ServerSpec};
 use zabra_zab::Membership;
 
-use crate::config::properties::{escape, plain};
+use crate::config::properties::{Properties, escape, plain};
 use crate::config::{Config, Mode, Source};
 use crate::server::StartError;
 
@@ -66,14 +68,19 @@ pub(super) fn store(config: &Config, own: ServerId, membership: &Membership) -> 
     let known = configured.servers.get(&own);
     let line = known.or_else(|| ensemble.proposed_members.as_ref()?.servers.get(&own));
     check_id(&config.storage.data_dir, own, line, membership)?;
-    match write(path, own, line, membership) {
-        Err(error)
-            if membership.proposed().is_none() && is_same_ensemble(configured, membership.committed()) =>
-        {
+    let is_unchanged = is_same_ensemble(configured, membership.committed());
+    let written = match write(path, own, line, membership) {
+        Err(error) if error.kind() == ErrorKind::ResourceBusy => {
+            write_mounted(path, &config.storage.data_dir, is_unchanged, own, line, membership)
+        }
+        written => written,
+    };
+    match written {
+        Err(error) if membership.proposed().is_none() && is_unchanged => {
             warn!(
                 file = %path.display(), %error,
                 "the members cannot be written beside this file. They are those of the configuration, so the server goes on; do not \
-                 change them with reconfig before it may write there: a file that is mounted by itself cannot be replaced"
+                 change them with reconfig before both the file and its directory are writable"
             );
             Ok(())
         }
@@ -148,11 +155,46 @@ fn addresses(host: &Host) -> Vec<IpAddr> {
 
 /// `line` is the own line of the configuration.
 fn write(path: &Path, own: ServerId, line: Option<&ServerSpec>, membership: &Membership) -> io::Result<()> {
-    let next = beside(path, NEXT);
     if let Some(proposed) = membership.proposed() {
-        replace(&next, lines(proposed, true).as_bytes(), path)?;
+        replace(&beside(path, NEXT), lines(proposed, true).as_bytes(), path)?;
     }
-    let members = membership.committed();
+    if let Some(edited) = write_dynamic(path, path, own, line, membership.committed())? {
+        replace(path, &edited, path)?;
+    }
+    remove_finished_change(path, membership)
+}
+
+/// Completes a [`write`] that failed because the main file is a mount point.
+///
+/// The dynamic file goes into the data directory: in a container, the mounted file outlives the directory around it.
+fn write_mounted(
+    path: &Path,
+    data_dir: &Path,
+    is_unchanged: bool,
+    own: ServerId,
+    line: Option<&ServerSpec>,
+    membership: &Membership,
+) -> io::Result<()> {
+    let is_static =
+        Properties::read(&fs::read(path)?).is_ok_and(|main| main.get("dynamicConfigFile").is_none());
+    // The file belongs to the host and may be shared, so it stays as it is until the members really change.
+    if !(is_unchanged && is_static) {
+        let stem = data_dir.join(path.file_name().unwrap_or_default());
+        if let Some(edited) = write_dynamic(path, &stem, own, line, membership.committed())? {
+            overwrite(path, &edited)?;
+        }
+    }
+    remove_finished_change(path, membership)
+}
+
+/// Writes the members to a file whose name begins with `stem`. Returns the new contents of the main file, if it has to change.
+fn write_dynamic(
+    path: &Path,
+    stem: &Path,
+    own: ServerId,
+    line: Option<&ServerSpec>,
+    members: &Members,
+) -> io::Result<Option<Vec<u8>>> {
     // The list from the main file itself has no version.
     if members.version > 0 {
         let text = plain(&fs::read(path)?);
@@ -160,9 +202,9 @@ fn write(path: &Path, own: ServerId, line: Option<&ServerSpec>, membership: &Mem
         let joining = line.filter(|_| is_joining).map(|line| joining(members, line));
         let (suffix, list) = match &joining {
             Some(list) => (".dynamic.joining".to_owned(), list),
-            None => (format!(".dynamic.{:x}", members.version), &**members),
+            None => (format!(".dynamic.{:x}", members.version), members),
         };
-        let dynamic = beside(path, &suffix);
+        let dynamic = beside(stem, &suffix);
         let dynamic = std::path::absolute(&dynamic).unwrap_or(dynamic);
         let has_client = list.servers.get(&own).is_some_and(|server| server.client.is_some());
         let edited = edited(&text, &dynamic, has_client);
@@ -170,9 +212,14 @@ fn write(path: &Path, own: ServerId, line: Option<&ServerSpec>, membership: &Mem
             replace(&dynamic, lines(list, false).as_bytes(), path)?;
         }
         if edited != text {
-            replace(path, &edited, path)?;
+            return Ok(Some(edited));
         }
     }
+    Ok(None)
+}
+
+fn remove_finished_change(path: &Path, membership: &Membership) -> io::Result<()> {
+    let next = beside(path, NEXT);
     if membership.proposed().is_none() && next.exists() {
         fs::remove_file(&next)?;
         sync_dir_of(&next)?;
@@ -217,6 +264,19 @@ fn replace(path: &Path, contents: &[u8], main: &Path) -> io::Result<()> {
     }
     written?;
     sync_dir_of(path)
+}
+
+/// Overwrites a file that cannot be replaced. Truncating first would leave an empty file after a crash, so the new contents are
+/// padded with blank lines to the old length, and the padding is cut off afterwards.
+fn overwrite(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    let old_len = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
+    let mut padded = contents.to_vec();
+    padded.resize(old_len.max(contents.len()), b'\n');
+    file.write_all(&padded)?;
+    file.sync_all()?;
+    file.set_len(contents.len() as u64)?;
+    file.sync_all()
 }
 
 /// Writes a new file with the owner and the permissions of the main file.
@@ -276,10 +336,10 @@ fn is_moved(line: &[u8], without_client: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
     use std::sync::Arc;
 
     use super::*;
-    use crate::config::properties::Properties;
 
     const MEMBERS: &str = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3";
 
@@ -324,6 +384,57 @@ mod tests {
             let read = Properties::read(&fs::read(&path).unwrap()).unwrap();
             assert!(read.get("server.1").is_none() && read.get("dataDir").is_some());
             assert_eq!(fs::read_to_string(&read.get("dynamicConfigFile").unwrap().value).unwrap(), MEMBERS);
+        }
+    }
+
+    /// A file that is bind-mounted onto itself until this is dropped.
+    struct Mounted<'a>(&'a Path);
+
+    impl<'a> Mounted<'a> {
+        fn new(path: &'a Path) -> Self {
+            assert!(Command::new("mount").arg("--bind").args([path, path]).status().unwrap().success());
+            Self(path)
+        }
+    }
+
+    impl Drop for Mounted<'_> {
+        fn drop(&mut self) {
+            let _ = Command::new("umount").arg(self.0).status();
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_mounted_main_file_is_overwritten_when_the_members_change() {
+        let (conf, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = conf.path().join("zoo.cfg");
+        let two = "server.1=a:1:2;3\nserver.2=b:1:2;3\n";
+        let three = format!("{two}server.3=c:1:2;3\n");
+        let main = format!(
+            "dataDir={}\ntickTime=2000\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\n{three}",
+            data.path().display()
+        );
+        fs::write(&path, &main).unwrap();
+        fs::write(data.path().join("myid"), "1").unwrap();
+        let _mounted = Mounted::new(&path);
+        let load = || Config::load(&path, &crate::config::Flags::default()).unwrap().config;
+        let config = load();
+        let list = |text: &str, version: &str| {
+            Arc::new(Members::parse(&format!("{text}version={version}")).unwrap())
+        };
+        let keep = |now, next| store(&config, ServerId::new(1), &Membership::new(now, next)).unwrap();
+
+        keep(list(&three, "100000000"), Some(list(two, "100000001")));
+        assert_eq!(fs::read_to_string(&path).unwrap(), main, "the members have not changed yet");
+        // The second change returns to the members that the server started with.
+        for members in [list(two, "100000001"), list(&three, "100000002")] {
+            keep(Arc::clone(&members), None);
+            // A new container has only the mounted file and the data volume.
+            for file in fs::read_dir(conf.path()).unwrap().map(|entry| entry.unwrap().path()) {
+                assert!(file == path || fs::remove_file(file).is_ok());
+            }
+            let Mode::Ensemble(restarted) = load().mode else { panic!("the members are gone") };
+            assert_eq!(restarted.members.to_string(), members.to_string());
         }
     }
 
