@@ -43,9 +43,9 @@ fn a_server_joins_a_closed_ensemble_only_if_it_requires_authentication_too() {
          -Dzookeeper.authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
     );
     let member = format!("127.0.0.1:{}", free_port().unwrap());
-    write_myid(&path("1"), 1).unwrap();
+    write_myid(path("1"), 1).unwrap();
     let config = ZooCfg::new()
-        .with_data_dir(&path("1"))
+        .with_data_dir(path("1"))
         .with("initLimit", 10)
         .with("syncLimit", 5)
         .with_reconfig()
