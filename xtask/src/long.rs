@@ -17,7 +17,7 @@ pub(crate) struct Args {
 enum Area {
     /// `cargo test` with only Rust in the PATH and new property test cases
     RustOnly,
-    /// The ignored tests, which need ZooKeeper, other clients, openssl, a KDC or QEMU
+    /// The ignored tests, which need ZooKeeper, other clients, openssl, a KDC, QEMU or root
     External,
     /// The tests of the harnesses, the benchmarks and xtask; clippy on the separate workspaces
     Tools,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{OfferingId, TemplateId, Tombstone, Transaction, Versioned, Vm, World, path};
 
-/// How long an unused tombstone is kept: a deployment or restore that uses it may be under way.
+/// How long an unused tombstone is kept: a deployment or restore that uses it may be in progress.
 const KEPT_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// How many old tombstones one removal deletes at most, so that its transaction stays small.
