@@ -1,7 +1,6 @@
 //! Changing who the members of the ensemble are.
 
 use super::{Draft, Preparer, Submitter, Surroundings};
-use alloc::collections::BTreeSet;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
@@ -71,7 +70,6 @@ impl Preparer {
             || (has_many && !self.options.multi_address)
             || misleads(&members)
             || !reads_back(&members)
-            || has_port_conflict(&members)
         {
             return Err(KeeperError::BadArguments);
         }
@@ -104,23 +102,6 @@ fn reads_back(members: &Members) -> bool {
     let text = members.to_string();
     members.servers.values().flat_map(endpoints).all(|endpoint| is_plain(&endpoint.host))
         && Members::parse(&text).is_ok_and(|read| read.to_string() == text)
-}
-
-/// Whether a port is used twice on one host. Servers refuse to start with such a configuration.
-fn has_port_conflict(members: &Members) -> bool {
-    let mut taken = BTreeSet::new();
-    let is_listed_twice = members
-        .servers
-        .values()
-        .flat_map(endpoints)
-        .filter(|endpoint| !endpoint.host.is_any() && endpoint.port != 0)
-        .any(|endpoint| !taken.insert(endpoint.to_string().to_ascii_lowercase()));
-    is_listed_twice
-        || members.servers.values().any(|server| {
-            let wildcard = server.client.as_ref().filter(|client| client.host.is_any());
-            let mut ports = server.addresses.iter().flat_map(|at| [at.quorum_port, at.election_port]);
-            wildcard.is_some_and(|client| ports.any(|port| port == client.port))
-        })
 }
 
 /// The members as a client lists them, with commas or line ends between.

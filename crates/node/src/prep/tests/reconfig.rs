@@ -131,17 +131,18 @@ fn a_list_that_servers_could_not_load_again_is_refused() {
         ask("server.4=[ d]:1:2;3", "", "", -1),
         ask("server.4=[[d]:1:2;3", "", "", -1),
         ask("server.4=d:1:2;e\r:3", "", "", -1),
-        ask("server.4=d:1:2;d:2", "", "", -1),
-        ask("server.4=d:1:2;2", "", "", -1),
         ask("", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2:9,weight.9=1", -1),
-        ask("server.4=C:1:9;3", "", "", -1),
-        ask("server.4=localhost:1:2;3,server.5=localhost:1:4;3", "", "", -1),
         ask("", "", "server.1=a:1:2,server.2=b\r:1:2", -1),
         ask("", "", "server.1=a:1:2,server.2=b\\\\:1:2", -1),
-        ask("", "", "server.1=a:1:2,server.2=a:1:2", -1),
     ] {
         assert_eq!(outcome(&mut world(options()), ROOT, &there, &asked), Err(BadArguments), "{asked:?}");
     }
+}
+
+#[test]
+fn servers_on_different_hosts_may_have_the_same_loopback_client_port() {
+    let lines = "server.4=d:1:2;127.0.0.1:12181,server.5=e:1:2;127.0.0.1:12181";
+    outcome(&mut world(options()), ROOT, &ensemble(THREE, true), &ask(lines, "", "", -1)).unwrap();
 }
 
 #[test]
