@@ -33,8 +33,10 @@ struct Marker {
     /// In capitals, without blanks.
     label: String,
     line: usize,
-    /// Whether the line starts with `#`.
+    /// Whether the line starts with `#` or `//`.
     is_commented: bool,
+    /// Whether other text precedes the marker on its line.
+    follows_text: bool,
     start: usize,
     end: usize,
 }
@@ -78,29 +80,41 @@ pub(super) fn blocks(bytes: &[u8], role: Role) -> Result<Vec<Block>, StoreFault>
             }
             continue;
         };
-        if marker.is_commented && body.is_none_or(|body| body.contains('#') || !body.contains('\n')) {
+        if marker.is_commented
+            && body.is_none_or(|body| body.contains('#') || body.contains("\n//") || !body.contains('\n'))
+        {
             skip("its block is commented out");
             continue;
         }
-        let name = if kind == Kind::Certificate { "certificate" } else { "private key" };
-        let damaged = |fault: &str| StoreFault::damaged(format!("line {line}: the {name} {fault}"));
-        let body = body.ok_or_else(|| damaged("has no -----END marker; check that the file is complete"))?;
-        let body = body.replace("\\n", "\n").replace("\\r", "\n").replace("\\/", "/");
-        let lines = body.trim_end().trim_end_matches('-').lines().filter(|line| !line.contains(':'));
-        let data: String = lines.flat_map(str::split_whitespace).collect();
-        let content = STANDARD
-            .decode(data)
-            .map_err(|_| damaged("is not valid base64; check that its line ends were not replaced"))?;
-        found.push(Block { kind, headers: body.contains(':'), content });
+        match decode(kind, body, line) {
+            Ok(block) => found.push(block),
+            // Prose that mentions a marker, or a block with a prefix such as `;` on every line.
+            Err(_) if marker.follows_text => skip("its marker follows other text and begins no valid block"),
+            Err(fault) => return Err(fault),
+        }
     }
     Ok(found)
+}
+
+/// `body` is the text up to the `END` marker, if there is one.
+fn decode(kind: Kind, body: Option<&str>, line: usize) -> Result<Block, StoreFault> {
+    let name = if kind == Kind::Certificate { "certificate" } else { "private key" };
+    let damaged = |fault: &str| StoreFault::damaged(format!("line {line}: the {name} {fault}"));
+    let body = body.ok_or_else(|| damaged("has no -----END marker; check that the file is complete"))?;
+    let body = body.replace("\\n", "\n").replace("\\r", "\n").replace("\\/", "/");
+    let lines = body.trim_end().trim_end_matches('-').lines().filter(|line| !line.contains(':'));
+    let data: String = lines.flat_map(str::split_whitespace).collect();
+    let content = STANDARD
+        .decode(data)
+        .map_err(|_| damaged("is not valid base64; check that its line ends were not replaced"))?;
+    Ok(Block { kind, headers: body.contains(':'), content })
 }
 
 fn markers(text: &str) -> Vec<Marker> {
     let mut markers = Vec::new();
     let mut offset = 0;
     for (index, line) in text.to_ascii_uppercase().split_inclusive('\n').enumerate() {
-        let is_commented = line.trim_start().starts_with('#');
+        let is_commented = ["#", "//"].iter().any(|mark| line.trim_start().starts_with(mark));
         for (at, _) in line.match_indices('-') {
             let rest = line[at + 1..].trim_start();
             let Some(label) = rest.strip_prefix("BEGIN").or_else(|| rest.strip_prefix("END")) else {
@@ -117,6 +131,7 @@ fn markers(text: &str) -> Vec<Marker> {
                 label: label.split_whitespace().collect(),
                 line: index + 1,
                 is_commented,
+                follows_text: !line[..at].trim_end_matches('-').trim().is_empty(),
                 start: offset + at,
                 end: offset + line.len() - after.trim_start_matches('-').len(),
             });
@@ -124,4 +139,22 @@ fn markers(text: &str) -> Vec<Marker> {
         offset += line.len();
     }
     markers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoted_blocks_and_prose_are_skipped() {
+        let block = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let quoted = ["; ", "> ", "// ", "# "]
+            .map(|mark| block.lines().flat_map(|line| [mark, line, "\n"]).collect::<String>());
+        for before in
+            quoted.iter().map(String::as_str).chain(["Paste the -----BEGIN CERTIFICATE----- block below\n"])
+        {
+            let found = blocks(format!("{before}{block}").as_bytes(), Role::Trust).unwrap();
+            assert_eq!(found.len(), 1, "{before}");
+        }
+    }
 }
