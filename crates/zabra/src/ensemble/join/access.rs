@@ -18,7 +18,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// Fails if the members require authentication and the joining server does not.
 ///
-/// Servers do not publish this setting, so the check sends a request without a login.
+/// Servers do not publish this setting, so the check sends a request as a client that has no password.
 pub(super) async fn check(
     ensemble: &Ensemble,
     configuration: &ClientConfiguration,
@@ -27,14 +27,18 @@ pub(super) async fn check(
 ) -> Result<(), Failure> {
     let own = Config::from_bytes(&place.file, &place.as_standalone(), &Flags::from_env());
     let enforced = own.as_ref().ok().and_then(|loaded| loaded.config.access.enforced.as_ref());
-    // Every client has an `ip` identity.
-    if enforced.is_some_and(|enforced| enforced.schemes.iter().all(|scheme| scheme != "ip")) {
+    // Every client has an `ip` identity, and every `digest` login is accepted.
+    let accepts =
+        |scheme: &str| enforced.is_none_or(|enforced| enforced.schemes.iter().any(|own| own == scheme));
+    if !accepts("ip") && !accepts("digest") {
         return Ok(());
     }
+    // The least that a client has to show to the joining server.
+    let digest = (!accepts("ip")).then_some("join-check:");
     let servers = &ensemble.servers;
     let mut is_closed = false;
     if has_credentials || configuration.logs_in() {
-        is_closed = refuses(servers, &configuration.without_login()).await.map_err(|why| {
+        is_closed = refuses(servers, &configuration.without_login(), digest).await.map_err(|why| {
             let text = format!("cannot check whether {servers} requires authentication: {why}; try again");
             Failure::new(Code::Unexpected, text)
         })?;
@@ -43,8 +47,8 @@ pub(super) async fn check(
     if !is_closed && configuration.tls_options().is_some() {
         let plain: Vec<_> = ensemble.members().await?.servers.values().filter_map(client_address).collect();
         // These ports may be unreachable on purpose.
-        is_closed =
-            !plain.is_empty() && refuses(&plain.join(","), &ClientConfiguration::default()).await == Ok(true);
+        is_closed = !plain.is_empty()
+            && refuses(&plain.join(","), &ClientConfiguration::default(), digest).await == Ok(true);
     }
     if !is_closed {
         return Ok(());
@@ -59,10 +63,17 @@ pub(super) async fn check(
 }
 
 /// Whether the servers refuse a client with these settings for lack of authentication.
-async fn refuses(servers: &str, configuration: &ClientConfiguration) -> Result<bool, String> {
+async fn refuses(
+    servers: &str,
+    configuration: &ClientConfiguration,
+    digest: Option<&str>,
+) -> Result<bool, String> {
     let ask = async {
-        let client =
-            configuration.apply(Client::builder()).connect_within(ANSWER_MAX).connect(servers).await?;
+        let mut builder = configuration.apply(Client::builder()).connect_within(ANSWER_MAX);
+        if let Some(login) = digest {
+            builder = builder.auth("digest", login);
+        }
+        let client = builder.connect(servers).await?;
         let answer = client.exists("/").await;
         // The session expires by itself if the server has closed the connection.
         let _ = timeout(Duration::from_secs(1), client.close()).await;

@@ -64,10 +64,14 @@ fn a_server_joins_a_closed_ensemble_only_if_it_requires_authentication_too() {
         let words = ["--join", &member, "--data", &path("2"), "--address", &address(), "--port", &port];
         start(&words, &[("SERVER_JVMFLAGS", flags), ("CLIENT_JVMFLAGS", &login)], &log)
     };
-    let mut refused = join(open);
-    eventually(|| refused.0.try_wait().unwrap().ok_or("the open server is still running"));
-    has(&fs::read_to_string(&log).unwrap(), "the members require authentication").unwrap();
-    assert_eq!(members().matches("server.").count(), 1);
+    let any_digest =
+        format!("{open} -Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest");
+    for flags in [open, &any_digest] {
+        let mut refused = join(flags);
+        eventually(|| refused.0.try_wait().unwrap().ok_or("the open server is still running"));
+        has(&fs::read_to_string(&log).unwrap(), "the members require authentication").unwrap();
+        assert_eq!(members().matches("server.").count(), 1);
+    }
 
     let _joined = join(&closed);
     eventually(|| has(&fs::read_to_string(&log).unwrap(), "is a member of the ensemble and votes"));
