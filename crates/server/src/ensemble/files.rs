@@ -177,6 +177,8 @@ fn write_mounted(
 ) -> io::Result<()> {
     let is_static =
         Properties::read(&fs::read(path)?).is_ok_and(|main| main.get("dynamicConfigFile").is_none());
+    // Fail now if the mount is read-only, so that the warning comes before the first change of members.
+    File::options().write(true).open(path)?;
     // The file belongs to the host and may be shared, so it stays as it is until the members really change.
     if !(is_unchanged && is_static) {
         let stem = data_dir.join(path.file_name().unwrap_or_default());
@@ -208,7 +210,8 @@ fn write_dynamic(
         let dynamic = std::path::absolute(&dynamic).unwrap_or(dynamic);
         let has_client = list.servers.get(&own).is_some_and(|server| server.client.is_some());
         let edited = edited(&text, &dynamic, has_client);
-        if joining.is_some() || edited != text {
+        // Another server may have edited a shared main file already.
+        if joining.is_some() || edited != text || !dynamic.exists() {
             replace(&dynamic, lines(list, false).as_bytes(), path)?;
         }
         if edited != text {
@@ -436,6 +439,12 @@ mod tests {
             let Mode::Ensemble(restarted) = load().mode else { panic!("the members are gone") };
             assert_eq!(restarted.members.to_string(), members.to_string());
         }
+
+        // A server that shares the mounted file finds it edited, but has no dynamic file in its own data directory yet.
+        let dynamic = data.path().join("zoo.cfg.dynamic.100000002");
+        fs::remove_file(&dynamic).unwrap();
+        keep(list(&three, "100000002"), None);
+        assert!(dynamic.exists());
     }
 
     /// Two servers that are to join one cannot make an ensemble of their own.
