@@ -9,6 +9,7 @@
 mod answer;
 mod caller;
 mod change;
+mod checksum;
 mod commands;
 mod error;
 mod fingerprint;

@@ -134,11 +134,14 @@ pub(crate) enum Host {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Image {
-    /// Takes a disk image, qcow2 or raw, from a file or an address
+    /// Adds a disk image from a file or a URL: qcow2 or raw, optionally compressed
     Add {
         name: String,
         #[arg(value_name = "FILE-OR-URL")]
         source: String,
+        /// The file's expected digest: '{SHA-256}HEX', or only HEX as sha256sum, sha512sum or md5sum print it
+        #[arg(long, value_name = "DIGEST")]
+        checksum: Option<String>,
     },
     /// Lists images
     Ls {

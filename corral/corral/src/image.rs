@@ -1,5 +1,7 @@
 //! The commands about images.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
@@ -35,7 +37,7 @@ pub(crate) fn find(client: &Client, name: &str) -> Result<String, Failure> {
 }
 
 /// Registers an image and waits until it is there.
-pub(crate) fn add(client: &Client, name: &str, source: &str) -> Result<(), Failure> {
+pub(crate) fn add(client: &Client, name: &str, source: &str, checksum: Option<&str>) -> Result<(), Failure> {
     if all(client)?.iter().any(|image| image["name"] == name) {
         return Err(Failure::Refused(format!(
             "there is an image named {name} already; corral image rm {name} removes it"
@@ -48,9 +50,10 @@ pub(crate) fn add(client: &Client, name: &str, source: &str) -> Result<(), Failu
         let file = Path::new(source).canonicalize().map_err(Failure::file("read", source))?;
         format!("file://{}", file.display())
     };
-    let format =
-        if url.ends_with(".raw") || url.ends_with(".img") && !is_qcow2(source) { "RAW" } else { "QCOW2" };
-    let parameters = [("name", name), ("url", &*url), ("format", format), ("hypervisor", "KVM")];
+    let format = url.strip_prefix("file://").map_or("QCOW2", declared_format);
+    let checksum = checksum.map(with_algorithm);
+    let mut parameters = vec![("name", name), ("url", &*url), ("format", format), ("hypervisor", "KVM")];
+    parameters.extend(checksum.as_deref().map(|checksum| ("checksum", checksum)));
     let template =
         client.call("registerTemplate", &parameters)?["template"][0]["id"].as_str().map(str::to_owned);
     let id = template.unwrap_or_default();
@@ -71,10 +74,26 @@ pub(crate) fn add(client: &Client, name: &str, source: &str) -> Result<(), Failu
     }
 }
 
-/// Whether a file begins as QEMU's own format does, whatever it is called. An address tells nothing before it is read.
-fn is_qcow2(file: &str) -> bool {
-    let mut first = [0; 4];
-    let read =
-        std::fs::File::open(file).and_then(|mut file| std::io::Read::read_exact(&mut file, &mut first));
-    read.is_ok() && first == *b"QFI\xfb" || file.contains("://")
+/// The format to declare for a local file. The API requires one, but the host that fetches the image goes by its content.
+fn declared_format(file: &str) -> &'static str {
+    let mut magic = [0; 4];
+    match File::open(file).and_then(|mut file| file.read_exact(&mut magic)) {
+        Ok(()) if magic != *b"QFI\xfb" => "RAW",
+        _ => "QCOW2",
+    }
+}
+
+/// Prefixes a bare digest with the algorithm that its length implies. The API would read it as MD5.
+fn with_algorithm(checksum: &str) -> String {
+    let checksum = checksum.trim();
+    let algorithm = match checksum.len() {
+        _ if checksum.starts_with('{') => "",
+        40 => "{SHA-1}",
+        56 => "{SHA-224}",
+        64 => "{SHA-256}",
+        96 => "{SHA-384}",
+        128 => "{SHA-512}",
+        _ => "",
+    };
+    format!("{algorithm}{checksum}")
 }

@@ -104,7 +104,9 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             client.call("deleteHost", &[("id", &id), ("forced", text(force))])?;
             say!("{host}  gone");
         }
-        Command::Image(Image::Add { name, source }) => image::add(client, &name, &source)?,
+        Command::Image(Image::Add { name, source, checksum }) => {
+            image::add(client, &name, &source, checksum.as_deref())?
+        }
         Command::Image(Image::Ls { json }) => {
             print(&image::all(client)?, json, &["name", "isready", "status", "size"]);
         }

@@ -137,6 +137,10 @@ pub struct Template {
     pub featured: bool,
     /// Where it came from.
     pub url: String,
+    /// The expected digest of the file at `url`, as `{ALGORITHM}lowercasehex`. The algorithm is one of `MD5`, `SHA-1`,
+    /// `SHA-224`, `SHA-256`, `SHA-384` and `SHA-512`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<String>,
     /// Whether that may be any address that a host reaches, as for what administrators register. Others have to be public.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub anywhere: bool,

@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::rows::{filtered, keep};
 use super::{Command, OWNER, OWNERS, PAGE, flag, id, list, text, tombstone};
 use crate::change::{Change, now_ms};
+use crate::checksum;
 use crate::error::ApiError;
 use crate::objects::{self, OS_TYPE};
 use crate::request::Request;
@@ -36,6 +37,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("url").required(),
             text("format").required(),
             text("hypervisor").required(),
+            text("checksum"),
             text("displaytext"),
             flag("ispublic"),
             flag("isfeatured"),
@@ -111,7 +113,6 @@ fn templates(request: &Request<'_>) -> Result<Value, ApiError> {
 /// Answers at once; the image is fetched afterwards.
 fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     let (parameters, is_admin) = (request.parameters, request.caller.role == Role::Admin);
-    parameters.refuse(&["checksum"])?;
     check_kind(request)?;
     let (zone, mut zones) = (
         request.zone()?.0.to_string(),
@@ -147,6 +148,7 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
         public: parameters.flag("ispublic", is_admin),
         featured: is_admin && parameters.flag("isfeatured", false),
         url: url.into(),
+        checksum: parameters.text("checksum")?.map(checksum::normalize).transpose()?,
         anywhere: is_admin,
         host: request.host,
         exports: None,

@@ -59,6 +59,7 @@ pub(crate) fn template(world: &World, id: TemplateId, template: &Template) -> Va
         template.account,
         json!({
             "id": id, "name": template.name, "displaytext": template.display_text, "url": template.url,
+            "checksum": template.checksum,
             "format": "QCOW2", "hypervisor": "KVM", "arch": "x86_64", "isready": size.is_some(), "status": status,
             "size": size.unwrap_or(0), "physicalsize": file, "ispublic": template.public,
             "isfeatured": template.featured, "isextractable": false, "passwordenabled": false, "sshkeyenabled": true,

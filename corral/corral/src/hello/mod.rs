@@ -122,6 +122,7 @@ fn first(world: &World, data: &Path, host: HostId) -> Option<(TemplateId, Templa
         public: true,
         featured: true,
         url: format!("file://{}", data.join(FILE).display()),
+        checksum: None,
         anywhere: true,
         host: Some(host),
         exports: None,

@@ -5,6 +5,7 @@ mod clients;
 mod cloud;
 mod hosts;
 mod released;
+mod templates;
 
 use std::fs;
 use std::path::Path;

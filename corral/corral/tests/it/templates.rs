@@ -1,0 +1,45 @@
+//! Registering templates, through the API and with `corral image`.
+
+use crate::cloud::Cloud;
+
+#[test]
+fn a_checksum_is_normalized_and_shown() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let url = format!("url=file://{}/missing", data.path().display());
+    let register = ["api", "registerTemplate", "name=a", &url, "format=RAW", "hypervisor=KVM"];
+    for (prefix, algorithm, bytes) in [
+        ("", "MD5", 16),
+        ("{MD5}", "MD5", 16),
+        ("{SHA-1}", "SHA-1", 20),
+        ("{SHA-224}", "SHA-224", 28),
+        (" {sha256}", "SHA-256", 32),
+        ("{SHA-384}", "SHA-384", 48),
+        ("{SHA-512}", "SHA-512", 64),
+    ] {
+        let checksum = format!("checksum={prefix}{}", "0F".repeat(bytes));
+        let answer = cloud.api(&[&register[1..], &[checksum.as_str()]].concat());
+        assert_eq!(answer["template"][0]["checksum"], format!("{{{algorithm}}}{}", "0f".repeat(bytes)));
+    }
+    for (checksum, reason) in [
+        ("0f".repeat(32), "as in {SHA-256}HEX"),
+        ("{SHA-256}0f".into(), "64 hexadecimal digits"),
+        ("xy".repeat(16), "32 hexadecimal digits"),
+        ("{CRC32}0f0f0f0f".into(), "unknown algorithm CRC32"),
+    ] {
+        let error = cloud.refuses(&[&register[..], &[format!("checksum={checksum}").as_str()]].concat());
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn image_add_takes_a_digest_as_sha256sum_prints_it() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let file = data.path().join("disk");
+    std::fs::write(&file, "abc").unwrap();
+    let digest = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+    cloud.does(&["image", "add", "a", file.to_str().unwrap(), "--checksum", digest]);
+    let listed = cloud.api(&["listTemplates", "templatefilter=self", "name=a"]);
+    assert_eq!(listed["template"][0]["checksum"], format!("{{SHA-256}}{digest}"));
+}
