@@ -85,6 +85,11 @@ impl Genuine {
         command
     }
 
+    /// The directory with ZooKeeper's jars. The other parts of `testing/interop/install` are beside it.
+    pub fn jars(&self) -> &Path {
+        &self.jars
+    }
+
     /// The Python interpreter that has kazoo, installed by `testing/interop/install kazoo`.
     pub fn kazoo_python(&self) -> PathBuf {
         self.jars.with_file_name("venv").join("bin/python")
