@@ -2,11 +2,9 @@
 
 use std::net::IpAddr;
 use std::path::Path;
-use std::process::Stdio;
-
-use tokio::process::Command;
 
 use crate::error::Error;
+use crate::import::{Limits, spawn_failure};
 
 /// How many redirections are followed.
 const REDIRECTIONS_MAX: usize = 10;
@@ -15,19 +13,20 @@ const REDIRECTIONS_MAX: usize = 10;
 pub(crate) type Allows<'a> = &'a (dyn Fn(IpAddr) -> bool + Send + Sync);
 
 /// Fetches what is at `url` into a file. With `allows`, no other address is asked, wherever the way leads.
-pub(crate) async fn download(url: &str, file: &Path, allows: Option<Allows<'_>>) -> Result<(), Error> {
-    let fetched = match allows {
-        None => curl(&["--location"], url, file).await.map(drop),
-        Some(allows) => follow(url, file, allows).await,
-    };
-    if fetched.is_err() {
-        let _ = std::fs::remove_file(file);
+pub(crate) async fn download(
+    url: &str,
+    file: &Path,
+    limits: Limits,
+    allows: Option<Allows<'_>>,
+) -> Result<(), Error> {
+    match allows {
+        None => curl(&["--location"], url, file, limits).await.map(drop),
+        Some(allows) => follow(url, file, limits, allows).await,
     }
-    fetched
 }
 
 /// Follows redirections one by one, as each may lead elsewhere.
-async fn follow(url: &str, file: &Path, allows: Allows<'_>) -> Result<(), Error> {
+async fn follow(url: &str, file: &Path, limits: Limits, allows: Allows<'_>) -> Result<(), Error> {
     let mut url = url.to_owned();
     for _ in 0..=REDIRECTIONS_MAX {
         let to = match find(&url, allows).await? {
@@ -35,7 +34,7 @@ async fn follow(url: &str, file: &Path, allows: Allows<'_>) -> Result<(), Error>
             IpAddr::V6(ip) => format!("::[{ip}]:"),
         };
         // Whatever curl takes for the name, and whatever the name means by now, this address is asked and no proxy.
-        let next = curl(&["--noproxy", "*", "--connect-to", &to], &url, file).await?;
+        let next = curl(&["--noproxy", "*", "--connect-to", &to], &url, file, limits).await?;
         if next.is_empty() {
             return Ok(());
         }
@@ -68,8 +67,7 @@ fn host(url: &str) -> &str {
 }
 
 /// Runs curl, and returns where it is redirected to, unless `words` have it follow that.
-async fn curl(words: &[&str], url: &str, file: &Path) -> Result<String, Error> {
-    let failed = |reason| Error::Program { program: "curl", reason };
+async fn curl(words: &[&str], url: &str, file: &Path, limits: Limits) -> Result<String, Error> {
     // Only these protocols, also after a redirection: others read files of this host.
     let always = [
         "--fail",
@@ -90,12 +88,14 @@ async fn curl(words: &[&str], url: &str, file: &Path) -> Result<String, Error> {
         "--write-out",
         "%{redirect_url}",
     ];
-    let mut curl = Command::new("curl");
+    let mut curl = limits.command("curl");
     curl.args(always).args(words).arg("--output").arg(file).arg("--").arg(url);
-    let output = curl.stdin(Stdio::null()).kill_on_drop(true).output().await;
-    let output = output.map_err(|error| failed(error.to_string()))?;
+    let output = curl.output().await.map_err(spawn_failure)?;
+    limits.check("curl", &output)?;
     if !output.status.success() {
-        return Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+        let reason = String::from_utf8_lossy(&output.stderr);
+        let reason = reason.trim().trim_start_matches("curl: ");
+        return Err(Error::Image(format!("the download failed: {reason}")));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
@@ -106,6 +106,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
+    use crate::import::Import;
 
     #[test]
     fn the_host_of_an_address() {
@@ -133,7 +134,9 @@ mod tests {
     #[ignore = "needs curl"]
     async fn each_redirection_is_looked_at() {
         let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("image");
+        let import = Import { image: directory.path().join("image.qcow2"), is_admin: false };
+        let (temporary, limits) = import.temporary("download").unwrap();
+        let file = temporary.path();
         let [first, second] =
             ["127.0.0.1:0", "127.0.0.2:0"].map(|address| TcpListener::bind(address).unwrap());
         let (start, end) = (first.local_addr().unwrap(), second.local_addr().unwrap());
@@ -143,17 +146,16 @@ mod tests {
 
         let answered = answer(first, redirect(), "");
         let is_first = |ip: IpAddr| ip == start.ip();
-        let error = download(&url, &file, Some(&is_first)).await.unwrap_err().to_string();
+        let error = download(&url, file, limits, Some(&is_first)).await.unwrap_err().to_string();
         assert!(error.contains("127.0.0.2 has no public address"), "{error}");
-        assert!(!file.exists());
         answered.join().unwrap();
         second.set_nonblocking(true).unwrap();
         assert!(second.accept().is_err(), "it was asked");
         second.set_nonblocking(false).unwrap();
 
         let answered = [answer(again, redirect(), ""), answer(second, "200 OK".into(), "a disk")];
-        download(&url, &file, Some(&|ip: IpAddr| ip.is_loopback())).await.unwrap();
-        assert_eq!(std::fs::read_to_string(&file).unwrap(), "a disk");
+        download(&url, file, limits, Some(&|ip: IpAddr| ip.is_loopback())).await.unwrap();
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "a disk");
         for answered in answered {
             answered.join().unwrap();
         }

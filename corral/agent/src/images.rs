@@ -1,13 +1,12 @@
 //! Fetching the images of templates, and copying them from host to host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use corral_model::{
-    HostId, PoolId, Template, TemplateId, TemplateState, Transaction, Versioned, World, path,
-};
+use corral_model::{HostId, PoolId, Template, TemplateId, TemplateState, Transaction, World, path};
 use corral_store::{Follower, Store};
 
 use crate::addresses::{is_external, is_own};
@@ -15,6 +14,7 @@ use crate::disks::Disks;
 use crate::download::{Allows, download};
 use crate::error::Error;
 use crate::exports::Exports;
+use crate::import::{Import, Lane, Queue, Temporary, verify_checksum};
 
 /// How often all machines are gone through at most, to see which images they need.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
@@ -34,7 +34,6 @@ pub struct Images {
     store: Store,
     follower: Follower,
     disks: Disks,
-    directory: PathBuf,
     is_real: bool,
     /// Where other hosts have them from, if there may be others.
     exports: Option<Exports>,
@@ -53,7 +52,7 @@ impl Images {
         exports: Option<Exports>,
     ) -> Result<Self, Error> {
         let disks = Disks::open(directory, is_real)?;
-        Ok(Self { store, follower, disks, directory: directory.into(), is_real, exports })
+        Ok(Self { store, follower, disks, is_real, exports })
     }
 
     /// Whether machines can be made of a template here.
@@ -107,67 +106,96 @@ impl Images {
         )))
     }
 
-    /// Fetches the images of templates that wait for this host to do so, one after the other, and removes those that
-    /// nobody needs.
+    /// Imports the images of the templates that wait for this host, and removes the images that are no longer needed.
     ///
     /// # Errors
-    /// The ensemble cannot be reached, or a file failed.
+    /// The cluster state can no longer be followed, or a file operation failed.
     pub async fn keep(&self, host: HostId) -> Result<(), Error> {
         let mut follower = self.follower.clone();
         let exports = match &self.exports {
             Some(exports) => exports.address().await.map(|address| address.to_string()),
             None => None,
         };
+        let (mut queue, mut finished) = (Queue::default(), BTreeMap::new());
         // Once each: a copy of this host's directory would write its own address back.
         let mut written = BTreeSet::new();
         loop {
             let began = Instant::now();
-            let (waiting, needed, machines) = {
+            let (mut waiting, mut updates, needed, machines) = {
                 let world = follower.look();
-                let is_ours = |id: &TemplateId, template: &Template| match template.state {
-                    TemplateState::Fetching => template.host.is_none_or(|of| of == host),
-                    // This host has another address since.
-                    TemplateState::Ready { .. } => {
-                        template.host == Some(host) && template.exports != exports && !written.contains(id)
+                let (mut waiting, mut updates) = (Vec::new(), Vec::new());
+                for (&id, template) in &world.templates {
+                    match template.state {
+                        TemplateState::Fetching if template.host.is_none_or(|of| of == host) => {
+                            waiting.push((id, template.clone()));
+                        }
+                        // This host's address has changed.
+                        TemplateState::Ready { .. }
+                            if template.host == Some(host)
+                                && template.exports != exports
+                                && !written.contains(&id) =>
+                        {
+                            updates.push((id, template.clone(), template.state.clone()));
+                        }
+                        _ => {}
                     }
-                    TemplateState::Failed(_) => false,
-                };
-                let waiting = world.templates.iter().find(|(id, template)| is_ours(id, template));
+                }
                 // Disks share with their image what they have not changed.
                 let of_machines = world.vms.values().filter_map(|entry| Some(entry.vm.as_ref()?.template));
                 let needed: BTreeSet<_> = world.templates.keys().copied().chain(of_machines).collect();
                 let machines = world.vms.iter().filter(|(_, entry)| entry.vm.is_some()).map(|(&id, _)| id);
-                let machines: BTreeSet<_> = machines.collect();
-                (waiting.map(|(&id, template)| (id, template.clone())), needed, machines)
+                (waiting, updates, needed, machines.collect::<BTreeSet<_>>())
             };
             let rest = (began.elapsed() * REST).clamp(LOOK_AGAIN, 10 * LOOK_AGAIN);
+            let wanted: BTreeSet<_> = waiting.iter().map(|(id, _)| *id).collect();
+            queue.retain(|id| wanted.contains(&id));
+            finished.retain(|id, _| wanted.contains(id));
             self.disks.keep_images(&needed, &machines)?;
-            let is_shared = self.share().await;
-            let Some((id, template)) = waiting else {
-                tokio::time::sleep(if is_shared { rest } else { SHARE_AGAIN }).await;
-                if is_shared {
-                    follower.changed().await?;
+            waiting.sort_by_key(|(_, template)| template.created_ms);
+            for (id, template) in waiting {
+                match finished.get(&id).cloned() {
+                    Some(state) => updates.push((id, template, state)),
+                    None => self.offer(&mut queue, id, template.record),
                 }
-                continue;
+            }
+            // Before the updates, because another host may ask for an image as soon as it is reported as ready.
+            let mut is_settled = self.share().await;
+            for (id, template, state) in updates {
+                let updated = Template { exports: exports.clone(), state, ..template.record.clone() };
+                match self
+                    .store
+                    .commit(&Transaction::default().set(path::template(id), &template, &updated))
+                    .await
+                {
+                    Ok(()) => written.extend([id]),
+                    // The template was changed or removed meanwhile. The next round sees how.
+                    Err(corral_store::Error::Changed(_)) => {}
+                    // Returning would cancel the other imports.
+                    Err(error) => {
+                        tracing::warn!(%error, template = %id, "cannot record the state of an image; retrying");
+                        is_settled = false;
+                        break;
+                    }
+                }
+            }
+            let changed = async {
+                tokio::time::sleep(if is_settled { rest } else { SHARE_AGAIN }).await;
+                if is_settled { follower.changed().await } else { Ok(()) }
             };
-            let mut fetched = Template { exports: exports.clone(), ..template.record.clone() };
-            if template.state == TemplateState::Fetching {
-                let taken = self.take(id, &template).await;
-                fetched.state = taken.unwrap_or_else(|error| TemplateState::Failed(error.to_string()));
-                // Whoever reads that it is ready may come for it at once.
-                self.share().await;
+            tokio::select! {
+                (id, state) = queue.next() => finished.extend([(id, state)]),
+                changed = changed => changed?,
             }
-            let news = Transaction::default().set(path::template(id), &template, &fetched);
-            match self.store.commit(&news).await {
-                Ok(()) => written.extend([id]),
-                // It was removed meanwhile, or another host was quicker.
-                Err(corral_store::Error::Changed(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
-            // What was written here has to come back before the template is looked at again.
-            let is_newer = |now: &Versioned<Template>| now.version > template.version;
-            follower.until(|world| world.templates.get(&id).is_none_or(is_newer)).await?;
         }
+    }
+
+    fn offer(&self, queue: &mut Queue, id: TemplateId, template: Template) {
+        let is_local = template.url.starts_with(FILE);
+        let lane = Lane { account: template.account, is_admin: template.anywhere, is_local };
+        let images = self.clone();
+        queue.offer(id, lane, async move {
+            images.take(id, &template).await.unwrap_or_else(|error| TemplateState::Failed(error.to_string()))
+        });
     }
 
     /// Lets other hosts have what is here, and says whether they can. This host can use its images either way.
@@ -185,24 +213,33 @@ impl Images {
     }
 
     async fn take(&self, id: TemplateId, template: &Template) -> Result<TemplateState, Error> {
-        let local = template.url.strip_prefix(FILE).map(PathBuf::from);
-        let (file, is_ours) = match local {
-            Some(file) => (file, false),
-            None => (self.download(id, template).await?, true),
+        let import = Import { image: self.disks.image(id), is_admin: template.anywhere };
+        let downloaded;
+        let file = match template.url.strip_prefix(FILE) {
+            Some(file) => Path::new(file),
+            None => {
+                downloaded = self.download(&import, template).await?;
+                downloaded.path()
+            }
         };
-        let taken = self.disks.take_image(id, &file, template.format).await;
-        if is_ours {
-            std::fs::remove_file(&file).map_err(Error::file("removing", file))?;
+        let metadata = std::fs::metadata(file).map_err(Error::file("reading", file))?;
+        if !metadata.is_file() && !metadata.file_type().is_block_device() {
+            return Err(Error::Image(format!("{} is not a regular file", file.display())));
         }
-        taken.map(|size| TemplateState::Ready { disk_mib: size.disk_mib, file_bytes: size.file_bytes })
+        if let Some(checksum) = &template.checksum {
+            verify_checksum(file, checksum).await?;
+        }
+        // Simulated VMs never read their image.
+        let disk_mib = if self.is_real { import.run(file).await?.div_ceil(1024 * 1024) } else { 1024 };
+        Ok(TemplateState::Ready { disk_mib, file_bytes: metadata.len() })
     }
 
-    async fn download(&self, id: TemplateId, template: &Template) -> Result<PathBuf, Error> {
-        let file = self.directory.join(format!("images/{id}.download"));
+    async fn download(&self, import: &Import, template: &Template) -> Result<Temporary, Error> {
+        let (file, limits) = import.temporary("download")?;
         let hosts = self.hosts();
         let is_elsewhere = |ip: IpAddr| is_external(ip, &hosts, is_own);
         let allows = (!template.anywhere).then_some(&is_elsewhere as Allows<'_>);
-        download(&template.url, &file, allows).await?;
+        download(&template.url, file.path(), limits, allows).await?;
         Ok(file)
     }
 

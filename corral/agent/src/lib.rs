@@ -16,6 +16,7 @@ mod fetches;
 mod firewall;
 mod hands;
 mod images;
+mod import;
 mod libvirt;
 mod made;
 mod meter;
@@ -36,6 +37,8 @@ pub use exports::Exports;
 pub use firewall::keep_guests_from;
 pub use hands::Hands;
 pub use images::Images;
+#[doc(hidden)]
+pub use import::fuzz_image;
 pub use libvirt::{Libvirt, LibvirtOptions};
 pub use pool::{PoolAgent, PoolSetup};
 pub use presence::Presence;

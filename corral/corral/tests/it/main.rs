@@ -4,6 +4,7 @@
 mod clients;
 mod cloud;
 mod hosts;
+mod imports;
 mod released;
 mod templates;
 

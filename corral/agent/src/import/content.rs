@@ -1,0 +1,91 @@
+//! Identifies a file by its first bytes, whatever its name or declared format.
+
+/// How many bytes [`identify`] needs: ISO 9660 has its signature after 32 KiB.
+pub(super) const HEAD_BYTES: usize = 36 * 1024;
+
+/// The kind of a file that was offered as a disk image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Content {
+    Qcow2,
+    /// A disk with a boot sector, or a blank one.
+    Raw,
+    Packed(Packer),
+    /// A disk in a format that `qemu-img convert` can read, with the format's name.
+    OtherDisk(&'static str),
+    /// Not a disk, with a description.
+    NoDisk(&'static str),
+}
+
+/// A compression or archive format that Corral unpacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Packer {
+    Gzip,
+    Bzip2,
+    Xz,
+    Zstd,
+    Zip,
+    Tar,
+}
+
+/// Offsets and signatures that take precedence over a boot sector, because any file may have 0x55AA at offset 510.
+const SIGNATURES: &[(usize, &[u8], Content)] = &[
+    (0, b"QFI\xfb\0\0\0\x01", Content::OtherDisk("QCOW version 1")),
+    (0, b"QFI\xfb", Content::Qcow2),
+    (0, b"\x1f\x8b\x08", Content::Packed(Packer::Gzip)),
+    (0, b"BZh", Content::Packed(Packer::Bzip2)),
+    (0, b"\xfd7zXZ\0", Content::Packed(Packer::Xz)),
+    (0, b"\x28\xb5\x2f\xfd", Content::Packed(Packer::Zstd)),
+    // pzstd begins with a skippable frame.
+    (0, b"\x50\x2a\x4d\x18", Content::Packed(Packer::Zstd)),
+    (0, b"PK\x03\x04", Content::Packed(Packer::Zip)),
+    (257, b"ustar", Content::Packed(Packer::Tar)),
+    (0, b"KDMV", Content::OtherDisk("VMDK")),
+    (0, b"COWD", Content::OtherDisk("VMDK")),
+    (0, b"# Disk DescriptorFile", Content::OtherDisk("VMDK")),
+    (0, b"conectix", Content::OtherDisk("VHD")),
+    (0, b"vhdxfile", Content::OtherDisk("VHDX")),
+    (64, b"\x7f\x10\xda\xbe", Content::OtherDisk("VDI")),
+    (0, b"QED\0", Content::OtherDisk("QED")),
+    (0, b"WithoutFreeSpace", Content::OtherDisk("Parallels")),
+    (0, b"WithouFreSpacExt", Content::OtherDisk("Parallels")),
+    (0, b"7z\xbc\xaf\x27\x1c", Content::NoDisk("a 7-Zip archive")),
+    (0, b"Rar!\x1a\x07", Content::NoDisk("a RAR archive")),
+    (0, b"\x04\x22\x4d\x18", Content::NoDisk("an LZ4 file")),
+    (0, b"LUKS\xba\xbe", Content::NoDisk("an encrypted LUKS volume")),
+    (0, b"\x7fELF", Content::NoDisk("an ELF program")),
+];
+
+/// Offsets and signatures that count only without a boot sector: a hybrid ISO image, for example, boots as a disk.
+const UNBOOTABLE: &[(usize, &[u8], Content)] = &[
+    (0x8001, b"CD001", Content::NoDisk("an ISO image that boots only from a CD drive")),
+    (1080, b"\x53\xef", Content::NoDisk("an ext2, ext3 or ext4 file system without a boot sector")),
+    (0, b"XFSB", Content::NoDisk("an XFS file system without a boot sector")),
+    (0, b"hsqs", Content::NoDisk("a SquashFS file system")),
+];
+
+/// Identifies a file by its first [`HEAD_BYTES`] bytes.
+pub(super) fn identify(head: &[u8]) -> Content {
+    let has =
+        |offset: usize, signature: &[u8]| head.get(offset..).is_some_and(|at| at.starts_with(signature));
+    let find = |table: &[(usize, &[u8], Content)]| {
+        table.iter().find(|(offset, signature, _)| has(*offset, signature)).map(|row| row.2)
+    };
+    if head.is_empty() {
+        return Content::NoDisk("an empty file");
+    }
+    find(SIGNATURES)
+        .or_else(|| has(510, b"\x55\xaa").then_some(Content::Raw))
+        .or_else(|| find(UNBOOTABLE))
+        .or_else(|| has(0, &[0; 512]).then_some(Content::Raw))
+        .unwrap_or_else(|| describe(head))
+}
+
+fn describe(head: &[u8]) -> Content {
+    let is_text = head.iter().all(|byte| !byte.is_ascii_control() || byte.is_ascii_whitespace());
+    let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head).trim_ascii_start();
+    Content::NoDisk(match (is_text, text.first()) {
+        (true, Some(b'<')) => "an HTML or XML page",
+        (true, _) => "a text file",
+        (false, _) => "a file of unknown type without a boot sector",
+    })
+}

@@ -1,0 +1,99 @@
+//! Decides whether a file is a whole, self-contained disk, before `qemu-img` reads any of it.
+
+use std::io::{Read, Seek};
+
+use super::content::{self, Content, HEAD_BYTES, Packer};
+use super::problem::Problem;
+use super::source::Source;
+use super::{qcow2, raw};
+
+/// A file that Corral can use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Inspected {
+    /// A disk in the format with this `qemu-img` name, of this many bytes as the guest sees it.
+    Disk {
+        format: &'static str,
+        bytes: u64,
+    },
+    Packed(Packer),
+}
+
+/// Inspects a file, in time and memory proportional to its length.
+pub(super) fn inspect(file: impl Read + Seek) -> Result<Inspected, Problem> {
+    let mut source = Source::new(file)?;
+    let head = source.read(0, source.len().min(HEAD_BYTES as u64))?;
+    match content::identify(&head) {
+        Content::Qcow2 => Ok(Inspected::Disk { format: "qcow2", bytes: qcow2::check(&mut source)? }),
+        Content::Raw => Ok(Inspected::Disk { format: "raw", bytes: raw::check(&mut source)? }),
+        Content::Packed(packer) => Ok(Inspected::Packed(packer)),
+        Content::OtherDisk(format) => Err(Problem::OtherFormat(format)),
+        Content::NoDisk(description) => Err(Problem::NoDisk(description)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Cursor;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// A 512-byte cluster each for the header, the refcount table, the L1 table, an L2 table and data.
+    fn small_qcow2() -> Vec<u8> {
+        let mut file = vec![0; 5 * 512];
+        file[..8].copy_from_slice(b"QFI\xfb\0\0\0\x03");
+        for (offset, value) in [(20, 9_u32), (36, 1), (56, 1)] {
+            file[offset..offset + 4].copy_from_slice(&value.to_be_bytes());
+        }
+        for (offset, value) in [(24, 4096_u64), (40, 1024), (48, 512), (1024, 1536), (1536, 2048)] {
+            file[offset..offset + 8].copy_from_slice(&value.to_be_bytes());
+        }
+        file
+    }
+
+    #[test]
+    fn every_truncation_of_a_qcow2_file_is_refused() {
+        let file = small_qcow2();
+        assert_eq!(inspect(Cursor::new(&file)).unwrap(), Inspected::Disk { format: "qcow2", bytes: 4096 });
+        for length in 4..file.len() {
+            assert!(matches!(inspect(Cursor::new(&file[..length])), Err(Problem::Truncated)), "{length}");
+        }
+    }
+
+    #[test]
+    fn a_table_that_is_listed_many_times_is_not_read_many_times() {
+        let mut file = small_qcow2();
+        file[36..40].copy_from_slice(&64_u32.to_be_bytes());
+        file[1024..1536].copy_from_slice(&1536_u64.to_be_bytes().repeat(64));
+        assert!(matches!(inspect(Cursor::new(file)), Err(Problem::Damaged(_))));
+    }
+
+    proptest! {
+        #[test]
+        fn an_accepted_qcow2_file_names_no_other_file(
+            changes in prop::collection::vec((prop_oneof![4..104_usize, 1024..1040_usize, 1536..1552_usize], any::<u8>()), 1..6),
+        ) {
+            let mut file = small_qcow2();
+            for (offset, byte) in changes {
+                file[offset] = byte;
+            }
+            if inspect(Cursor::new(&file)).is_ok() {
+                prop_assert_eq!(&file[8..16], [0; 8]);
+                prop_assert!(file[7] == 2 || file[79] & 4 == 0);
+            }
+        }
+
+        #[test]
+        fn any_partition_table_gets_a_verdict(mut file in prop::collection::vec(any::<u8>(), 512..2048), is_gpt: bool) {
+            file[..8].fill(0);
+            file[510..512].copy_from_slice(b"\x55\xaa");
+            if is_gpt && file.len() >= 520 {
+                file[512..520].copy_from_slice(b"EFI PART");
+            }
+            if let Ok(inspected) = inspect(Cursor::new(&file)) {
+                prop_assert_eq!(inspected, Inspected::Disk { format: "raw", bytes: file.len() as u64 });
+            }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Bounds on the size of an image, and on the programs that read it.
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::{Output, Stdio};
+
+use rustix::process::Signal;
+use tokio::process::Command;
+
+use super::problem::Problem;
+
+/// The largest image of an account that is not an administrator: the default of CloudStack's `max.template.iso.size`.
+const USER_BYTES_MAX: u64 = 50 << 30;
+
+/// The space that an import leaves free, so that running VMs can go on writing.
+const RESERVE_BYTES: u64 = 256 << 20;
+
+/// The memory of a program that reads an image. The stacks of `qemu-img`'s 64 threads count, too.
+const MEMORY_BYTES_MAX: u64 = 1 << 30;
+
+/// The CPU time of a program that reads an image.
+const CPU_SECONDS_MAX: u64 = 3600;
+
+/// The limits for one file of an import.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// The length of the file.
+    pub(super) length: u64,
+    /// The space that the file may take. A sparse file takes less than its length.
+    pub(super) space: u64,
+}
+
+impl Limits {
+    /// The limits for a file that is about to be written into `directory`.
+    pub(super) fn measure(directory: &Path, is_admin: bool) -> Result<Self, Problem> {
+        let stat = rustix::fs::statvfs(directory).map_err(std::io::Error::from)?;
+        let free = stat.f_bavail.saturating_mul(stat.f_frsize);
+        let length = if is_admin { u64::MAX } else { USER_BYTES_MAX };
+        // Small images still fit on a small file system.
+        Ok(Self { length, space: free - RESERVE_BYTES.min(free / 2) })
+    }
+
+    /// A command that the kernel ends when it exceeds these limits, and that ends when its future is dropped.
+    pub(crate) fn command(self, program: &str) -> Command {
+        let mut command = Command::new("prlimit");
+        command.arg(format!("--fsize={}", self.length.min(self.space)));
+        command.args([format!("--data={MEMORY_BYTES_MAX}"), format!("--cpu={CPU_SECONDS_MAX}")]);
+        command.args(["--core=0", "--", program]).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
+        command
+    }
+
+    /// Explains the end of a [`command`](Self::command) that wrote too much or could not be started.
+    pub(crate) fn check(self, program: &'static str, output: &Output) -> Result<(), Problem> {
+        let status = output.status;
+        // qemu-img blocks the signal and reports EFBIG instead.
+        if status.signal() == Some(Signal::XFSZ.as_raw()) || output.stderr.ends_with(b"File too large\n") {
+            let is_length = self.length <= self.space;
+            return Err(if is_length {
+                Problem::TooLarge(self.length)
+            } else {
+                Problem::NoSpace(self.space)
+            });
+        }
+        // prlimit's exit code for a program that does not exist.
+        if status.code() == Some(127) { Err(Problem::MissingProgram(program)) } else { Ok(()) }
+    }
+}
+
+/// Explains why a [`Limits::command`] could not be spawned.
+pub(crate) fn spawn_failure(error: std::io::Error) -> Problem {
+    match error.kind() {
+        std::io::ErrorKind::NotFound => Problem::MissingProgram("prlimit (util-linux)"),
+        _ => Problem::Io(error),
+    }
+}

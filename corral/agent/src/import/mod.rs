@@ -1,0 +1,119 @@
+//! Turns a file that a user offers into the qcow2 image of a template.
+//!
+//! The content decides how the file is read, not its name or its declared format. The file is untrusted: Corral inspects it
+//! before `qemu-img` does, and every program that reads it runs with [`Limits`].
+
+mod checksum;
+mod content;
+mod inspect;
+mod limits;
+mod problem;
+mod qcow2;
+mod queue;
+mod raw;
+mod source;
+#[cfg(test)]
+mod tests;
+mod unpack;
+
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use inspect::{Inspected, inspect};
+pub(crate) use limits::{Limits, spawn_failure};
+use problem::Problem;
+pub(crate) use queue::{Lane, Queue};
+
+use crate::error::Error;
+
+/// The extensions of the unpacked files. Two layers are enough for a compressed tar archive.
+const LAYERS: [&str; 2] = ["unpacked", "extracted"];
+
+/// The import of one image.
+#[derive(Clone, Debug)]
+pub(crate) struct Import {
+    /// The path of the finished image. Temporary files lie beside it, with other extensions.
+    pub(crate) image: PathBuf,
+    /// Whether an administrator registered the template, which lifts the size limit.
+    pub(crate) is_admin: bool,
+}
+
+/// A file that only Corral can read, and that is removed when the import ends, fails or is cancelled.
+#[derive(Debug)]
+pub(crate) struct Temporary(PathBuf);
+
+impl Temporary {
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+impl Import {
+    /// Creates an empty file beside the image, and returns it with the limits for writing it.
+    pub(crate) fn temporary(&self, extension: &str) -> Result<(Temporary, Limits), Problem> {
+        let path = self.image.with_extension(extension);
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        let limits = Limits::measure(&path, self.is_admin);
+        Ok((Temporary(path), limits?))
+    }
+
+    /// Creates the image from `file`, and returns the size of its disk in bytes.
+    pub(crate) async fn run(&self, file: &Path) -> Result<u64, Problem> {
+        let (mut unpacked, mut layers) = (None, LAYERS.into_iter());
+        loop {
+            let current = unpacked.as_ref().map_or(file, Temporary::path);
+            let opened = File::open(current)?;
+            let inspected = tokio::task::spawn_blocking(|| inspect(opened)).await;
+            match inspected.map_err(std::io::Error::other)?? {
+                Inspected::Disk { format, bytes } => {
+                    return self.convert(current, format).await.map(|()| bytes);
+                }
+                Inspected::Packed(packer) => {
+                    let (next, limits) = self.temporary(layers.next().ok_or(Problem::Nested)?)?;
+                    unpack::unpack(packer, current, next.path(), limits).await?;
+                    unpacked = Some(next);
+                }
+            }
+        }
+    }
+
+    async fn convert(&self, file: &Path, format: &str) -> Result<(), Problem> {
+        let (next, limits) = self.temporary("next")?;
+        let mut command = limits.command("qemu-img");
+        // An absolute path cannot be taken for an option or a protocol.
+        command
+            .args(["convert", "-f", format, "-O", "qcow2"])
+            .arg(std::path::absolute(file)?)
+            .arg(next.path());
+        let output = command.output().await.map_err(spawn_failure)?;
+        limits.check("qemu-img", &output)?;
+        if !output.status.success() {
+            let message = String::from_utf8_lossy(&output.stderr);
+            tracing::warn!(image = %self.image.display(), status = %output.status, ?message, "qemu-img convert failed");
+            return Err(Problem::Convert);
+        }
+        // The template is reported as ready next, so the image has to survive a power failure.
+        tokio::fs::File::open(next.path()).await?.sync_all().await?;
+        std::fs::rename(next.path(), &self.image)?;
+        let directory = self.image.parent().unwrap_or(Path::new("."));
+        Ok(tokio::fs::File::open(directory).await?.sync_all().await?)
+    }
+}
+
+/// Fails unless `file` has the checksum `expected`, which has the form `{ALGORITHM}hex`.
+pub(crate) async fn verify_checksum(file: &Path, expected: &str) -> Result<(), Error> {
+    Ok(checksum::verify(file, expected).await?)
+}
+
+/// Inspects bytes as an image. This is the entry point of the fuzz target.
+#[doc(hidden)]
+pub fn fuzz_image(bytes: &[u8]) {
+    let _ = inspect(std::io::Cursor::new(bytes));
+}

@@ -1,0 +1,54 @@
+//! Reasons for refusing an image.
+
+use crate::error::Error;
+
+/// Why a file is not accepted as an image. Any account may read these messages, so they contain no path of the host.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Problem {
+    #[error("the image is {0}, not a disk; use a qcow2 or raw disk image")]
+    NoDisk(&'static str),
+    #[error("the image is a {0} disk; convert it first: qemu-img convert -O qcow2 FILE disk.qcow2")]
+    OtherFormat(&'static str),
+    #[error(
+        "the image is truncated: its own tables point past the end of the file; download or upload it again"
+    )]
+    Truncated,
+    #[error("the image is damaged: {0}; check it with qemu-img check")]
+    Damaged(&'static str),
+    #[error(
+        "the image refers to another file; make it self-contained first: qemu-img convert -O qcow2 FILE disk.qcow2"
+    )]
+    NotSelfContained,
+    #[error("the image is encrypted; decrypt it first with qemu-img convert")]
+    Encrypted,
+    #[error("the image is larger than {} MiB, the limit for an account that is not an administrator", .0 >> 20)]
+    TooLarge(u64),
+    #[error("the image does not fit into the {} MiB that the host has free for it", .0 >> 20)]
+    NoSpace(u64),
+    #[error("the archive does not hold exactly one file; pack only the disk image")]
+    NotOneFile,
+    #[error("the image is packed more than twice; unpack it first")]
+    Nested,
+    #[error(
+        "the image could not be unpacked with {0}: it is damaged, truncated or encrypted, or needs too much memory"
+    )]
+    Unpack(&'static str),
+    #[error(
+        "qemu-img could not convert the image; check it with qemu-img check. The host's log has the details"
+    )]
+    Convert,
+    #[error("the host needs the program {0} for this image; ask an administrator to install it")]
+    MissingProgram(&'static str),
+    #[error("the checksum of the image is {actual}, but {expected} was registered")]
+    Checksum { expected: String, actual: String },
+    #[error("this host does not know the algorithm of the checksum {0}")]
+    ChecksumAlgorithm(String),
+    #[error("reading or storing the image failed: {0}")]
+    Io(#[from] std::io::Error),
+}
+
+impl From<Problem> for Error {
+    fn from(problem: Problem) -> Self {
+        Self::Image(problem.to_string())
+    }
+}

@@ -1,0 +1,113 @@
+//! Checks a qcow2 file, as specified in QEMU's `docs/interop/qcow2`.
+//!
+//! `qemu-img` reads the missing part of a truncated file as zeros, and it opens the files that a header names (before the fix
+//! for CVE-2024-4467, even in `qemu-img info`). So both are checked here first.
+
+use std::io::{Read, Seek};
+
+use super::problem::Problem;
+use super::source::{Source, big_endian};
+
+/// Bits of the header's `incompatible_features`.
+const CORRUPT: u64 = 1 << 1;
+const EXTERNAL_DATA_FILE: u64 = 1 << 2;
+const EXTENDED_L2: u64 = 1 << 4;
+
+/// Bits of an L1 or L2 entry.
+const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
+const COMPRESSED: u64 = 1 << 62;
+const READS_AS_ZEROS: u64 = 1;
+
+/// QEMU's limit for the L1 table.
+const L1_BYTES_MAX: u64 = 32 << 20;
+
+struct Header {
+    cluster_bits: u64,
+    disk_bytes: u64,
+    l1_offset: u64,
+    l1_entries: u64,
+    has_subclusters: bool,
+}
+
+/// Returns the size of the disk, if the file is self-contained and holds every cluster that its tables list.
+pub(super) fn check<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, Problem> {
+    let header = read_header(source)?;
+    let cluster = 1 << header.cluster_bits;
+    let entry_bytes = if header.has_subclusters { 16 } else { 8 };
+    let entries = cluster / entry_bytes as u64;
+    let mut tables_left = source.len() / cluster;
+    for (table, l1_entry) in (0..).zip(source.read(header.l1_offset, header.l1_entries * 8)?.chunks_exact(8))
+    {
+        let offset = big_endian(l1_entry) & OFFSET;
+        if offset == 0 {
+            continue;
+        }
+        let l2 = source.read(offset, cluster)?;
+        tables_left = tables_left.checked_sub(1).ok_or(Problem::Damaged("its L2 tables overlap"))?;
+        for (index, entry) in (table * entries..).zip(l2.chunks_exact(entry_bytes)) {
+            if let Some((offset, length)) = header.stored_range(index, entry) {
+                source.require(offset, length)?;
+            }
+        }
+    }
+    Ok(header.disk_bytes)
+}
+
+fn read_header<F: Read + Seek>(source: &mut Source<F>) -> Result<Header, Problem> {
+    let bytes = source.read(0, 80)?;
+    let field = |offset: usize, length: usize| big_endian(&bytes[offset..offset + length]);
+    let features = match field(4, 4) {
+        2 => 0,
+        3 => field(72, 8),
+        _ => return Err(Problem::Damaged("its qcow2 version is neither 2 nor 3")),
+    };
+    if field(8, 8) != 0 || features & EXTERNAL_DATA_FILE != 0 {
+        return Err(Problem::NotSelfContained);
+    }
+    if field(32, 4) != 0 {
+        return Err(Problem::Encrypted);
+    }
+    let header = Header {
+        cluster_bits: field(20, 4),
+        disk_bytes: field(24, 8),
+        l1_entries: field(36, 4),
+        l1_offset: field(40, 8),
+        has_subclusters: features & EXTENDED_L2 != 0,
+    };
+    let damage = [
+        (features & CORRUPT != 0, "QEMU has marked it as corrupt"),
+        (!(9..=21).contains(&header.cluster_bits), "its cluster size is not valid"),
+        (header.l1_entries * 8 > L1_BYTES_MAX, "its L1 table is too large"),
+        (header.disk_bytes == 0, "its disk has the size 0"),
+    ];
+    if let Some((_, reason)) = damage.into_iter().find(|(is_damaged, _)| *is_damaged) {
+        return Err(Problem::Damaged(reason));
+    }
+    // The refcount table.
+    source.require(field(48, 8), 8)?;
+    Ok(header)
+}
+
+impl Header {
+    /// The offset and least length of the bytes that hold the disk's cluster `index`, if the file has to hold any.
+    fn stored_range(&self, index: u64, entry: &[u8]) -> Option<(u64, u64)> {
+        let (descriptor, cluster) = (big_endian(&entry[..8]), 1_u64 << self.cluster_bits);
+        if descriptor & COMPRESSED != 0 {
+            // The length is counted in sectors, and the file may end anywhere in the last one.
+            let offset_bits = 62 - (self.cluster_bits - 8);
+            let offset = descriptor & ((1 << offset_bits) - 1);
+            let more_sectors = (descriptor & (COMPRESSED - 1)) >> offset_bits;
+            return Some((offset.max((offset & !511) + more_sectors * 512), 1));
+        }
+        let allocated = if self.has_subclusters {
+            let subclusters = u64::from(64 - big_endian(&entry[12..]).leading_zeros());
+            subclusters * (cluster / 32)
+        } else if descriptor & READS_AS_ZEROS == 0 {
+            cluster
+        } else {
+            0
+        };
+        let length = allocated.min(self.disk_bytes.saturating_sub(index.saturating_mul(cluster)));
+        (descriptor & OFFSET != 0 && length != 0).then_some((descriptor & OFFSET, length))
+    }
+}

@@ -1,0 +1,105 @@
+//! Runs imports side by side, so that one slow download delays only a few imports of the same account.
+
+use std::collections::BTreeMap;
+
+use corral_model::{AccountId, TemplateId, TemplateState};
+use tokio::task::{AbortHandle, JoinSet};
+
+/// How many imports of one [`Lane`] run at once.
+const PER_LANE: usize = 2;
+
+/// How many imports that no administrator registered run at once on a host.
+const USERS_MAX: usize = 16;
+
+/// Imports that wait for each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lane {
+    pub(crate) account: AccountId,
+    pub(crate) is_admin: bool,
+    /// Local files do not wait for downloads.
+    pub(crate) is_local: bool,
+}
+
+/// The imports in progress. Dropping the queue cancels them.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    tasks: JoinSet<TemplateState>,
+    running: BTreeMap<TemplateId, (Lane, AbortHandle)>,
+}
+
+impl Queue {
+    /// Starts the import of a template, unless it is running already or its lane is full.
+    pub(crate) fn offer(
+        &mut self,
+        template: TemplateId,
+        lane: Lane,
+        import: impl Future<Output = TemplateState> + Send + 'static,
+    ) {
+        let lanes = || self.running.values().map(|(lane, _)| *lane);
+        let has_room = lanes().filter(|other| *other == lane).count() < PER_LANE
+            && (lane.is_admin || lanes().filter(|other| !other.is_admin).count() < USERS_MAX);
+        if has_room && !self.running.contains_key(&template) {
+            self.running.insert(template, (lane, self.tasks.spawn(import)));
+        }
+    }
+
+    /// Cancels the imports of the templates that are no longer wanted.
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(TemplateId) -> bool) {
+        self.running.retain(|template, (_, task)| {
+            let keep = is_wanted(*template);
+            if !keep {
+                task.abort();
+            }
+            keep
+        });
+    }
+
+    /// Waits for the next import to end; for ever if none is running. Cancel safe.
+    pub(crate) async fn next(&mut self) -> (TemplateId, TemplateState) {
+        loop {
+            let (task, state) = match self.tasks.join_next_with_id().await {
+                Some(Ok(ended)) => ended,
+                Some(Err(error)) => {
+                    (error.id(), TemplateState::Failed(format!("the import failed: {error}")))
+                }
+                None => std::future::pending().await,
+            };
+            let found = self.running.iter().find(|(_, (_, handle))| handle.id() == task);
+            if let Some(template) = found.map(|(template, _)| *template) {
+                self.running.remove(&template);
+                return (template, state);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn users_share_a_bound_that_leaves_room_for_administrators() {
+        let mut queue = Queue::default();
+        let lane = |account, is_admin| Lane {
+            account: AccountId::from_bytes([account; 16]),
+            is_admin,
+            is_local: false,
+        };
+        for number in 0..60 {
+            queue.offer(
+                TemplateId::from_bytes([number; 16]),
+                lane(number / 3, false),
+                std::future::pending(),
+            );
+        }
+        assert_eq!(queue.running.len(), USERS_MAX);
+        assert_eq!(queue.running.values().filter(|(other, _)| *other == lane(0, false)).count(), PER_LANE);
+
+        let (template, ready) =
+            (TemplateId::from_bytes([99; 16]), TemplateState::Ready { disk_mib: 1, file_bytes: 1 });
+        queue.offer(template, lane(99, true), std::future::ready(ready.clone()));
+        queue.retain(|wanted| wanted == template);
+        assert_eq!(queue.next().await, (template, ready));
+        assert!(queue.running.is_empty());
+    }
+}

@@ -1,0 +1,53 @@
+//! Checks that a raw disk holds all of its partitions. Nothing else reveals that such a file is truncated.
+
+use std::io::{Read, Seek};
+
+use super::problem::Problem;
+use super::source::{Source, little_endian};
+
+const SECTOR: u64 = 512;
+
+/// The MBR type of the partition that covers a disk with a GPT. Its size need not be that of the disk.
+const PROTECTIVE: u8 = 0xee;
+
+/// The largest GPT that is read. The usual one has 16 KiB.
+const GPT_BYTES_MAX: u64 = 1 << 20;
+
+/// Returns the size of the disk, if no partition ends after it.
+pub(super) fn check<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, Problem> {
+    let sectors = mbr_end(&source.read(0, SECTOR)?).max(gpt_end(source)?);
+    // Some tools for hybrid ISO images leave out the padding of the last sector.
+    if sectors > source.len().div_ceil(SECTOR) {
+        return Err(Problem::Truncated);
+    }
+    Ok(source.len())
+}
+
+/// The number of sectors up to the end of the last MBR partition.
+fn mbr_end(sector: &[u8]) -> u64 {
+    let entries = sector[446..510].chunks_exact(16);
+    // A boot sector without a partition table may have code there.
+    if entries.clone().any(|entry| entry[0] & 0x7f != 0) {
+        return 0;
+    }
+    let used = entries.filter(|entry| ![0, PROTECTIVE].contains(&entry[4]));
+    used.map(|entry| little_endian(&entry[8..12]) + little_endian(&entry[12..])).max().unwrap_or(0)
+}
+
+/// The number of sectors up to the end of the last GPT partition. The backup GPT is not required: guests restore it.
+fn gpt_end<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, Problem> {
+    if source.len() < 2 * SECTOR {
+        return Ok(0);
+    }
+    let header = source.read(SECTOR, SECTOR)?;
+    if !header.starts_with(b"EFI PART") {
+        return Ok(0);
+    }
+    let (count, entry_bytes) = (little_endian(&header[80..84]), little_endian(&header[84..88]));
+    if entry_bytes < 128 || count * entry_bytes > GPT_BYTES_MAX {
+        return Err(Problem::Damaged("its GPT is not valid"));
+    }
+    let table = source.read(little_endian(&header[72..80]).saturating_mul(SECTOR), count * entry_bytes)?;
+    let used = table.chunks_exact(entry_bytes as usize).filter(|entry| entry[..16] != [0; 16]);
+    Ok(used.map(|entry| little_endian(&entry[40..48]).saturating_add(1)).max().unwrap_or(0))
+}

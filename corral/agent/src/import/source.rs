@@ -1,0 +1,45 @@
+//! Reads ranges of an untrusted file.
+
+use std::io::{Read, Seek, SeekFrom};
+
+use super::problem::Problem;
+
+/// A file whose offsets and lengths are checked before anything is allocated for them.
+pub(super) struct Source<F> {
+    file: F,
+    length: u64,
+}
+
+impl<F: Read + Seek> Source<F> {
+    pub(super) fn new(mut file: F) -> Result<Self, Problem> {
+        let length = file.seek(SeekFrom::End(0))?;
+        Ok(Self { file, length })
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.length
+    }
+
+    /// Fails with [`Problem::Truncated`] if the range ends after the file.
+    pub(super) fn require(&self, offset: u64, length: u64) -> Result<(), Problem> {
+        offset.checked_add(length).filter(|end| *end <= self.length).map(drop).ok_or(Problem::Truncated)
+    }
+
+    pub(super) fn read(&mut self, offset: u64, length: u64) -> Result<Vec<u8>, Problem> {
+        self.require(offset, length)?;
+        let mut bytes = vec![0; usize::try_from(length).map_err(|_| Problem::Truncated)?];
+        self.file.seek(SeekFrom::Start(offset))?;
+        self.file.read_exact(&mut bytes)?;
+        Ok(bytes)
+    }
+}
+
+/// Decodes a big-endian number of up to eight bytes.
+pub(super) fn big_endian(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// Decodes a little-endian number of up to eight bytes.
+pub(super) fn little_endian(bytes: &[u8]) -> u64 {
+    bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte))
+}

@@ -1,0 +1,93 @@
+//! Unpacks compressed images and archives.
+//!
+//! The usual programs do the work, as in CloudStack. In a process of its own, a decompressor can be limited and killed.
+
+use std::io::SeekFrom;
+use std::path::Path;
+use std::process::Stdio;
+
+use tokio::fs::File;
+use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
+use tokio::process::{Child, ChildStdout};
+
+use super::content::Packer;
+use super::limits::{Limits, spawn_failure};
+use super::problem::Problem;
+
+/// The unit in which runs of zeros become holes.
+const BLOCK: usize = 256 * 1024;
+
+/// The longest listing of an archive that is read.
+const LISTING_BYTES_MAX: u64 = 64 * 1024;
+
+/// Writes the only file that `packed` holds to the existing, empty file `to`.
+pub(super) async fn unpack(packer: Packer, packed: &Path, to: &Path, limits: Limits) -> Result<(), Problem> {
+    let (program, extract, list): (_, &[&str], Option<&[&str]>) = match packer {
+        Packer::Gzip => ("gzip", &["-dc"], None),
+        Packer::Bzip2 => ("bzip2", &["-dc"], None),
+        Packer::Xz => ("xz", &["-dc"], None),
+        Packer::Zstd => ("zstd", &["-dc"], None),
+        // unzip cannot read a pipe, and would take wildcards in a path for a pattern. -P keeps it from asking for a password.
+        Packer::Zip => ("unzip", &["-p", "-P", "", "/dev/stdin"], Some(&["-Z1", "/dev/stdin"])),
+        Packer::Tar => ("tar", &["-xOf", "-"], Some(&["-tf", "-"])),
+    };
+    if let Some(list) = list {
+        let (child, output) = spawn(program, list, packed, limits)?;
+        let mut listing = Vec::new();
+        output.take(LISTING_BYTES_MAX).read_to_end(&mut listing).await?;
+        let names = listing.split(|byte| *byte == b'\n');
+        let files = names.filter(|name| !name.is_empty() && !name.ends_with(b"/")).count();
+        if files > 1 || listing.len() as u64 == LISTING_BYTES_MAX {
+            return Err(Problem::NotOneFile);
+        }
+        finish(program, child, limits).await?;
+    }
+    let (child, output) = spawn(program, extract, packed, limits)?;
+    write_sparse(output, to, limits).await?;
+    finish(program, child, limits).await
+}
+
+fn spawn(
+    program: &str,
+    arguments: &[&str],
+    input: &Path,
+    limits: Limits,
+) -> Result<(Child, ChildStdout), Problem> {
+    let mut command = limits.command(program);
+    command.args(arguments).stdin(std::fs::File::open(input)?).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = command.spawn().map_err(spawn_failure)?;
+    let output = child.stdout.take().expect("stdout is piped");
+    Ok((child, output))
+}
+
+async fn finish(program: &'static str, child: Child, limits: Limits) -> Result<(), Problem> {
+    let output = child.wait_with_output().await?;
+    limits.check(program, &output)?;
+    let status = output.status;
+    // gzip's code 2 is a warning about bytes after the end, which some publishers append.
+    let is_complete = status.success() || program == "gzip" && status.code() == Some(2);
+    if is_complete { Ok(()) } else { Err(Problem::Unpack(program)) }
+}
+
+async fn write_sparse(mut from: ChildStdout, to: &Path, limits: Limits) -> Result<(), Problem> {
+    let mut file = File::options().write(true).open(to).await?;
+    let (mut length, mut stored, mut block, zeros) = (0, 0, Vec::with_capacity(BLOCK), vec![0; BLOCK]);
+    while let read @ 1.. = (&mut from).take(BLOCK as u64).read_to_end(&mut block).await? {
+        let offset = length;
+        length += read as u64;
+        if length > limits.length {
+            return Err(Problem::TooLarge(limits.length));
+        }
+        if block != zeros[..read] {
+            stored += read as u64;
+            if stored > limits.space {
+                return Err(Problem::NoSpace(limits.space));
+            }
+            file.seek(SeekFrom::Start(offset)).await?;
+            file.write_all(&block).await?;
+            file.flush().await?;
+        }
+        block.clear();
+    }
+    Ok(file.set_len(length).await?)
+}
