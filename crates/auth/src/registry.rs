@@ -163,7 +163,9 @@ impl Providers {
                     return Err(Refused::WrongEnsemble);
                 }
             }
-            // A certificate is proved by the connection and a SASL user by a conversation, neither by what one packet says.
+            // The TLS handshake has already added the certificate's identity. As in ZooKeeper, the payload is ignored.
+            Provider::X509(_) if identities.iter().any(|identity| identity.scheme == x509::SCHEME) => {}
+            // A packet alone proves neither a certificate nor a SASL login.
             Provider::Sasl(_) | Provider::X509(_) => return Err(Refused::Failed),
         }
         Ok(())
@@ -349,6 +351,22 @@ mod tests {
         assert!(providers.authenticates("x509") && providers.is_valid_id("x509", "CN=app"));
         let claimed = providers.authenticate("x509", Some(b"CN=admin"), REMOTE, &mut Vec::new());
         assert_eq!(claimed, Err(Refused::Failed), "nobody can just say so");
+    }
+
+    #[test]
+    fn addauth_x509_confirms_the_certificate_and_ignores_the_payload() {
+        let options = X509Options { super_user: Some("CN=admin".into()) };
+        let providers = Providers::new(AuthOptions { x509: Some(options), ..AuthOptions::default() });
+        let mut identities = providers.certificate_identities("CN=app");
+        for payload in [None, Some(&b""[..]), Some(b"CN=admin")] {
+            assert_eq!(providers.authenticate("x509", payload, REMOTE, &mut identities), Ok(()));
+            assert_eq!(identities, [Identity::new("x509", "CN=app")]);
+        }
+        let mut without_certificate = vec![ip_identity(REMOTE), Identity::new("sasl", "CN=app")];
+        assert_eq!(
+            providers.authenticate("x509", None, REMOTE, &mut without_certificate),
+            Err(Refused::Failed)
+        );
     }
 
     #[test]
