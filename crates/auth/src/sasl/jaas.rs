@@ -7,18 +7,17 @@
 //! };
 //! ```
 
+mod location;
+mod tokens;
+
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
-use core::str::Chars;
 
-/// The file that a value of `java.security.auth.login.config` means: Java also takes `=FILE` and `file:FILE`.
-pub fn file_name(value: &str) -> &str {
-    let value = value.strip_prefix('=').unwrap_or(value);
-    value.strip_prefix("file://").or_else(|| value.strip_prefix("file:")).unwrap_or(value)
-}
+pub use location::locate;
+use tokens::{Syntax, Token, Tokens};
 
 /// A module that a section names, with its options.
 #[derive(Clone, PartialEq, Eq)]
@@ -27,13 +26,18 @@ pub struct LoginModule {
     pub class: String,
     /// Its options.
     pub options: BTreeMap<String, String>,
+    /// The options whose unquoted value ends at a single `/`. Java starts a comment there, which is rarely intended.
+    pub truncated: Vec<String>,
 }
 
 impl fmt::Debug for LoginModule {
     /// Keeps passwords out of logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<_> = self.options.keys().collect();
-        f.debug_struct("LoginModule").field("class", &self.class).field("options", &names).finish()
+        f.debug_struct("LoginModule")
+            .field("class", &self.class)
+            .field("options", &names)
+            .finish_non_exhaustive()
     }
 }
 
@@ -46,6 +50,11 @@ impl LoginModule {
     /// An option, unless it is empty.
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// The option `keyTab`, in the form that MIT Kerberos expects.
+    pub fn keytab(&self) -> Option<String> {
+        self.option("keyTab").map(location::keytab_name)
     }
 
     /// Whether an option is `true`.
@@ -74,25 +83,18 @@ impl core::error::Error for JaasError {}
 /// The modules of the section with this name; none when the file has no such section. As in Java, `${name}` in a value
 /// stands for a system property; `property` gives these.
 ///
+/// A file that Java accepts has the same meaning here. Any other file is parsed again with a more lenient syntax.
+///
 /// # Errors
-/// The file is none that Java reads, in this section or another, or this section names a property that is not set.
+/// The file has a syntax error in any section, or this section names a property that is not set.
 pub fn find_section(
     file: &str,
     name: &str,
     property: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<Vec<LoginModule>>, JaasError> {
-    let mut tokens = Tokens { rest: file.strip_prefix('\u{feff}').unwrap_or(file), line: 1 };
-    let mut found = None;
-    while let Some(token) = tokens.next()? {
-        let Token::Word(section) = token else { return Err(tokens.expected("the name of a section")) };
-        // The first counts, as in Java.
-        if section == name && found.is_none() {
-            found = Some(tokens.section(&|value| expand(&value, &property))?);
-        } else {
-            tokens.section(&Some)?;
-        }
-    }
-    Ok(found)
+    let file = file.strip_prefix('\u{feff}').unwrap_or(file);
+    let parse = |syntax| Parser { tokens: Tokens::new(file, syntax), property: &property }.file(name);
+    parse(Syntax::Java).or_else(|_| parse(Syntax::Lenient))?.transpose()
 }
 
 /// A value with properties in the place of their names; none where one is not set, or where nothing is left (`PropertyExpander`).
@@ -117,158 +119,106 @@ fn expand(value: &str, property: impl Fn(&str) -> Option<String>) -> Option<Stri
     (!text.is_empty() || value.is_empty()).then_some(text)
 }
 
-/// Makes the value of an option of what the file says.
-type Expand<'a> = dyn Fn(String) -> Option<String> + 'a;
+/// The modules of a section whose syntax is valid. The error is an unset property, which matters only if the section is used.
+type Section = Result<Vec<LoginModule>, JaasError>;
 
-#[derive(Debug, PartialEq, Eq)]
-enum Token {
-    /// A word, quoted or not.
-    Word(String),
-    /// One of `{ } ; =`.
-    Sign(char),
+struct Parser<'a> {
+    tokens: Tokens<'a>,
+    property: &'a dyn Fn(&str) -> Option<String>,
 }
 
-struct Tokens<'a> {
-    rest: &'a str,
-    line: usize,
-}
-
-impl Tokens<'_> {
-    const fn expected(&self, expected: &'static str) -> JaasError {
-        JaasError { line: self.line, expected }
+impl Parser<'_> {
+    /// Parses the whole file and returns the first section with this name.
+    fn file(mut self, wanted: &str) -> Result<Option<Section>, JaasError> {
+        let mut found = None;
+        while let Some(token) = self.tokens.next()? {
+            let name = match token {
+                Token::SingleQuoted(name) => Some(name),
+                // Java takes any token for the name of a section.
+                Token::Number | Token::Symbol(_) if self.tokens.syntax == Syntax::Java => None,
+                token => Some(self.name(Some(token), "the name of a section")?),
+            };
+            let section = self.section()?;
+            if name.as_deref() == Some(wanted) {
+                found.get_or_insert(section);
+            }
+        }
+        Ok(found)
     }
 
     /// `{ class flag name=value …; … };`
-    fn section(&mut self, expand: &Expand<'_>) -> Result<Vec<LoginModule>, JaasError> {
-        self.sign('{', "{ behind the name of a section")?;
-        let mut modules = Vec::new();
+    fn section(&mut self) -> Result<Section, JaasError> {
+        self.symbol('{', "{ behind the name of a section")?;
+        let (mut modules, mut unset) = (Vec::new(), None);
         loop {
-            match self.next()? {
-                Some(Token::Sign('}')) => break,
-                Some(Token::Word(class)) => modules.push(self.module(class, expand)?),
-                _ => return Err(self.expected("the class of a login module, or }")),
-            }
-        }
-        self.sign(';', "; behind the } of a section")?;
-        Ok(modules)
-    }
-
-    fn module(&mut self, class: String, expand: &Expand<'_>) -> Result<LoginModule, JaasError> {
-        const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
-        match self.next()? {
-            Some(Token::Word(flag)) if FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) => {}
-            _ => return Err(self.expected("required, requisite, sufficient or optional behind a class")),
-        }
-        let mut options = BTreeMap::new();
-        loop {
-            match self.next()? {
-                Some(Token::Sign(';')) => return Ok(LoginModule { class, options }),
-                Some(Token::Word(name)) => {
-                    self.sign('=', "= behind the name of an option")?;
-                    let Some(Token::Word(value)) = self.next()? else {
-                        return Err(self.expected("the value of an option"));
-                    };
-                    let unset =
-                        self.expected("a flag -DNAME=VALUE for each ${NAME} in the value of an option");
-                    options.insert(name, expand(value).ok_or(unset)?);
+            match self.tokens.next()? {
+                Some(Token::Symbol('}')) => break,
+                token => {
+                    let class = self.name(token, "the class of a login module, or }")?;
+                    modules.push(self.module(class, &mut unset)?);
                 }
-                _ => return Err(self.expected("an option, or ; behind the last one")),
             }
         }
+        self.symbol(';', "; behind the } of a section")?;
+        Ok(unset.map_or(Ok(modules), Err))
     }
 
-    fn sign(&mut self, sign: char, expected: &'static str) -> Result<(), JaasError> {
-        match self.next()? {
-            Some(Token::Sign(found)) if found == sign => Ok(()),
-            _ => Err(self.expected(expected)),
+    /// Records the first unset property in `unset`.
+    fn module(&mut self, class: String, unset: &mut Option<JaasError>) -> Result<LoginModule, JaasError> {
+        const FLAGS: [&str; 4] = ["REQUIRED", "REQUISITE", "SUFFICIENT", "OPTIONAL"];
+        const FLAG: &str = "required, requisite, sufficient or optional behind a class";
+        let token = self.tokens.next()?;
+        if !FLAGS.contains(&&*self.name(token, FLAG)?.to_uppercase()) {
+            return Err(self.tokens.expected(FLAG));
         }
-    }
-
-    fn next(&mut self) -> Result<Option<Token>, JaasError> {
-        self.skip_comments()?;
-        let mut chars = self.rest.chars();
-        let Some(first) = chars.next() else { return Ok(None) };
-        match first {
-            '{' | '}' | ';' | '=' => {
-                self.rest = chars.as_str();
-                Ok(Some(Token::Sign(first)))
-            }
-            '"' | '\'' => self.quoted(first).map(Some),
-            _ => {
-                let ends = |c: char| c.is_whitespace() || matches!(c, '{' | '}' | ';' | '=' | '"' | '\'');
-                let (word, rest) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
-                self.rest = rest;
-                Ok(Some(Token::Word(word.to_owned())))
-            }
-        }
-    }
-
-    fn skip_comments(&mut self) -> Result<(), JaasError> {
+        let mut module = LoginModule { class, options: BTreeMap::new(), truncated: Vec::new() };
         loop {
-            let text = self.rest.trim_start();
-            let end = if text.starts_with("//") {
-                text.find('\n').unwrap_or(text.len())
-            } else if let Some(comment) = text.strip_prefix("/*") {
-                let len = comment.find("*/").ok_or(self.expected("*/ at the end of a comment"))?;
-                2 + len + 2
-            } else {
-                self.skip_to(text);
-                return Ok(());
+            let name = match self.tokens.next()? {
+                Some(Token::Symbol(';')) => return Ok(module),
+                token => self.name(token, "an option, or ; behind the last one")?,
             };
-            self.skip_to(&text[end..]);
-        }
-    }
-
-    /// Goes on at `rest`, counting lines.
-    fn skip_to(&mut self, rest: &str) {
-        let (skipped, rest) = self.rest.split_at(self.rest.len() - rest.len());
-        self.line += skipped.matches('\n').count();
-        self.rest = rest;
-    }
-
-    /// A text between quotes, with the escapes of Java.
-    fn quoted(&mut self, quote: char) -> Result<Token, JaasError> {
-        let unended = self.expected("a closing quote on the same line");
-        let mut text = String::new();
-        let mut chars = self.rest[1..].chars();
-        loop {
-            match chars.next() {
-                Some(c) if c == quote => break,
-                None | Some('\n') => return Err(unended),
-                Some('\\') => match chars.next().ok_or(unended.clone())? {
-                    first @ '0'..='7' => text.push(octal(first, &mut chars)),
-                    'a' => text.push('\x07'),
-                    'b' => text.push('\x08'),
-                    'f' => text.push('\x0c'),
-                    'v' => text.push('\x0b'),
-                    'n' => text.push('\n'),
-                    't' => text.push('\t'),
-                    'r' => text.push('\r'),
-                    c => text.push(c),
-                },
-                Some(c) => text.push(c),
+            self.symbol('=', "= behind the name of an option")?;
+            let value = match self.tokens.next()? {
+                Some(Token::Word(value)) => {
+                    if self.tokens.at_single_slash() {
+                        module.truncated.push(name.clone());
+                    }
+                    value.to_owned()
+                }
+                Some(Token::Quoted(value)) => value,
+                _ => return Err(self.tokens.expected("the value of an option")),
+            };
+            if let Some(value) = expand(&value, self.property) {
+                module.options.insert(name, value);
+            } else {
+                let expected = "a flag -DNAME=VALUE for each ${NAME} in the value of an option";
+                unset.get_or_insert(self.tokens.expected(expected));
             }
         }
-        self.rest = chars.as_str();
-        Ok(Token::Word(text))
     }
-}
 
-/// The character of an escape from `\0` to `\377`, whose further digits are taken from `rest`.
-fn octal(first: char, rest: &mut Chars<'_>) -> char {
-    let mut code = first as u8 - b'0';
-    for _ in 0..if first <= '3' { 2 } else { 1 } {
-        let Some(digit @ '0'..='7') = rest.clone().next() else { break };
-        code = code * 8 + (digit as u8 - b'0');
-        rest.next();
+    fn name(&self, token: Option<Token<'_>>, expected: &'static str) -> Result<String, JaasError> {
+        match token {
+            // Text copied from a web page is often indented with no-break spaces, which Java makes part of the name.
+            Some(Token::Word(name)) => Ok(name.trim().to_owned()),
+            Some(Token::Quoted(name)) => Ok(name),
+            _ => Err(self.tokens.expected(expected)),
+        }
     }
-    code.into()
+
+    fn symbol(&mut self, symbol: char, expected: &'static str) -> Result<(), JaasError> {
+        match self.tokens.next()? {
+            Some(Token::Symbol(found)) if found == symbol => Ok(()),
+            _ => Err(self.tokens.expected(expected)),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use alloc::format;
+    use proptest::prelude::*;
 
     fn find_section(file: &str, name: &str) -> Result<Option<Vec<LoginModule>>, JaasError> {
         super::find_section(file, name, |name| match name {
@@ -290,10 +240,56 @@ QuorumServer { a.B required user_test="t"; };
 Server { c.D required; };
 "#;
 
+    fn password(options: &str) -> String {
+        let file = format!("Server {{ a.B required{options}; }};\x1a");
+        find_section(&file, "Server").unwrap().unwrap()[0].options["user_ann"].clone()
+    }
+
     #[test]
-    fn files_are_named_as_for_java() {
-        for value in ["/etc/jaas.conf", "=/etc/jaas.conf", "file:/etc/jaas.conf", "=file:///etc/jaas.conf"] {
-            assert_eq!(file_name(value), "/etc/jaas.conf");
+    fn a_comment_ends_an_unquoted_word() {
+        for options in [
+            "/* users */user_ann=pw",
+            " user_ann=pw// note\n",
+            " user_ann=pw//note\r",
+            " user_ann=pw/*note*/",
+            " user_ann=pw/note\n",
+            " user_ann=\"pw\r\n",
+            " user_ann=pw/*note*/ user_bob=123",
+        ] {
+            assert_eq!(password(options), "pw", "{options:?}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_a_single_slash_cuts_off_is_reported() {
+        let modules =
+            find_section("S { a.B required a=b/c\n d=e// f\n g=\"h\"/i\n; };", "S").unwrap().unwrap();
+        assert_eq!(modules[0].truncated, ["a"]);
+    }
+
+    #[test]
+    fn values_that_java_needs_quoted_are_accepted_without_quotes() {
+        for value in ["123", "/etc/zk.keytab", "zk/host@REALM", "a!b"] {
+            assert_eq!(password(&format!(" user_ann={value}")), value);
+        }
+        assert_eq!(password(" user_ann='a b'"), "a b");
+        assert_eq!(password("\n\u{a0}\u{a0}user_ann=pw"), "pw");
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_parsed_or_has_an_error_on_one_of_its_lines(
+            text in "(S \\{ a required )?([a1.é{};=/*\"'\\\\$ \r\n-]|\\};){0,20}",
+        ) {
+            if let Err(error) = find_section(&text, "S") {
+                prop_assert!((1..=1 + text.matches(['\r', '\n']).count()).contains(&error.line));
+            }
+        }
+
+        #[test]
+        fn a_quoted_value_is_unchanged(value in "[^$\r\n]{0,12}") {
+            let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
+            prop_assert_eq!(password(&format!(" user_ann=\"{escaped}\"")), value);
         }
     }
 
@@ -325,7 +321,7 @@ Server { c.D required; };
             ("Server { a.B required\n}", 2, "an option, or ; behind the last one"),
             ("Server { a.B required;", 1, "the class of a login module, or }"),
             ("Server { a.B required; }", 1, "; behind the } of a section"),
-            ("/* Server", 1, "*/ at the end of a comment"),
+            ("Server {\r\n\r/* a.B", 3, "*/ at the end of a comment"),
         ] {
             assert_eq!(find_section(file, "Server"), Err(JaasError { line, expected }), "{file}");
         }

@@ -1,11 +1,17 @@
 //! What principals of Kerberos are called in access control lists (`KerberosName`, `SaslServerCallbackHandler`).
 
+mod java_regex;
+mod replacement;
+
 use alloc::borrow::ToOwned;
+use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
-use regex::{Captures, Regex};
+
+use java_regex::JavaRegex;
+use replacement::Replacement;
 
 /// A principal, `name@REALM` or `name/host@REALM`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +47,15 @@ impl<'a> Principal<'a> {
     }
 }
 
+impl fmt::Display for Principal<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host {
+            Some(host) => write!(f, "{}/{host}@{}", self.name, self.realm),
+            None => write!(f, "{}@{}", self.name, self.realm),
+        }
+    }
+}
+
 /// How principals become names.
 #[derive(Clone, Debug)]
 pub struct PrincipalNames {
@@ -64,9 +79,9 @@ enum Rule {
         /// What is made of the parts.
         format: Vec<Piece>,
         /// Only if all of this is like that.
-        matches: Option<Regex>,
+        matches: Option<JavaRegex>,
         /// What is changed then.
-        change: Option<Change>,
+        change: Option<Box<Change>>,
     },
 }
 
@@ -81,9 +96,8 @@ enum Piece {
 /// `s/from/to/g`
 #[derive(Clone, Debug)]
 struct Change {
-    from: Regex,
-    /// `$0` is what was found, `$1` and so on are its groups.
-    to: Vec<Piece>,
+    from: JavaRegex,
+    to: Replacement,
     is_repeated: bool,
 }
 
@@ -116,12 +130,12 @@ impl PrincipalNames {
         removes_realm: bool,
     ) -> Result<Self, RuleError> {
         let mut read = Vec::new();
-        let mut rest = rules.trim_start();
+        let mut rest = rules.trim_start_matches(is_blank);
         while !rest.is_empty() {
             let wrong = |why| RuleError { rule: rest.trim_end().to_owned(), why };
             let (rule, behind) = Rule::parse(rest).map_err(wrong)?;
             read.push(rule);
-            rest = behind.trim_start();
+            rest = behind.trim_start_matches(is_blank);
         }
         Ok(Self { rules: read, default_realm: default_realm.into(), removes_host, removes_realm })
     }
@@ -129,10 +143,11 @@ impl PrincipalNames {
     /// What a principal is called: by its whole name, if no rule has a plain one for it.
     ///
     /// # Errors
-    /// It is no principal that access control lists could name; the text tells.
+    /// The principal has too many parts, or a rule fails on it. The login must then be refused.
     pub fn name_of(&self, principal: &str) -> Result<String, String> {
         let parts = Principal::parse(principal).ok_or("it has more than a name, a host and a realm")?;
-        let short = self.rules.iter().find_map(|rule| rule.apply(&parts, &self.default_realm));
+        let short = self.rules.iter().find_map(|rule| rule.apply(&parts, &self.default_realm).transpose());
+        let short = short.transpose().map_err(|why| format!("a rule of security.auth_to_local {why}"))?;
         let Some(mut name) = short.filter(|name| !name.contains(['/', '@'])) else {
             return Ok(principal.to_owned());
         };
@@ -156,11 +171,11 @@ impl Rule {
         let (made, mut behind) = rule.split_once(']').ok_or("has no ]")?;
         let (parts, format) = made.split_once(':').ok_or("has no : between its [ and ]")?;
         let parts = parts.parse().map_err(|_| "does not begin with the number of parts")?;
-        let regex = |text: &str| Regex::new(text).map_err(|_| format!("has no regular expression in {text}"));
+        let invalid = |pattern: &str, why| format!("has an unusable regular expression, {pattern}: {why}");
         let mut matches = None;
         if let Some(rest) = behind.strip_prefix('(') {
             let (pattern, rest) = rest.split_once(')').ok_or("has no )")?;
-            matches = Some(regex(&format!("^(?:{pattern})$"))?);
+            matches = Some(JavaRegex::anchored(pattern).map_err(|why| invalid(pattern, why))?);
             behind = rest;
         }
         let mut change = None;
@@ -170,56 +185,59 @@ impl Rule {
                 return Err("does not end its s/from/to/".to_owned());
             };
             let is_repeated = rest.starts_with('g');
-            change = Some(Change { from: regex(from)?, to: pieces(to, true)?, is_repeated });
+            let from = JavaRegex::new(from).map_err(|why| invalid(from, why))?;
+            let to = Replacement::parse(to, &from)?;
+            change = Some(Box::new(Change { from, to, is_repeated }));
             behind = rest.strip_prefix('g').unwrap_or(rest);
         }
-        Ok((Self::Made { parts, format: pieces(format, false)?, matches, change }, behind))
+        Ok((Self::Made { parts, format: pieces(format)?, matches, change }, behind))
     }
 
-    /// What becomes of a principal; none when the rule does not apply.
-    fn apply(&self, principal: &Principal<'_>, default_realm: &str) -> Option<String> {
+    /// The short name of a principal, or `None` if the rule does not apply. An error continues "a rule".
+    fn apply(&self, principal: &Principal<'_>, default_realm: &str) -> Result<Option<String>, String> {
         let Self::Made { parts, format, matches, change } = self else {
-            return (principal.realm == default_realm).then(|| principal.name.to_owned());
+            return Ok((principal.realm == default_realm).then(|| principal.name.to_owned()));
         };
         if *parts != if principal.host.is_some() { 2 } else { 1 } {
-            return None;
+            return Ok(None);
         }
         let mut made = String::new();
         for piece in format {
-            made.push_str(match piece {
-                Piece::Text(text) => text,
-                Piece::Part(number) => principal.part(*number)?,
-            });
-        }
-        if matches.as_ref().is_some_and(|pattern| !pattern.is_match(&made)) {
-            return None;
-        }
-        Some(match change {
-            None => made,
-            Some(Change { from, to, is_repeated }) => {
-                let limit = if *is_repeated { 0 } else { 1 };
-                from.replacen(&made, limit, |found: &Captures<'_>| expand(to, found)).into_owned()
+            match piece {
+                Piece::Text(text) => made.push_str(text),
+                Piece::Part(number) => match principal.part(*number) {
+                    Some(part) => made.push_str(part),
+                    // ZooKeeper fails the login if the number is one too large, and otherwise keeps the whole principal.
+                    None if *number == parts + 1 => {
+                        return Err(format!("uses ${number}, which this principal lacks"));
+                    }
+                    None => return Ok(Some(principal.to_string())),
+                },
             }
-        })
+        }
+        if let Some(pattern) = matches
+            && pattern.captures_at(&made, 0)?.is_none()
+        {
+            return Ok(None);
+        }
+        match change {
+            Some(change) => change.to.apply(&change.from, &made, change.is_repeated).map(Some),
+            None => Ok(Some(made)),
+        }
     }
 }
 
-fn expand(pieces: &[Piece], found: &Captures<'_>) -> String {
-    let text = |piece: &Piece| match piece {
-        Piece::Text(text) => text.clone(),
-        Piece::Part(number) => found.get(*number).map_or_else(String::new, |group| group.as_str().to_owned()),
-    };
-    pieces.iter().map(text).collect()
+fn is_blank(c: char) -> bool {
+    c <= ' ' || c.is_whitespace()
 }
 
-/// Reads text with `$0`, `$1` and so on in it. `escapes` says whether a backslash takes the next character as it is.
-fn pieces(text: &str, escapes: bool) -> Result<Vec<Piece>, String> {
+/// Parses text with `$0`, `$1` and so on in it.
+fn pieces(text: &str) -> Result<Vec<Piece>, String> {
     let mut pieces = Vec::new();
     let mut plain = String::new();
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
         match c {
-            '\\' if escapes => plain.push(chars.next().ok_or("ends with a backslash")?),
             '$' => {
                 let mut digits = String::new();
                 while let Some(digit) = chars.next_if(char::is_ascii_digit) {
@@ -265,6 +283,33 @@ mod tests {
     }
 
     #[test]
+    fn rules_use_javas_regular_expressions() {
+        for (rules, principal, expected) in [
+            (r"RULE:[2:$1@$0](.*@\QA.B\E$)s/@\QA.B\E$//DEFAULT", "app/host@A.B", Some("app")),
+            (r"RULE:[2:$1@$0](.*@\QA.B\E$)s/@\QA.B\E$//DEFAULT", "app/host@AxB", Some("app/host@AxB")),
+            (r"RULE:[1:$1]s/(?<=a)(?<x>.)\1(?!b)/${x}/", "anna@A", Some("ana")),
+            (r"RULE:[1:$1](a*+a)", "aa@A", Some("aa@A")),
+            (r"RULE:[1:$1]s/(a)/$10/", "a@A", Some("a0")),
+            (r"RULE:[1:$1]s/.*/x/g", "a@A", Some("xx")),
+            // Java's classes and case folding are ASCII, so a lookalike does not get another user's name.
+            (r"RULE:[1:$1]s/(?i)kafka/admin/", "\u{212a}afka@A", Some("\u{212a}afka")),
+            (r"RULE:[1:$1]s/\d//", "ann٣@A", Some("ann٣")),
+            (r"RULE:[1:$1]s/a/$1/", "a@A", None),
+            (r"RULE:[1:$2]DEFAULT", "ann@HOME", None),
+            (r"RULE:[1:$3]DEFAULT", "ann@HOME", Some("ann@HOME")),
+        ] {
+            assert_eq!(name(rules, principal).as_deref(), expected, "{rules} {principal}");
+        }
+    }
+
+    #[test]
+    fn too_much_backtracking_refuses_the_login_instead_of_trying_the_next_rule() {
+        let names = PrincipalNames::new(r"RULE:[1:$1]s/(a|aa)+\1(?=b)//DEFAULT", "HOME", true, true).unwrap();
+        let error = names.name_of(&format!("{}@HOME", "a".repeat(80))).unwrap_err();
+        assert!(error.contains("simplify"), "{error}");
+    }
+
+    #[test]
     fn hosts_and_realms_stay_unless_removed() {
         let name = |host, realm, principal| {
             PrincipalNames::new("DEFAULT", "HOME", host, realm).unwrap().name_of(principal).unwrap()
@@ -283,7 +328,7 @@ mod tests {
             ("RULE:[$1]", "has no : between its [ and ]"),
             ("RULE:[x:$1]", "does not begin with the number of parts"),
             ("RULE:[1:$1](a", "has no )"),
-            ("RULE:[1:$1](*)", "has no regular expression in ^(?:*)$"),
+            ("RULE:[1:$1](*)", "has an unusable regular expression, *: * has nothing to repeat"),
             ("RULE:[1:$1]s/a/b", "does not end its s/from/to/"),
             ("RULE:[1:$x]", "has a $ without a number"),
         ] {

@@ -1,11 +1,11 @@
 //! The JAAS file of Java clients.
 
 use crate::sasl::{DigestMd5, Kerberos, SaslMechanism};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, fs, io};
 use thiserror::Error;
-use zabra_auth::sasl::jaas::{JaasError, LoginModule, file_name, find_section};
+use zabra_auth::sasl::jaas::{JaasError, LoginModule, find_section, locate};
 use zabra_gssapi::Tickets;
 
 /// The section of clients, unless `zookeeper.sasl.clientconfig` names another.
@@ -59,21 +59,21 @@ pub fn from_properties(
     let Some(file) = value("java.security.auth.login.config").filter(|_| !is_off) else {
         return Ok(None);
     };
-    let file = PathBuf::from(file_name(&file));
+    let property = |name: &str| value(name).or_else(|| property_of_user(name));
+    let file = PathBuf::from(locate(&file, property, |path| Path::new(path).exists()));
     let named = value("zookeeper.sasl.clientconfig");
     let section = named.clone().unwrap_or_else(|| SECTION.to_owned());
     let bytes = match fs::read(&file) {
         Ok(bytes) => bytes,
         Err(source) => return Err(LoginConfigError::Read { file, source }),
     };
-    let property = |name: &str| value(name).or_else(|| property_of_user(name));
     let modules = match find_section(&String::from_utf8_lossy(&bytes), &section, property) {
         Ok(modules) => modules,
         Err(source) => return Err(LoginConfigError::Malformed { file, source }),
     };
     let missing =
         |missing| LoginConfigError::Missing { file: file.clone(), section: section.clone(), missing };
-    let Some(modules) = modules else {
+    let Some(modules) = modules.filter(|modules| !modules.is_empty()) else {
         // A file may be for servers only.
         return if named.is_some() { Err(missing("a login module")) } else { Ok(None) };
     };

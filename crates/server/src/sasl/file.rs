@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use zabra_auth::sasl::jaas::{LoginModule, find_section};
+use tracing::warn;
+use zabra_auth::sasl::jaas::{LoginModule, find_section, locate};
 use zabra_tls::Secret;
 
 use super::SaslError;
@@ -23,11 +24,14 @@ pub(crate) struct JaasFile {
 impl JaasFile {
     /// The file that a configuration names, if it names one.
     pub(crate) fn of(config: &Config) -> Option<Self> {
-        let path = config.access.sasl.login_config.clone()?;
+        let name = config.access.sasl.login_config.as_ref()?.to_string_lossy();
         let of_java = environment::list().into_iter().map(|(name, value)| (name.to_owned(), value));
         let shown = of_java.chain(config.system_properties.clone());
         let shown = shown.map(|(name, value)| (name, Secret::new(value)));
-        Some(Self { path, properties: shown.chain(config.secret_flags.clone()).collect() })
+        let properties: BTreeMap<_, _> = shown.chain(config.secret_flags.clone()).collect();
+        let property = |name: &str| properties.get(name).map(|value| value.expose().to_owned());
+        let path = locate(&name, property, |path| Path::new(path).exists()).into();
+        Some(Self { path, properties })
     }
 
     /// A file whose values name no properties, for tests.
@@ -42,8 +46,15 @@ impl JaasFile {
     /// The file cannot be read or understood.
     pub(super) fn section(&self, name: &str) -> Result<Option<Vec<LoginModule>>, SaslError> {
         let property = |name: &str| self.properties.get(name).map(|value| value.expose().to_owned());
-        find_section(&self.text()?, name, property)
-            .map_err(|source| SaslError::Malformed { file: self.path.clone(), source })
+        let modules = find_section(&self.text()?, name, property)
+            .map_err(|source| SaslError::Malformed { file: self.path.clone(), source })?;
+        for option in modules.iter().flatten().flat_map(|module| &module.truncated) {
+            warn!(
+                file = %self.path.display(), section = name, option,
+                "a value in the JAAS file ends at a /, where Java starts a comment; put the value in double quotes"
+            );
+        }
+        Ok(modules)
     }
 
     /// Takes out of `properties` those that the file names, as they may be passwords. Where the file cannot be read, only

@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use zabra_auth::sasl::jaas::file_name;
-
 use super::Parse::{Bool, Family, List, Long, Only, Special, Text};
 use super::{Class, Key, Wrong, java};
 use crate::config::draft::{Draft, millis};
@@ -116,7 +114,7 @@ pub(super) static KEYS: &[Key] = &[
         .about("The section of this server in the JAAS file."),
     Key::new(
         "java.security.auth.login.config",
-        Text(|d, path| d.config.access.sasl.login_config = Some(PathBuf::from(file_name(path)))),
+        Text(|d, path| d.config.access.sasl.login_config = Some(PathBuf::from(path))),
     )
     .bare()
     .default("none")

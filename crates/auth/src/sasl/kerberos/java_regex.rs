@@ -1,0 +1,140 @@
+//! Regular expressions in the syntax of `java.util.regex.Pattern`, run by `fancy-regex`.
+//!
+//! The two dialects give different meanings to the same text (`\d`, `(?i)`, `$`, `\<`, `[[:alpha:]]`), and the result decides
+//! which user a client is. So no text is passed through: the pattern is parsed, and every character set is written out.
+
+mod escape;
+mod sets;
+mod translate;
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use fancy_regex::{Captures, Regex, RegexBuilder};
+
+use translate::Translator;
+
+/// Bounds the time that one principal can take. Ordinary rules need a few hundred steps.
+const BACKTRACK_LIMIT: usize = 100_000;
+
+#[derive(Clone, Debug)]
+pub(super) struct JavaRegex {
+    regex: Regex,
+    /// The names of the capturing groups, from group 1 on.
+    groups: Vec<Option<String>>,
+}
+
+impl JavaRegex {
+    /// A pattern that matches anywhere in a text.
+    pub(super) fn new(pattern: &str) -> Result<Self, String> {
+        Self::between("", pattern, "")
+    }
+
+    /// A pattern that matches only a whole text, like `Matcher.matches`.
+    pub(super) fn anchored(pattern: &str) -> Result<Self, String> {
+        Self::between(r"\A", pattern, r"\z")
+    }
+
+    fn between(start: &str, pattern: &str, end: &str) -> Result<Self, String> {
+        let (translated, groups) = Translator::translate(pattern)?;
+        let regex = RegexBuilder::new(&format!("{start}(?:{translated}){end}"))
+            .backtrack_limit(BACKTRACK_LIMIT)
+            .backref_fold(Some(|c| c.to_ascii_lowercase()))
+            // The optimizer rewrites nested repetitions, which can change what groups capture.
+            .optimize(false)
+            .build()
+            .map_err(|error| unsupported(&format!("a pattern of this form or size ({error})")))?;
+        Ok(Self { regex, groups })
+    }
+
+    pub(super) const fn group_count(&self) -> usize {
+        self.groups.len()
+    }
+
+    pub(super) fn group_named(&self, name: &str) -> Option<usize> {
+        Some(1 + self.groups.iter().position(|group| group.as_deref() == Some(name))?)
+    }
+
+    /// The first match that starts at the byte `from` or later. An error continues "a rule".
+    pub(super) fn captures_at<'t>(
+        &self,
+        text: &'t str,
+        from: usize,
+    ) -> Result<Option<Captures<'t, str>>, String> {
+        let found = self.regex.captures_from_pos(text, from);
+        found.map_err(|_| "needs too much backtracking for this principal; simplify its pattern".to_string())
+    }
+}
+
+/// The error for something that is valid in Java.
+fn unsupported(construct: &str) -> String {
+    format!("{construct} is not supported")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn matches(pattern: &str, text: &str) -> bool {
+        JavaRegex::anchored(pattern).unwrap().captures_at(text, 0).unwrap().is_some()
+    }
+
+    #[test]
+    fn constructs_have_javas_meaning() {
+        for (pattern, accepted, rejected) in [
+            (r"\<a\>", "<a>", "a"),
+            ("[[:alpha:]]", ":", "b"),
+            ("[a-z&&[^b]]", "a", "b"),
+            ("[^a[b]]", "c", "b"),
+            ("[]~~]", "~", "a"),
+            (r"\w\p{Alpha}", "aa", "aé"),
+            (r"(?U)\w", "é", "-"),
+            ("(?i)é", "é", "É"),
+            ("(?iu)é", "É", "e"),
+            ("(?i:a)b", "Ab", "AB"),
+            ("(?x) a b # c", "ab", "a b"),
+            (r"\0101\x42\u0043\cA\uD83D\uDE00", "ABC\x01😀", "ABC"),
+            (r"a\Q.*", "a.*", "ab"),
+            (".", "a", "\r"),
+        ] {
+            assert!(matches(pattern, accepted) && !matches(pattern, rejected), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn constructs_without_a_translation_are_refused() {
+        let deep = "(".repeat(10_000);
+        for pattern in [
+            r"\G",
+            r"\X",
+            r"\N{DIGIT ONE}",
+            r"\p{InGreek}",
+            "(?c)a",
+            "(a*)*",
+            r"\1(a)",
+            "[a&&]",
+            "(?<=a*)",
+            &deep,
+        ] {
+            assert!(JavaRegex::new(pattern).unwrap_err().contains("is not supported"), "{pattern}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn quoted_text_matches_itself(text in "[^E]{0,8}") {
+            let pattern = format!(r"\Q{text}\E");
+            prop_assert!(matches(&pattern, &text));
+        }
+
+        #[test]
+        fn no_pattern_panics(pattern in r"[\[\](){}\\|&^$?*+<>=!:,.a1éxupkQE -]{0,12}", text in "[a1é]{0,4}") {
+            if let Ok(regex) = JavaRegex::new(&pattern) {
+                prop_assert!(regex.captures_at(&text, 0).is_ok());
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Sets of characters, as Java defines them.
+
+use alloc::format;
+use alloc::string::String;
+
+use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
+
+use super::translate::Flags;
+use super::unsupported;
+
+/// The POSIX classes: the name, the set in ASCII, and the set with the flag `U`.
+const POSIX: [(&str, &str, &str); 13] = [
+    ("Lower", "a-z", r"\p{Lowercase}"),
+    ("Upper", "A-Z", r"\p{Uppercase}"),
+    ("ASCII", "[:ascii:]", "[:ascii:]"),
+    ("Alpha", "[:alpha:]", r"\p{Alphabetic}"),
+    ("Digit", "0-9", r"\d"),
+    ("Alnum", "[:alnum:]", r"\p{Alphabetic}\d"),
+    ("Punct", "[:punct:]", r"\pP"),
+    ("Graph", "[:graph:]", r"^\s\p{Cc}\p{Cn}"),
+    ("Print", "[:print:]", r"^\p{Zl}\p{Zp}\p{Cc}\p{Cn}"),
+    ("Blank", "[:blank:]", r"\t\p{Zs}"),
+    ("Cntrl", "[:cntrl:]", r"\p{Cc}"),
+    ("XDigit", "[:xdigit:]", r"\d\p{Hex_Digit}"),
+    ("Space", "[:space:]", r"\s"),
+];
+
+/// The characters from `first` to `last`, with their other cases if the flags say so.
+pub(super) fn range(first: char, last: char, flags: Flags) -> ClassUnicode {
+    let mut set = ClassUnicode::new([ClassUnicodeRange::new(first, last)]);
+    if flags.ignore_case && flags.unicode_case {
+        set.case_fold_simple();
+    } else if flags.ignore_case {
+        let letters = ('A'..='Z').chain('a'..='z').filter(|letter| (first..=last).contains(letter));
+        for letter in letters.flat_map(|letter| [letter.to_ascii_lowercase(), letter.to_ascii_uppercase()]) {
+            set.push(ClassUnicodeRange::new(letter, letter));
+        }
+    }
+    set
+}
+
+/// The set of `\d`, `\h`, `\s`, `\v` or `\w`, or its complement for an upper-case letter.
+pub(super) fn predefined(letter: char, flags: Flags) -> Option<ClassUnicode> {
+    let mut set = parse(match (letter.to_ascii_lowercase(), flags.unicode_classes) {
+        ('d', false) => "0-9",
+        ('d', true) => r"\d",
+        ('s', false) => "[:space:]",
+        ('s', true) => r"\s",
+        ('w', false) => "[:word:]",
+        ('w', true) => r"\w",
+        ('h', _) => r"\t\p{Zs}\x{180e}",
+        ('v', _) => r"\n-\r\x{85}\x{2028}\x{2029}",
+        _ => return None,
+    })?;
+    if letter.is_ascii_uppercase() {
+        set.negate();
+    }
+    Some(set)
+}
+
+/// The set of `\p{name}`.
+pub(super) fn property(name: &str, flags: Flags) -> Result<ClassUnicode, String> {
+    let unicode_name = name.strip_prefix("Is").unwrap_or(name);
+    let is_unicode = flags.unicode_classes || unicode_name != name;
+    let posix = POSIX.iter().find(|(posix, ..)| posix.eq_ignore_ascii_case(unicode_name));
+    let items = match (posix, name) {
+        (Some((.., unicode)), _) if is_unicode => (*unicode).into(),
+        (Some((_, ascii, _)), _) => (*ascii).into(),
+        (_, "javaLowerCase") => r"\p{Lowercase}".into(),
+        (_, "javaUpperCase") => r"\p{Uppercase}".into(),
+        (_, "javaDigit") => r"\d".into(),
+        (_, "javaLetter") => r"\pL".into(),
+        (_, "javaLetterOrDigit" | "LD") => r"\pL\d".into(),
+        _ if name.chars().all(|c| c.is_ascii_alphanumeric() || "_=".contains(c)) => {
+            format!(r"\p{{{unicode_name}}}")
+        }
+        _ => return Err(format!("{name} is not the name of a character property")),
+    };
+    let set = parse(&items).ok_or_else(|| unsupported(&format!("the character property {name}")))?;
+    if flags.ignore_case {
+        // Java widens each property that stands for one letter case to all cases.
+        for cases in [
+            &["a-z", "A-Z"][..],
+            &[r"\p{Ll}", r"\p{Lu}", r"\p{Lt}"],
+            &[r"\p{Lowercase}", r"\p{Uppercase}", r"\p{Lt}"],
+        ] {
+            if cases.iter().any(|case| parse(case).as_ref() == Some(&set)) {
+                return Ok(parse(&cases.concat()).unwrap_or(set));
+            }
+        }
+    }
+    Ok(set)
+}
+
+/// Parses the inside of a class in the syntax of the `regex` crate.
+fn parse(items: &str) -> Option<ClassUnicode> {
+    match regex_syntax::parse(&format!("[{items}]")).ok()?.into_kind() {
+        HirKind::Class(Class::Unicode(set)) => Some(set),
+        HirKind::Literal(literal) => {
+            let c = str::from_utf8(&literal.0).ok()?.chars().next()?;
+            Some(ClassUnicode::new([ClassUnicodeRange::new(c, c)]))
+        }
+        _ => None,
+    }
+}
+
+/// Writes a set in the syntax of `fancy-regex`.
+pub(super) fn write(set: &ClassUnicode) -> String {
+    let range = |range: &ClassUnicodeRange| {
+        format!(r"\x{{{:x}}}-\x{{{:x}}}", u32::from(range.start()), u32::from(range.end()))
+    };
+    match set.ranges() {
+        [] => r"[^\x{0}-\x{10ffff}]".into(),
+        ranges => format!("[{}]", ranges.iter().map(range).collect::<String>()),
+    }
+}

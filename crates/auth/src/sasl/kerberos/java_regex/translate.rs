@@ -1,0 +1,432 @@
+//! Parses a Java pattern and writes the equivalent for `fancy-regex`.
+
+use alloc::borrow::ToOwned;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use regex_syntax::hir::ClassUnicode;
+
+use super::{escape, sets, unsupported};
+
+/// How deeply groups and classes may nest. This bounds the recursion.
+const DEPTH_MAX: usize = 20;
+
+/// The flags that `(?i)` and its like set. None of them is passed on to `fancy-regex`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Flags {
+    pub(super) ignore_case: bool,
+    pub(super) unicode_case: bool,
+    pub(super) unicode_classes: bool,
+    multiline: bool,
+    dot_all: bool,
+    unix_lines: bool,
+    comments: bool,
+}
+
+/// A translated part of the pattern.
+struct Fragment {
+    text: String,
+    can_be_empty: bool,
+    is_always_empty: bool,
+}
+
+impl Fragment {
+    fn zero_width(text: impl Into<String>) -> Self {
+        Self { text: text.into(), can_be_empty: true, is_always_empty: true }
+    }
+
+    fn consuming(text: impl Into<String>) -> Self {
+        Self { text: text.into(), can_be_empty: false, is_always_empty: false }
+    }
+
+    fn set(set: &ClassUnicode) -> Self {
+        Self::consuming(sets::write(set))
+    }
+}
+
+/// An escape that is allowed both inside and outside a class.
+enum Item {
+    Char(char),
+    Set(ClassUnicode),
+}
+
+pub(super) struct Translator<'a> {
+    rest: &'a str,
+    flags: Flags,
+    depth: usize,
+    in_lookbehind: bool,
+    /// The names of the capturing groups so far.
+    groups: Vec<Option<String>>,
+    /// The groups that a backreference may name, with whether each can be empty.
+    closed: Vec<(usize, bool)>,
+}
+
+impl Translator<'_> {
+    /// Returns the translation and the names of its capturing groups, from group 1 on.
+    pub(super) fn translate(pattern: &str) -> Result<(String, Vec<Option<String>>), String> {
+        let pattern = escape::remove_quoting(pattern);
+        let mut translator = Translator {
+            rest: &pattern,
+            flags: Flags::default(),
+            depth: 0,
+            in_lookbehind: false,
+            groups: Vec::new(),
+            closed: Vec::new(),
+        };
+        let whole = translator.alternatives()?;
+        if translator.rest.is_empty() {
+            Ok((whole.text, translator.groups))
+        } else {
+            Err("a ) has no (".into())
+        }
+    }
+
+    /// The next character, after the blanks and comments that the flag `x` allows.
+    fn peek(&mut self) -> Option<char> {
+        while self.flags.comments {
+            self.rest = self.rest.trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']);
+            if !self.rest.starts_with('#') {
+                break;
+            }
+            self.rest = self.rest.trim_start_matches(|c| c != '\n' && c != '\r');
+        }
+        self.rest.chars().next()
+    }
+
+    fn next_char(&mut self) -> Option<char> {
+        let mut chars = self.rest.chars();
+        let next = chars.next();
+        self.rest = chars.as_str();
+        next
+    }
+
+    fn eat(&mut self, prefix: &str) -> bool {
+        self.peek();
+        escape::eat(&mut self.rest, prefix)
+    }
+
+    fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, String>) -> Result<T, String> {
+        if self.depth == DEPTH_MAX {
+            return Err(unsupported(&format!("nesting deeper than {DEPTH_MAX} levels")));
+        }
+        self.depth += 1;
+        let result = parse(self);
+        self.depth -= 1;
+        result
+    }
+
+    fn alternatives(&mut self) -> Result<Fragment, String> {
+        let mut all = self.sequence()?;
+        while self.eat("|") {
+            let next = self.sequence()?;
+            all.text.extend(["|", &next.text]);
+            all.can_be_empty |= next.can_be_empty;
+            all.is_always_empty &= next.is_always_empty;
+        }
+        Ok(all)
+    }
+
+    fn sequence(&mut self) -> Result<Fragment, String> {
+        let mut all = Fragment::zero_width("");
+        while let Some(first) = self.peek().filter(|c| !matches!(c, '|' | ')')) {
+            let Some(atom) = self.atom(first)? else { continue };
+            let next = self.repetition(atom)?;
+            all.text.push_str(&next.text);
+            all.can_be_empty &= next.can_be_empty;
+            all.is_always_empty &= next.is_always_empty;
+        }
+        Ok(all)
+    }
+
+    /// Returns `None` for a group that only sets flags.
+    fn atom(&mut self, first: char) -> Result<Option<Fragment>, String> {
+        // Java applies a count without an operand to the empty string.
+        if first == '{' {
+            return Ok(Some(Fragment::zero_width("")));
+        }
+        self.next_char();
+        let Flags { multiline, dot_all, unix_lines, .. } = self.flags;
+        Ok(Some(match first {
+            '(' => return self.nested(Self::group),
+            '[' => Fragment::set(&self.nested(Self::class)?),
+            '\\' => self.escape()?,
+            '*' | '+' | '?' => return Err(format!("{first} has nothing to repeat")),
+            '.' if dot_all => Fragment::consuming("(?s:.)"),
+            '.' if unix_lines => Fragment::consuming(r"[^\n]"),
+            '.' => Fragment::consuming(r"[^\n\r\x{85}\x{2028}\x{2029}]"),
+            '^' if !multiline => Fragment::zero_width(r"\A"),
+            '^' if unix_lines => Fragment::zero_width(r"(?:\A|(?<=\n))(?!\z)"),
+            '^' => Fragment::zero_width(r"(?:\A|(?<=[\n\x{85}\x{2028}\x{2029}])|(?<=\r)(?!\n))(?!\z)"),
+            '$' => self.line_end(multiline),
+            c => Fragment::set(&sets::range(c, c, self.flags)),
+        }))
+    }
+
+    /// The end of the text, or the position before a line terminator: any with `multiline`, otherwise only a final one.
+    fn line_end(&self, multiline: bool) -> Fragment {
+        let terminator =
+            if self.flags.unix_lines { r"\n" } else { r"(?:\r\n|[\r\x{85}\x{2028}\x{2029}]|(?<!\r)\n)" };
+        let end = if multiline { "" } else { r"\z" };
+        Fragment::zero_width(format!(r"(?=\z|{terminator}{end})"))
+    }
+
+    fn repetition(&mut self, atom: Fragment) -> Result<Fragment, String> {
+        let (min, max) = if self.eat("?") {
+            (0, Some(1))
+        } else if self.eat("*") {
+            (0, None)
+        } else if self.eat("+") {
+            (1, None)
+        } else if self.eat("{") {
+            self.count().ok_or("a { does not start a count such as {2} or {2,5}")?
+        } else {
+            return Ok(atom);
+        };
+        let is_lazy = self.eat("?");
+        let is_possessive = !is_lazy && self.eat("+");
+        // Java miscalculates the length of such a lookbehind, so its result cannot be reproduced.
+        if self.in_lookbehind && max.is_none() {
+            return Err(unsupported("a lookbehind without a maximum length"));
+        }
+        // Engines disagree about iterations that consume nothing.
+        if atom.can_be_empty && max != Some(1) && !atom.text.is_empty() {
+            return Err(unsupported("repeating something that can match the empty string"));
+        }
+        let operand = &atom.text;
+        let text = if atom.is_always_empty {
+            // `fancy-regex` does not allow a quantifier here.
+            match (min, is_lazy) {
+                (0, false) => format!("(?:{operand}|)"),
+                (0, true) => format!("(?:|{operand})"),
+                _ => operand.clone(),
+            }
+        } else if max == Some(0) {
+            // `{0}` would remove the groups of the operand and change the numbers of later ones.
+            format!("(?:|{}{operand})", sets::write(&ClassUnicode::empty()))
+        } else {
+            let max = max.map_or_else(String::new, |max| format!("{max}"));
+            format!("{operand}{{{min},{max}}}{}", if is_lazy { "?" } else { "" })
+        };
+        Ok(Fragment {
+            text: if is_possessive { format!("(?>{text})") } else { text },
+            can_be_empty: atom.can_be_empty || min == 0,
+            is_always_empty: atom.is_always_empty || max == Some(0),
+        })
+    }
+
+    /// The rest of `{n}`, `{n,}` or `{n,m}`.
+    fn count(&mut self) -> Option<(u32, Option<u32>)> {
+        let min = escape::number(&mut self.rest, 10, 1, usize::MAX)?;
+        let max = if !self.eat(",") {
+            Some(min)
+        } else if self.peek() == Some('}') {
+            None
+        } else {
+            Some(escape::number(&mut self.rest, 10, 1, usize::MAX).filter(|max| *max >= min)?)
+        };
+        self.eat("}").then_some((min, max))
+    }
+
+    /// The rest of a group, after its `(`.
+    fn group(&mut self) -> Result<Option<Fragment>, String> {
+        let outer_flags = self.flags;
+        let lookaround = ["?=", "?!", "?<=", "?<!"].into_iter().find(|kind| self.eat(kind));
+        let kind = if let Some(kind) = lookaround {
+            kind
+        } else if self.eat("?>") {
+            "?>"
+        } else if self.eat("?<") || self.eat("?P<") {
+            let name = Some(self.group_name()?);
+            if self.groups.contains(&name) {
+                return Err("two groups have the same name".into());
+            }
+            self.groups.push(name);
+            ""
+        } else if self.eat("?") {
+            self.read_flags()?;
+            if self.eat(")") {
+                return Ok(None);
+            } else if !self.eat(":") {
+                return Err("(? is followed by an unknown flag or group type".into());
+            }
+            "?:"
+        } else {
+            self.groups.push(None);
+            ""
+        };
+        let number = self.groups.len();
+        let was_in_lookbehind = self.in_lookbehind;
+        self.in_lookbehind |= kind.starts_with("?<");
+        let inner = self.alternatives()?;
+        self.in_lookbehind = was_in_lookbehind;
+        if !self.eat(")") {
+            return Err("a ( has no )".into());
+        }
+        self.flags = outer_flags;
+        if kind.is_empty() {
+            self.closed.push((number, inner.can_be_empty));
+        }
+        let text = format!("({kind}{})", inner.text);
+        Ok(Some(if lookaround.is_some() { Fragment::zero_width(text) } else { Fragment { text, ..inner } }))
+    }
+
+    /// The rest of `<name>`.
+    fn group_name(&mut self) -> Result<String, String> {
+        let is_valid = |name: &str| {
+            name.starts_with(|c: char| c.is_ascii_alphabetic())
+                && name.chars().all(|c| c.is_ascii_alphanumeric())
+        };
+        let split = self.rest.split_once('>').filter(|(name, _)| is_valid(name));
+        let (name, rest) = split.ok_or("a group name must be a letter followed by letters and digits")?;
+        self.rest = rest;
+        Ok(name.to_owned())
+    }
+
+    fn read_flags(&mut self) -> Result<(), String> {
+        let mut on = true;
+        loop {
+            match self.peek() {
+                Some('-') if on => on = false,
+                Some('i') => self.flags.ignore_case = on,
+                Some('u') => self.flags.unicode_case = on,
+                Some('U') => (self.flags.unicode_case, self.flags.unicode_classes) = (on, on),
+                Some('m') => self.flags.multiline = on,
+                Some('s') => self.flags.dot_all = on,
+                Some('d') => self.flags.unix_lines = on,
+                Some('x') => self.flags.comments = on,
+                Some('c') => return Err(unsupported("the flag c")),
+                _ => return Ok(()),
+            }
+            self.next_char();
+        }
+    }
+
+    /// The rest of an escape outside a class.
+    fn escape(&mut self) -> Result<Fragment, String> {
+        Ok(match self.next_char() {
+            Some('A') => Fragment::zero_width(r"\A"),
+            Some('z') => Fragment::zero_width(r"\z"),
+            Some('Z') => self.line_end(false),
+            Some('b') if self.rest.starts_with("{g}") => return Err(unsupported(r"\b{g}")),
+            Some('b') => Fragment::zero_width(r"\b"),
+            Some('B') => Fragment::zero_width(r"\B"),
+            Some('R') => Fragment::consuming(r"(?:\r\n|[\n-\r\x{85}\x{2028}\x{2029}])"),
+            Some('k') if self.eat("<") => {
+                let name = Some(self.group_name()?);
+                let index = self.groups.iter().position(|group| *group == name);
+                self.backreference(1 + index.ok_or(r"\k names an unknown group")?)?
+            }
+            Some(first @ '1'..='9') => {
+                let mut number = usize::from(first as u8 - b'0');
+                // A further digit belongs to the number only if there is such a group.
+                while let Some(digit) = self.peek().and_then(|c| c.to_digit(10))
+                    && number * 10 + digit as usize <= self.groups.len()
+                {
+                    number = number * 10 + digit as usize;
+                    self.next_char();
+                }
+                self.backreference(number)?
+            }
+            letter => match self.escaped_item(letter)? {
+                Item::Char(c) => Fragment::set(&sets::range(c, c, self.flags)),
+                Item::Set(set) => Fragment::set(&set),
+            },
+        })
+    }
+
+    fn backreference(&self, number: usize) -> Result<Fragment, String> {
+        let Some(&(_, can_be_empty)) = self.closed.iter().find(|(closed, _)| *closed == number) else {
+            return Err(unsupported("a backreference to a group that does not end before it"));
+        };
+        let flag = match self.flags {
+            Flags { ignore_case: false, .. } => "",
+            Flags { unicode_case: false, .. } => "i",
+            _ => return Err(unsupported("a backreference with the flags i and u")),
+        };
+        Ok(Fragment { text: format!(r"(?{flag}:\{number})"), can_be_empty, is_always_empty: false })
+    }
+
+    fn escaped_item(&mut self, letter: Option<char>) -> Result<Item, String> {
+        let letter = letter.ok_or("it ends with a backslash")?;
+        if let Some(set) = sets::predefined(letter, self.flags) {
+            return Ok(Item::Set(set));
+        }
+        if !matches!(letter, 'p' | 'P') {
+            return escape::character(letter, &mut self.rest).map(Item::Char);
+        }
+        let split = if self.eat("{") { self.rest.split_once('}') } else { self.rest.split_at_checked(1) };
+        let (name, rest) = split.ok_or(r"\p is not followed by a name such as {Alpha}")?;
+        self.rest = rest;
+        let mut set = sets::property(name, self.flags)?;
+        if letter == 'P' {
+            set.negate();
+        }
+        Ok(Item::Set(set))
+    }
+
+    /// The rest of a class, after its `[`. A `^` applies to the result of all unions and intersections.
+    fn class(&mut self) -> Result<ClassUnicode, String> {
+        let is_negated = escape::eat(&mut self.rest, "^");
+        let mut set = self.class_operand(true)?;
+        while self.eat("&&") {
+            set.intersect(&self.class_operand(false)?);
+        }
+        self.next_char();
+        if is_negated {
+            set.negate();
+        }
+        Ok(set)
+    }
+
+    /// The union of the items before the next `&&` or `]`.
+    fn class_operand(&mut self, is_first: bool) -> Result<ClassUnicode, String> {
+        let mut union: Option<ClassUnicode> = None;
+        loop {
+            let next = self.peek().ok_or("a [ has no ]")?;
+            let is_literal_bracket = is_first && union.is_none();
+            if self.rest.starts_with("&&") || (next == ']' && !is_literal_bracket) {
+                return union.ok_or_else(|| unsupported("&& without two operands"));
+            }
+            let set = match next {
+                // Java ends the operand there, and its documentation does not say what the result is.
+                '&' if !is_first => return Err(unsupported("an unescaped & after &&")),
+                '&' if self.flags.comments => {
+                    return Err(unsupported("an unescaped & in a class with the flag x"));
+                }
+                '[' => {
+                    self.next_char();
+                    self.nested(Self::class)?
+                }
+                _ => self.class_range()?,
+            };
+            union.get_or_insert_with(ClassUnicode::empty).union(&set);
+        }
+    }
+
+    fn class_range(&mut self) -> Result<ClassUnicode, String> {
+        let first = match self.class_item()? {
+            Item::Char(first) => first,
+            Item::Set(set) => return Ok(set),
+        };
+        if self.peek() != Some('-') || self.rest[1..].starts_with(['[', ']']) {
+            return Ok(sets::range(first, first, self.flags));
+        }
+        self.next_char();
+        match self.class_item()? {
+            Item::Char(last) if first <= last => Ok(sets::range(first, last, self.flags)),
+            _ => Err(format!("the range that starts with {first} is invalid")),
+        }
+    }
+
+    fn class_item(&mut self) -> Result<Item, String> {
+        self.peek();
+        match self.next_char().ok_or("a [ has no ]")? {
+            '\\' => {
+                let letter = self.next_char();
+                self.escaped_item(letter)
+            }
+            c => Ok(Item::Char(c)),
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The `to` of `s/from/to/`, as Java's `Matcher.replaceFirst` and `Matcher.replaceAll` interpret it.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::java_regex::JavaRegex;
+
+#[derive(Clone, Debug)]
+pub(super) struct Replacement(Vec<Piece>);
+
+#[derive(Clone, Debug)]
+enum Piece {
+    Literal(char),
+    Group(usize),
+    /// A reference to a group that the pattern lacks. Java fails only when the pattern matches.
+    Missing(String),
+}
+
+impl Replacement {
+    /// An error continues "the rule".
+    pub(super) fn parse(text: &str, pattern: &JavaRegex) -> Result<Self, String> {
+        let mut pieces = Vec::new();
+        let mut chars = text.chars().peekable();
+        while let Some(c) = chars.next() {
+            pieces.push(match c {
+                '\\' => Piece::Literal(chars.next().ok_or("ends with a backslash")?),
+                '$' if chars.next_if_eq(&'{').is_some() => {
+                    let name: String = core::iter::from_fn(|| chars.next_if(|c| *c != '}')).collect();
+                    chars.next().ok_or("has a ${ without a }")?;
+                    pattern.group_named(&name).map_or(Piece::Missing(name), Piece::Group)
+                }
+                '$' => {
+                    let digit = |c: &char| c.to_digit(10).map(|digit| digit as usize);
+                    let mut number =
+                        chars.next().as_ref().and_then(digit).ok_or("has a $ without a number")?;
+                    // A further digit belongs to the number only if there is such a group.
+                    while let Some(longer) = chars.peek().and_then(digit).map(|digit| number * 10 + digit)
+                        && longer <= pattern.group_count()
+                    {
+                        number = longer;
+                        chars.next();
+                    }
+                    if number <= pattern.group_count() {
+                        Piece::Group(number)
+                    } else {
+                        Piece::Missing(format!("{number}"))
+                    }
+                }
+                c => Piece::Literal(c),
+            });
+        }
+        Ok(Self(pieces))
+    }
+
+    /// Replaces the first match of `pattern` in `text`, or all matches. An error continues "a rule".
+    pub(super) fn apply(&self, pattern: &JavaRegex, text: &str, all: bool) -> Result<String, String> {
+        let mut result = String::new();
+        let (mut copied, mut from) = (0, 0);
+        while let Some(groups) = pattern.captures_at(text, from)? {
+            let Some(found) = groups.get(0) else { break };
+            result.push_str(text.get(copied..found.start()).ok_or("has overlapping matches")?);
+            for piece in &self.0 {
+                match piece {
+                    Piece::Literal(c) => result.push(*c),
+                    Piece::Group(number) => {
+                        result.push_str(groups.get(*number).map_or("", |group| group.as_str()))
+                    }
+                    Piece::Missing(group) => {
+                        return Err(format!("uses the group {group}, which its pattern lacks"));
+                    }
+                }
+            }
+            copied = found.end();
+            // Unlike Rust's iterators, Java allows an empty match directly after a non-empty one.
+            from = match text[copied..].chars().next() {
+                _ if !all => break,
+                _ if !found.range().is_empty() => copied,
+                Some(next) => copied + next.len_utf8(),
+                None => break,
+            };
+        }
+        result.push_str(&text[copied..]);
+        Ok(result)
+    }
+}
