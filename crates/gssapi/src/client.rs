@@ -13,6 +13,29 @@ pub enum Tickets {
     Keytab(Option<String>),
     /// From this cache, or from that of the user, where `kinit` leaves them. Who renews them there is heard at once.
     Cache(Option<String>),
+    /// From the cache while it has a usable ticket, and otherwise from the keytab.
+    CacheOrKeytab {
+        /// As for [`Tickets::Cache`].
+        cache: Option<String>,
+        /// As for [`Tickets::Keytab`].
+        keytab: Option<String>,
+    },
+}
+
+impl Tickets {
+    /// The meaning of the options `useTicketCache`, `ticketCache`, `useKeyTab` and `keyTab` of Java's `Krb5LoginModule`.
+    pub fn from_options(
+        use_cache: bool,
+        cache: Option<String>,
+        use_keytab: bool,
+        keytab: Option<String>,
+    ) -> Self {
+        match (use_cache, use_keytab) {
+            (true, true) => Self::CacheOrKeytab { cache, keytab },
+            (false, true) => Self::Keytab(keytab),
+            (_, false) => Self::Cache(cache),
+        }
+    }
 }
 
 /// A service to log in to.
@@ -69,27 +92,31 @@ impl Account {
         self.principal.as_deref()
     }
 
-    /// Finds the tickets, and asks for new ones if these are old.
-    fn credential(&self) -> Result<Credential, GssError> {
+    fn cached_credential(&self, cache: Option<&str>) -> Result<Credential, GssError> {
+        self.credential(cache.map(|cache| ("ccache", cache)).as_slice(), |who| match cache {
+            Some(cache) => format!("no ticket for {who} in {cache}"),
+            None => format!("no ticket for {who}; kinit fetches one"),
+        })
+    }
+
+    /// Asks the KDC for new tickets if the last ones are old.
+    fn keytab_credential(&self, keytab: Option<&str>) -> Result<Credential, GssError> {
+        let mut places = vec![("ccache", &*self.own_cache)];
+        places.extend(keytab.map(|keytab| ("client_keytab", keytab)));
+        self.credential(&places, |who| match keytab {
+            Some(keytab) => format!("no ticket for {who} by the key table {keytab}"),
+            None => format!("no ticket for {who} by the key table for clients"),
+        })
+    }
+
+    fn credential(
+        &self,
+        places: &[(&str, &str)],
+        failure: impl Fn(&str) -> String,
+    ) -> Result<Credential, GssError> {
         let name = self.principal.as_deref().map(Name::new).transpose()?;
-        let mut places = Vec::new();
-        match &self.tickets {
-            Tickets::Keytab(keytab) => {
-                places.push(("ccache", &*self.own_cache));
-                places.extend(keytab.as_deref().map(|keytab| ("client_keytab", keytab)));
-            }
-            Tickets::Cache(cache) => places.extend(cache.as_deref().map(|cache| ("ccache", cache))),
-        }
-        let doing = || {
-            let who = self.principal.as_deref().unwrap_or("anybody");
-            match &self.tickets {
-                Tickets::Keytab(Some(keytab)) => format!("no ticket for {who} by the key table {keytab}"),
-                Tickets::Keytab(None) => format!("no ticket for {who} by the key table for clients"),
-                Tickets::Cache(Some(cache)) => format!("no ticket for {who} in {cache}"),
-                Tickets::Cache(None) => format!("no ticket for {who}; kinit fetches one"),
-            }
-        };
-        Credential::find(name.as_ref(), Purpose::Initiate, &places, doing)
+        let doing = || failure(self.principal.as_deref().unwrap_or("anybody"));
+        Credential::find(name.as_ref(), Purpose::Initiate, places, doing)
     }
 }
 
@@ -118,12 +145,27 @@ impl ClientLogin {
     /// # Errors
     /// There is no ticket for it, or no Kerberos.
     pub fn begin(account: &Account, service: &Target) -> Result<(Self, Vec<u8>), GssError> {
-        let mut login = Self {
-            credential: account.credential()?,
-            service: service.name()?,
-            context: Context::new()?,
-            stage: Stage::Proving,
-        };
+        let from_cache = |cache: Option<&str>| Self::begin_with(account.cached_credential(cache)?, service);
+        let from_keytab =
+            |keytab: Option<&str>| Self::begin_with(account.keytab_credential(keytab)?, service);
+        match &account.tickets {
+            Tickets::Cache(cache) => from_cache(cache.as_deref()),
+            Tickets::Keytab(keytab) => from_keytab(keytab.as_deref()),
+            // The library may notice an expired ticket only when it is used, so the whole attempt is repeated.
+            Tickets::CacheOrKeytab { cache, keytab } => from_cache(cache.as_deref()).or_else(|first| {
+                from_keytab(keytab.as_deref()).map_err(|second| match second {
+                    GssError::Failed { doing, why } => {
+                        GssError::Failed { doing: format!("{first}; and {doing}"), why }
+                    }
+                    other => other,
+                })
+            }),
+        }
+    }
+
+    fn begin_with(credential: Credential, service: &Target) -> Result<(Self, Vec<u8>), GssError> {
+        let mut login =
+            Self { credential, service: service.name()?, context: Context::new()?, stage: Stage::Proving };
         let doing = || format!("there is no ticket for the service {service}");
         let step = login.context.initiate(&login.credential, &login.service, &[], doing)?;
         if step.is_complete {

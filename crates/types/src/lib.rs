@@ -15,6 +15,7 @@ mod owner;
 mod path;
 mod session;
 mod stat;
+pub mod text;
 mod time;
 mod watch;
 

@@ -57,6 +57,11 @@ impl LoginModule {
         self.option("keyTab").map(location::keytab_name)
     }
 
+    /// The option `ticketCache`, in the form that MIT Kerberos expects.
+    pub fn ticket_cache(&self) -> Option<String> {
+        self.option("ticketCache").map(location::cache_name)
+    }
+
     /// Whether an option is `true`.
     pub fn is_on(&self, name: &str) -> bool {
         self.option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))

@@ -7,6 +7,7 @@ use std::{env, fs, io};
 use thiserror::Error;
 use zabra_auth::sasl::jaas::{JaasError, LoginModule, find_section, locate};
 use zabra_gssapi::Tickets;
+use zabra_types::text::TextFile;
 
 /// The section of clients, unless `zookeeper.sasl.clientconfig` names another.
 const SECTION: &str = "Client";
@@ -63,11 +64,12 @@ pub fn from_properties(
     let file = PathBuf::from(locate(&file, property, |path| Path::new(path).exists()));
     let named = value("zookeeper.sasl.clientconfig");
     let section = named.clone().unwrap_or_else(|| SECTION.to_owned());
-    let bytes = match fs::read(&file) {
-        Ok(bytes) => bytes,
+    let decode = |bytes: Vec<u8>| Ok(TextFile::new(&bytes).map_err(io::Error::other)?.text().into_owned());
+    let text = match fs::read(&file).and_then(decode) {
+        Ok(text) => text,
         Err(source) => return Err(LoginConfigError::Read { file, source }),
     };
-    let modules = match find_section(&String::from_utf8_lossy(&bytes), &section, property) {
+    let modules = match find_section(&text, &section, property) {
         Ok(modules) => modules,
         Err(source) => return Err(LoginConfigError::Malformed { file, source }),
     };
@@ -98,13 +100,13 @@ fn property_of_user(name: &str) -> Option<String> {
 }
 
 fn kerberos(module: &LoginModule, value: impl Fn(&str) -> Option<String>) -> Kerberos {
-    let text = |name| module.option(name).map(str::to_owned);
-    let tickets = if module.is_on("useKeyTab") {
-        Tickets::Keytab(text("keyTab"))
-    } else {
-        Tickets::Cache(text("ticketCache"))
-    };
-    let login = Kerberos::new(text("principal"), tickets);
+    let tickets = Tickets::from_options(
+        module.is_on("useTicketCache"),
+        module.ticket_cache(),
+        module.is_on("useKeyTab"),
+        module.keytab(),
+    );
+    let login = Kerberos::new(module.option("principal").map(str::to_owned), tickets);
     if let Some(principal) = value("zookeeper.server.principal") {
         return login.service(principal);
     }

@@ -43,13 +43,14 @@ impl Account {
     /// Neither is there; the text continues "section X".
     pub(crate) fn of(modules: &[LoginModule]) -> Result<Self, String> {
         if let Some(module) = modules.iter().find(|module| module.is_kerberos()) {
-            let text = |name| module.option(name).map(str::to_owned);
-            let tickets = if module.is_on("useKeyTab") {
-                Tickets::Keytab(text("keyTab"))
-            } else {
-                Tickets::Cache(text("ticketCache"))
-            };
-            let account = Arc::new(zabra_gssapi::Account::new(text("principal"), tickets));
+            let tickets = Tickets::from_options(
+                module.is_on("useTicketCache"),
+                module.ticket_cache(),
+                module.is_on("useKeyTab"),
+                module.keytab(),
+            );
+            let account =
+                Arc::new(zabra_gssapi::Account::new(module.option("principal").map(str::to_owned), tickets));
             return Ok(Self::Ticket { account, asking: Arc::default() });
         }
         let option = |name| modules.iter().find_map(|module| module.option(name)).map(str::to_owned);

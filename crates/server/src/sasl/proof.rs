@@ -42,8 +42,8 @@ impl Proof {
         if let Some(module) = modules.iter().find(|module| module.is_kerberos()) {
             let principal =
                 module.option("principal").ok_or("names no principal, such as zookeeper/HOST@REALM")?;
-            let keytab = module.option("keyTab");
-            let service = zabra_gssapi::Service::new(principal, keytab);
+            let keytab = module.keytab();
+            let service = zabra_gssapi::Service::new(principal, keytab.as_deref());
             return service.map(Self::Ticket).map_err(|error| format!("cannot be used: {error}"));
         }
         let options = modules.iter().flat_map(|module| &module.options);

@@ -56,6 +56,11 @@ pub(super) fn keytab_name(value: &str) -> String {
     }
 }
 
+/// The name for MIT Kerberos of a `ticketCache` option. Java accepts the prefix `FILE:` in any letter case.
+pub(super) fn cache_name(value: &str) -> String {
+    strip_scheme(value, "FILE:").map_or_else(|| value.to_owned(), |path| format!("FILE:{path}"))
+}
+
 fn strip_scheme<'a>(text: &'a str, scheme: &str) -> Option<&'a str> {
     let (start, rest) = text.split_at_checked(scheme.len())?;
     start.eq_ignore_ascii_case(scheme).then_some(rest)

@@ -93,6 +93,59 @@ fn the_key_of_a_server_is_changed_without_a_gap() {
     bench(&cached);
 }
 
+/// Each login shows by its principal whether the ticket cache or the keytab was used.
+#[test]
+#[ignore = "needs a KDC"]
+fn keytabs_may_be_urls_and_the_ticket_cache_is_tried_first() {
+    let kdc = Kdc::start(&["zookeeper/localhost", "app", "ann"]);
+    let file = kdc.file("server.conf");
+    fs::write(&file, kdc.section("Server", "zookeeper/localhost").replace("keyTab=\"", "keyTab=\"file://"))
+        .unwrap();
+    let server = ServerSpec::new(zabra())
+        .with("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+        .with("kerberos.removeRealmFromPrincipal", "true")
+        .with_property(
+            "zookeeper.security.auth_to_local",
+            &format!(r"RULE:[1:$1@$0](.*@\Q{REALM}\E$)s/@\Q{REALM}\E$/-x/"),
+        )
+        .with_property("java.security.auth.login.config", &file)
+        .with_property("java.security.krb5.conf", &kdc.config())
+        .start()
+        .unwrap();
+    let (cache, keytab, missing) = (kdc.file("tickets"), kdc.keytab("app"), kdc.file("missing"));
+    kdc.run("kinit", &["-k", "-t", &kdc.keytab("ann"), "-c", &cache, "ann"]);
+    let both = |cache: &str, keytab: &str| {
+        format!("useTicketCache=true ticketCache=\"{cache}\" useKeyTab=true keyTab=\"{keytab}\"")
+    };
+    for (options, user) in [
+        (format!("useKeyTab=true keyTab=\"file:{keytab}\" principal=app"), "app"),
+        (both(&cache, &missing), "ann"),
+        (both(&format!("file:{cache}"), &keytab), "ann"),
+        (both(&missing, &keytab) + " principal=app", "app"),
+        (both(&cache, &keytab) + " principal=app", "app"),
+    ] {
+        let file = kdc.file("client.conf");
+        fs::write(
+            &file,
+            format!("Client {{ com.sun.security.auth.module.Krb5LoginModule required {options}; }};"),
+        )
+        .unwrap();
+        let flags =
+            format!("-Djava.security.auth.login.config={file} -Djava.security.krb5.conf={}", kdc.config());
+        let done = Command::new(crate::zabra_bin())
+            .args(["zkcli", "-server", &format!("localhost:{}", server.addr().port()), "whoami"])
+            .env("CLIENT_JVMFLAGS", flags)
+            .output()
+            .unwrap();
+        let expected = format!("sasl: {user}-x\n");
+        assert!(
+            String::from_utf8_lossy(&done.stdout).contains(&expected),
+            "{options}: {done:?}\n{}",
+            server.log_tail(20)
+        );
+    }
+}
+
 /// Three servers, the first of them genuine, and one more whose principal is no server's.
 #[test]
 #[ignore = "needs ZooKeeper and a KDC"]
