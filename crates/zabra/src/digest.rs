@@ -1,10 +1,8 @@
 //! `zabra digest`: identities of users. Mirrors the main program of `DigestAuthenticationProvider`.
 
-use std::io::BufRead as _;
-
 use crate::cli::DigestArguments;
 use crate::exit::{Code, Failure};
-use crate::stdio::print;
+use crate::stdio::{Lines, print};
 
 /// Prints a line for each: what was given, an arrow, and the identity.
 pub(crate) fn run(arguments: &DigestArguments) -> Result<(), Failure> {
@@ -13,10 +11,16 @@ pub(crate) fn run(arguments: &DigestArguments) -> Result<(), Failure> {
             show(arguments, user)?;
             continue;
         }
-        for line in std::io::stdin().lock().lines() {
+        for line in Lines::new(std::io::stdin().lock()) {
             let line =
                 line.map_err(|error| Failure::new(Code::Unexpected, format!("cannot read: {error}")))?;
-            show(arguments, &line)?;
+            if !line.is_utf8 {
+                let text = format!("line {} is not UTF-8; save the input as UTF-8", line.number);
+                return Err(Failure::new(Code::Unexpected, text));
+            }
+            if !line.text.is_empty() {
+                show(arguments, &line.text)?;
+            }
         }
     }
     Ok(())

@@ -1,10 +1,14 @@
 //! Data goes to standard output, everything else to standard error.
 
+mod lines;
+
 use std::fmt;
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write};
 
 use crate::escape::escaped;
 use crate::exit::{Code, Failure};
+
+pub(crate) use lines::Lines;
 
 /// Prints a line of data. Nobody listening any more is no failure.
 pub(crate) fn print(line: &str) -> Result<(), Failure> {

@@ -22,7 +22,7 @@ pub(crate) mod watches;
 pub(crate) mod words;
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, IsTerminal as _};
+use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ use self::watches::Watches;
 use crate::escape::escaped;
 use crate::exit::{Code, Failure};
 use crate::quorum::Quorum;
-use crate::stdio::tell;
+use crate::stdio::{Lines, tell};
 use crate::target::{Origin, chroot, hosts};
 
 pub(crate) use self::options::{HELP, near};
@@ -295,7 +295,7 @@ impl Shell {
     /// Runs lines of standard input, without a line editor.
     fn feed(&mut self, runtime: &Runtime) -> Result<(), Failure> {
         let prompts = self.prompts();
-        let mut lines = io::stdin().lock().split(b'\n');
+        let mut lines = Lines::new(io::stdin().lock());
         loop {
             if prompts && self.screen.begin(&self.prompt()).is_err() {
                 return Ok(());
@@ -303,11 +303,16 @@ impl Shell {
             let Some(line) = lines.next() else { break };
             let line = line
                 .map_err(|error| Failure::new(Code::Unexpected, format!("cannot read commands: {error}")))?;
-            let line = String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(&line)).into_owned();
-            if line.is_empty() {
+            if line.text.is_empty() || line.text.trim_start().starts_with('#') {
                 continue;
             }
-            let heard = runtime.block_on(self.run_typed(&line));
+            if !line.is_utf8 {
+                let number = line.number;
+                self.out().note(format!(
+                    "line {number} is not UTF-8, so some characters are replaced; save the commands as UTF-8"
+                ));
+            }
+            let heard = runtime.block_on(self.run_typed(&line.text));
             if heard.is_err() || self.left {
                 return Ok(());
             }
