@@ -18,17 +18,34 @@ const LABEL: [u8; 11] = *b"CIDATA     ";
 pub(crate) fn disk(vm: VmId, name: &str, seed: &Seed) -> Result<Vec<u8>, Error> {
     let user_data = STANDARD.decode(seed.user_data.as_deref().unwrap_or_default());
     let user_data = user_data.map_err(|error| Error::new(ErrorKind::InvalidData, error))?;
-    let keys: Vec<_> = seed.keys.iter().map(|key| key.public_key.as_str()).collect();
-    // It is read as YAML, which has JSON as a part.
+    let keys: Vec<_> = seed.keys.iter().map(|key| one_line(&key.public_key)).collect();
     let about = json!({ "instance-id": vm, "local-hostname": name, "public-keys": keys });
     let mut disk = Cursor::new(vec![0; SIZE]);
     fatfs::format_volume(&mut disk, FormatVolumeOptions::new().volume_label(LABEL))?;
     let files = FileSystem::new(&mut disk, FsOptions::new())?;
-    for (name, bytes) in [("meta-data", about.to_string().as_bytes()), ("user-data", &user_data)] {
+    for (name, bytes) in [("meta-data", yaml(&about).as_bytes()), ("user-data", &user_data)] {
         files.root_dir().create_file(name)?.write_all(bytes)?;
     }
     files.unmount()?;
     Ok(disk.into_inner())
+}
+
+/// A key without characters that would start a new line in `authorized_keys`, for any program that reads it.
+fn one_line(key: &str) -> String {
+    key.trim().replace(
+        |character: char| character.is_control() || matches!(character, '\u{2028}' | '\u{2029}'),
+        " ",
+    )
+}
+
+/// JSON in ASCII, with YAML's escapes. JSON allows characters in strings for which a YAML reader rejects the whole document.
+fn yaml(value: &serde_json::Value) -> String {
+    let escape = |character: char| match u32::from(character) {
+        0..0x7f => character.to_string(),
+        code @ 0x7f..0x1_0000 => format!("\\u{code:04x}"),
+        code => format!("\\U{code:08x}"),
+    };
+    value.to_string().chars().map(escape).collect()
 }
 
 #[cfg(test)]
@@ -38,6 +55,16 @@ mod tests {
     use corral_model::SshKey;
 
     use super::*;
+
+    #[test]
+    fn meta_data_is_valid_yaml_with_one_line_for_each_key() {
+        let public_key = "ssh-ed25519 AAAA a\nb\u{7f}c\u{85}d\u{2028}\u{e9}\u{ffff}\u{1f511}\n".into();
+        let seed = Seed { keys: vec![SshKey { name: "laptop".into(), public_key }], user_data: None };
+        let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed).unwrap());
+        let (files, mut text) = (FileSystem::new(&mut disk, FsOptions::new()).unwrap(), String::new());
+        files.root_dir().open_file("meta-data").unwrap().read_to_string(&mut text).unwrap();
+        assert!(text.contains(r#"["ssh-ed25519 AAAA a b c d \u00e9\uffff\U0001f511"]"#), "{text}");
+    }
 
     #[test]
     fn cloud_init_finds_its_files() {
