@@ -20,6 +20,12 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// After how long the user is told which machines are awaited.
 const TELL_AFTER: Duration = Duration::from_secs(10);
 
+/// For how long no VM may stop before `--force` gives up. libvirt takes up to 40 seconds to kill a QEMU that hangs.
+const FORCED_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The same without `--force`. A guest has a minute to shut down, and may have to finish a migration first.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
 /// Stops all machines, at the same time, and then the process that serves them. `named` is the cloud that other commands act on.
 pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result<(), Failure> {
     let client = Client::of(data)?;
@@ -36,7 +42,7 @@ pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result
             "this would stop the machines of all hosts; say --all for that. For this host alone: corral host drain HOST, then kill {process}"
         )));
     }
-    stop_all(&client, force)?;
+    stop_all(&client, force, process)?;
     let id = Pid::from_raw(process).ok_or_else(|| Failure::NoCloud(data.into()))?;
     kill_process(id, Signal::TERM).map_err(Failure::machine)?;
     let end = Instant::now() + PATIENCE;
@@ -53,10 +59,12 @@ pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result
 }
 
 /// Stops machines until none runs and no job is left that could start one.
-fn stop_all(client: &Client, force: bool) -> Result<(), Failure> {
+fn stop_all(client: &Client, force: bool, process: i32) -> Result<(), Failure> {
     let forced = if force { "true" } else { "false" };
     let (mut names, mut asked) = (BTreeMap::new(), BTreeSet::new());
     let mut tell_at = Some(Instant::now() + TELL_AFTER);
+    let timeout = if force { FORCED_TIMEOUT } else { TIMEOUT };
+    let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
     loop {
         // Before the machines: a job that ends in between has left its machine as it is listed.
         let is_busy = list(client, "listAsyncJobs", "asyncjobs")?.iter().any(|job| job["jobstatus"] == 0);
@@ -72,14 +80,25 @@ fn stop_all(client: &Client, force: bool) -> Result<(), Failure> {
         }
         for machine in &active {
             let id = machine["id"].as_str().unwrap_or_default();
-            names.insert(id.to_owned(), machine["name"].as_str().unwrap_or(id).to_owned());
-            if machine["state"] != "Stopping" && asked.insert(id.to_owned()) {
+            let is_new =
+                names.insert(id.to_owned(), machine["name"].as_str().unwrap_or(id).to_owned()).is_none();
+            // A forced stop overtakes one that waits for the guest.
+            if (machine["state"] != "Stopping" || force && is_new) && asked.insert(id.to_owned()) {
                 client.call("stopVirtualMachine", &[("id", id), ("forced", forced)])?;
             }
         }
+        let awaited: Vec<_> = active.iter().filter_map(|machine| machine["name"].as_str()).collect();
+        let awaited = if awaited.is_empty() { "open jobs".to_owned() } else { awaited.join(", ") };
+        if active.len() < fewest {
+            (fewest, progress_at) = (active.len(), Instant::now());
+        } else if progress_at.elapsed() > timeout {
+            return Err(Failure::Machine(format!(
+                "gave up waiting for {awaited} after {} seconds; `corral why MACHINE` gives the reason. Corral still runs and \
+                 keeps trying; `kill {process}` ends it",
+                timeout.as_secs()
+            )));
+        }
         if tell_at.take_if(|at| Instant::now() > *at).is_some() {
-            let names: Vec<_> = active.iter().filter_map(|machine| machine["name"].as_str()).collect();
-            let awaited = if names.is_empty() { "open jobs".to_owned() } else { names.join(", ") };
             remark(format_args!("waiting for {awaited}; `corral why MACHINE` says what holds a machine up"));
         }
         std::thread::sleep(ASK_AGAIN);

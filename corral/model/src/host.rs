@@ -154,6 +154,9 @@ pub struct HostReport {
     /// What became of the restorations in the plan.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<VmId, Restored>,
+    /// Why VMs make no progress on this host, in sentences for an administrator.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub troubles: BTreeMap<VmId, String>,
     /// When the agent was ended by somebody, in milliseconds since 1970, if it was. Its guests run on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_ms: Option<i64>,

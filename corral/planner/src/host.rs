@@ -34,6 +34,11 @@ pub struct Here {
     pub transfers: BTreeMap<VmId, Destination>,
     /// What became of the guests that were to be sent.
     pub departures: BTreeMap<VmId, Departure>,
+    /// The VMs for which a call to the hypervisor has not returned. They count among `guests`, as last seen or with the epoch
+    /// that is being started: until the call returns, nothing may rely on their being off.
+    pub busy: BTreeSet<VmId>,
+    /// Why VMs make no progress.
+    pub troubles: BTreeMap<VmId, String>,
 }
 
 /// How a disk that a storage host has stands for the start that a host's plan asks for.
@@ -154,6 +159,7 @@ pub struct Decision {
 /// was restarted does not start again what shut itself down meanwhile.
 pub fn reconcile(plan: &HostPlan, here: &Here, told: &HostReport) -> Decision {
     let mut decision = Decision::default();
+    decision.report.troubles.clone_from(&here.troubles);
     for (&vm, assignment) in &plan.guests {
         let guest = here.guests.get(&vm).copied();
         let before = told.guests.get(&vm).filter(|report| report.epoch == assignment.epoch);
@@ -175,7 +181,11 @@ pub fn reconcile(plan: &HostPlan, here: &Here, told: &HostReport) -> Decision {
             }
             _ => None,
         });
-        decision.acts.extend(act);
+        // The guest may not have started yet, so the report stays as it is.
+        let state = if here.busy.contains(&vm) { told.guests.get(&vm).cloned() } else { state };
+        decision.acts.extend(
+            act.filter(|act| !here.busy.contains(&vm) || matches!(act, Act::ShutDown(_) | Act::PowerOff(_))),
+        );
         if let Some(order) = assignment.restoration.filter(|_| guest.is_none()) {
             let has_run_since = here.tried.get(&vm).is_some_and(|tried| *tried > assignment.epoch);
             let answer = here.restored.get(&vm).filter(|answer| answer.job == order.job).cloned();
@@ -195,7 +205,8 @@ pub fn reconcile(plan: &HostPlan, here: &Here, told: &HostReport) -> Decision {
             continue;
         }
         decision.report.strays.insert(vm, guest.epoch);
-        let can_go_on = guest.is_stuck && here.volumes.get(&vm) == Some(&Volume::Open);
+        let can_go_on =
+            guest.is_stuck && !here.busy.contains(&vm) && here.volumes.get(&vm) == Some(&Volume::Open);
         decision.acts.extend(can_go_on.then_some(Act::Resume(vm)));
     }
     decision

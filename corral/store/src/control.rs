@@ -1,7 +1,9 @@
 //! The controller: one process of all that call this carries out what was decided.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use corral_model::{Lease, World};
 use corral_planner::controller;
 use tokio::time::{sleep, timeout};
 use zabra_client::MultiError;
@@ -35,9 +37,13 @@ pub async fn control(store: &Store, mut follower: Follower, leader_path: &str) -
     let guard = Mutex::new(store.client(), leader_path)?.acquire().await?;
     tracing::info!("this process decides for the zone");
     let mut stall = Stall::default();
+    let mut orphans = BTreeSet::new();
     while guard.is_held() {
-        let transactions =
-            controller::plan_without(&follower.look(), now_ms(), stall.left_out(Instant::now()));
+        let transactions = {
+            let world = follower.look();
+            drop_assigned(&mut orphans, &world);
+            controller::plan_without(&world, now_ms(), stall.left_out(Instant::now()), &orphans)
+        };
         let patience = store.client().session_timeout() * RETURN_PATIENCE;
         let contact = *follower.contact.borrow();
         if !matches!(contact, Contact::InStep(back) if back.is_none_or(|back| back.elapsed() > patience)) {
@@ -52,9 +58,13 @@ pub async fn control(store: &Store, mut follower: Follower, leader_path: &str) -
                 // What changed is on its way here, and is planned with then.
                 Err(Error::Changed(refusal)) => {
                     if let zabra_client::Error::Multi(MultiError { path, .. }) = &refusal {
-                        let needing =
-                            |left_out: &_| controller::needing(&follower.world(), now_ms(), left_out, path);
+                        let needing = |left_out: &_| {
+                            controller::needing(&follower.world(), now_ms(), left_out, &orphans, path)
+                        };
                         stall.note_refusal(path, Instant::now(), needing);
+                        if refusal.is_node_exists() {
+                            orphans.extend(leases_beside(store, path).await);
+                        }
                     }
                     is_interrupted = true;
                     break;
@@ -74,12 +84,36 @@ pub async fn control(store: &Store, mut follower: Follower, leader_path: &str) -
         }
         let wait = if is_interrupted { TRY_AGAIN } else { LOOK_AGAIN };
         // Without news there is nothing to decide; what was written just now is news as well.
-        if let Ok(changed) = timeout(wait, follower.changed()).await {
-            changed?;
+        match timeout(wait, follower.changed()).await {
+            Ok(changed) => changed?,
+            // An administrator may have removed them.
+            Err(_) if !is_interrupted => orphans.clear(),
+            Err(_) => {}
         }
     }
     tracing::warn!("this process decides no longer: its session with the ensemble is in doubt");
     Ok(())
+}
+
+/// All addresses that have a node, if `path` is the node of one.
+///
+/// An address whose VM has lost its records is skipped, not freed: the guest may still run with it.
+async fn leases_beside(store: &Store, path: &str) -> Vec<Lease> {
+    let Some((parent, _)) = path.rsplit_once('/').filter(|(parent, _)| parent.ends_with("/leases")) else {
+        return Vec::new();
+    };
+    // After an error, the next refusal leads here again.
+    let addresses = store.client().children(parent).await.unwrap_or_default();
+    addresses.iter().filter_map(|address| address.parse().ok().map(Lease)).collect()
+}
+
+/// Leaves only the addresses that no VM has, so that the others become free with their VMs.
+fn drop_assigned(addresses: &mut BTreeSet<Lease>, world: &World) {
+    if !addresses.is_empty() {
+        for place in world.vms.values().filter_map(|entry| entry.place.as_ref()) {
+            addresses.remove(&place.lease);
+        }
+    }
 }
 
 fn now_ms() -> i64 {

@@ -1,7 +1,7 @@
 //! Several hosts, a process each, which pretend to run machines: hosts and the ensemble are killed, and machines migrate.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use corral_model::{Host, Lease, Transaction, path};
@@ -301,6 +301,26 @@ fn an_address_that_is_in_the_way_of_new_machines_holds_up_no_other() {
     until("it has stopped", || {
         cloud.api(&["listVirtualMachines", "name=web", "state=Stopped"])["count"] == 1
     });
+    until("the new VMs run", || cloud.api(&["listVirtualMachines", "state=Running"])["count"] == 2);
+    assert!(
+        !cloud.does(&["ls"]).contains("10.77.0.3"),
+        "a guest without records may still have that address"
+    );
+}
+
+#[test]
+#[ignore = "slow: waits for the timeout of corral down"]
+fn a_forced_down_gives_up_on_a_vm_whose_host_is_silent() {
+    let hosts = Joined::new();
+    let (cloud, silent) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
+    cloud.does(&["run", "hello", "--name", "web"]);
+    drop(silent);
+    let mut down = corral(&hosts.data.path().join("records"));
+    let mut down = down.args(["down", "--force", "--all"]).stderr(Stdio::piped()).spawn().unwrap();
+    until("corral down ends", || down.try_wait().unwrap().is_some());
+    let output = down.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("gave up waiting for web"), "{said}");
 }
 
 #[test]

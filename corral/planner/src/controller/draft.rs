@@ -53,6 +53,8 @@ pub(super) struct Draft<'a> {
     pub(super) strays: BTreeMap<VmId, Stray>,
     pub(super) hosts: BTreeMap<HostId, PlannedHost>,
     pub(super) pools: BTreeMap<PoolId, PlannedPool>,
+    /// Addresses that are taken although no VM has them.
+    pub(super) reserved: BTreeSet<Lease>,
     /// The addresses that nobody has, once one was needed.
     leases: Option<Box<dyn Iterator<Item = Lease> + 'a>>,
 }
@@ -79,7 +81,18 @@ impl<'a> Draft<'a> {
             }
         }
         let (transactions, batch) = (Vec::new(), Batch::default());
-        Some(Self { world, zone, now_ms, transactions, batch, strays, hosts, pools, leases: None })
+        Some(Self {
+            world,
+            zone,
+            now_ms,
+            transactions,
+            batch,
+            strays,
+            hosts,
+            pools,
+            reserved: BTreeSet::new(),
+            leases: None,
+        })
     }
 
     /// An address that nobody has; none when all are taken.
@@ -87,8 +100,8 @@ impl<'a> Draft<'a> {
         let world = self.world;
         let (_, zone) = world.zone()?;
         let free = self.leases.get_or_insert_with(|| {
-            let taken: BTreeSet<_> =
-                world.vms.values().filter_map(|entry| Some(entry.place.as_ref()?.lease)).collect();
+            let mut taken = self.reserved.clone();
+            taken.extend(world.vms.values().filter_map(|entry| Some(entry.place.as_ref()?.lease)));
             Box::new(zone.addresses().map(Lease).filter(move |lease| !taken.contains(lease)))
         });
         free.next()

@@ -20,6 +20,9 @@ pub fn destinations(world: &World, vm: VmId) -> BTreeSet<HostId> {
 
 /// What a machine waits for, and what would help, in sentences; none if it waits for nothing.
 pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
+    if let Some(trouble) = trouble(world, vm) {
+        return Some(trouble.into());
+    }
     let machine = Machine::of(world, vm);
     let Some(machine) = machine.filter(|machine| machine.place.wanted == Wanted::Running) else {
         return at_rest(world, vm);
@@ -73,6 +76,14 @@ pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Why a VM makes no progress, if its host says so. A silent storage host is the better explanation.
+fn trouble(world: &World, vm: VmId) -> Option<&str> {
+    let place = world.vms.get(&vm)?.place.as_ref()?;
+    let has_disk = place.pool.and_then(|pool| world.pools.get(&pool)).is_none_or(|pool| pool.alive);
+    let host = world.hosts.get(&place.host?).filter(|host| host.alive && has_disk)?;
+    host.report.as_ref()?.troubles.get(&vm).map(String::as_str)
 }
 
 /// What is in the way for a machine that is not to run at present.

@@ -18,6 +18,8 @@ pub(super) struct Asked<'a> {
     pub(super) job: &'a Versioned<Job>,
     /// Whether other jobs about the same machine wait behind it.
     pub(super) holds_up: bool,
+    /// Whether one of them is to switch the VM off at once.
+    pub(super) is_hurried: bool,
 }
 
 impl Draft<'_> {
@@ -159,6 +161,13 @@ impl Draft<'_> {
                 let is_begun = asked.job.begun.is_none_or(|begun| machine.place.epoch >= begun);
                 if told == Some(&GuestState::Running) && is_begun {
                     self.answer(asked, self.as_seen(machine), None);
+                } else if asked.is_hurried && self.is_stalled(machine) {
+                    let text = "its host made no progress, and a later command switches it off".into();
+                    self.answer(
+                        asked,
+                        self.as_seen(machine),
+                        Some(Failure { kind: FailureKind::Host, text }),
+                    );
                 } else if let Some(text) = asked.holds_up.then(|| self.why_no_start(machine)).flatten() {
                     // It starts when there is room, unless the next job stops it.
                     self.answer(
@@ -198,11 +207,26 @@ impl Draft<'_> {
                         release.check(path::place(self.zone, machine.id), machine.place),
                         None,
                     );
+                } else if asked.is_hurried && self.wish(machine) == Some(Wish::ShutDown) {
+                    let off = self.assign(
+                        self.as_seen(machine),
+                        machine.id,
+                        machine.vm,
+                        machine.place,
+                        Wish::PowerOff,
+                    );
+                    self.transactions.push(off);
                 } else {
                     self.tend(machine);
                 }
             }
         }
+    }
+
+    /// Whether the VM's host reports that the VM makes no progress.
+    fn is_stalled(&self, machine: Machine<'_>) -> bool {
+        let report = machine.place.host.and_then(|host| self.world.hosts.get(&host)?.report.as_ref());
+        report.is_some_and(|report| report.troubles.contains_key(&machine.id))
     }
 
     /// Whether a host would take a machine that runs, once it is off.

@@ -14,7 +14,7 @@ mod tend;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use corral_model::{Job, Transaction, VmEntry, VmId, World, path};
+use corral_model::{Command, Job, Lease, Transaction, VmEntry, VmId, World, path};
 
 use draft::{Draft, Machine};
 pub use explain::{destinations, obstacle};
@@ -31,18 +31,29 @@ const JOB_KEPT_MS: i64 = 24 * 60 * 60 * 1000;
 ///
 /// Nothing is decided about machines whose host has come back and not spoken yet.
 pub fn plan(world: &World, now_ms: i64) -> Vec<Transaction> {
-    plan_without(world, now_ms, &BTreeSet::new())
+    plan_without(world, now_ms, &BTreeSet::new(), &BTreeSet::new())
 }
 
-/// As [`plan`], but the jobs and failures of the machines in `left_out` have to wait.
-pub fn plan_without(world: &World, now_ms: i64, left_out: &BTreeSet<VmId>) -> Vec<Transaction> {
-    plan_and_tell(world, now_ms, left_out, |_, _| {})
+/// As [`plan`], but the jobs and failures of the machines in `left_out` have to wait, and no VM gets an address in `reserved`.
+pub fn plan_without(
+    world: &World,
+    now_ms: i64,
+    left_out: &BTreeSet<VmId>,
+    reserved: &BTreeSet<Lease>,
+) -> Vec<Transaction> {
+    plan_and_tell(world, now_ms, left_out, reserved, |_, _| {})
 }
 
 /// The machines about which [`plan_without`] decides something that names this node.
-pub fn needing(world: &World, now_ms: i64, left_out: &BTreeSet<VmId>, node: &str) -> Vec<VmId> {
+pub fn needing(
+    world: &World,
+    now_ms: i64,
+    left_out: &BTreeSet<VmId>,
+    reserved: &BTreeSet<Lease>,
+    node: &str,
+) -> Vec<VmId> {
     let mut machines = Vec::new();
-    plan_and_tell(world, now_ms, left_out, |vm, decided| {
+    plan_and_tell(world, now_ms, left_out, reserved, |vm, decided| {
         let mut writes = decided.iter().flat_map(|transaction| &transaction.writes);
         machines.extend(writes.any(|write| write.path() == node).then_some(vm));
     });
@@ -54,9 +65,11 @@ fn plan_and_tell(
     world: &World,
     now_ms: i64,
     left_out: &BTreeSet<VmId>,
+    reserved: &BTreeSet<Lease>,
     mut tell: impl FnMut(VmId, &[Transaction]),
 ) -> Vec<Transaction> {
     let Some(mut draft) = Draft::new(world, now_ms) else { return Vec::new() };
+    draft.reserved.clone_from(reserved);
     let turns = turns(world);
     for (vm, &asked) in &turns {
         if world.vms.get(vm).is_none_or(|entry| entry.vm.is_none()) {
@@ -89,10 +102,15 @@ fn plan_and_tell(
 fn turns(world: &World) -> BTreeMap<VmId, Asked<'_>> {
     let mut turns: BTreeMap<VmId, Asked<'_>> = BTreeMap::new();
     for (&id, job) in world.jobs.iter().filter(|(_, job)| job.outcome.is_none()) {
-        let first = turns.entry(job.vm).or_insert(Asked { id, job, holds_up: false });
+        let first = turns.entry(job.vm).or_insert(Asked { id, job, holds_up: false, is_hurried: false });
         first.holds_up |= first.id != id;
         if (job.created_ms, id) < (first.job.created_ms, first.id) {
             *first = Asked { id, job, ..*first };
+        }
+    }
+    for (id, job) in world.jobs.iter().filter(|(_, job)| job.outcome.is_none()) {
+        if matches!(job.command, Command::Stop { forced: true } | Command::Destroy { expunge: true }) {
+            turns.entry(job.vm).and_modify(|first| first.is_hurried |= first.id != *id);
         }
     }
     turns

@@ -7,8 +7,8 @@ use corral_model::{Ending, Epoch, GuestState, HostId, Place, Wanted, Wish};
 
 use super::draft::{Draft, Machine};
 
-/// How many starts in a row may fail before a machine stays stopped.
-const FAILURES_MAX: u32 = 3;
+/// How many times in a row a VM is restarted after a crash or a failed start.
+const RESTARTS_MAX: u32 = 3;
 
 /// How long after a failure the next one counts as the first, in milliseconds: an hour.
 const FAILURES_FORGOTTEN_MS: i64 = 60 * 60 * 1000;
@@ -64,7 +64,7 @@ impl Draft<'_> {
     pub(super) fn try_again(&mut self, machine: Machine<'_>, reason: &str) {
         let since_last_ms = self.now_ms - machine.place.failed_ms;
         let failures = if since_last_ms > FAILURES_FORGOTTEN_MS { 1 } else { machine.place.failures + 1 };
-        if failures >= FAILURES_MAX {
+        if failures > RESTARTS_MAX {
             return self.give_up(machine, format!("{failures} starts in a row failed; the last: {reason}"));
         }
         let Some(host) = self.next_host(machine) else { return };

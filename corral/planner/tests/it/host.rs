@@ -33,6 +33,12 @@ pub(crate) struct ModelHost {
     pub(crate) transfers: BTreeMap<VmId, Transfer>,
     pub(crate) departures: BTreeMap<VmId, Departure>,
     pub(crate) next_start_fails: bool,
+    /// Starts and shutdowns that the hypervisor has not answered, with the guest as the agent last saw it.
+    pub(crate) hanging: BTreeMap<VmId, (Act, Guest)>,
+    /// Where the guests of those starts have their disks.
+    pools: BTreeMap<VmId, Option<PoolId>>,
+    /// Whether all starts and shutdowns hang until their guest is switched off.
+    pub(crate) hangs: bool,
     /// What its agent knows of the records.
     pub(crate) view: Arc<World>,
     /// Whether its agent does not reach the ensemble.
@@ -60,7 +66,8 @@ impl ModelHost {
         around: &mut Around<'_>,
     ) -> (HostReport, bool) {
         let plan = &self.view.hosts[&id].plan.as_ref().expect("it was there from the beginning").record;
-        let guests = self.running.iter().map(|(&vm, guest)| (vm, guest.guest)).collect();
+        let mut guests: BTreeMap<_, _> = self.running.iter().map(|(&vm, guest)| (vm, guest.guest)).collect();
+        guests.extend(self.hanging.iter().map(|(&vm, &(_, guest))| (vm, guest)));
         let here = Here {
             volumes: volumes(&self.excerpts(id), id, plan, &guests),
             transfers: self.transfers.iter().map(|(&vm, transfer)| (vm, transfer.to)).collect(),
@@ -71,6 +78,8 @@ impl ModelHost {
             failures: self.failures.clone(),
             tried: self.tried.clone(),
             restored: self.restored.clone(),
+            busy: self.hanging.keys().copied().collect(),
+            troubles: self.hanging.keys().map(|&vm| (vm, "It hangs.".into())).collect(),
         };
         let mut decision = reconcile(plan, &here, told);
         decision.report.session = Some(self.session);
@@ -78,13 +87,36 @@ impl ModelHost {
         if self.is_cut && decision.report != *told {
             return (told.clone(), false);
         }
-        let acted = !decision.acts.is_empty();
+        let acted = !decision.acts.is_empty() || !self.hanging.is_empty();
+        for (vm, (act, _)) in self.hanging.clone() {
+            if !self.hangs && (around.is_calm || around.rng.u8(0..4) == 0) {
+                self.hanging.remove(&vm);
+                let mut of_pool = of_pool.clone();
+                of_pool.extend(self.pools.get(&vm).map(|pool| (vm, *pool)));
+                self.act(id, act, &of_pool, around);
+            }
+        }
         for act in decision.acts {
             // It may come to its end amid what it does.
             if !around.is_calm && around.rng.u8(0..20) == 0 {
                 break;
             }
-            self.act(id, act, &of_pool, around);
+            let hangs = self.hangs || !around.is_calm && around.rng.u8(0..8) == 0;
+            match act {
+                Act::PowerOff(vm) => {
+                    self.hanging.remove(&vm);
+                    self.act(id, act, &of_pool, around);
+                }
+                Act::ShutDown(vm) if here.busy.contains(&vm) => {}
+                Act::ShutDown(vm) if hangs => drop(self.hanging.insert(vm, (act, here.guests[&vm]))),
+                Act::Start { vm, epoch } if hangs => {
+                    self.tried.insert(vm, epoch);
+                    self.pools.insert(vm, of_pool[&vm]);
+                    let guest = Guest { epoch, asked_for_ms: None, is_stuck: false, is_arrival: false };
+                    assert!(self.hanging.insert(vm, (act, guest)).is_none(), "it has a call already");
+                }
+                _ => self.act(id, act, &of_pool, around),
+            }
         }
         (decision.report, acted)
     }
@@ -202,6 +234,7 @@ impl ModelHost {
 
     /// The agent ends, and another one begins.
     pub(crate) fn forget(&mut self) {
+        self.hanging.clear();
         self.endings.clear();
         self.failures.clear();
         self.restored.clear();

@@ -242,7 +242,31 @@ fn a_machine_comes_back_after_a_crash_unless_it_crashes_again_and_again() {
     for _ in 0..5 {
         assert_eq!(crash_after(2 * 60 * 60 * 1000), VmState::Running, "that was long ago");
     }
-    assert_eq!([crash_after(1000), crash_after(1000)], [VmState::Running, VmState::Stopped]);
+    let states = [(); 3].map(|()| crash_after(1000));
+    assert_eq!(states, [VmState::Running, VmState::Running, VmState::Stopped], "it gets three restarts");
+}
+
+#[test]
+fn a_forced_stop_overtakes_a_shutdown_or_start_that_hangs() {
+    for (command, state) in [
+        (Command::Stop { forced: false }, VmState::Stopping),
+        (Command::Reboot { forced: true }, VmState::Starting),
+    ] {
+        let mut cloud = Cloud::new(0, 1);
+        cloud.deploy();
+        cloud.settle();
+        let vm = *cloud.world().vms.keys().next().unwrap();
+        cloud.hosts.values_mut().for_each(|host| host.hangs = true);
+        cloud.ask(vm, command);
+        cloud.run_for(10);
+        assert_eq!(VmState::of(cloud.world(), vm), state);
+        assert_eq!(controller::obstacle(cloud.world(), vm, 0).as_deref(), Some("It hangs."));
+
+        cloud.ask(vm, Command::Stop { forced: true });
+        cloud.run_for(10);
+        assert_eq!(VmState::of(cloud.world(), vm), VmState::Stopped, "{command:?}");
+        assert!(cloud.world().jobs.values().all(|job| job.outcome.is_some()), "{command:?}");
+    }
 }
 
 /// Hosts whose guests write to a storage host, each with this many machines that are restarted when they are lost.
