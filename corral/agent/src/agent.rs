@@ -1,6 +1,9 @@
 //! The agent: looks, asks what comes next, does it, tells.
 
-use std::collections::BTreeMap;
+mod calls;
+mod names;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -14,10 +17,11 @@ use corral_planner::host::{Act, Decision, Guest, Here, reconcile, volumes};
 use corral_store::{Follower, Store};
 use tokio::time::{sleep, timeout};
 
+use self::calls::{Calls, RETRY, Returned};
 use crate::disks::Disks;
 use crate::error::Error;
 use crate::exports::volume_name;
-use crate::hands::{GuestDisk, GuestEnd, GuestSpec, Hands, RunningGuest};
+use crate::hands::{Call, GuestDisk, GuestEnd, GuestSpec, Hands, RunningGuest};
 use crate::images::Images;
 use crate::made::OwnDisks;
 use crate::presence::Presence;
@@ -26,8 +30,8 @@ use crate::transfer::Transfer;
 use crate::transfers::{Ended, Half, TransferTasks, Transfers};
 use crate::xml::Belongings;
 
-/// How often a guest that was asked to shut down is asked again: the first time it may not have listened yet.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+/// For how long a trouble is reported after it was last seen. A guest whose disk is full runs for a moment after each resume.
+const TROUBLE_KEPT: Duration = Duration::from_secs(15);
 
 /// How often the agent looks at its guests when nothing is told.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
@@ -66,19 +70,18 @@ pub struct Agent {
     tried: Saved<BTreeMap<VmId, Epoch>>,
     /// What was told last.
     told: Versioned<HostReport>,
-    asked: BTreeMap<VmId, Asked>,
+    /// The guests at the last look, and those that were started since.
+    seen: BTreeMap<VmId, RunningGuest>,
+    calls: Calls,
+    /// When guests were first to be asked to shut down.
+    asked: BTreeMap<VmId, Instant>,
+    /// Why guests make no progress, and when that was last seen.
+    troubles: BTreeMap<VmId, (String, Instant)>,
     endings: BTreeMap<VmId, (Epoch, Ending)>,
     failures: BTreeMap<VmId, (Epoch, String)>,
     restored: BTreeMap<VmId, Restored>,
     alive: Presence,
     transfers: Transfers,
-}
-
-/// When a guest was asked to shut down.
-#[derive(Clone, Copy, Debug)]
-struct Asked {
-    first: Instant,
-    last: Instant,
 }
 
 impl Agent {
@@ -161,7 +164,10 @@ impl Agent {
             tried,
             restored: told.restored.clone(),
             told,
+            seen: BTreeMap::new(),
+            calls: Calls::default(),
             asked,
+            troubles: BTreeMap::new(),
             endings,
             failures,
             alive,
@@ -223,12 +229,13 @@ impl Agent {
             if decision.report != self.told.record {
                 self.tell(decision.report).await?;
             }
-            let mut acted = false;
+            let (mut acted, has_acts) = (false, !decision.acts.is_empty());
             for act in decision.acts {
                 acted |= self.act(&plan, act).await?;
             }
             if !acted {
-                self.wait(here).await?;
+                let is_calm = !has_acts && here.busy.is_empty() && here.troubles.is_empty();
+                self.wait(here, if is_calm { LOOK_AGAIN } else { RETRY }).await?;
             }
         }
     }
@@ -256,14 +263,18 @@ impl Agent {
         while let Ok(ended) = self.transfers.ended.try_recv() {
             self.note_transfer(ended)?;
         }
-        let running = self.hands.running().await?;
+        while let Some(returned) = self.calls.try_next() {
+            self.note_call(returned);
+        }
+        let busy = self.calls.busy();
+        let running = self.find_guests(&busy).await?;
         self.transfers.tidy(plan, &running)?;
         // What runs was started again since it ended.
         self.endings.retain(|vm, _| !running.contains_key(vm));
         self.await_endings(plan, &running).await;
         self.restored.retain(|vm, _| plan.guests.contains_key(vm));
         self.asked.retain(|vm, _| running.contains_key(vm));
-        let asked = |vm| self.asked.get(vm).map(|asked| asked.first.elapsed().as_millis() as u64);
+        let asked = |vm| self.asked.get(vm).map(|asked| asked.elapsed().as_millis() as u64);
         let found = |vm, guest: &RunningGuest| Guest {
             epoch: guest.epoch,
             asked_for_ms: asked(vm),
@@ -271,6 +282,7 @@ impl Agent {
             is_arrival: self.transfers.is_arrival(vm),
         };
         let guests = running.iter().map(|(vm, guest)| (*vm, found(vm, guest))).collect();
+        let troubles = self.find_troubles(plan);
         Ok(Here {
             volumes: volumes(&self.follower.world(), self.setup.id, plan, &guests),
             guests,
@@ -281,7 +293,41 @@ impl Agent {
             restored: self.restored.clone(),
             transfers: self.transfers.under_way(),
             departures: self.transfers.departures(),
+            busy,
+            troubles,
         })
+    }
+
+    /// The guests that run. The hypervisor is not asked about `busy` ones, which count as they were last seen.
+    async fn find_guests(&mut self, busy: &BTreeSet<VmId>) -> Result<BTreeMap<VmId, RunningGuest>, Error> {
+        let mut running = if busy.is_empty() {
+            self.hands.running().await?
+        } else {
+            let known = self.seen.keys().copied().chain(self.transfers.arrivals());
+            let others = known.filter(|vm| !busy.contains(vm)).collect();
+            self.hands.running_among(&others).await?
+        };
+        running.extend(self.seen.iter().filter(|(vm, _)| busy.contains(vm)));
+        self.seen.clone_from(&running);
+        Ok(running)
+    }
+
+    /// Why guests make no progress.
+    fn find_troubles(&mut self, plan: &HostPlan) -> BTreeMap<VmId, String> {
+        let now = Instant::now();
+        for (&vm, _) in self.seen.iter().filter(|(_, guest)| guest.has_disk_error) {
+            let cause = match plan.guests.get(&vm).and_then(|guest| guest.pool) {
+                None if self.disks.is_full() => {
+                    "the disk of its host is full. It continues when there is space"
+                }
+                None => "its disk cannot be written. Check the file system and the quota on its host",
+                Some(_) => "its storage host is full or cannot be reached. It continues when that is fixed",
+            };
+            self.troubles.insert(vm, (format!("It is paused because {cause}."), now));
+        }
+        self.troubles.retain(|vm, (_, at)| self.seen.contains_key(vm) && now - *at < TROUBLE_KEPT);
+        let noted = self.troubles.iter().map(|(&vm, (text, _))| (vm, text.clone()));
+        noted.chain(self.calls.overdue(now)).collect()
     }
 
     /// Waits to be told how guests ended that are to run, ran when the host was last reported, and are gone.
@@ -315,6 +361,21 @@ impl Agent {
         self.endings.extend(epoch.map(|epoch| (end.vm, (epoch, end.ending))));
     }
 
+    fn note_call(&mut self, Returned { vm, epoch, call, result }: Returned) {
+        let Err(error) = result else { return };
+        if call == Call::Start {
+            return self.note_failed_start(vm, epoch, &error);
+        }
+        tracing::warn!(%vm, %error, "the hypervisor failed to {call}");
+        self.troubles
+            .insert(vm, (format!("The request to {call} failed, and is repeated: {error}."), Instant::now()));
+    }
+
+    fn note_failed_start(&mut self, vm: VmId, epoch: Epoch, error: &Error) {
+        tracing::warn!(%vm, %epoch, %error, "a machine could not be started");
+        self.failures.insert(vm, (epoch, error.to_string()));
+    }
+
     fn note_transfer(&mut self, ended: Ended) -> Result<(), Error> {
         let Half { vm, from, to } = ended.half;
         match &ended.failure {
@@ -338,6 +399,9 @@ impl Agent {
     /// Does something to a guest; whether it is worth looking again at once.
     async fn act(&mut self, plan: &HostPlan, act: Act) -> Result<bool, Error> {
         match act {
+            Act::Start { vm, epoch } if !self.calls.allows(vm, epoch, Call::Start, Instant::now()) => {
+                return Ok(false);
+            }
             Act::Start { vm, epoch } | Act::Receive { vm, epoch } => {
                 let (zone, pool) = (self.setup.zone, plan.guests.get(&vm).and_then(|guest| guest.pool));
                 let paths = [path::vm(zone, vm), path::place(zone, vm)].into_iter();
@@ -346,16 +410,19 @@ impl Agent {
                     tried.retain(|vm, _| plan.guests.contains_key(vm));
                     tried.insert(vm, epoch);
                 })?;
-                let begun = match self.furnish(&records, vm, epoch).await {
-                    Ok(guest) if matches!(act, Act::Start { .. }) => self.hands.start(&guest).await,
+                let begun = match self.furnish(&records, plan, vm, epoch).await {
+                    Ok(guest) if matches!(act, Act::Start { .. }) => {
+                        self.seen.insert(vm, RunningGuest::of(epoch));
+                        self.calls.begin(vm, epoch, Call::Start, self.hands.start(&guest));
+                        Ok(())
+                    }
                     Ok(_) => {
                         self.transfer(Half { vm, from: None, to: Destination { host: self.setup.id, epoch } })
                     }
                     Err(error) => Err(error),
                 };
                 if let Err(error) = begun {
-                    tracing::warn!(%vm, %epoch, %error, "a machine could not be started");
-                    self.failures.insert(vm, (epoch, error.to_string()));
+                    self.note_failed_start(vm, epoch, &error);
                 }
             }
             Act::Send { vm, from, to } => self.transfer(Half { vm, from: Some(from), to })?,
@@ -363,23 +430,13 @@ impl Agent {
                 self.transfers.break_off(vm);
                 return Ok(false);
             }
-            Act::Resume(vm) => {
-                self.hands.resume(vm).await?;
-                // It stands still again at once when its disk is not back yet.
-                return Ok(self.hands.running().await?.get(&vm).is_some_and(|guest| !guest.is_paused)
-                    && self.transfers.is_arrival(&vm));
-            }
+            Act::Resume(vm) => return Ok(self.call(vm, Call::Resume)),
             Act::ShutDown(vm) => {
-                let now = Instant::now();
-                let asked = self.asked.entry(vm).or_insert(Asked { first: now, last: now });
-                if asked.last != now && asked.last.elapsed() < ASK_AGAIN {
-                    return Ok(false);
-                }
-                asked.last = now;
-                self.hands.shut_down(vm).await?;
-                return Ok(!self.hands.is_real());
+                // The guest's time runs even while an earlier call hangs.
+                self.asked.entry(vm).or_insert_with(Instant::now);
+                return Ok(self.call(vm, Call::ShutDown));
             }
-            Act::PowerOff(vm) => self.hands.power_off(vm).await?,
+            Act::PowerOff(vm) => return Ok(self.call(vm, Call::PowerOff)),
             Act::Restore(vm, order) => {
                 let failure = self.restore(vm, order).await.err().map(|error| error.to_string());
                 self.restored.insert(vm, order.answer(failure));
@@ -387,6 +444,16 @@ impl Agent {
             Act::Erase(vm) => self.own_disks.erase(vm)?,
         }
         Ok(true)
+    }
+
+    /// Begins a call for a guest that runs, if it is that call's turn; whether it was.
+    fn call(&mut self, vm: VmId, call: Call) -> bool {
+        let epoch = self.seen.get(&vm).map(|guest| guest.epoch);
+        let Some(epoch) = epoch.filter(|epoch| self.calls.allows(vm, *epoch, call, Instant::now())) else {
+            return false;
+        };
+        self.calls.begin(vm, epoch, call, self.hands.change(vm, call));
+        true
     }
 
     /// Begins to send or receive a guest.
@@ -415,8 +482,14 @@ impl Agent {
         })
     }
 
-    /// Makes what a guest needs on this host: its disk unless a pool has that, its seed, its address.
-    async fn furnish(&mut self, records: &World, vm: VmId, epoch: Epoch) -> Result<GuestSpec, Error> {
+    /// Makes what a guest needs on this host: its disk unless a pool has that, its seed, log, address and name.
+    async fn furnish(
+        &mut self,
+        records: &World,
+        plan: &HostPlan,
+        vm: VmId,
+        epoch: Epoch,
+    ) -> Result<GuestSpec, Error> {
         let host = self.setup.id;
         let gone = || Error::Image("its records are gone".into());
         let entry = records.vms.get(&vm).ok_or_else(gone)?;
@@ -447,8 +520,17 @@ impl Agent {
         };
         if self.hands.is_real() {
             self.disks.sow(vm, &spec.name, &asked_for.seed)?;
+            self.disks.prepare_log(vm)?;
         }
-        self.hands.reserve(spec.lease).await?;
+        let Some(guests) = self.hands.network() else { return Ok(spec) };
+        let network = guests.ensure(!self.seen.is_empty()).await?;
+        guests.reserve(&network, spec.lease).await?;
+        if self.hands.is_real()
+            && let Err(error) =
+                names::publish((guests, &network), &spec, &self.store, self.setup.zone, plan).await
+        {
+            tracing::warn!(%vm, %error, "other guests cannot find a VM by its name");
+        }
         Ok(spec)
     }
 
@@ -459,15 +541,19 @@ impl Agent {
         self.own_disks.note(vm)
     }
 
-    /// Waits until the records ask for something, a guest or a transfer ends, or it is time to look again. News that would
+    /// Waits until the records ask for something, a guest, call or transfer ends, or `patience` is over. News that would
     /// change nothing of what was found `here` is not worth a look at the hypervisor, for which a start would have to wait.
-    async fn wait(&mut self, mut here: Here) -> Result<(), Error> {
-        let mut patience = pin!(sleep(if self.asked.is_empty() { LOOK_AGAIN } else { ASK_AGAIN }));
+    async fn wait(&mut self, mut here: Here, patience: Duration) -> Result<(), Error> {
+        let mut patience = pin!(sleep(patience));
         loop {
             tokio::select! {
                 changed = self.follower.changed() => changed?,
                 end = self.hands.next_end() => {
                     self.note(end);
+                    return Ok(());
+                }
+                returned = self.calls.next() => {
+                    self.note_call(returned);
                     return Ok(());
                 }
                 Some(ended) = self.transfers.ended.recv() => return self.note_transfer(ended),

@@ -1,9 +1,12 @@
 //! The files of a host: images that machines begin as, and their disks.
 
+mod log;
+mod private;
+
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
+use std::fs::{DirBuilder, File, Permissions};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::Stdio;
@@ -43,7 +46,7 @@ pub(crate) struct ImageSize {
 }
 
 impl Disks {
-    /// Makes what is missing of the directories.
+    /// Creates the missing directories, and closes the existing files to other users.
     ///
     /// # Errors
     /// They cannot be made.
@@ -60,8 +63,14 @@ impl Disks {
         for name in ["images", disks, "seeds", "logs"] {
             let path = directory.join(name);
             // Others on this machine cannot look what there is. A hypervisor is told the names.
-            let made = DirBuilder::new().recursive(true).mode(0o711).create(&path);
-            made.map_err(Error::file("making", path))?;
+            if !path.is_dir() {
+                let made = DirBuilder::new().recursive(true).mode(0o711).create(&path);
+                // The umask may have closed it to the hypervisor.
+                let made = made.and_then(|()| std::fs::set_permissions(&path, Permissions::from_mode(0o711)));
+                made.map_err(Error::file("making", &path))?;
+            }
+            let are_read_only = matches!(name, "images" | "seeds");
+            private::restrict_all(&path, are_read_only).map_err(Error::file("reading", path))?;
         }
         // A hypervisor is told whole paths: it runs elsewhere.
         let directory = std::path::absolute(directory).map_err(Error::file("finding", directory))?;
@@ -95,6 +104,14 @@ impl Disks {
         Ok(stat.f_blocks.saturating_mul(stat.f_frsize) / (1024 * 1024))
     }
 
+    /// Whether the file system with the disks has next to no space left.
+    pub(crate) fn is_full(&self) -> bool {
+        // A failed write may leave a little space unused.
+        const SLACK: u64 = 4 * 1024 * 1024;
+        let stat = rustix::fs::statvfs(self.directory.join(self.disks));
+        stat.is_ok_and(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) < SLACK)
+    }
+
     /// The machines that have disks here.
     pub(crate) fn all(&self) -> Result<BTreeSet<VmId>, Error> {
         ids(&self.directory.join(self.disks))
@@ -118,10 +135,14 @@ impl Disks {
         if !image.exists() {
             return Err(Error::Image("this host does not have the image of its template".into()));
         }
+        // This fails once libvirt has taken the image over, and then it was done for an earlier disk.
+        let _ = private::restrict(&image);
         let size = format!("{disk_mib}M");
         let next = disk.with_extension("next");
-        let words: [&OsStr; 8] = [
+        let words: [&OsStr; 9] = [
             "create".as_ref(),
+            // Without opening the image: on a file system without ACLs, only the hypervisor may be able to.
+            "-u".as_ref(),
             "-q".as_ref(),
             "-fqcow2".as_ref(),
             "-Fqcow2".as_ref(),
@@ -132,6 +153,7 @@ impl Disks {
         ];
         qemu_img(&words).await?;
         let settle = || {
+            private::restrict(&next)?;
             File::open(&next)?.sync_all()?;
             std::fs::rename(&next, &disk)?;
             File::open(self.directory.join(self.disks))?.sync_all()
@@ -142,12 +164,18 @@ impl Disks {
     /// Writes what a machine's guest is told when it starts.
     pub(crate) fn sow(&self, vm: VmId, name: &str, seed: &Seed) -> Result<(), Error> {
         let file = self.seed(vm);
-        let written = seed::disk(vm, name, seed).and_then(|disk| std::fs::write(&file, disk));
+        let written = seed::disk(vm, name, seed).and_then(|disk| private::replace(&file, &disk[..]));
         written.map_err(Error::file("writing", file))
+    }
+
+    /// Prepares the serial log of a VM that is about to start.
+    pub(crate) fn prepare_log(&self, vm: VmId) -> Result<(), Error> {
+        log::prepare(&self.log(vm)).map_err(Error::file("writing", self.log(vm)))
     }
 
     /// Removes a machine's disk and log.
     pub(crate) fn erase(&self, vm: VmId) -> Result<(), Error> {
+        log::remove_backups(&self.log(vm)).map_err(Error::file("removing the backups of", self.log(vm)))?;
         for path in [self.log(vm), self.seed(vm), self.disk(vm)] {
             match std::fs::remove_file(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -375,6 +403,26 @@ mod tests {
         assert_eq!(disks.images().unwrap(), [new]);
         assert!(disks.restore(vm, order(old)).await.is_err());
         assert_eq!(backing_file(&disks.disk(vm)), Some(disks.image(new)));
+    }
+
+    #[test]
+    fn new_and_existing_files_are_closed_to_other_users() {
+        let (directory, vm) = (tempfile::tempdir().unwrap(), VmId::from_bytes([1; 16]));
+        let disks = Disks::open(directory.path(), true).unwrap();
+        let is_closed = |file: &Path| std::fs::metadata(file).unwrap().mode() & 0o007 == 0;
+        disks.sow(vm, "web", &Seed::default()).unwrap();
+        assert!(is_closed(&disks.seed(vm)));
+
+        let files =
+            [disks.image(TemplateId::from_bytes([3; 16])), disks.disk(vm), disks.seed(vm), disks.log(vm)];
+        for file in &files {
+            std::fs::write(file, "secret").unwrap();
+            std::fs::set_permissions(file, Permissions::from_mode(0o644)).unwrap();
+        }
+        Disks::open(directory.path(), true).unwrap();
+        for file in &files {
+            assert!(is_closed(file), "{}", file.display());
+        }
     }
 
     #[test]

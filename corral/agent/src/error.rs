@@ -52,6 +52,9 @@ pub enum Error {
     /// Another agent has begun to act for the host while this one had no session.
     #[error("another process acts for this host since it could not reach the records")]
     Replaced,
+    /// The guests' network cannot be used.
+    #[error("{0}")]
+    Network(String),
     /// A migration came to no end.
     #[error("{0}")]
     Migration(String),

@@ -1,12 +1,14 @@
 //! What runs guests: libvirt, or nothing at all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::future::ready;
 use std::net::SocketAddr;
 
 use corral_model::{Ending, Epoch, Facts, Lease, Size, VmId};
 
 use crate::error::Error;
-use crate::libvirt::Libvirt;
+use crate::libvirt::{GuestNetwork, Libvirt};
 use crate::meter::Meter;
 use crate::pretended::Pretended;
 use crate::transfer::Transfer;
@@ -50,6 +52,36 @@ pub(crate) struct RunningGuest {
     pub(crate) is_stuck: bool,
     /// Whether it stands still for any reason.
     pub(crate) is_paused: bool,
+    /// Whether it is paused because its disk could not be written or read.
+    pub(crate) has_disk_error: bool,
+}
+
+impl RunningGuest {
+    /// A guest that is not paused.
+    pub(crate) const fn of(epoch: Epoch) -> Self {
+        Self { epoch, is_stuck: false, is_paused: false, has_disk_error: false }
+    }
+}
+
+/// A call to the hypervisor that changes a guest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Call {
+    Start,
+    Resume,
+    /// Presses its power button.
+    ShutDown,
+    PowerOff,
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Start => "start it",
+            Self::Resume => "resume it",
+            Self::ShutDown => "shut it down",
+            Self::PowerOff => "switch it off",
+        })
+    }
 }
 
 /// A guest that was seen ending.
@@ -76,6 +108,19 @@ impl Hands {
         }
     }
 
+    /// Those of `vms` that run here. This does not wait for other guests.
+    pub(crate) async fn running_among(
+        &mut self,
+        vms: &BTreeSet<VmId>,
+    ) -> Result<BTreeMap<VmId, RunningGuest>, Error> {
+        match self {
+            Self::Libvirt(libvirt) => libvirt.running_among(vms).await,
+            Self::Pretended(pretended) => {
+                Ok(pretended.running().into_iter().filter(|(vm, _)| vms.contains(vm)).collect())
+            }
+        }
+    }
+
     /// What measures the guests here; none where they run nothing.
     pub(crate) fn meter(&self) -> Option<Meter> {
         match self {
@@ -92,11 +137,20 @@ impl Hands {
         }
     }
 
-    /// Starts a guest whose disk is there.
-    pub(crate) async fn start(&mut self, guest: &GuestSpec) -> Result<(), Error> {
+    /// The work of starting a guest whose disk is there.
+    pub(crate) fn start(&mut self, guest: &GuestSpec) -> Work {
         match self {
-            Self::Libvirt(libvirt) => libvirt.start(guest).await,
-            Self::Pretended(pretended) => pretended.start(guest.vm, guest.epoch),
+            Self::Libvirt(libvirt) => libvirt.start(guest),
+            Self::Pretended(pretended) => Box::pin(ready(pretended.start(guest.vm, guest.epoch))),
+        }
+    }
+
+    /// The work of any other call. A guest that is already gone is no error.
+    pub(crate) fn change(&mut self, vm: VmId, call: Call) -> Work {
+        match self {
+            Self::Libvirt(libvirt) => libvirt.change(vm, call),
+            Self::Pretended(pretended) if call == Call::Resume => Box::pin(ready(pretended.resume(vm))),
+            Self::Pretended(pretended) => Box::pin(ready(pretended.stop(vm))),
         }
     }
 
@@ -130,35 +184,11 @@ impl Hands {
         }
     }
 
-    /// Has the host's network give a guest its address.
-    pub(crate) async fn reserve(&self, lease: Lease) -> Result<(), Error> {
+    /// The network of the guests, if they have one.
+    pub(crate) fn network(&self) -> Option<GuestNetwork<'_>> {
         match self {
-            Self::Libvirt(libvirt) => libvirt.reserve(lease).await,
-            Self::Pretended(_) => Ok(()),
-        }
-    }
-
-    /// Lets a guest go on that stood still. One that is gone already is no error.
-    pub(crate) async fn resume(&mut self, vm: VmId) -> Result<(), Error> {
-        match self {
-            Self::Libvirt(libvirt) => libvirt.resume(vm).await,
-            Self::Pretended(pretended) => pretended.resume(vm),
-        }
-    }
-
-    /// Presses a guest's power button. One that is gone already is no error.
-    pub(crate) async fn shut_down(&mut self, vm: VmId) -> Result<(), Error> {
-        match self {
-            Self::Libvirt(libvirt) => libvirt.shut_down(vm).await,
-            Self::Pretended(pretended) => pretended.stop(vm),
-        }
-    }
-
-    /// Switches a guest off. One that is gone already is no error.
-    pub(crate) async fn power_off(&mut self, vm: VmId) -> Result<(), Error> {
-        match self {
-            Self::Libvirt(libvirt) => libvirt.power_off(vm).await,
-            Self::Pretended(pretended) => pretended.stop(vm),
+            Self::Libvirt(libvirt) => Some(libvirt.network()),
+            Self::Pretended(_) => None,
         }
     }
 

@@ -1,15 +1,20 @@
 //! Guests of libvirt.
 
-use std::collections::BTreeMap;
+mod network;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use corral_libvirt::{Connection, Domain, DomainEnd, DomainEvent, Pause, Refusal};
-use corral_model::{Ending, Epoch, Facts, Hypervisor, Lease, VmId, Zone, ZoneId};
+use corral_model::{Ending, Epoch, Facts, Hypervisor, VmId, Zone, ZoneId};
 use tokio::sync::mpsc;
 
+pub(crate) use self::network::GuestNetwork;
 use crate::disks::Disks;
 use crate::error::Error;
-use crate::hands::{GuestEnd, GuestSpec, RunningGuest};
+use crate::hands::{Call, GuestEnd, GuestSpec, RunningGuest};
+use crate::transfers::Work;
 use crate::xml::{self, GuestFiles};
 
 /// Where libvirt is, and what guests are to run on.
@@ -27,6 +32,14 @@ impl LibvirtOptions {
     /// A further connection to the daemon.
     pub(crate) async fn connect(&self) -> Result<Connection, Error> {
         Ok(Connection::open(&self.socket, &self.uri()).await?)
+    }
+
+    /// Removes the network of a zone's guests from this host, unless guests use it.
+    ///
+    /// # Errors
+    /// The daemon cannot be reached or refuses.
+    pub async fn remove_unused_network(&self, zone: ZoneId) -> Result<(), Error> {
+        network::remove_unused(&self.connect().await?, zone).await
     }
 
     fn uri(&self) -> String {
@@ -50,10 +63,12 @@ pub struct Libvirt {
     pub(crate) options: LibvirtOptions,
     /// The epochs of the domains that run, by their numbers, which no later start has; none for those of others.
     epochs: BTreeMap<i32, Option<Epoch>>,
+    /// Whether guests get the filter that holds them to their addresses.
+    is_filtered: bool,
     zone_id: ZoneId,
     zone: Zone,
     disks: Disks,
-    connection: Connection,
+    connection: Arc<Connection>,
     ends: mpsc::UnboundedReceiver<DomainEvent>,
 }
 
@@ -61,7 +76,7 @@ impl Libvirt {
     /// Connects to the daemon and makes the guests' network, unless it is there.
     ///
     /// # Errors
-    /// The daemon cannot be reached or refuses.
+    /// The daemon cannot be reached or refuses, or another cloud uses the network.
     pub async fn open(
         options: LibvirtOptions,
         zone_id: ZoneId,
@@ -69,15 +84,32 @@ impl Libvirt {
         disks: Disks,
     ) -> Result<Self, Error> {
         let (connection, ends) = Connection::open_with_events(&options.socket, &options.uri()).await?;
-        if connection.network(xml::NETWORK).await?.is_none() {
-            let with_nat = connection.create_network(&xml::network(&zone, "nat")).await;
-            if let Err(error) = with_nat {
-                // Where the system has no packet filter, guests still reach this host and each other.
-                tracing::warn!(%error, "guests will not reach beyond this host: there is no address translation");
-                connection.create_network(&xml::network(&zone, "open")).await?;
+        let connection = Arc::new(connection);
+        let mut libvirt = Self {
+            options,
+            epochs: BTreeMap::new(),
+            is_filtered: false,
+            zone_id,
+            zone,
+            disks,
+            connection,
+            ends,
+        };
+        let has_guests = !libvirt.running().await?.is_empty();
+        match libvirt.network().ensure(has_guests).await {
+            // Without an agent, the guests could not be stopped.
+            Err(error @ Error::Network(_)) if has_guests => {
+                tracing::warn!(%error, "no VM can start on this host")
             }
+            ensured => drop(ensured?),
         }
-        Ok(Self { options, epochs: BTreeMap::new(), zone_id, zone, disks, connection, ends })
+        libvirt.is_filtered =
+            libvirt.options.test_node.is_none() && libvirt.network().define_filter().await?;
+        Ok(libvirt)
+    }
+
+    pub(crate) fn network(&self) -> GuestNetwork<'_> {
+        GuestNetwork { connection: &self.connection, zone_id: self.zone_id, zone: &self.zone }
     }
 
     pub(crate) async fn facts(&self) -> Result<Facts, Error> {
@@ -99,8 +131,30 @@ impl Libvirt {
         let (domains, unpaused) =
             tokio::try_join!(self.connection.running_domains(), self.connection.unpaused_domains())?;
         self.epochs.retain(|id, _| domains.iter().any(|domain| domain.id == *id));
+        self.guests(&domains, &unpaused).await
+    }
+
+    /// As [`running`](Self::running), for these VMs only. A list of all domains would wait for one that libvirt has locked,
+    /// as it does while it kills a QEMU that hangs.
+    pub(crate) async fn running_among(
+        &mut self,
+        vms: &BTreeSet<VmId>,
+    ) -> Result<BTreeMap<VmId, RunningGuest>, Error> {
+        let mut domains = Vec::new();
+        for vm in vms {
+            domains.extend(self.connection.running_domain(vm.as_bytes()).await?);
+        }
+        self.guests(&domains, &[]).await
+    }
+
+    /// The guests among `domains`. Those in `unpaused` need not be asked for their state.
+    async fn guests(
+        &mut self,
+        domains: &[Domain],
+        unpaused: &[Domain],
+    ) -> Result<BTreeMap<VmId, RunningGuest>, Error> {
         let mut guests = BTreeMap::new();
-        for domain in &domains {
+        for domain in domains {
             match self.guest(domain, unpaused.contains(domain)).await {
                 // It ended since the list was made.
                 Err(error) if error.is(Refusal::NO_DOMAIN) => {}
@@ -124,19 +178,12 @@ impl Libvirt {
         let Some(epoch) = epoch else { return Ok(None) };
         let pause = if runs { None } else { self.connection.pause(domain).await? };
         let is_stuck = matches!(pause, Some(Pause::Disk | Pause::Migration));
-        Ok(Some(RunningGuest { epoch, is_stuck, is_paused: !runs }))
-    }
-
-    pub(crate) async fn reserve(&self, lease: Lease) -> Result<(), Error> {
-        if xml::reserved(&self.zone).any(|known| known == lease) {
-            return Ok(());
-        }
-        // Without a network the start fails, and libvirt says why.
-        let Some(network) = self.connection.network(xml::NETWORK).await? else { return Ok(()) };
-        match self.connection.reserve_address(&network, &xml::reservation(lease)).await {
-            Err(error) if error.is(Refusal::INVALID_OPERATION) => Ok(()),
-            reserved => Ok(reserved?),
-        }
+        Ok(Some(RunningGuest {
+            epoch,
+            is_stuck,
+            is_paused: pause.is_some(),
+            has_disk_error: pause == Some(Pause::Disk),
+        }))
     }
 
     pub(crate) async fn next_end(&mut self) -> GuestEnd {
@@ -144,7 +191,9 @@ impl Libvirt {
             Some(DomainEvent { domain, end }) => {
                 let ending = match end {
                     DomainEnd::ShutDown => Ending::ShutDown,
-                    DomainEnd::Destroyed | DomainEnd::Crashed | DomainEnd::Other => Ending::Lost,
+                    DomainEnd::Destroyed | DomainEnd::Terminated | DomainEnd::Crashed | DomainEnd::Other => {
+                        Ending::Lost
+                    }
                 };
                 GuestEnd { vm: VmId::from_bytes(domain.uuid), ending }
             }
@@ -153,42 +202,42 @@ impl Libvirt {
         }
     }
 
-    pub(crate) async fn start(&self, guest: &GuestSpec) -> Result<(), Error> {
+    /// The work of starting a guest.
+    pub(crate) fn start(&self, guest: &GuestSpec) -> Work {
         let files = GuestFiles {
             disk: self.disks.disk(guest.vm),
             seed: self.disks.seed(guest.vm),
             log: self.disks.log(guest.vm),
         };
-        let hypervisor = self.options.hypervisor();
-        let description = xml::domain(guest, self.zone_id, hypervisor, &files);
-        self.connection.create(&description).await?;
-        Ok(())
+        let description =
+            xml::domain(guest, self.zone_id, self.options.hypervisor(), &files, self.is_filtered);
+        let connection = self.connection_for_call();
+        Box::pin(async move { Ok(connection.await?.create(&description).await.map(drop)?) })
     }
 
-    pub(crate) async fn resume(&self, vm: VmId) -> Result<(), Error> {
-        let Some(domain) = self.find(vm).await? else { return Ok(()) };
-        gone_is_fine(self.connection.resume(&domain).await)
+    /// The work of any other call. A guest that is already gone is no error.
+    pub(crate) fn change(&self, vm: VmId, call: Call) -> Work {
+        let connection = self.connection_for_call();
+        Box::pin(async move {
+            let connection = connection.await?;
+            // libvirt finds a domain by its UUID.
+            let domain = Domain { name: xml::name(vm), uuid: *vm.as_bytes(), id: -1 };
+            let changed = match call {
+                Call::Start => unreachable!("a start needs the guest's description"),
+                Call::Resume => connection.resume(&domain).await,
+                Call::ShutDown => connection.shut_down(&domain).await,
+                Call::PowerOff => connection.destroy(&domain).await,
+            };
+            match changed {
+                Err(error) if error.is(Refusal::NO_DOMAIN) || error.is(Refusal::INVALID_OPERATION) => Ok(()),
+                changed => Ok(changed?),
+            }
+        })
     }
 
-    pub(crate) async fn shut_down(&self, vm: VmId) -> Result<(), Error> {
-        let Some(domain) = self.find(vm).await? else { return Ok(()) };
-        gone_is_fine(self.connection.shut_down(&domain).await)
-    }
-
-    pub(crate) async fn power_off(&self, vm: VmId) -> Result<(), Error> {
-        let Some(domain) = self.find(vm).await? else { return Ok(()) };
-        gone_is_fine(self.connection.destroy(&domain).await)
-    }
-
-    async fn find(&self, vm: VmId) -> Result<Option<Domain>, Error> {
-        let running = self.connection.running_domains().await?;
-        Ok(running.into_iter().find(|domain| domain.uuid == *vm.as_bytes()))
-    }
-}
-
-fn gone_is_fine(ended: Result<(), corral_libvirt::Error>) -> Result<(), Error> {
-    match ended {
-        Err(error) if error.is(Refusal::NO_DOMAIN) || error.is(Refusal::INVALID_OPERATION) => Ok(()),
-        ended => Ok(ended?),
+    /// A connection that a call may block. The test driver never blocks, and keeps its domains with one connection.
+    fn connection_for_call(&self) -> impl Future<Output = Result<Arc<Connection>, Error>> + Send + use<> {
+        let (options, shared) = (self.options.clone(), Arc::clone(&self.connection));
+        async move { if options.test_node.is_some() { Ok(shared) } else { options.connect().await.map(Arc::new) } }
     }
 }

@@ -48,8 +48,10 @@ impl Pretended {
     }
 
     pub(crate) fn running(&self) -> BTreeMap<VmId, RunningGuest> {
-        let guest =
-            |vm, epoch| RunningGuest { epoch, is_stuck: false, is_paused: self.arrivals.contains_key(&vm) };
+        let guest = |vm, epoch| RunningGuest {
+            is_paused: self.arrivals.contains_key(&vm),
+            ..RunningGuest::of(epoch)
+        };
         self.guests.iter().chain(&self.arrivals).map(|(&vm, &epoch)| (vm, guest(vm, epoch))).collect()
     }
 

@@ -70,7 +70,7 @@ impl Transfer {
     ) -> Result<(), Error> {
         let domain = &Domain { name: xml::name(self.vm), uuid: *self.vm.as_bytes(), id: -1 };
         let is_live = kvm || libvirt.version().await? >= EMULATES_LIVE;
-        let Offer { xml, cookie } = libvirt.begin_migration(domain).await?;
+        let Offer { xml, cookie } = self.within(BEGINS, "libvirt", libvirt.begin_migration(domain)).await??;
         let ready: Ready =
             self.ask("offer", &Offered { xml, cookie: cookie.0, belongings }, "ready", BEGINS).await?;
         let cookie = Cookie(ready.cookie);
@@ -78,7 +78,10 @@ impl Transfer {
         let arrived = match self.within(SENDS, "its memory to be sent", &mut sending).await {
             Ok(sent) => self.ask("sent", &sent?.0, "arrived", ARRIVES).await.map(Cookie),
             Err(error) => loop {
-                let _ = libvirt.abort_migration(domain).await;
+                // QEMU hangs. Closing the connection leaves the rest to libvirt, as when the agent is killed.
+                if let Err(corral_libvirt::Error::Timeout(_)) = libvirt.abort_migration(domain).await {
+                    return Err(error);
+                }
                 match timeout(ABORT_AGAIN, &mut sending).await {
                     Ok(Ok(_)) => break Err(error),
                     Ok(Err(_)) => return Err(error),

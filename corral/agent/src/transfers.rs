@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::hands::RunningGuest;
 use crate::saved::Saved;
 
-/// Sends or receives a guest, while the agent looks after the others.
+/// Does something to one guest, such as sending it, while the agent looks after the others.
 pub(crate) type Work = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
 /// Which half of which migration a host does.
@@ -147,6 +147,10 @@ impl Transfers {
 
     pub(crate) fn is_arrival(&self, vm: &VmId) -> bool {
         self.remembered.lock().arrivals.contains_key(vm)
+    }
+
+    pub(crate) fn arrivals(&self) -> Vec<VmId> {
+        self.remembered.lock().arrivals.keys().copied().collect()
     }
 
     pub(crate) fn under_way(&self) -> BTreeMap<VmId, Destination> {

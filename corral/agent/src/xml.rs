@@ -11,6 +11,9 @@ use crate::hands::{GuestDisk, GuestSpec};
 /// The name of the network that guests share, and of its bridge.
 pub(crate) const NETWORK: &str = "corral0";
 
+/// The name of the packet filter that holds each guest to its addresses.
+const FILTER: &str = "corral-guest";
+
 /// The namespace of what Corral writes into a domain.
 const NAMESPACE: &str = "urn:corral";
 
@@ -49,8 +52,24 @@ pub(crate) struct GuestFiles {
     pub(crate) log: PathBuf,
 }
 
+/// A video card, without which boot loaders with a graphical terminal hang, and the device by which a kernel reports a panic.
+///
+/// libvirt would put the card into slot 1 and move the ports of the disks and the network card, and guests may have named
+/// those devices after their addresses.
+const PC_DEVICES: &str = "<video>
+      <model type='vga'/>
+      <address type='pci' domain='0' bus='0' slot='0x10' function='0'/>
+    </video>
+    <panic model='isa'/>";
+
 /// A guest as libvirt starts it. Its metadata say whose it is and which start this is.
-pub(crate) fn domain(guest: &GuestSpec, zone: ZoneId, hypervisor: Hypervisor, files: &GuestFiles) -> String {
+pub(crate) fn domain(
+    guest: &GuestSpec,
+    zone: ZoneId,
+    hypervisor: Hypervisor,
+    files: &GuestFiles,
+    is_filtered: bool,
+) -> String {
     let (kind, cpu) = match hypervisor {
         Hypervisor::Kvm => ("kvm", "host-passthrough"),
         Hypervisor::Qemu => ("qemu", "maximum"),
@@ -59,6 +78,15 @@ pub(crate) fn domain(guest: &GuestSpec, zone: ZoneId, hypervisor: Hypervisor, fi
     let (vm, name, epoch, size) = (guest.vm, escape(&guest.name), guest.epoch, guest.size);
     let disk = disk(&guest.disk, &files.disk);
     let [seed, log] = [&files.seed, &files.log].map(|file| escape(&file.to_string_lossy()));
+    let (board, firmware, devices) = match hypervisor {
+        Hypervisor::Pretended => ("", "", ""),
+        _ => (" arch='x86_64' machine='q35'", "<bios useserial='yes'/>", PC_DEVICES),
+    };
+    let filter = if is_filtered {
+        format!("<filterref filter='{FILTER}'><parameter name='IP' value='{}'/></filterref>", guest.lease.0)
+    } else {
+        String::new()
+    };
     format!(
         "<domain type='{kind}'>
   <name>{domain}</name>
@@ -67,7 +95,7 @@ pub(crate) fn domain(guest: &GuestSpec, zone: ZoneId, hypervisor: Hypervisor, fi
   <metadata><corral:guest xmlns:corral='{NAMESPACE}' zone='{zone}' epoch='{epoch}'/></metadata>
   <memory unit='MiB'>{memory}</memory>
   <vcpu>{cpus}</vcpu>
-  <os><type{board}>hvm</type></os>
+  <os><type{board}>hvm</type>{firmware}</os>
   <features><acpi/><apic/></features>
   <cpu mode='{cpu}'/>
   <on_poweroff>destroy</on_poweroff>
@@ -85,13 +113,14 @@ pub(crate) fn domain(guest: &GuestSpec, zone: ZoneId, hypervisor: Hypervisor, fi
       <source network='{NETWORK}'/>
       <mac address='{mac}'/>
       <model type='virtio'/>
+      {filter}
     </interface>
-    <serial type='file'><source path='{log}'/><target port='0'/></serial>
+    <serial type='file'><source path='{log}' append='on'/><target port='0'/></serial>
     <rng model='virtio'><backend model='random'>/dev/urandom</backend></rng>
+    {devices}
   </devices>
 </domain>",
         domain = self::name(vm),
-        board = if hypervisor == Hypervisor::Pretended { "" } else { " arch='x86_64' machine='q35'" },
         memory = size.memory_mib,
         cpus = size.cpus,
         mac = guest.lease.mac(),
@@ -166,15 +195,67 @@ pub(crate) fn reservation(lease: Lease) -> String {
 }
 
 /// The network of a zone's guests on one host. With `forward`, guests reach what the host reaches.
-pub(crate) fn network(zone: &Zone, forward: &str) -> String {
+///
+/// DNS ignores the names that guests send with their DHCP requests, since a guest could ask for that of another.
+pub(crate) fn network(id: ZoneId, zone: &Zone, forward: &str) -> String {
     let hosts: String = reserved(zone).map(reservation).collect();
     let (gateway, netmask) = (zone.gateway(), zone.netmask());
     // The same on all hosts: a guest that has migrated remembers it.
     let mac = Lease(gateway).mac();
     format!(
-        "<network><name>{NETWORK}</name><bridge name='{NETWORK}' stp='off' delay='0'/><forward mode='{forward}'/>\
-         <mac address='{mac}'/><ip address='{gateway}' netmask='{netmask}'><dhcp>{hosts}</dhcp></ip></network>"
+        "<network xmlns:dnsmasq='http://libvirt.org/schemas/network/dnsmasq/1.0'><name>{NETWORK}</name><uuid>{id}</uuid>\
+         <bridge name='{NETWORK}' stp='off' delay='0'/><forward mode='{forward}'/>\
+         <mac address='{mac}'/><ip address='{gateway}' netmask='{netmask}'><dhcp>{hosts}</dhcp></ip>\
+         <dnsmasq:options><dnsmasq:option value='dhcp-ignore-names'/></dnsmasq:options></network>"
     )
+}
+
+/// The filter that lets a guest send only IPv4 and ARP, only from its own addresses, and no answers to DHCP requests.
+pub(crate) fn filter() -> String {
+    let rules = [
+        ("drop", "<mac match='no' srcmacaddr='$MAC'/>"),
+        ("accept", "<ip srcipaddr='0.0.0.0' protocol='udp' srcportstart='68' dstportstart='67'/>"),
+        ("drop", "<ip protocol='udp' dstportstart='68'/>"),
+        ("accept", "<ip srcipaddr='$IP'/>"),
+        ("accept", "<arp arpsrcmacaddr='$MAC' arpsrcipaddr='$IP'/>"),
+        // DHCP clients ask in this way whether their address is free.
+        ("accept", "<arp arpsrcmacaddr='$MAC' arpsrcipaddr='0.0.0.0'/>"),
+        ("drop", "<mac/>"),
+    ];
+    let rule = |((action, test), priority)| {
+        format!("<rule action='{action}' direction='out' priority='{priority}'>{test}</rule>")
+    };
+    let rules: String = rules.into_iter().zip(100..).map(rule).collect();
+    // libvirt replaces a filter only with one that has the same UUID.
+    format!(
+        "<filter name='{FILTER}' chain='root'><uuid>7c0a1f52-63d4-4b0e-9a57-2f1e8c5d3b96</uuid>{rules}</filter>"
+    )
+}
+
+/// The entry that gives an address a name in the network's DNS.
+pub(crate) fn dns_host(lease: Lease, name: &str) -> String {
+    format!("<host ip='{}'><hostname>{}</hostname></host>", lease.0, escape(name))
+}
+
+/// The entries like [`dns_host`] in libvirt's description of a network.
+pub(crate) fn dns_names(description: &str) -> Vec<(Lease, String)> {
+    let entry = |text: &str| {
+        let (address, rest) = text.split_once("'>")?;
+        let (name, _) = rest.trim_start().strip_prefix("<hostname>")?.split_once('<')?;
+        Some((Lease(address.parse().ok()?), name.to_owned()))
+    };
+    description.split("<host ip='").skip(1).filter_map(entry).collect()
+}
+
+/// Whether libvirt's description of a network has the addresses of the zone.
+pub(crate) fn has_addresses_of(description: &str, zone: &Zone) -> bool {
+    let masks = [format!("netmask='{}'", zone.netmask()), format!("prefix='{}'", zone.prefix)];
+    masks.iter().any(|mask| description.contains(&format!(" address='{}' {mask}", zone.gateway())))
+}
+
+/// Whether libvirt's description of a network says that guests are attached to it.
+pub(crate) fn has_connections(description: &str) -> bool {
+    description.split('>').next().is_some_and(|root| root.contains(" connections='"))
 }
 
 #[cfg(test)]
@@ -194,7 +275,7 @@ mod tests {
             disk: GuestDisk::Here,
         };
         let files = GuestFiles { disk: "/a'b".into(), seed: "/seed".into(), log: "/log".into() };
-        domain(&guest, ZONE, Hypervisor::Qemu, &files)
+        domain(&guest, ZONE, Hypervisor::Qemu, &files, true)
     }
 
     #[test]
@@ -226,6 +307,18 @@ mod tests {
     }
 
     #[test]
+    fn names_are_read_back_from_a_network() {
+        let lease = Lease([10, 77, 0, 9].into());
+        let entry = dns_host(lease, "web").replace("><", ">\n  <");
+        let xml = format!("<network connections='1'><dns>{entry}</dns>{}</network>", reservation(lease));
+        assert_eq!(dns_names(&xml), [(lease, "web".to_owned())]);
+        assert!(has_connections(&xml));
+        for end in 0..xml.find("</hostname>").unwrap() {
+            assert_eq!(dns_names(&xml[..end]), []);
+        }
+    }
+
+    #[test]
     fn each_address_has_its_card() {
         let zone = Zone {
             name: "z".into(),
@@ -233,9 +326,12 @@ mod tests {
             prefix: 24,
             placement: Default::default(),
         };
-        let xml = network(&zone, "nat");
+        let xml = network(ZONE, &zone, "nat");
         assert_eq!(xml.matches("<host ").count(), 253);
         assert!(xml.contains("<host mac='52:54:00:4d:00:fe' ip='10.77.0.254'/>"));
-        assert_eq!(network(&Zone { prefix: 16, ..zone }, "nat").matches("<host ").count(), 1);
+        assert!(
+            has_addresses_of(&xml, &zone) && !has_addresses_of(&xml, &Zone { prefix: 16, ..zone.clone() })
+        );
+        assert_eq!(network(ZONE, &Zone { prefix: 16, ..zone }, "nat").matches("<host ").count(), 1);
     }
 }

@@ -14,7 +14,8 @@ use corral_agent::{
 use corral_api::Api;
 use corral_model::{HostId, PoolId, Zone, ZoneId, path};
 use corral_store::{Follower, Store, control};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, Mode, flock};
+use rustix::process::umask;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -61,6 +62,8 @@ pub(crate) fn run(data: &Path, options: &Up) -> Result<(), Failure> {
 
 async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     std::fs::create_dir_all(data).map_err(Failure::file("make", data))?;
+    // The hypervisor has to reach the directory. Files are private from their creation on, also those that qemu-img writes.
+    umask(Mode::RWXG | Mode::RWXO);
     let data = &std::path::absolute(data).map_err(Failure::file("find", data))?;
     let listener = TcpListener::bind(("127.0.0.1", options.port)).await;
     let listener = listener.map_err(|error| {
@@ -135,6 +138,7 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     if timeout(LAST_TRANSFER, host.transfers.ended()).await.is_err() {
         tracing::warn!("libvirt does not end a migration; its machine may stand still until Corral is back");
     }
+    host.remove_unused_network().await;
     if let Some(error) = host.say_goodbye().await.err() {
         tracing::warn!(%error, "the cloud was not told that this host only rests");
     }
@@ -333,6 +337,16 @@ impl<'a> ThisHost<'a> {
         }
     }
 
+    /// Leaves no network behind when no guest runs on.
+    async fn remove_unused_network(&self) {
+        if let Chosen::Qemu(how) = &self.hypervisor
+            && self.parts.is_for(Part::Agent)
+            && let Ok(Err(error)) = timeout(LAST_ANSWERS, how.remove_unused_network(self.zone_id)).await
+        {
+            tracing::warn!(%error, "libvirt's network corral0 was not removed");
+        }
+    }
+
     /// Tells the cloud that the machines here run on.
     async fn say_goodbye(&self) -> Result<(), Failure> {
         let told = async {
@@ -376,6 +390,9 @@ impl<'a> ThisHost<'a> {
 /// Why libvirt does not run machines for this user, and what helps.
 fn unusable(error: corral_agent::Error) -> Failure {
     let text = error.to_string();
+    if matches!(error, corral_agent::Error::Network(_)) {
+        return Failure::Machine(text);
+    }
     let is_denied = text.contains("ermission denied");
     let help = if is_denied { "sudo usermod -aG libvirt $USER, and log in again" } else { "see its own log" };
     Failure::Machine(format!("{text}; {help}. Without it: corral up --pretend"))

@@ -4,19 +4,27 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
+use tokio::time::timeout;
 
+use crate::events::{DomainEvent, Lifecycle};
 use crate::message::{self, Received};
-use crate::procedures::{DomainEvent, ended, number};
+use crate::procedures::number;
 use crate::xdr::{Decoder, Encoder};
 use crate::{Error, Refusal};
 
+/// The timeout of calls. While the daemon kills a hypervisor, which takes up to 40 seconds, it may not answer others.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A connection to libvirt's daemon. It closes when it is dropped; domains run on.
+///
+/// The daemon works on only five calls of a connection at a time, so calls that may hang need a connection of their own.
 #[derive(Debug)]
 pub struct Connection {
     /// Whole messages. A task writes them, so that a caller that gives up leaves no half of one behind.
@@ -85,8 +93,18 @@ impl Connection {
         }
     }
 
-    /// Calls a procedure and waits for its answer.
+    /// Calls a procedure and waits for its answer, at most for [`TIMEOUT`].
     pub(crate) async fn call(&self, procedure: i32, arguments: Encoder) -> Result<Vec<u8>, Error> {
+        let answer = timeout(TIMEOUT, self.call_without_timeout(procedure, arguments)).await;
+        answer.map_err(|_| Error::Timeout(TIMEOUT))?
+    }
+
+    /// Calls a procedure whose outcome the caller has to know, however long it takes.
+    pub(crate) async fn call_without_timeout(
+        &self,
+        procedure: i32,
+        arguments: Encoder,
+    ) -> Result<Vec<u8>, Error> {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         let message = message::call(procedure, serial, &arguments.into_bytes())?;
         let (answer, answered) = oneshot::channel();
@@ -118,6 +136,7 @@ async fn write(mut to: OwnedWriteHalf, mut messages: mpsc::UnboundedReceiver<Vec
 
 /// Hands out what comes until nothing does, or nothing that makes sense.
 async fn read(mut from: OwnedReadHalf, calls: Arc<Mutex<Calls>>, events: mpsc::UnboundedSender<DomainEvent>) {
+    let mut lifecycle = Lifecycle::default();
     let reason = loop {
         match receive(&mut from).await {
             Ok(Received::Reply { serial, result }) => {
@@ -129,7 +148,7 @@ async fn read(mut from: OwnedReadHalf, calls: Arc<Mutex<Calls>>, events: mpsc::U
                 drop(waiting.map(|waiting| waiting.send(result)));
             }
             Ok(Received::Event { procedure, body }) => {
-                drop(ended(procedure, &body).map(|event| events.send(event)));
+                drop(lifecycle.read(procedure, &body).map(|event| events.send(event)));
             }
             Ok(Received::Other) => {}
             Err(error) => break error.to_string(),

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Why a call has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,9 @@ pub enum Error {
     /// The connection broke, or what came over it made no sense: what the call has done is not known.
     #[error("the connection to libvirt is closed: {0}")]
     Closed(String),
+    /// The daemon has not answered in time. It may still carry out the call.
+    #[error("libvirt has not answered within {} s; check that its daemon works", .0.as_secs())]
+    Timeout(Duration),
     /// The answer made no sense.
     #[error("an answer of libvirt cannot be read: {0}")]
     BadAnswer(&'static str),

@@ -10,21 +10,25 @@
 //! # }
 //! ```
 //!
-//! Start with [`Connection`]. Calls may be made side by side; each waits for its own answer. When the connection breaks,
+//! Start with [`Connection`]. Calls may be made side by side; most time out after a minute. When the connection breaks,
 //! all of them fail with [`Error::Closed`], and a new connection is needed.
 //!
 //! Never: knows what the domains are for.
 
 mod connection;
 mod error;
+mod events;
 mod message;
 mod migration;
+mod network;
 mod procedures;
 mod statistics;
 mod xdr;
 
 pub use connection::Connection;
 pub use error::{Error, Refusal};
+pub use events::{DomainEnd, DomainEvent};
 pub use migration::{Cookie, Offer};
-pub use procedures::{Domain, DomainEnd, DomainEvent, Network, NodeInfo, Pause};
+pub use network::{Network, NetworkChange};
+pub use procedures::{Domain, NodeInfo, Pause};
 pub use statistics::Statistics;

@@ -72,7 +72,9 @@ impl Connection {
         let flags = if is_live { FLAGS } else { FLAGS & !LIVE };
         // There is no address of the other daemon (0).
         let arguments = with(named(domain).uint(0), &[("migrate_uri", &format!("tcp://{address}"))]);
-        let answer = self.call(number::MIGRATE_PERFORM, arguments.opaque(&cookie.0).uint(flags)).await?;
+        let answer = self
+            .call_without_timeout(number::MIGRATE_PERFORM, arguments.opaque(&cookie.0).uint(flags))
+            .await?;
         read_cookie(&mut Decoder::new(&answer))
     }
 

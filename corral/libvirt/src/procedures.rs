@@ -12,16 +12,22 @@ pub(crate) mod number {
     pub(crate) const DOMAIN_CREATE_XML: i32 = 10;
     pub(crate) const DOMAIN_DESTROY: i32 = 12;
     pub(crate) const DOMAIN_GET_XML_DESC: i32 = 14;
+    pub(crate) const DOMAIN_LOOKUP_BY_UUID: i32 = 24;
     pub(crate) const DOMAIN_RESUME: i32 = 28;
     pub(crate) const DOMAIN_SHUTDOWN: i32 = 33;
     pub(crate) const NETWORK_CREATE_XML: i32 = 40;
     pub(crate) const NETWORK_DESTROY: i32 = 42;
+    pub(crate) const NETWORK_GET_XML_DESC: i32 = 43;
     pub(crate) const NETWORK_LOOKUP_BY_NAME: i32 = 46;
+    pub(crate) const SUPPORTS_FEATURE: i32 = 60;
     pub(crate) const AUTH_LIST: i32 = 66;
     pub(crate) const AUTH_POLKIT: i32 = 70;
     pub(crate) const DOMAIN_EVENTS_REGISTER: i32 = 105;
     pub(crate) const DOMAIN_EVENT_LIFECYCLE: i32 = 107;
+    pub(crate) const NETWORK_IS_ACTIVE: i32 = 152;
+    pub(crate) const NETWORK_IS_PERSISTENT: i32 = 153;
     pub(crate) const DOMAIN_ABORT_JOB: i32 = 164;
+    pub(crate) const NWFILTER_DEFINE_XML: i32 = 180;
     pub(crate) const DOMAIN_GET_STATE: i32 = 212;
     pub(crate) const LIST_ALL_DOMAINS: i32 = 273;
     pub(crate) const NETWORK_UPDATE: i32 = 291;
@@ -39,8 +45,6 @@ const ACTIVE: u32 = 1;
 const UNPAUSED: u32 = 16;
 /// `VIR_DOMAIN_PAUSED`.
 const PAUSED: i32 = 3;
-/// `VIR_DOMAIN_EVENT_STOPPED`.
-const STOPPED: i32 = 5;
 
 /// A domain: a virtual machine, in libvirt's words.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,15 +68,6 @@ pub enum Pause {
     Other,
 }
 
-/// A virtual network.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Network {
-    /// Its name.
-    pub name: String,
-    /// Its UUID.
-    pub uuid: [u8; 16],
-}
-
 /// What the machine has on which the daemon runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeInfo {
@@ -82,28 +77,6 @@ pub struct NodeInfo {
     pub cpus: u32,
     /// Their speed in MHz; 0 where nobody knows.
     pub mhz: u32,
-}
-
-/// A domain that does not run any more.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DomainEvent {
-    /// The domain.
-    pub domain: Domain,
-    /// Why.
-    pub end: DomainEnd,
-}
-
-/// Why a domain does not run any more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DomainEnd {
-    /// The guest shut itself down.
-    ShutDown,
-    /// Somebody told the daemon to end it.
-    Destroyed,
-    /// The guest or its hypervisor crashed.
-    Crashed,
-    /// Anything else: it was moved, saved, or could not be started.
-    Other,
 }
 
 impl Connection {
@@ -147,6 +120,18 @@ impl Connection {
         Decoder::new(&answer).list(domain)
     }
 
+    /// The domain with this UUID, if it runs or is paused. Unlike a list, this does not wait for other domains.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version).
+    pub async fn running_domain(&self, uuid: &[u8; 16]) -> Result<Option<Domain>, Error> {
+        match self.call(number::DOMAIN_LOOKUP_BY_UUID, Encoder::default().fixed(uuid)).await {
+            Ok(answer) => Ok(Some(domain(&mut Decoder::new(&answer))?).filter(|domain| domain.id >= 0)),
+            Err(error) if error.is(Refusal::NO_DOMAIN) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The XML that describes a domain.
     ///
     /// # Errors
@@ -156,12 +141,14 @@ impl Connection {
         Decoder::new(&answer).string()
     }
 
-    /// Starts a domain that the daemon forgets when it ends.
+    /// Starts a domain that the daemon forgets when it ends. This call has no timeout.
     ///
     /// # Errors
     /// As [`version`](Self::version). After [`Error::Closed`] it may run.
     pub async fn create(&self, xml: &str) -> Result<Domain, Error> {
-        let answer = self.call(number::DOMAIN_CREATE_XML, Encoder::default().string(xml).int(0)).await?;
+        let answer = self
+            .call_without_timeout(number::DOMAIN_CREATE_XML, Encoder::default().string(xml).int(0))
+            .await?;
         domain(&mut Decoder::new(&answer))
     }
 
@@ -180,69 +167,28 @@ impl Connection {
         })
     }
 
-    /// Lets a paused domain go on.
+    /// Lets a paused domain go on. This call has no timeout.
     ///
     /// # Errors
     /// As [`describe`](Self::describe).
     pub async fn resume(&self, domain: &Domain) -> Result<(), Error> {
-        self.call(number::DOMAIN_RESUME, named(domain)).await.map(drop)
+        self.call_without_timeout(number::DOMAIN_RESUME, named(domain)).await.map(drop)
     }
 
-    /// Presses a domain's power button. A guest that does not listen, or not yet, goes on.
+    /// Presses a domain's power button. A guest that does not listen, or not yet, goes on. This call has no timeout.
     ///
     /// # Errors
     /// As [`describe`](Self::describe).
     pub async fn shut_down(&self, domain: &Domain) -> Result<(), Error> {
-        self.call(number::DOMAIN_SHUTDOWN, named(domain)).await.map(drop)
+        self.call_without_timeout(number::DOMAIN_SHUTDOWN, named(domain)).await.map(drop)
     }
 
-    /// Ends a domain at once. When this returns it is gone.
+    /// Ends a domain at once. When this returns it is gone. This call has no timeout.
     ///
     /// # Errors
     /// As [`describe`](Self::describe).
     pub async fn destroy(&self, domain: &Domain) -> Result<(), Error> {
-        self.call(number::DOMAIN_DESTROY, named(domain)).await.map(drop)
-    }
-
-    /// The network of this name, if it is there.
-    ///
-    /// # Errors
-    /// As [`version`](Self::version).
-    pub async fn network(&self, name: &str) -> Result<Option<Network>, Error> {
-        match self.call(number::NETWORK_LOOKUP_BY_NAME, Encoder::default().string(name)).await {
-            Ok(answer) => network(&mut Decoder::new(&answer)).map(Some),
-            Err(error) if error.is(Refusal::NO_NETWORK) => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Makes a network that the daemon forgets when it is destroyed.
-    ///
-    /// # Errors
-    /// As [`version`](Self::version).
-    pub async fn create_network(&self, xml: &str) -> Result<Network, Error> {
-        let answer = self.call(number::NETWORK_CREATE_XML, Encoder::default().string(xml)).await?;
-        network(&mut Decoder::new(&answer))
-    }
-
-    /// Adds a `<host>` to those that a running network gives addresses by DHCP.
-    ///
-    /// # Errors
-    /// As [`version`](Self::version); [`Refusal::INVALID_OPERATION`] when it is there already.
-    pub async fn reserve_address(&self, network: &Network, host: &str) -> Result<(), Error> {
-        // "Add first" and "DHCP host" are both 4, so it does not matter that daemons differ in the order of the two.
-        let arguments = Encoder::default().string(&network.name).fixed(&network.uuid).uint(4).uint(4);
-        // In whichever <ip> has DHCP (-1), of the running network (1).
-        self.call(number::NETWORK_UPDATE, arguments.int(-1).string(host).uint(1)).await.map(drop)
-    }
-
-    /// Removes a network.
-    ///
-    /// # Errors
-    /// As [`version`](Self::version).
-    pub async fn destroy_network(&self, network: &Network) -> Result<(), Error> {
-        let arguments = Encoder::default().string(&network.name).fixed(&network.uuid);
-        self.call(number::NETWORK_DESTROY, arguments).await.map(drop)
+        self.call_without_timeout(number::DOMAIN_DESTROY, named(domain)).await.map(drop)
     }
 }
 
@@ -252,24 +198,4 @@ pub(crate) fn named(domain: &Domain) -> Encoder {
 
 pub(crate) fn domain(from: &mut Decoder<'_>) -> Result<Domain, Error> {
     Ok(Domain { name: from.string()?, uuid: from.array()?, id: from.int()? })
-}
-
-fn network(from: &mut Decoder<'_>) -> Result<Network, Error> {
-    Ok(Network { name: from.string()?, uuid: from.array()? })
-}
-
-/// What an event tells, if it is the end of a domain.
-pub(crate) fn ended(procedure: i32, body: &[u8]) -> Option<DomainEvent> {
-    let mut body = Decoder::new(body);
-    if procedure != number::DOMAIN_EVENT_LIFECYCLE {
-        return None;
-    }
-    let (domain, event, detail) = (domain(&mut body).ok()?, body.int().ok()?, body.int().ok()?);
-    let end = match detail {
-        0 => DomainEnd::ShutDown,
-        1 => DomainEnd::Destroyed,
-        2 => DomainEnd::Crashed,
-        _ => DomainEnd::Other,
-    };
-    (event == STOPPED).then_some(DomainEvent { domain, end })
 }

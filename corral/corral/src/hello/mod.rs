@@ -37,7 +37,7 @@ const DISK: u64 = 64 * 1024 * 1024;
 
 /// The kernel's parts for virtual hardware, in the order in which they need each other. Kernels that have them built in have
 /// no files of these names.
-const MODULES: [&str; 11] = [
+const MODULES: [&str; 13] = [
     "virtio_ring",
     "virtio",
     "virtio_pci_legacy_dev",
@@ -49,6 +49,8 @@ const MODULES: [&str; 11] = [
     "virtio_blk",
     "evdev",
     "button",
+    "pvpanic",
+    "pvpanic_mmio",
 ];
 
 /// Programs that unpack modules, by the ends of the files' names.

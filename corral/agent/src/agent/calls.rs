@@ -1,0 +1,146 @@
+//! Calls to the hypervisor that change a guest. Each runs in a task of its own, so one that hangs stalls only its VM.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use corral_model::{Epoch, VmId};
+use tokio::task::{JoinError, JoinSet};
+
+use crate::error::Error;
+use crate::hands::Call;
+use crate::transfers::Work;
+
+/// The pause before a guest gets the same call again. It may not have listened to its power button the first time.
+pub(super) const RETRY: Duration = Duration::from_secs(5);
+
+/// After how long a call that has not returned is reported.
+const OVERDUE: Duration = Duration::from_secs(10);
+
+/// How many guests start at a time, not counting overdue starts. libvirt has 20 workers for all its clients.
+const STARTS_MAX: usize = 4;
+
+/// A call that has returned.
+#[derive(Debug)]
+pub(super) struct Returned {
+    pub(super) vm: VmId,
+    pub(super) epoch: Epoch,
+    pub(super) call: Call,
+    pub(super) result: Result<(), Error>,
+}
+
+/// The calls of one agent.
+#[derive(Debug, Default)]
+pub(super) struct Calls {
+    tasks: JoinSet<Returned>,
+    /// When each call began that has not returned.
+    pending: BTreeMap<(VmId, Call), Instant>,
+    /// When each call of the last [`RETRY`] began.
+    recent: BTreeMap<(VmId, Epoch, Call), Instant>,
+}
+
+impl Calls {
+    /// Whether a call may begin. A VM has one call at a time, except that a power-off overtakes any other.
+    pub(super) fn allows(&self, vm: VmId, epoch: Epoch, call: Call, now: Instant) -> bool {
+        let is_blocked = match call {
+            Call::PowerOff => self.pending.contains_key(&(vm, call)),
+            _ => self.pending.keys().any(|(busy, _)| *busy == vm),
+        };
+        let is_early = self.recent.get(&(vm, epoch, call)).is_some_and(|began| now - *began < RETRY);
+        let starts =
+            self.pending.iter().filter(|((_, call), began)| *call == Call::Start && now - **began < OVERDUE);
+        !is_blocked && !is_early && (call != Call::Start || starts.count() < STARTS_MAX)
+    }
+
+    pub(super) fn begin(&mut self, vm: VmId, epoch: Epoch, call: Call, work: Work) {
+        let now = Instant::now();
+        self.recent.retain(|_, began| now - *began < RETRY);
+        self.recent.insert((vm, epoch, call), now);
+        self.pending.insert((vm, call), now);
+        self.tasks.spawn(async move { Returned { vm, epoch, call, result: work.await } });
+    }
+
+    /// The VMs with a call that has not returned.
+    pub(super) fn busy(&self) -> BTreeSet<VmId> {
+        self.pending.keys().map(|(vm, _)| *vm).collect()
+    }
+
+    /// An explanation for each overdue call.
+    pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = (VmId, String)> {
+        self.pending.iter().filter(move |(_, began)| now - **began >= OVERDUE).map(|(&(vm, call), _)| {
+            let remedy = match call {
+                Call::PowerOff => "Check the storage of its host.",
+                _ => "`corral stop --force` kills it.",
+            };
+            let text = format!(
+                "libvirt has not answered the request to {call} for over {} seconds. Its QEMU process probably hangs, for \
+                 example on a disk. {remedy}",
+                OVERDUE.as_secs()
+            );
+            (vm, text)
+        })
+    }
+
+    /// Waits until a call returns; for ever if there is none.
+    pub(super) async fn next(&mut self) -> Returned {
+        match self.tasks.join_next().await {
+            Some(joined) => self.close(joined),
+            None => std::future::pending().await,
+        }
+    }
+
+    /// A call that has already returned.
+    pub(super) fn try_next(&mut self) -> Option<Returned> {
+        self.tasks.try_join_next().map(|joined| self.close(joined))
+    }
+
+    fn close(&mut self, joined: Result<Returned, JoinError>) -> Returned {
+        // Tasks are cancelled only when this is dropped.
+        let returned = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        self.pending.remove(&(returned.vm, returned.call));
+        returned
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EPOCH: Epoch = Epoch(1);
+
+    fn vm(number: u8) -> VmId {
+        VmId::from_bytes([number; 16])
+    }
+
+    fn hangs() -> Work {
+        Box::pin(std::future::pending())
+    }
+
+    #[tokio::test]
+    async fn only_a_power_off_overtakes_a_call_that_hangs() {
+        let mut calls = Calls::default();
+        calls.begin(vm(1), EPOCH, Call::ShutDown, hangs());
+        let later = Instant::now() + OVERDUE;
+        for call in [Call::Start, Call::Resume, Call::ShutDown] {
+            assert!(!calls.allows(vm(1), EPOCH.next(), call, later), "{call:?}");
+            assert!(calls.allows(vm(2), EPOCH, call, later), "{call:?}");
+        }
+        assert_eq!(calls.overdue(later).map(|(vm, _)| vm).collect::<Vec<_>>(), [vm(1)]);
+
+        assert!(calls.allows(vm(1), EPOCH, Call::PowerOff, later));
+        let before = Instant::now();
+        calls.begin(vm(1), EPOCH, Call::PowerOff, Box::pin(async { Ok(()) }));
+        assert_eq!(calls.next().await.call, Call::PowerOff);
+        assert_eq!(calls.busy(), [vm(1)].into(), "the first call has still not returned");
+        assert!(!calls.allows(vm(1), EPOCH, Call::PowerOff, before), "it is too early to repeat it");
+    }
+
+    #[tokio::test]
+    async fn starts_that_hang_make_room_for_others() {
+        let (mut calls, before) = (Calls::default(), Instant::now());
+        for number in 0..STARTS_MAX as u8 {
+            calls.begin(vm(number), EPOCH, Call::Start, hangs());
+        }
+        assert!(!calls.allows(vm(99), EPOCH, Call::Start, before));
+        assert!(calls.allows(vm(99), EPOCH, Call::Start, Instant::now() + OVERDUE));
+    }
+}

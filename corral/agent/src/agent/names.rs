@@ -1,0 +1,55 @@
+//! The names of guests in the DNS of their host's network.
+//!
+//! VM names are unique only within an account. A name therefore stays with the VM that had it first on the host, for as long
+//! as that VM belongs to the host and has this name.
+
+use corral_libvirt::{Network, NetworkChange};
+use corral_model::{HostPlan, Lease, VmEntry, ZoneId, path};
+use corral_store::Store;
+
+use crate::error::Error;
+use crate::hands::GuestSpec;
+use crate::libvirt::GuestNetwork;
+
+/// Gives a guest its name unless another VM of `plan` has it, and removes outdated entries for the name or the address.
+pub(super) async fn publish(
+    (dns, network): (GuestNetwork<'_>, &Network),
+    guest: &GuestSpec,
+    store: &Store,
+    zone: ZoneId,
+    plan: &HostPlan,
+) -> Result<(), Error> {
+    let (name, mut is_given) = (guest.name.to_ascii_lowercase(), false);
+    for (lease, known) in dns.names(network).await? {
+        let is_valid = match (lease == guest.lease, known == name) {
+            (false, false) => continue,
+            (true, is_current) => is_current,
+            (false, true) => has_vm(store, zone, plan, lease, &name).await?,
+        };
+        is_given |= is_valid;
+        if !is_valid {
+            dns.change_name(network, NetworkChange::RemoveDnsHost, lease, &known).await?;
+        }
+    }
+    if !is_given {
+        dns.change_name(network, NetworkChange::AddDnsHost, guest.lease, &name).await?;
+    }
+    Ok(())
+}
+
+/// Whether a VM of the plan has this address and name.
+async fn has_vm(
+    store: &Store,
+    zone: ZoneId,
+    plan: &HostPlan,
+    lease: Lease,
+    name: &str,
+) -> Result<bool, Error> {
+    let paths: Vec<_> =
+        plan.guests.keys().flat_map(|&vm| [path::vm(zone, vm), path::place(zone, vm)]).collect();
+    let is_it = |entry: &VmEntry| {
+        entry.place.as_ref().is_some_and(|place| place.lease == lease)
+            && entry.vm.as_ref().is_some_and(|vm| vm.name.eq_ignore_ascii_case(name))
+    };
+    Ok(store.read(paths).await?.vms.values().any(is_it))
+}

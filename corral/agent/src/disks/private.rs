@@ -1,0 +1,81 @@
+//! Keeps the files of guests from the other users of the host.
+//!
+//! libvirt makes the hypervisor's user the owner of each file that a guest uses, and never gives images and seeds back. If
+//! Corral is not root, it therefore keeps its own access through an ACL entry, which survives a change of owner.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use rustix::fs::{XattrFlags, setxattr};
+use rustix::io::Errno;
+use rustix::process::geteuid;
+
+/// Lets only the file's owner and this process's user read and write it.
+pub(super) fn restrict(file: &Path) -> io::Result<()> {
+    let user = geteuid();
+    if !user.is_root() {
+        match setxattr(file, "system.posix_acl_access", &acl(user.as_raw()), XattrFlags::empty()) {
+            // The file system has no ACLs.
+            Err(Errno::OPNOTSUPP) => {}
+            result => return Ok(result?),
+        }
+    }
+    fs::set_permissions(file, Permissions::from_mode(0o600))
+}
+
+/// Replaces a file with a private one. Unlike writing to it, this works when another user owns the old file.
+pub(super) fn replace(file: &Path, mut content: impl Read) -> io::Result<()> {
+    let next = file.with_extension("private");
+    let mut new = File::options().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
+    let written = restrict(&next)
+        .and_then(|()| io::copy(&mut content, &mut new))
+        .and_then(|_| new.sync_all())
+        .and_then(|()| fs::rename(&next, file));
+    written.inspect_err(|_| drop(fs::remove_file(&next)))
+}
+
+/// Restricts the files in a directory that other users can read. If `are_read_only`, a file of another owner is replaced
+/// with a copy; a guest that has it open is not disturbed by that.
+pub(super) fn restrict_all(directory: &Path, are_read_only: bool) -> io::Result<()> {
+    for entry in fs::read_dir(directory)?.flatten() {
+        if !entry.metadata().is_ok_and(|about| about.is_file() && is_exposed(about.mode())) {
+            continue;
+        }
+        let file = entry.path();
+        let restricted = match restrict(&file) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied && are_read_only => {
+                File::open(&file).and_then(|old| replace(&file, old))
+            }
+            other => other,
+        };
+        if let Err(error) = restricted {
+            tracing::warn!(%error, "other users can read {0}; run `sudo chmod 600 {0}`", file.display());
+        }
+    }
+    Ok(())
+}
+
+/// Whether others than the owner have access. With the ACL of [`restrict`], the group's bits show the ACL's mask.
+fn is_exposed(mode: u32) -> bool {
+    mode & 0o077 != 0 && (geteuid().is_root() || mode & 0o077 != 0o060)
+}
+
+/// The ACL `u::rw,u:USER:rw,g::-,m::rw,o::-` in the kernel's format: a version, then tag, permissions and id of each entry.
+fn acl(user: u32) -> Vec<u8> {
+    const NO_ID: u32 = u32::MAX;
+    const READ_WRITE: u16 = 6;
+    let entries: [(u16, u16, u32); 5] = [
+        (0x01, READ_WRITE, NO_ID),
+        (0x02, READ_WRITE, user),
+        (0x04, 0, NO_ID),
+        (0x10, READ_WRITE, NO_ID),
+        (0x20, 0, NO_ID),
+    ];
+    let mut bytes = 2_u32.to_le_bytes().to_vec();
+    for (tag, permissions, id) in entries {
+        bytes.extend(tag.to_le_bytes().into_iter().chain(permissions.to_le_bytes()).chain(id.to_le_bytes()));
+    }
+    bytes
+}

@@ -1,0 +1,139 @@
+//! The libvirt network of a zone's guests on this host: who owns it, and the addresses and names that it hands out.
+//!
+//! The network has the zone's id as its UUID, which tells it from that of another cloud or of an earlier release.
+
+use corral_libvirt::{Connection, Network, NetworkChange, Refusal};
+use corral_model::{Lease, Zone, ZoneId};
+
+use crate::error::Error;
+use crate::xml::{self, NETWORK};
+
+/// The network `corral0`, as one zone uses it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GuestNetwork<'a> {
+    pub(super) connection: &'a Connection,
+    pub(super) zone_id: ZoneId,
+    pub(super) zone: &'a Zone,
+}
+
+impl GuestNetwork<'_> {
+    /// Returns a network that fits the zone. It is created if there is none, or if an unused one belongs to another cloud.
+    /// `has_guests` says whether guests of this zone run on the host.
+    pub(crate) async fn ensure(self, has_guests: bool) -> Result<Network, Error> {
+        let Some(network) = self.connection.network(NETWORK).await? else { return self.create().await };
+        if network.uuid == *self.zone_id.as_bytes() {
+            return Ok(network);
+        }
+        let description = self.connection.describe_network(&network).await?;
+        let fits = xml::has_addresses_of(&description, self.zone);
+        let addresses = format!("{}/{}", self.zone.network, self.zone.prefix);
+        if self.connection.is_network_persistent(&network).await? {
+            if fits && self.connection.is_network_active(&network).await? {
+                return Ok(network);
+            }
+            return Err(Error::Network(format!(
+                "libvirt has a permanent network {NETWORK} that is not active with the addresses {addresses}. Remove it with \
+                 `virsh net-destroy {NETWORK}` and `virsh net-undefine {NETWORK}`"
+            )));
+        }
+        if has_guests && fits {
+            return Ok(network);
+        }
+        if has_guests {
+            return Err(Error::Network(format!(
+                "libvirt's network {NETWORK} is in use and does not have the addresses {addresses}. Stop all VMs on this host, \
+                 and Corral replaces it"
+            )));
+        }
+        if is_used(self.connection, &description).await? {
+            return Err(Error::Network(format!(
+                "libvirt's network {NETWORK} is in use by VMs of another cloud, and a host has room for one such network. Run \
+                 `corral down` for that cloud first; `virsh list` shows its VMs"
+            )));
+        }
+        self.connection.destroy_network(&network).await?;
+        self.create().await
+    }
+
+    async fn create(self) -> Result<Network, Error> {
+        match self.connection.create_network(&xml::network(self.zone_id, self.zone, "nat")).await {
+            Err(error @ corral_libvirt::Error::Refused(_)) => {
+                // Where the system has no packet filter, guests still reach this host and each other.
+                tracing::warn!(%error, "guests will not reach beyond this host: there is no address translation");
+                Ok(self.connection.create_network(&xml::network(self.zone_id, self.zone, "open")).await?)
+            }
+            created => Ok(created?),
+        }
+    }
+
+    /// Defines the filter that holds each guest to its addresses. Returns whether the host can apply it.
+    pub(super) async fn define_filter(self) -> Result<bool, Error> {
+        let description = match self.connection.network(NETWORK).await? {
+            Some(network) => self.connection.describe_network(&network).await?,
+            None => String::new(),
+        };
+        let reason = match self.connection.define_filter(&xml::filter()).await {
+            Ok(()) if !description.contains("<forward mode='open'") => return Ok(true),
+            Ok(()) => "libvirt uses no packet filter for the network".to_owned(),
+            Err(corral_libvirt::Error::Refused(refusal)) => refusal.message,
+            Err(error) => return Err(error.into()),
+        };
+        tracing::warn!(
+            reason,
+            "guests can forge each other's addresses; install libvirt's nwfilter driver and iptables"
+        );
+        Ok(false)
+    }
+
+    /// Has DHCP give a guest its address.
+    pub(crate) async fn reserve(self, network: &Network, lease: Lease) -> Result<(), Error> {
+        let is_ours = network.uuid == *self.zone_id.as_bytes();
+        if is_ours && xml::reserved(self.zone).any(|known| known == lease) {
+            return Ok(());
+        }
+        match self
+            .connection
+            .update_network(network, NetworkChange::AddDhcpHost, &xml::reservation(lease))
+            .await
+        {
+            Err(error) if error.is(Refusal::INVALID_OPERATION) => Ok(()),
+            reserved => Ok(reserved?),
+        }
+    }
+
+    /// The names that DNS has for addresses.
+    pub(crate) async fn names(self, network: &Network) -> Result<Vec<(Lease, String)>, Error> {
+        Ok(xml::dns_names(&self.connection.describe_network(network).await?))
+    }
+
+    /// Adds a name to DNS, or removes it.
+    pub(crate) async fn change_name(
+        self,
+        network: &Network,
+        change: NetworkChange,
+        lease: Lease,
+        name: &str,
+    ) -> Result<(), Error> {
+        Ok(self.connection.update_network(network, change, &xml::dns_host(lease, name)).await?)
+    }
+}
+
+/// Removes the zone's network, unless guests use it.
+pub(super) async fn remove_unused(connection: &Connection, zone: ZoneId) -> Result<(), Error> {
+    let network = connection.network(NETWORK).await?;
+    if let Some(network) = network.filter(|network| network.uuid == *zone.as_bytes())
+        && !is_used(connection, &connection.describe_network(&network).await?).await?
+    {
+        connection.destroy_network(&network).await?;
+    }
+    Ok(())
+}
+
+/// Whether a guest is attached to the network with this description, or is about to be.
+async fn is_used(connection: &Connection, description: &str) -> Result<bool, Error> {
+    if xml::has_connections(description) {
+        return Ok(true);
+    }
+    let domains = connection.running_domains().await?;
+    Ok(domains.iter().any(|domain| domain.name == xml::name(corral_model::VmId::from_bytes(domain.uuid))))
+}

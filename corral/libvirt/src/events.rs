@@ -1,0 +1,89 @@
+//! Lifecycle events, from which this client learns why domains ended.
+
+use std::collections::HashSet;
+
+use crate::procedures::{Domain, domain, number};
+use crate::xdr::Decoder;
+
+/// `VIR_DOMAIN_EVENT_STOPPED`.
+const STOPPED: i32 = 5;
+/// `VIR_DOMAIN_EVENT_SHUTDOWN`.
+const SHUTDOWN: i32 = 6;
+/// `VIR_DOMAIN_EVENT_SHUTDOWN_HOST`.
+const BY_HOST: i32 = 2;
+
+/// A domain that does not run any more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DomainEvent {
+    /// The domain.
+    pub domain: Domain,
+    /// Why.
+    pub end: DomainEnd,
+}
+
+/// Why a domain does not run any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DomainEnd {
+    /// The guest shut itself down.
+    ShutDown,
+    /// Somebody told the daemon to end it.
+    Destroyed,
+    /// Its hypervisor exited on a signal, such as SIGTERM.
+    Terminated,
+    /// The guest or its hypervisor crashed.
+    Crashed,
+    /// Anything else: it was moved, saved, or could not be started.
+    Other,
+}
+
+/// Reads the events of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Lifecycle {
+    /// The domains whose hypervisor got a signal. Their `STOPPED` event is the same as after a shutdown by the guest.
+    signalled: HashSet<[u8; 16]>,
+}
+
+impl Lifecycle {
+    /// The end of a domain, if this event reports one.
+    pub(crate) fn read(&mut self, procedure: i32, body: &[u8]) -> Option<DomainEvent> {
+        if procedure != number::DOMAIN_EVENT_LIFECYCLE {
+            return None;
+        }
+        let mut body = Decoder::new(body);
+        let (domain, event, detail) = (domain(&mut body).ok()?, body.int().ok()?, body.int().ok()?);
+        if (event, detail) == (SHUTDOWN, BY_HOST) {
+            self.signalled.insert(domain.uuid);
+        }
+        if event != STOPPED {
+            return None;
+        }
+        let end = match (detail, self.signalled.remove(&domain.uuid)) {
+            (0, true) => DomainEnd::Terminated,
+            (0, false) => DomainEnd::ShutDown,
+            (1, _) => DomainEnd::Destroyed,
+            (2, _) => DomainEnd::Crashed,
+            _ => DomainEnd::Other,
+        };
+        Some(DomainEvent { domain, end })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::xdr::Encoder;
+
+    #[test]
+    fn a_signal_is_not_a_shutdown_by_the_guest() {
+        let mut lifecycle = Lifecycle::default();
+        let mut read = |uuid, event, detail| {
+            let body = Encoder::default().string("vm").fixed(&[uuid; 16]).int(1).int(event).int(detail);
+            lifecycle.read(number::DOMAIN_EVENT_LIFECYCLE, &body.into_bytes()).map(|event| event.end)
+        };
+        assert_eq!(read(1, SHUTDOWN, BY_HOST), None);
+        assert_eq!(read(2, SHUTDOWN, 1), None);
+        assert_eq!(read(2, STOPPED, 0), Some(DomainEnd::ShutDown));
+        assert_eq!(read(1, STOPPED, 0), Some(DomainEnd::Terminated));
+        assert_eq!(read(1, STOPPED, 0), Some(DomainEnd::ShutDown), "the next start got no signal");
+    }
+}

@@ -1,0 +1,129 @@
+//! Virtual networks and packet filters.
+
+use crate::procedures::number;
+use crate::xdr::{Decoder, Encoder};
+use crate::{Connection, Error, Refusal};
+
+/// A virtual network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Network {
+    /// Its name.
+    pub name: String,
+    /// Its UUID.
+    pub uuid: [u8; 16],
+}
+
+/// A change to a running network. Each one takes a `<host>` element.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NetworkChange {
+    /// Gives a MAC address its IP address by DHCP.
+    AddDhcpHost,
+    /// Gives an IP address its names in DNS.
+    AddDnsHost,
+    /// Removes the names of an IP address.
+    RemoveDnsHost,
+}
+
+impl Connection {
+    /// The network of this name, if it is there.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version).
+    pub async fn network(&self, name: &str) -> Result<Option<Network>, Error> {
+        match self.call(number::NETWORK_LOOKUP_BY_NAME, Encoder::default().string(name)).await {
+            Ok(answer) => network(&answer).map(Some),
+            Err(error) if error.is(Refusal::NO_NETWORK) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Makes a network that the daemon forgets when it is destroyed.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version).
+    pub async fn create_network(&self, xml: &str) -> Result<Network, Error> {
+        network(&self.call(number::NETWORK_CREATE_XML, Encoder::default().string(xml)).await?)
+    }
+
+    /// The XML that describes a network.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version).
+    pub async fn describe_network(&self, network: &Network) -> Result<String, Error> {
+        Decoder::new(&self.call(number::NETWORK_GET_XML_DESC, named(network).uint(0)).await?).string()
+    }
+
+    /// Whether a network runs.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version).
+    pub async fn is_network_active(&self, network: &Network) -> Result<bool, Error> {
+        self.ask(number::NETWORK_IS_ACTIVE, named(network)).await
+    }
+
+    /// Whether a network is defined, so that the daemon remembers it when it is destroyed.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version).
+    pub async fn is_network_persistent(&self, network: &Network) -> Result<bool, Error> {
+        self.ask(number::NETWORK_IS_PERSISTENT, named(network)).await
+    }
+
+    /// Changes a running network.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version); [`Refusal::INVALID_OPERATION`] when the host is already there, or already gone.
+    pub async fn update_network(
+        &self,
+        network: &Network,
+        change: NetworkChange,
+        host: &str,
+    ) -> Result<(), Error> {
+        /// `VIR_DRV_FEATURE_NETWORK_UPDATE_HAS_CORRECT_ORDER`: daemons before 7.2 take the section before the command.
+        const CORRECT_ORDER: i32 = 16;
+        // `virNetworkUpdateCommand` and `virNetworkUpdateSection`.
+        let (mut first, mut second) = match change {
+            NetworkChange::AddDhcpHost => (4, 4),
+            NetworkChange::AddDnsHost => (4, 10),
+            NetworkChange::RemoveDnsHost => (2, 10),
+        };
+        if first != second
+            && !self.ask(number::SUPPORTS_FEATURE, Encoder::default().int(CORRECT_ORDER)).await?
+        {
+            (first, second) = (second, first);
+        }
+        // In whichever <ip> has DHCP (-1), of the running network (1).
+        let arguments = named(network).uint(first).uint(second).int(-1).string(host).uint(1);
+        self.call(number::NETWORK_UPDATE, arguments).await.map(drop)
+    }
+
+    /// Removes a network.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version).
+    pub async fn destroy_network(&self, network: &Network) -> Result<(), Error> {
+        self.call(number::NETWORK_DESTROY, named(network)).await.map(drop)
+    }
+
+    /// Defines a packet filter that network interfaces can refer to, or replaces the one with the same name and UUID.
+    ///
+    /// # Errors
+    /// As [`version`](Self::version).
+    pub async fn define_filter(&self, xml: &str) -> Result<(), Error> {
+        self.call(number::NWFILTER_DEFINE_XML, Encoder::default().string(xml)).await.map(drop)
+    }
+
+    /// Calls a procedure that answers yes or no.
+    async fn ask(&self, procedure: i32, arguments: Encoder) -> Result<bool, Error> {
+        Ok(Decoder::new(&self.call(procedure, arguments).await?).int()? > 0)
+    }
+}
+
+fn named(network: &Network) -> Encoder {
+    Encoder::default().string(&network.name).fixed(&network.uuid)
+}
+
+fn network(answer: &[u8]) -> Result<Network, Error> {
+    let mut answer = Decoder::new(answer);
+    Ok(Network { name: answer.string()?, uuid: answer.array()? })
+}
