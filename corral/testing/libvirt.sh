@@ -1,0 +1,61 @@
+# shellcheck shell=bash
+# Shared by the tests with real guests: a private libvirt that is set up like Debian's. Guests run as libvirt-qemu, libvirt
+# changes the owner of their files, and virtlogd writes their logs.
+
+# Installs Debian packages unless all the programs and files are there.
+# Usage: install_missing 'PROGRAM-OR-FILE...' PACKAGE...
+install_missing() {
+    local needed missing=
+    for needed in $1; do
+        [[ -e $needed ]] || type -P "$needed" >/dev/null || missing=yes
+    done
+    shift
+    [[ -n $missing ]] || return 0
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install -y -qq --no-install-recommends "$@"
+}
+
+install_libvirt() {
+    # From Debian 13 on, the drivers and virtlogd are separate packages.
+    install_missing 'qemu-system-x86_64 qemu-img qemu-storage-daemon libvirtd virtlogd virsh dnsmasq iptables ebtables nft ip curl' \
+        qemu-system-x86 qemu-utils libvirt-daemon libvirt-clients dnsmasq-base iptables nftables iproute2 curl \
+        '?name("^libvirt-daemon-(log|driver-(qemu|network|nwfilter))$")'
+    # The package that creates this user needs systemd.
+    getent group libvirt-qemu >/dev/null || groupadd -r libvirt-qemu
+    getent passwd libvirt-qemu >/dev/null || useradd -r -g libvirt-qemu -s /usr/sbin/nologin libvirt-qemu
+}
+
+# Installs the programs that the script `image` needs.
+install_image_tools() {
+    install_missing 'cpio mformat grub-mkimage /usr/lib/grub/i386-pc/boot.img' cpio mtools grub-common grub-pc-bin
+}
+
+# Starts libvirtd in the background, and virtlogd unless it still runs. Their files are below DIRECTORY, and so are
+# libvirtd.pid and virtlogd.pid. The group nogroup may use the socket, as the group libvirt may on Debian.
+# Usage: spawn_libvirt NETWORK-NAMESPACE DIRECTORY HOST-NAME
+spawn_libvirt() {
+    local namespace=$1 directory=$2 name=$3
+    mkdir -p "$directory"/{etc,lib,run,log,cache}
+    # libvirt migrates only between hosts with different names and UUIDs.
+    printf '%s\n' 'auth_unix_rw = "none"' 'unix_sock_group = "nogroup"' 'unix_sock_rw_perms = "0770"' \
+        "host_uuid = \"00000000-0000-4000-8000-$(md5sum <<<"$name" | cut -c1-12)\"" >"$directory/etc/libvirtd.conf"
+    # Control groups and AppArmor profiles would be created outside the test's namespaces.
+    printf '%s\n' 'security_driver = "none"' 'cgroup_controllers = []' >"$directory/etc/qemu.conf"
+    ip netns exec "$namespace" unshare -m -u bash -e -s "$directory" "$name" >"$directory/libvirtd.out" 2>&1 <<'SCRIPT' &
+hostname "$2.invalid"
+for pair in etc:/etc lib:/var/lib run:/run log:/var/log cache:/var/cache; do
+    mkdir -p "${pair#*:}/libvirt"
+    mount --bind "$1/${pair%%:*}" "${pair#*:}/libvirt"
+done
+# Guests are emulated. If /dev/kvm seems usable and QEMU disagrees, libvirt probes QEMU again dozens of times at each start.
+if [[ -e /dev/kvm ]]; then
+    install -m 0 /dev/null "$1/no-kvm"
+    mount --bind "$1/no-kvm" /dev/kvm
+fi
+if [[ ! -e $1/virtlogd.pid ]]; then
+    virtlogd --daemon --pid-file "$1/virtlogd.pid"
+fi
+echo $$ >"$1/libvirtd.pid"
+exec libvirtd --pid-file /run/libvirt/libvirtd.pid
+SCRIPT
+}
