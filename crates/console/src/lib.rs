@@ -22,6 +22,7 @@ use zabra_server::inspect::Inspector;
 use zabra_server::{Pages, Peer};
 
 use api::Budget;
+pub use api::{Exhausted, Pool, Reservation};
 use ensemble::Watched;
 
 /// Where the page is.

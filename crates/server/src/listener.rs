@@ -31,6 +31,12 @@ pub(crate) struct ListeningPort {
     turn: AtomicUsize,
 }
 
+impl From<TcpListener> for ListeningPort {
+    fn from(socket: TcpListener) -> Self {
+        Self { sockets: vec![socket], turn: AtomicUsize::new(0) }
+    }
+}
+
 impl ListeningPort {
     /// The next connection. A client by IPv4 has an IPv4 address, whichever socket it came to.
     ///

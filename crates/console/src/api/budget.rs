@@ -21,7 +21,7 @@ pub(super) const SMALL: usize = 64 << 10;
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Memory that is returned to its pool when this is dropped.
-pub(super) type Reservation = OwnedSemaphorePermit;
+pub type Reservation = OwnedSemaphorePermit;
 
 /// The memory of one console.
 #[derive(Debug)]
@@ -39,29 +39,36 @@ impl Default for Budget {
 
 /// A number of bytes that requests share, first come first served.
 #[derive(Debug)]
-pub(super) struct Pool {
+pub struct Pool {
     free: Arc<Semaphore>,
     size: usize,
 }
 
 impl Pool {
-    fn new(size: usize) -> Self {
+    /// A pool of `size` bytes.
+    pub fn new(size: usize) -> Self {
         Self { free: Arc::new(Semaphore::new(size)), size }
     }
 
     /// Waits for `len` bytes. A request for more than the pool has takes all of it, and so runs alone.
-    pub(super) async fn reserve(&self, len: usize) -> Result<Reservation, Refusal> {
+    pub(super) async fn reserve(&self, len: usize) -> Result<Reservation, Exhausted> {
         let len = u32::try_from(len.min(self.size)).unwrap_or(u32::MAX);
-        Arc::clone(&self.free).acquire_many_owned(len).await.map_err(|_| exhausted())
+        Arc::clone(&self.free).acquire_many_owned(len).await.map_err(|_| Exhausted)
     }
 
-    /// Like [`Self::reserve`], but after the deadline only free memory is taken.
-    pub(super) async fn reserve_by(&self, len: usize, deadline: Instant) -> Result<Reservation, Refusal> {
-        timeout_at(deadline, self.reserve(len)).await.map_err(|_| exhausted())?
+    /// Waits for `len` bytes, or for the whole pool if it has fewer.
+    ///
+    /// # Errors
+    /// The memory is not free by the deadline.
+    pub async fn reserve_by(&self, len: usize, deadline: Instant) -> Result<Reservation, Exhausted> {
+        timeout_at(deadline, self.reserve(len)).await.map_err(|_| Exhausted)?
     }
 
     /// Counts a response against the pool until it has been sent or its connection is closed.
-    pub(super) async fn hold(&self, bytes: Bytes, deadline: Instant) -> Result<Bytes, Refusal> {
+    ///
+    /// # Errors
+    /// The memory is not free by the deadline.
+    pub async fn hold(&self, bytes: Bytes, deadline: Instant) -> Result<Bytes, Exhausted> {
         if bytes.len() <= SMALL {
             return Ok(bytes);
         }
@@ -81,11 +88,17 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-fn exhausted() -> Refusal {
-    Refusal::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "Other large requests are using all of the console's memory. Try again later.",
-    )
+/// Other requests hold the memory of a [`Pool`].
+#[derive(Clone, Copy, Debug)]
+pub struct Exhausted;
+
+impl From<Exhausted> for Refusal {
+    fn from(_: Exhausted) -> Self {
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Other large requests are using all of the console's memory. Try again later.",
+        )
+    }
 }
 
 #[cfg(test)]
@@ -97,7 +110,10 @@ mod tests {
         let pool = Pool::new(MIB);
         let hold = |len| pool.hold(vec![0; len].into(), Instant::now());
         let unsent = hold(2 * MIB).await.unwrap().slice(1..);
-        assert_eq!(hold(SMALL + 1).await.unwrap_err().status, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(
+            hold(SMALL + 1).await.map_err(Refusal::from).unwrap_err().status,
+            StatusCode::SERVICE_UNAVAILABLE
+        );
         hold(SMALL).await.unwrap();
         drop(unsent);
         hold(MIB).await.unwrap();

@@ -26,6 +26,7 @@ use crate::Console;
 use crate::access::{self, Caller, Reveals};
 use body::Received;
 pub(crate) use budget::Budget;
+pub use budget::{Exhausted, Pool, Reservation};
 use budget::{MIB, WAIT_MAX};
 
 /// The most parameters in a query. No route has more than a few.
@@ -200,7 +201,7 @@ async fn answer_to(console: Arc<Console>, peer: &Peer, request: Request) -> Answ
                     "The request failed; the server's log says why.",
                 )
             })?;
-            budget.responses.hold(answer?, deadline).await
+            Ok(budget.responses.hold(answer?, deadline).await?)
         }
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
+use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -141,20 +142,39 @@ pub(crate) struct HttpService {
 /// Begins to serve requests, until told to stop; returns the address.
 pub(crate) fn start(bound: BoundListener, service: HttpService, stop: &watch::Receiver<bool>) -> SocketAddr {
     let BoundListener { listener, address } = bound;
-    let HttpService { name, router, security, idle_timeout } = service;
     let mut stop = stop.clone();
+    tokio::spawn(serve(listener, service, async move {
+        let _ = stop.wait_for(|&stop| stop).await;
+    }));
+    address
+}
+
+impl Peer {
+    /// Serves plain HTTP for another program, with the admin server's limits on connections, until `stop` completes and the
+    /// requests in progress are answered. Handlers can extract `ConnectInfo<`[`Peer`]`>`.
+    pub async fn serve_http(
+        listener: TcpListener,
+        router: Router,
+        idle_timeout: Duration,
+        stop: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let service = HttpService { name: "HTTP", router, security: Security::Plain, idle_timeout };
+        serve(listener.into(), service, stop).await;
+    }
+}
+
+async fn serve(
+    listener: ListeningPort,
+    service: HttpService,
+    stop: impl Future<Output = ()> + Send + 'static,
+) {
+    let HttpService { name, router, security, idle_timeout } = service;
     let acceptor = Acceptor::new(name, listener, security, idle_timeout);
     let listener =
         Limited { acceptor, idle_timeout, slots: Slots::new(CONNECTIONS_MAX), on_drop: Arc::default() };
     let service = router.into_make_service_with_connect_info::<Peer>();
-    tokio::spawn(async move {
-        let stopped = async move {
-            let _ = stop.wait_for(|&stop| stop).await;
-        };
-        // Serving ends when it is told to; no error reaches this place.
-        let _ = axum::serve(listener, service).with_graceful_shutdown(stopped).await;
-    });
-    address
+    // Serving ends when it is told to; no error reaches this place.
+    let _ = axum::serve(listener, service).with_graceful_shutdown(stop).await;
 }
 
 /// A listener that hands out so many connections and no more.
