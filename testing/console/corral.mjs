@@ -83,6 +83,19 @@ export async function checkCorral(browser, { tab, shot, sees, step }) {
       return virtualmachine?.[0].state === "Running" ? virtualmachine[0].hostid : null;
     };
 
+    const stranger = await tab(browser);
+    await stranger.goto(root);
+    await stranger.getByLabel("User, or API key").waitFor();
+    // The page asks again only after it has handled the previous refusal.
+    for (let round = 0; round < 2; round += 1) await stranger.waitForResponse(/v1\/cloud/);
+    assert.ok(await stranger.locator("#trouble").isHidden(), "no error is shown before a login was tried");
+    await stranger.getByLabel("User, or API key").fill(keys[0]);
+    await stranger.getByLabel("Password, or secret key").fill("wrong");
+    await stranger.getByRole("dialog").getByRole("button", { name: "Log in" }).click();
+    await stranger.getByRole("dialog").getByText("unable to verify").waitFor();
+    await stranger.context().close();
+    step("only the login form without a ticket");
+
     const page = await tab(browser, { viewport: { width: 1280, height: 900 } });
     const address = keeper.does("console");
     await page.goto(address);

@@ -68,7 +68,9 @@ export async function startFrame({ product, pages, identify, openLogin }) {
   listener.trouble = (error) => {
     const note = document.getElementById("trouble");
     const isRefusal = error?.status !== undefined;
-    note.hidden = error === null;
+    // The login form has opened for this, and nothing has gone wrong yet.
+    const needsLogin = error?.status === 401 && !state?.isLoggedIn;
+    note.hidden = error === null || needsLogin;
     if (error) note.textContent = isRefusal ? error.message : "The server does not answer. What is shown is old; trying again.";
     document.body.classList.toggle("stale", error !== null && !isRefusal);
   };
