@@ -17,12 +17,25 @@ pub(crate) enum Form {
     Xml,
 }
 
+impl Form {
+    /// The form that the parameter `response` asks for.
+    pub(crate) fn asked(parameters: &Parameters) -> Self {
+        match parameters.text("response") {
+            Ok(Some(form)) if form.eq_ignore_ascii_case("json") => Self::Json,
+            _ => Self::Xml,
+        }
+    }
+}
+
 /// A page of a list.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Page {
     first: usize,
     size: usize,
 }
+
+/// The longest error text that is repeated in a header, in bytes. Clients refuse a response with long headers.
+const DESCRIPTION_MAX: usize = 2048;
 
 /// The most rows of a page.
 const PAGE_MAX: i64 = 500;
@@ -79,13 +92,16 @@ pub(crate) fn respond(form: Form, command: &str, result: Result<Value, ApiError>
     let fields = result.unwrap_or_else(|error| {
         json!({ "uuidList": [], "errorcode": error.code, "cserrorcode": error.detail(), "errortext": error.text })
     });
-    let (kind, body) = match form {
+    let (kind, mut body) = match form {
         Form::Json => ("application/json; charset=UTF-8", json!({ root: fields }).to_string()),
         Form::Xml => ("text/xml; charset=UTF-8", xml(&root, &fields)),
     };
+    // Without spare capacity, which the server's memory budget would not count.
+    body.shrink_to_fit();
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = StatusCode::from_u16(status).expect("all codes have three digits");
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    let text = text.filter(|text| text.len() <= DESCRIPTION_MAX);
     if let Some(text) = text.and_then(|text| HeaderValue::from_str(&text).ok()) {
         response.headers_mut().insert("x-description", text);
     }

@@ -29,3 +29,19 @@ pub(crate) fn normalize(checksum: &str) -> Result<String, ApiError> {
     }
     Ok(format!("{{{algorithm}}}{}", digest.to_ascii_lowercase()))
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_normalized_form_is_stable(text in r"(\{(md5|SHA-?1|é|)\}?)?[0-9a-fA-F]{31,41}é?") {
+            if let Ok(normalized) = normalize(&text) {
+                prop_assert_eq!(normalize(&normalized), Ok(normalized));
+            }
+        }
+    }
+}

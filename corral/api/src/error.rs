@@ -47,6 +47,11 @@ impl ApiError {
         }
     }
 
+    /// The request has more than `max` parameters.
+    pub(crate) fn too_many_parameters(max: usize) -> Self {
+        Self { code: 413, text: format!("the request has more than {max} parameters; send fewer") }
+    }
+
     /// It belongs to somebody else.
     pub(crate) fn denied(text: impl fmt::Display) -> Self {
         Self { code: 531, text: text.to_string() }

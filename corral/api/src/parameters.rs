@@ -5,8 +5,11 @@ use std::str::FromStr;
 
 use crate::error::ApiError;
 
-/// The longest text, unless a command says more.
+/// The most characters in a text, unless a command allows more.
 const TEXT_MAX: usize = 255;
+
+/// The most parameters in a request.
+pub(crate) const PARAMETERS_MAX: usize = 1000;
 
 /// The parameters of a request. Their names are the same in any case.
 #[derive(Clone, Debug, Default)]
@@ -44,8 +47,9 @@ impl Parameters {
     /// A text that is not empty and may be longer than others.
     pub(crate) fn long_text(&self, name: &str, max: usize) -> Result<Option<&str>, ApiError> {
         match self.values.get(name).map(|given| given.value.as_str()).filter(|value| !value.is_empty()) {
-            Some(value) if value.len() > max => {
-                Err(ApiError::parameter(format_args!("{name} has {} bytes; {max} are allowed", value.len())))
+            Some(value) if value.chars().count() > max => {
+                let len = value.chars().count();
+                Err(ApiError::parameter(format_args!("{name} has {len} characters; {max} are allowed")))
             }
             value => Ok(value),
         }
@@ -117,9 +121,9 @@ impl Parameters {
                     format_args!("{} cannot be read; write {name}[0].key and {name}[0].value", given.name);
                 return Err(ApiError::map(text));
             };
-            if field.len().max(given.value.len()) > TEXT_MAX {
+            if field.chars().count().max(given.value.chars().count()) > TEXT_MAX {
                 return Err(ApiError::parameter(format_args!(
-                    "{name} has a text of more than {TEXT_MAX} bytes"
+                    "{name} has a text of more than {TEXT_MAX} characters"
                 )));
             }
             rows.entry(index).or_default().insert(field, &given.value);
@@ -136,15 +140,24 @@ impl Parameters {
         Ok(pairs)
     }
 
+    /// Whether it was sent with a value, as a text or as a map.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        let is_it =
+            |key: &str| key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('['));
+        self.values.iter().any(|(key, given)| is_it(key) && !given.value.is_empty())
+    }
+
+    /// Whether it is missing or has this value, in any case. For the values `true` and `false`, it is read as a flag.
+    pub(crate) fn allows(&self, name: &str, value: &str) -> bool {
+        match value.parse::<bool>() {
+            Ok(flag) => self.flag(name, flag) == flag,
+            Err(_) => self.list(name).iter().all(|given| given.eq_ignore_ascii_case(value)),
+        }
+    }
+
     /// Refuses what would change the meaning of the request and is not done. Others are ignored, as the original does.
     pub(crate) fn refuse(&self, names: &[&str]) -> Result<(), ApiError> {
-        let given = |name: &&&str| {
-            let is_it = |key: &str| {
-                key == **name || key.strip_prefix(**name).is_some_and(|rest| rest.starts_with('['))
-            };
-            self.values.iter().any(|(key, given)| is_it(key) && !given.value.is_empty())
-        };
-        match names.iter().find(given) {
+        match names.iter().find(|name| self.is_set(name)) {
             Some(name) => {
                 Err(ApiError::parameter(format_args!("Corral cannot do what {name} asks for; leave it out")))
             }

@@ -30,8 +30,10 @@ pub(crate) async fn is_right(password: &str, hash: &PasswordHash) -> bool {
 }
 
 async fn derive(password: String, salt: String, rounds: u32) -> String {
-    let _turn = TURN.acquire().await.expect("it is never closed");
+    let turn = TURN.acquire().await.expect("it is never closed");
     let work = move || {
+        // The thread keeps the turn, because it goes on when the client disconnects.
+        let _turn = turn;
         let mut hash = [0; 32];
         pbkdf2::pbkdf2::<Hmac<Sha256>>(password.as_bytes(), salt.as_bytes(), rounds, &mut hash)
             .expect("a key may have any length");

@@ -21,6 +21,20 @@ impl<'a> Request<'a> {
         self.world.zone().ok_or_else(|| ApiError::internal("the cloud is not set up"))
     }
 
+    /// Refuses a `zoneid` that names another zone than the only one.
+    pub(crate) fn check_zone(&self) -> Result<(), ApiError> {
+        let zone = self.zone()?.0.to_string();
+        match self.parameters.list("zoneid").into_iter().find(|named| *named != zone) {
+            Some(other) => Err(ApiError::no_such("zoneid", other)),
+            None => Ok(()),
+        }
+    }
+
+    /// The caller's user name, for events.
+    pub(crate) fn user_name(&self) -> Option<String> {
+        self.world.users.get(&self.caller.user).map(|user| user.name.clone())
+    }
+
     /// Refuses what belongs to others.
     pub(crate) fn permit(&self, owner: AccountId) -> Result<(), ApiError> {
         if self.caller.may_use(self.world, owner) {
@@ -41,7 +55,6 @@ impl<'a> Request<'a> {
 
     /// Whose a new object is: the account that is named with its domain, else the caller's.
     pub(crate) fn owner(&self) -> Result<AccountId, ApiError> {
-        self.parameters.refuse(&["projectid"])?;
         match (self.parameters.text("account")?, self.parameters.id("domainid")?) {
             (Some(name), Some(domain)) => self.account(name, domain),
             (None, None) => Ok(self.caller.account),
@@ -61,6 +74,11 @@ impl<'a> Request<'a> {
 
     /// Whose objects a list command shows.
     pub(crate) fn owners(&self) -> Result<Owners<'a>, ApiError> {
+        self.owners_by(&["id", "ids"])
+    }
+
+    /// Like [`Self::owners`], for a command in which the parameters `ids` select objects by ID.
+    pub(crate) fn owners_by(&self, ids: &[&str]) -> Result<Owners<'a>, ApiError> {
         let parameters = self.parameters;
         let domain = parameters.id("domainid")?;
         if let Some(domain) = domain
@@ -68,7 +86,7 @@ impl<'a> Request<'a> {
         {
             return Err(ApiError::no_such("domainid", domain));
         }
-        let names_one = parameters.has("id") || parameters.has("ids");
+        let names_one = ids.iter().any(|name| parameters.has(name));
         let shown = match (parameters.text("projectid")?, parameters.text("account")?, domain) {
             // There are no projects.
             (Some("-1"), _, _) => Shown::Nothing,

@@ -2,8 +2,8 @@
 
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, RawQuery, State};
-use axum::http::{HeaderMap, HeaderValue, Method, header};
+use axum::extract::{DefaultBodyLimit, State};
+use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use axum::routing::get;
 use corral_model::{HostId, User, Versioned};
@@ -17,13 +17,16 @@ use crate::caller::Caller;
 use crate::change::CUT_OFF;
 use crate::commands;
 use crate::error::ApiError;
-use crate::parameters::Parameters;
+use crate::parameters::{PARAMETERS_MAX, Parameters};
 use crate::session::Cookies;
 use crate::signature;
 use crate::view;
 
 /// The longest body of a request: the most user data, with each letter written as three.
-const BODY_MAX: usize = 160 * 1024;
+pub const BODY_MAX: usize = 160 * 1024;
+
+/// The route of the CloudStack API.
+const PATH: &str = "/client/api";
 
 /// The header of an answer that may be out of date. It holds the reason.
 pub const STALE: &str = "corral-stale";
@@ -54,7 +57,7 @@ impl Api {
     pub fn router(self) -> Router {
         let answer = get(answer).post(answer).layer(DefaultBodyLimit::max(BODY_MAX));
         let view = view::router(self.clone());
-        Router::new().route("/client/api", answer).with_state(self).merge(view)
+        Router::new().route(PATH, answer).with_state(self).merge(view)
     }
 
     /// Who signed the request.
@@ -99,23 +102,25 @@ impl Api {
 async fn answer(
     State(api): State<Api>,
     method: Method,
-    RawQuery(query): RawQuery,
+    uri: Uri,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
     let is_form = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let is_form = is_form.is_some_and(|kind| kind.starts_with("application/x-www-form-urlencoded"));
-    // What the address says wins over the body: it comes last.
     let mut pairs = if is_form { pairs(&body) } else { Vec::new() };
-    for (name, value) in self::pairs(query.unwrap_or_default().as_bytes()) {
+    let of_query = self::pairs(uri.query().unwrap_or_default().as_bytes());
+    if pairs.len() + of_query.len() > PARAMETERS_MAX {
+        let ApiError { code, text } = ApiError::too_many_parameters(PARAMETERS_MAX);
+        return refusal(&uri, &body, code, text);
+    }
+    // The query wins over the body: it comes last.
+    for (name, value) in of_query {
         pairs.retain(|(known, _)| !known.eq_ignore_ascii_case(&name));
         pairs.push((name, value));
     }
     let parameters = Parameters::new(&pairs);
-    let form = match parameters.text("response") {
-        Ok(Some(form)) if form.eq_ignore_ascii_case("json") => Form::Json,
-        _ => Form::Xml,
-    };
+    let form = Form::asked(&parameters);
     let command = parameters.text("command").ok().flatten().unwrap_or_default().to_owned();
     let cookies = Cookies::new(&headers);
     match command.as_str() {
@@ -149,9 +154,29 @@ async fn answer(
     }
 }
 
-/// The names and values of an address or a form.
+/// An error response in the form that the requested route uses. `body` is the request's body, or any part of it; `code` is
+/// an HTTP status.
+pub fn refusal(uri: &Uri, body: &[u8], code: u16, text: String) -> Response {
+    let error = ApiError { code, text };
+    if uri.path() != PATH {
+        return view::respond::<()>(Err(error));
+    }
+    let all = form_urlencoded::parse(body)
+        .chain(form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()));
+    let wanted =
+        all.filter(|(name, _)| ["command", "response"].iter().any(|known| name.eq_ignore_ascii_case(known)));
+    let wanted = wanted.take(PARAMETERS_MAX).map(|(name, value)| (name.into_owned(), value.into_owned()));
+    let parameters = Parameters::new(&wanted.collect::<Vec<_>>());
+    respond(
+        Form::asked(&parameters),
+        parameters.text("command").ok().flatten().unwrap_or("error"),
+        Err(error),
+    )
+}
+
+/// The names and values of a query or a form, up to one more than a request may have.
 fn pairs(text: &[u8]) -> Vec<(String, String)> {
-    form_urlencoded::parse(text).into_owned().collect()
+    form_urlencoded::parse(text).into_owned().take(PARAMETERS_MAX + 1).collect()
 }
 
 /// A moment as clients write it: with an offset, `+0000` or `Z`, with or without fractions.

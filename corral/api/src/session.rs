@@ -4,6 +4,7 @@ use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderValue};
 use corral_model::{DomainId, Session, Transaction, User, UserId, Versioned, World, path};
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 use crate::caller::Caller;
 use crate::change::{Change, now_ms};
@@ -18,6 +19,10 @@ const SESSION_SECONDS: i64 = 8 * 60 * 60;
 
 /// In how many places one user can be logged in. The oldest session gives way.
 const SESSIONS_MAX: usize = 20;
+
+/// The most logins in progress. Passwords are checked one at a time, so a longer queue would take up all connections.
+const LOGINS_MAX: usize = 32;
+static LOGINS: Semaphore = Semaphore::const_new(LOGINS_MAX);
 
 /// The cookies that make a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,6 +94,10 @@ fn user<'a>(
 impl Api {
     /// Opens a session for who knows a user's password.
     pub(crate) async fn log_in(&self, parameters: &Parameters) -> Result<(Session, Value), ApiError> {
+        let _place = LOGINS.try_acquire().map_err(|_| ApiError {
+            code: 429,
+            text: format!("{LOGINS_MAX} other logins are waiting; try again in a few seconds"),
+        })?;
         let known = {
             let world = self.follower.world();
             user(&world, parameters)?.map(|(id, user)| (id, user.password.clone()))

@@ -95,6 +95,7 @@ pub(crate) async fn found(
             restart: true,
             labels: BTreeSet::new(),
             created_ms,
+            notes: corral_model::Notes::default(),
         };
         let id: OfferingId = Uuid::new_v4().into();
         records

@@ -118,6 +118,9 @@ pub struct Offering {
     pub labels: BTreeSet<String>,
     /// When it was made, in milliseconds since 1970.
     pub created_ms: i64,
+    /// Its other settings.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
 }
 
 /// A disk image from which machines are made.

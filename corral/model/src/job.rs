@@ -17,6 +17,9 @@ pub struct Job {
     pub command: Command,
     /// Who asked.
     pub account: AccountId,
+    /// The name of the user who asked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// When, in milliseconds since 1970. The jobs of a machine are done one after the other in this order.
     pub created_ms: i64,
     /// The epoch of the machine when the controller began with it; none before.

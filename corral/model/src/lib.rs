@@ -10,6 +10,7 @@
 extern crate alloc;
 
 mod catalog;
+mod history;
 mod host;
 mod id;
 mod job;
@@ -28,6 +29,7 @@ pub use catalog::{
     Affinity, Cloud, Group, ImageFormat, KeyPair, Offering, Placement, Strategy, Template, TemplateState,
     Tombstone, Zone,
 };
+pub use history::{Event, EventKind, History};
 pub use host::{
     Assignment, Ending, Facts, GuestReport, GuestState, Host, HostPlan, HostReport, Hypervisor, Resources,
     Wish,

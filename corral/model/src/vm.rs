@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::Resources;
 use crate::{
-    AccountId, Destination, GroupId, HostId, Migration, MigrationState, OfferingId, PoolId, TemplateId,
+    AccountId, Destination, GroupId, History, HostId, Migration, MigrationState, OfferingId, PoolId,
+    TemplateId,
 };
 
 /// The most user data of a machine, in bytes, before they are written in base64.
@@ -95,7 +96,7 @@ pub struct SshKey {
     pub public_key: String,
 }
 
-/// What an owner noted about something. It means nothing to the cloud.
+/// Data that the API keeps with an object. The controller and the hosts do not read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notes {
     /// Tags: values by their keys.
@@ -104,12 +105,21 @@ pub struct Notes {
     /// The name of a group, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
+    /// The `customer` that a tag was created with, by the tag's key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub customers: BTreeMap<String, String>,
+    /// Settings that only the API reads, by the names of the fields that show them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, serde_json::Value>,
+    /// The latest changes that users made to a VM.
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub changes: History,
 }
 
 impl Notes {
     /// Whether nothing was noted.
     pub fn is_empty(&self) -> bool {
-        self.tags.is_empty() && self.group.is_none()
+        *self == Self::default()
     }
 }
 
@@ -171,6 +181,9 @@ pub struct Place {
     /// Its latest migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<Migration>,
+    /// The latest events that no user asked for.
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub history: History,
 }
 
 impl Place {

@@ -28,6 +28,16 @@
             first_name: Marie
             last_name: Curie
             email: marie@example.com
+        - ngine_io.cloudstack.cs_template:
+            name: copy
+            # Only the record is compared, so the file does not have to exist.
+            url: file:///nonexistent/disk.raw
+            format: RAW
+            hypervisor: KVM
+            os_type: Other Linux (64-bit)
+            zone: here
+            is_extractable: true
+            is_routing: false
         - ngine_io.cloudstack.cs_zone_info:
             zone: here
           register: zones
@@ -71,6 +81,7 @@
       block:
         - ngine_io.cloudstack.cs_affinitygroup: { name: web, state: absent }
         - ngine_io.cloudstack.cs_sshkeypair: { name: laptop, state: absent }
+        - ngine_io.cloudstack.cs_template: { name: copy, zone: here, state: absent }
         - ngine_io.cloudstack.cs_account: { name: marie, domain: research/physics, state: absent }
         - ngine_io.cloudstack.cs_domain: { path: "{{ item }}", state: absent }
           loop: [research/physics, research]

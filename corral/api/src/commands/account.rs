@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::rows::{filtered, keep};
-use super::{Answer, Command, OWNERS, PAGE, domain, flag, id, number, text, user};
+use super::{Answer, Command, PAGE, domain, flag, id, number, text, user};
 use crate::caller::Caller;
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
@@ -20,8 +20,18 @@ use crate::server::Api;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::look("listAccounts", "Lists accounts", list)
-        .takes(&[id("id"), text("name"), number("accounttype"), text("state")])
-        .shares(&[OWNERS, PAGE]),
+        .takes(&[
+            id("id"),
+            text("name"),
+            number("accounttype"),
+            text("state"),
+            flag("iscleanuprequired").always("false"),
+            text("apikeyaccess").always("Inherit"),
+            id("domainid"),
+            flag("isrecursive"),
+            flag("listall"),
+        ])
+        .shares(&[PAGE]),
     Command::wait("createAccount", "Makes an account and its first user", create)
         .takes(&[
             text("username").required(),
@@ -55,7 +65,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .only_for(Role::DomainAdmin)
         .asynchronous(),
     Command::look("listRoles", "Lists what accounts may do", roles)
-        .takes(&[id("id"), text("name")])
+        .takes(&[id("id"), text("name"), text("type"), text("state").always("enabled")])
         .shares(&[PAGE])
         .only_for(Role::DomainAdmin),
 ];
@@ -79,7 +89,15 @@ fn roles(request: &Request<'_>) -> Result<Value, ApiError> {
             "description": role_name(*role), "isdefault": true,
         })
     };
-    filtered("role", ROLES.iter().map(row).collect(), request.parameters)
+    let mut rows: Vec<_> = ROLES.iter().map(row).collect();
+    // CloudStack calls the type of the root administrators `Admin`.
+    match request.parameters.text("type")? {
+        Some(kind) if kind.eq_ignore_ascii_case("Admin") => {
+            rows.retain(|row| row["id"] == role_id(Role::Admin))
+        }
+        _ => keep(&mut rows, request.parameters, &["type"])?,
+    }
+    filtered("role", rows, request.parameters)
 }
 
 /// What the users of a new account may do: no more than who makes it.
@@ -188,7 +206,15 @@ fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
     let own = world.vms.iter().filter(|(_, entry)| entry.vm.as_ref().is_some_and(|vm| vm.account == id));
     for (&vm, _) in own.filter(|(id, _)| !locks && runs(VmState::of(world, **id))) {
         let (command, account) = (Wish::Stop { forced: false }, request.caller.account);
-        let job = Job { vm, command, account, created_ms: now_ms(), begun: None, outcome: None };
+        let job = Job {
+            vm,
+            command,
+            account,
+            user: request.user_name(),
+            created_ms: now_ms(),
+            begun: None,
+            outcome: None,
+        };
         let job_id: JobId = Uuid::new_v4().into();
         transaction = transaction.create(path::job(zone, job_id), &job);
     }

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use corral_model::{
-    AccountId, Command, GroupId, HostId, Job, JobId, Notes, OfferingId, Role, Seed, Size, SshKey, TemplateId,
-    TemplateState, Transaction, USER_DATA_MAX, Vm, VmId, ZoneId, path,
+    AccountId, Command, GroupId, HostId, Job, JobId, Notes, Offering, OfferingId, Role, Seed, Size, SshKey,
+    TemplateId, TemplateState, Transaction, Vm, VmId, World, ZoneId, path,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::change::{Change, now_ms};
@@ -16,30 +14,7 @@ use crate::error::ApiError;
 use crate::objects::network_id;
 use crate::parameters::Parameters;
 use crate::request::Request;
-
-/// What would make another machine than the one that comes of it.
-const NOT_DONE: [&str; 20] = [
-    "bootmode",
-    "boottype",
-    "clusterid",
-    "datadisksdetails",
-    "details",
-    "diskofferingid",
-    "ip6address",
-    "ipaddress",
-    "iptonetworklist",
-    "macaddress",
-    "overridediskofferingid",
-    "password",
-    "podid",
-    "securitygroupids",
-    "securitygroupnames",
-    "snapshotid",
-    "userdatadetails",
-    "userdataid",
-    "vgpuprofileid",
-    "volumeid",
-];
+use crate::user_data;
 
 /// What was chosen, with everything checked that can be checked before a host is looked for.
 struct Chosen {
@@ -53,7 +28,6 @@ struct Chosen {
 
 pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     let parameters = request.parameters;
-    parameters.refuse(&NOT_DONE)?;
     let (account, chosen) = (request.owner()?, choose(request)?);
     let id: VmId = Uuid::new_v4().into();
     let name = match parameters.text("name")? {
@@ -62,6 +36,9 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     let (zone, created_ms) = (chosen.zone, now_ms());
     let guard = path::name(zone, account, &name);
+    let copied =
+        request.world.templates.get(&chosen.template).filter(|_| parameters.flag("copyimagetags", false));
+    let tags = copied.map(|template| template.notes.tags.clone());
     let vm = Vm {
         display_name: parameters.text("displayname")?.unwrap_or(&name).to_owned(),
         name,
@@ -73,12 +50,23 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
         labels: chosen.labels,
         groups: groups(request, account)?,
         created_ms,
-        seed: Seed { keys: keys(request, account)?, user_data: user_data(parameters)? },
-        notes: Notes { group: parameters.text("group")?.map(Into::into), ..Notes::default() },
+        seed: Seed { keys: keys(request, account)?, user_data: user_data::read(parameters)? },
+        notes: Notes {
+            group: parameters.text("group")?.map(Into::into),
+            tags: tags.unwrap_or_default(),
+            ..Notes::default()
+        },
     };
     let command = Command::Deploy { start: parameters.flag("startvm", true), host: chosen_host(request)? };
-    let job =
-        Job { vm: id, command, account: request.caller.account, created_ms, begun: None, outcome: None };
+    let job = Job {
+        vm: id,
+        command,
+        account: request.caller.account,
+        user: request.user_name(),
+        created_ms,
+        begun: None,
+        outcome: None,
+    };
     let job_id: JobId = Uuid::new_v4().into();
     let transaction = Transaction::default()
         .create(guard, &id)
@@ -116,10 +104,27 @@ fn choose(request: &Request<'_>) -> Result<Chosen, ApiError> {
     }
     let offered =
         world.offerings.get(&offering).ok_or_else(|| ApiError::no_such("serviceofferingid", offering))?;
-    let disk_mib = disk_mib(request, template, parameters.read("rootdisksize")?, offered.size.disk_mib)?;
+    let disk_mib = disk_mib(request, template, root_disk_gib(parameters)?, offered.size.disk_mib)?;
     let size = Size { disk_mib, ..offered.size };
-    let (restart, labels) = (offered.restart, offered.labels.clone());
+    let (restart, labels) = (offered.restart, host_tags(world, offered, template));
     Ok(Chosen { zone, template, offering, size, restart, labels })
+}
+
+/// The tags that the host of a VM must have: those of its offering, and the `templatetag` of its template.
+pub(super) fn host_tags(world: &World, offering: &Offering, template: TemplateId) -> BTreeSet<String> {
+    let tag = world.templates.get(&template).and_then(|template| template.notes.settings.get("templatetag"));
+    &offering.labels | &super::host::labels(tag.and_then(Value::as_str))
+}
+
+/// The requested size of the root disk, from `rootdisksize` or the detail of that name. Other details are refused.
+pub(super) fn root_disk_gib(parameters: &Parameters) -> Result<Option<u32>, ApiError> {
+    let details: Vec<_> = parameters.pairs("details")?.into_iter().collect();
+    if let Some((name, _)) = details.iter().find(|(name, _)| !name.eq_ignore_ascii_case("rootdisksize")) {
+        return Err(ApiError::parameter(format_args!(
+            "Corral cannot do what the detail {name} asks for; leave it out"
+        )));
+    }
+    Ok(Parameters::new(&details).read("rootdisksize")?.or(parameters.read("rootdisksize")?))
 }
 
 /// The size of a disk of this template, if the caller may have one: as asked for, else the usual size or the template's.
@@ -217,17 +222,4 @@ fn keys(request: &Request<'_>, account: AccountId) -> Result<Vec<SshKey>, ApiErr
         Ok(SshKey { name: pair.name.clone(), public_key: pair.public_key.clone() })
     };
     names.into_iter().map(key).collect()
-}
-
-/// The user data that were sent, which are in base64.
-pub(super) fn user_data(parameters: &Parameters) -> Result<Option<String>, ApiError> {
-    let Some(text) = parameters.long_text("userdata", USER_DATA_MAX * 3 / 2)? else { return Ok(None) };
-    let text: String = text.split_whitespace().collect();
-    let data = STANDARD.decode(&text);
-    let data = data.map_err(|error| ApiError::parameter(format_args!("userdata is no base64: {error}")))?;
-    if data.len() > USER_DATA_MAX {
-        let text = format_args!("userdata has {} bytes; {USER_DATA_MAX} are allowed", data.len());
-        return Err(ApiError::parameter(text));
-    }
-    Ok(Some(text))
 }

@@ -70,7 +70,10 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         check_name(request, parent, name)?;
         transaction = transaction.create(guard(parent, name), &id).delete(guard(parent, &known.name));
     }
-    Ok(Change { transaction, answer: json!({ "domain": objects::domain(request.world, id, &domain) }) })
+    let mut answer = objects::domain(request.world, id, &domain);
+    // The records still have the old name.
+    answer["path"] = json!(format!("{}/{name}", objects::domain_path(request.world, parent)));
+    Ok(Change { transaction, answer: json!({ "domain": answer }) })
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -1,44 +1,134 @@
-//! Events: what jobs did, told as a history.
+//! The events of VMs: their jobs, changes to their settings, and what the controller did with them.
 
-use corral_model::{Command as Wish, Job, JobId};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use corral_model::{AccountId, Command as Wish, Event, EventKind, History, Job, JobId, Vm, VmId, World};
+use md5::{Digest as _, Md5};
 use serde_json::{Value, json};
+use uuid::{Builder, Uuid};
 
-use super::rows::{keep, period};
-use super::{Command, OWNERS, PAGE, id, text};
+use super::job::is_vm_type;
+use super::rows::period;
+use super::{Command, OWNERS, PAGE, flag, id, number, parameter, text};
 use crate::answer::Page;
+use crate::change::now_ms;
 use crate::error::ApiError;
 use crate::objects::{self, time};
+use crate::parameters::Parameters;
 use crate::request::Request;
 
 pub(super) const COMMANDS: &[Command] = &[Command::look(
     "listEvents",
-    "Lists what was done with machines during the last day, newest first",
+    "Lists what happened to machines during the last day, newest first",
     events,
 )
 .takes(&[
     id("id"),
+    id("startid"),
     text("type"),
     text("level"),
     text("state"),
-    id("resourceid"),
-    text("startdate"),
-    text("enddate"),
+    text("resourceid"),
+    text("resourcetype"),
+    parameter("startdate", "date"),
+    parameter("enddate", "date"),
+    number("duration"),
+    number("entrytime"),
+    flag("archived").always("false"),
 ])
 .shares(&[OWNERS, PAGE])];
 
-fn events(request: &Request<'_>) -> Result<Value, ApiError> {
-    let (world, owners) = (request.world, request.owners()?);
-    let jobs = world.jobs.iter().filter(|(_, job)| owners.include(job.account));
-    let mut events: Vec<_> = jobs.map(|(id, job)| (job.created_ms, *id, job)).collect();
-    let period = period(request.parameters)?;
-    events.retain(|(at_ms, ..)| period.contains(at_ms));
-    events.sort_unstable_by_key(|(at_ms, id, _)| std::cmp::Reverse((*at_ms, *id)));
-    let mut rows: Vec<_> = events.into_iter().map(|(_, id, job)| event(request, id, job)).collect();
-    keep(&mut rows, request.parameters, &["id", "type", "level", "state", "resourceid"])?;
-    Ok(Page::asked(request.parameters)?.of("event", rows))
+/// The `username` of events that no user asked for, as in CloudStack.
+const SYSTEM: &str = "system";
+
+/// An event as it is listed.
+struct Row<'a> {
+    id: Uuid,
+    at_ms: i64,
+    vm: VmId,
+    vm_name: Option<&'a str>,
+    owner: AccountId,
+    user: Option<&'a str>,
+    kind: &'static str,
+    state: &'static str,
+    level: &'static str,
+    description: String,
 }
 
-fn event(request: &Request<'_>, id: JobId, job: &Job) -> Value {
+fn events(request: &Request<'_>) -> Result<Value, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let (owners, now_ms) = (request.owners_by(&["id", "startid", "resourceid"])?, now_ms());
+    let vms = known_vms(world);
+    let jobs = world.jobs.iter().map(|(&id, job)| of_job(id, job, vms.get(&job.vm).map(|(vm, _)| *vm)));
+    let mut rows: Vec<_> = jobs.filter(|row| owners.include(row.owner)).collect();
+    for (&id, &(vm, history)) in vms.iter().filter(|(_, (vm, _))| owners.include(vm.account)) {
+        let events =
+            history.into_iter().chain([&vm.notes.changes]).flat_map(|history| history.recent(now_ms));
+        rows.extend(events.map(|event| of_history(id, vm, event)));
+    }
+    filter(&mut rows, parameters, now_ms)?;
+    rows.sort_unstable_by_key(|row| Reverse((row.at_ms, row.id)));
+    Ok(Page::asked(parameters)?.render("event", rows, |row| {
+        let event = json!({
+            "id": row.id.to_string(), "type": row.kind, "state": row.state, "level": row.level, "username": row.user,
+            "description": row.description, "resourceid": row.vm, "resourcetype": "VirtualMachine",
+            "resourcename": row.vm_name, "created": time(row.at_ms), "archived": false,
+        });
+        objects::owned(world, row.owner, event)
+    }))
+}
+
+fn filter(rows: &mut Vec<Row<'_>>, parameters: &Parameters, now_ms: i64) -> Result<(), ApiError> {
+    let (period, pending) = (period(parameters)?, pending_period(parameters, now_ms)?);
+    // An operation has one event, so that is also its first.
+    let ids: [Option<Uuid>; 2] = [parameters.id("id")?, parameters.id("startid")?];
+    let (vm, wants_vms) =
+        (parameters.text("resourceid")?, parameters.text("resourcetype")?.is_none_or(is_vm_type));
+    let keyword = parameters.text("keyword")?.map(str::to_lowercase);
+    rows.retain(|row| {
+        let mentions = |keyword: &String| {
+            [row.kind, row.level, &row.description].iter().any(|text| text.to_lowercase().contains(keyword))
+        };
+        wants_vms
+            && period.contains(&row.at_ms)
+            && pending.as_ref().is_none_or(|pending| row.state != "Completed" && pending.contains(&row.at_ms))
+            && ids.iter().flatten().all(|id| *id == row.id)
+            && vm.is_none_or(|vm| vm.eq_ignore_ascii_case(&row.vm.to_string()))
+            && parameters.allows("type", row.kind)
+            && parameters.allows("level", row.level)
+            && parameters.allows("state", row.state)
+            && keyword.as_ref().is_none_or(mentions)
+    });
+    Ok(())
+}
+
+/// `entrytime` and `duration` select unfinished operations that began between so many seconds ago.
+fn pending_period(parameters: &Parameters, now_ms: i64) -> Result<Option<RangeInclusive<i64>>, ApiError> {
+    let ago = |seconds: u32| now_ms - i64::from(seconds) * 1000;
+    match (parameters.read::<u32>("entrytime")?, parameters.read::<u32>("duration")?) {
+        (None, None) => Ok(None),
+        (Some(entry), Some(duration)) if entry > duration => Ok(Some(ago(entry)..=ago(duration))),
+        _ => {
+            Err(ApiError::parameter("entrytime and duration go together, and entrytime must be the greater"))
+        }
+    }
+}
+
+/// All VMs with the controller's history of each, including those that a job of the last day removed.
+fn known_vms(world: &World) -> BTreeMap<VmId, (&Vm, Option<&History>)> {
+    let removed = world.jobs.values().filter_map(|job| {
+        let remains = job.outcome.as_ref()?.remains.as_ref()?;
+        Some((job.vm, (&remains.vm, Some(&remains.place.history))))
+    });
+    let existing = world.vms.iter().filter_map(|(&id, entry)| {
+        Some((id, (&entry.vm.as_ref()?.record, entry.place.as_ref().map(|place| &place.history))))
+    });
+    removed.chain(existing).collect()
+}
+
+fn of_job<'a>(id: JobId, job: &'a Job, vm: Option<&'a Vm>) -> Row<'a> {
     let (kind, doing) = match job.command {
         Wish::Deploy { .. } => ("VM.CREATE", "deploying"),
         Wish::Start { .. } => ("VM.START", "starting"),
@@ -50,27 +140,50 @@ fn event(request: &Request<'_>, id: JobId, job: &Job) -> Value {
         Wish::Recover => ("VM.RECOVER", "recovering"),
         Wish::Expunge => ("VM.EXPUNGE", "expunging"),
     };
-    let vm = request.world.vms.get(&job.vm).and_then(|entry| entry.vm.as_ref()).map(|vm| vm.name.clone());
-    let remains = || Some(job.outcome.as_ref()?.remains.as_ref()?.vm.name.clone());
-    let name = vm.or_else(remains);
-    let failure = job.outcome.as_ref().and_then(|outcome| outcome.failure.as_ref());
     let state = match (&job.outcome, job.begun) {
         (Some(_), _) => "Completed",
         (None, Some(_)) => "Started",
         (None, None) => "Scheduled",
     };
-    let what = name.clone().unwrap_or_else(|| job.vm.to_string());
-    let description = match failure {
-        Some(failure) => format!("{doing} {what} failed: {}", failure.text),
-        None => format!("{doing} {what}"),
+    let name = vm.map_or_else(|| job.vm.to_string(), |vm| vm.name.clone());
+    let (level, description) = match job.outcome.as_ref().and_then(|outcome| outcome.failure.as_ref()) {
+        Some(failure) => ("ERROR", format!("{doing} {name} failed: {}", failure.text)),
+        None => ("INFO", format!("{doing} {name}")),
     };
-    objects::owned(
-        request.world,
-        job.account,
-        json!({
-            "id": id, "type": kind, "state": state, "level": if failure.is_some() { "ERROR" } else { "INFO" },
-            "description": description, "resourceid": job.vm, "resourcetype": "VirtualMachine", "resourcename": name,
-            "created": time(job.created_ms), "archived": false,
-        }),
-    )
+    Row {
+        id: Uuid::from_bytes(*id.as_bytes()),
+        at_ms: job.created_ms,
+        vm: job.vm,
+        vm_name: vm.map(|vm| vm.name.as_str()),
+        owner: vm.map_or(job.account, |vm| vm.account),
+        user: job.user.as_deref(),
+        kind,
+        state,
+        level,
+        description,
+    }
+}
+
+fn of_history<'a>(id: VmId, vm: &'a Vm, event: &'a Event) -> Row<'a> {
+    let (kind, level, happened) = match event.kind {
+        EventKind::Restarted => ("VM.START", "WARN", "was restarted"),
+        EventKind::Stopped => ("VM.STOP", "WARN", "stopped"),
+        EventKind::Migrated => ("VM.MIGRATE", "INFO", "migrated"),
+        EventKind::MigrationFailed => ("VM.MIGRATE", "ERROR", "could not migrate"),
+        EventKind::Scaled => ("VM.UPGRADE", "INFO", "was scaled"),
+        EventKind::Updated => ("VM.UPDATE", "INFO", "was updated"),
+    };
+    Row {
+        // Derived, so that every host gives the event the same ID.
+        id: Builder::from_md5_bytes(Md5::digest(format!("{id} {kind} {}", event.at_ms)).into()).into_uuid(),
+        at_ms: event.at_ms,
+        vm: id,
+        vm_name: Some(&vm.name),
+        owner: vm.account,
+        user: Some(event.user.as_deref().unwrap_or(SYSTEM)),
+        kind,
+        state: "Completed",
+        level,
+        description: format!("{} {happened}: {}", vm.name, event.text),
+    }
 }

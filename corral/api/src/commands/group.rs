@@ -4,7 +4,7 @@ use corral_model::{AccountId, Affinity, Group, GroupId, Transaction, Vm, path};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::rows::{filtered, keep};
+use super::rows::{filtered, keep, search};
 use super::{Command, OWNER, OWNERS, PAGE, id, text};
 use crate::answer::Page;
 use crate::change::{Change, now_ms};
@@ -53,7 +53,8 @@ fn list(request: &Request<'_>) -> Result<Value, ApiError> {
 }
 
 fn types(request: &Request<'_>) -> Result<Value, ApiError> {
-    let rows = TYPES.iter().map(|(name, ..)| json!({ "type": name })).collect();
+    let mut rows = TYPES.iter().map(|(name, ..)| json!({ "type": name })).collect();
+    search(&mut rows, request.parameters, &["type"])?;
     // Clients want these capitals.
     Ok(Page::asked(request.parameters)?.of("affinityGroupType", rows))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corral_model::{Duty, Host, HostId, Role, Template, TemplateState, Transaction, Versioned, Wish, path};
 use serde_json::{Value, json};
 
-use super::{Command, flag, id, text};
+use super::{Command, flag, id, list};
 use crate::change::Change;
 use crate::error::ApiError;
 use crate::objects;
@@ -13,7 +13,7 @@ use crate::request::Request;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::change("updateHost", "Labels a host", update)
-        .takes(&[id("id").required(), text("hosttags")])
+        .takes(&[id("id").required(), list("hosttags")])
         .only_for(Role::Admin),
     Command::change(
         "prepareHostForMaintenance",
@@ -48,13 +48,14 @@ fn replace(request: &Request<'_>, change: impl FnOnce(&mut Host)) -> Result<(Tra
     let (zone, _) = request.zone()?;
     let mut row = objects::host(request.world, id).unwrap_or_default();
     row["hosttags"] = json!(host.labels.iter().cloned().collect::<Vec<_>>().join(","));
-    row["resourcestate"] = json!(if host.maintenance { "PrepareForMaintenance" } else { "Enabled" });
+    if host.maintenance != known.maintenance {
+        row["resourcestate"] = json!(if host.maintenance { "PrepareForMaintenance" } else { "Enabled" });
+    }
     Ok((Transaction::default().set(path::host(zone, id), known, &host), json!({ "host": row })))
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.parameters.refuse(&["allocationstate", "annotation", "name", "oscategoryid", "url"])?;
-    let labels = request.parameters.text("hosttags")?.map(|text| labels(Some(text)));
+    let labels = request.parameters.has("hosttags").then_some(labels(request.parameters.text("hosttags")?));
     let (transaction, answer) = replace(request, |host| {
         if let Some(labels) = labels {
             host.labels = labels;

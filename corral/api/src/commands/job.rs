@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::rows::period;
-use super::{Answer, Command, OWNERS, PAGE, id, text};
+use super::{Answer, Command, PAGE, flag, id, parameter, text};
 use crate::answer::Page;
 use crate::caller::Caller;
 use crate::change::NEWS;
@@ -22,10 +22,23 @@ use crate::server::Api;
 const PATIENCE: Duration = Duration::from_millis(300);
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::wait("queryAsyncJobResult", "Tells how a job stands", query).takes(&[id("jobid").required()]),
+    Command::wait("queryAsyncJobResult", "Tells how a job stands", query).takes(&[
+        id("jobid").required(),
+        id("resourceid"),
+        text("resourcetype"),
+    ]),
     Command::look("listAsyncJobs", "Lists the jobs of the last day", jobs)
-        .takes(&[id("resourceid"), text("resourcetype"), text("startdate")])
-        .shares(&[OWNERS, PAGE]),
+        .takes(&[
+            id("resourceid"),
+            text("resourcetype"),
+            parameter("startdate", "tzdate"),
+            id("managementserverid").never(),
+            text("account"),
+            id("domainid"),
+            flag("isrecursive"),
+            flag("listall"),
+        ])
+        .shares(&[PAGE]),
 ];
 
 fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Answer<'a> {
@@ -36,6 +49,11 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Answer
         let _ = timeout(PATIENCE, api.follower.until(|world| !is_going_on(world))).await;
         let world = &api.follower.world();
         let request = Request { host: api.host, world, caller, parameters };
+        if !resource_filter(parameters)?(world.jobs.get(&id).map(|job| job.vm)) {
+            return Err(ApiError::parameter(format_args!(
+                "there is no job {id} with this resourceid and resourcetype"
+            )));
+        }
         if let Some(job) = world.jobs.get(&id) {
             request.permit(job.account)?;
             return Ok(objects::job(world, caller, id, job));
@@ -61,6 +79,20 @@ async fn catch_up(api: &Api, id: JobId) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Tells whether a job about a VM, or about something else, matches `resourceid` and `resourcetype`.
+fn resource_filter(parameters: &Parameters) -> Result<impl Fn(Option<VmId>) -> bool + use<>, ApiError> {
+    let wanted = parameters.id::<VmId>("resourceid")?;
+    let wants_vms = parameters.text("resourcetype")?.map(is_vm_type);
+    Ok(move |vm: Option<VmId>| {
+        wanted.is_none_or(|wanted| vm == Some(wanted)) && wants_vms.is_none_or(|wants| wants && vm.is_some())
+    })
+}
+
+/// Whether a `resourcetype` means VMs. Jobs and events have one name for them, and tags another.
+pub(super) fn is_vm_type(kind: &str) -> bool {
+    ["VirtualMachine", "UserVm"].iter().any(|name| name.eq_ignore_ascii_case(kind))
+}
+
 fn jobs(request: &Request<'_>) -> Result<Value, ApiError> {
     let (world, owners) = (request.world, request.owners()?);
     let jobs = world.jobs.iter().filter(|(_, job)| owners.include(job.account));
@@ -69,12 +101,14 @@ fn jobs(request: &Request<'_>) -> Result<Value, ApiError> {
     ids.extend(receipts.map(|(id, receipt)| (receipt.at_ms, *id)));
     let period = period(request.parameters)?;
     ids.retain(|(at_ms, _)| period.contains(at_ms));
-    if let Some(vm) = request.parameters.id::<VmId>("resourceid")? {
-        ids.retain(|(_, id)| world.jobs.get(id).is_some_and(|job| job.vm == vm));
-    }
-    if let Some(kind) = request.parameters.text("resourcetype")? {
-        let is_vm = ["VirtualMachine", "UserVm"].iter().any(|name| name.eq_ignore_ascii_case(kind));
-        ids.retain(|(_, id)| is_vm && world.jobs.contains_key(id));
+    let is_wanted = resource_filter(request.parameters)?;
+    ids.retain(|(_, id)| is_wanted(world.jobs.get(id).map(|job| job.vm)));
+    if let Some(keyword) = request.parameters.text("keyword")?.map(str::to_lowercase) {
+        let command = |id: &JobId| match world.jobs.get(id) {
+            Some(job) => objects::command_name(job.command).to_lowercase(),
+            None => world.receipts[id].command.to_lowercase(),
+        };
+        ids.retain(|(_, id)| command(id).contains(&keyword));
     }
     ids.sort_unstable();
     Ok(Page::asked(request.parameters)?.render("asyncjobs", ids, |(_, id)| match world.jobs.get(&id) {

@@ -3,19 +3,19 @@
 use corral_model::{AccountId, KeyPair, KeyPairId, Transaction, path};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use ssh_key::LineEnding;
 use ssh_key::private::{Ed25519Keypair, PrivateKey};
-use ssh_key::{LineEnding, PublicKey};
 use uuid::Uuid;
 
 use super::rows::{filtered, keep};
 use super::{Command, OWNER, OWNERS, PAGE, id, text};
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
-use crate::fingerprint::fingerprint;
 use crate::objects;
+use crate::public_key::{PublicKey, is_unprintable};
 use crate::request::Request;
 
-/// The longest public key, in bytes: one of RSA with 16,384 bits fits.
+/// The longest public key, in characters, as in CloudStack. An RSA key of 16,384 bits fits.
 const KEY_MAX: usize = 5120;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -51,7 +51,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let seed: [u8; 32] = Sha256::digest(random).into();
     let unwritable = |error| ApiError::internal(format_args!("the key cannot be written: {error}"));
     let mut private = PrivateKey::from(Ed25519Keypair::from_seed(&seed));
-    private.set_comment(request.parameters.required("name")?);
+    private.set_comment(request.parameters.required("name")?.replace(is_unprintable, " "));
     let public = private.public_key().to_openssh().map_err(unwritable)?;
     let private = private.to_openssh(LineEnding::LF).map_err(unwritable)?;
     let mut change = keep_public(request, &public)?;
@@ -66,14 +66,13 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn keep_public(request: &Request<'_>, key: &str) -> Result<Change, ApiError> {
     let (name, account) = (request.parameters.required("name")?, request.owner()?);
-    let unreadable =
-        |error| ApiError::parameter(format_args!("publickey is no public key of OpenSSH: {error}"));
-    PublicKey::from_openssh(key).map_err(unreadable)?;
+    let key: PublicKey =
+        key.parse().map_err(|error| ApiError::parameter(format_args!("publickey is {error}")))?;
     let pair = KeyPair {
         name: name.into(),
         account,
-        public_key: key.into(),
-        fingerprint: fingerprint(key),
+        public_key: key.to_string(),
+        fingerprint: key.fingerprint(),
         created_ms: now_ms(),
     };
     let own = request.world.key_pairs.values().filter(|other| other.account == account);

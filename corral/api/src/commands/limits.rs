@@ -11,46 +11,168 @@ struct Limit {
     parameters: &'static [&'static str],
 }
 
+/// The commands that take the owner of an object.
+const WITH_OWNER: &[&str] = &[
+    "createAffinityGroup",
+    "createSSHKeyPair",
+    "deleteAffinityGroup",
+    "deleteSSHKeyPair",
+    "deployVirtualMachine",
+    "registerSSHKeyPair",
+    "registerTemplate",
+];
+
 const LIMITS: &[Limit] = &[
-    Limit {
-        commands: &["listVirtualMachines", "listVirtualMachinesMetrics"],
-        parameters: &["userid", "storageid"],
-    },
+    Limit { commands: WITH_OWNER, parameters: &["projectid"] },
+    Limit { commands: &["listVirtualMachines", "listVirtualMachinesMetrics"], parameters: &["userid"] },
     Limit {
         commands: &["deployVirtualMachine"],
-        parameters: &["hypervisor=KVM", "size=0", "customid", "extraconfig"],
+        parameters: &[
+            "bootmode=Legacy",
+            "boottype=BIOS",
+            "datadiskofferinglist",
+            "datadisksdetails",
+            "diskofferingid",
+            "externaldetails",
+            "hypervisor=KVM",
+            "ip6address",
+            "ipaddress",
+            "iptonetworklist",
+            "macaddress",
+            "nicnetworklist",
+            "overridediskofferingid",
+            "password",
+            "properties",
+            "size=0",
+            "snapshotid",
+            "vgpuprofileid",
+            "volumeid",
+        ],
+    },
+    Limit {
+        commands: &["deployVirtualMachine", "updateVirtualMachine"],
+        parameters: &[
+            "customid",
+            "dhcpoptionsnetworklist",
+            "displayvm=true",
+            "extraconfig",
+            "leaseduration=-1",
+            "leaseexpiryaction",
+            "securitygroupids",
+            "securitygroupnames",
+            "userdatadetails",
+            "userdataid",
+        ],
+    },
+    Limit {
+        commands: &["deployVirtualMachine", "startVirtualMachine"],
+        parameters: &["clusterid", "deploymentplanner=FirstFitPlanner", "podid"],
     },
     Limit {
         commands: &["deployVirtualMachine", "startVirtualMachine", "rebootVirtualMachine"],
         parameters: &["bootintosetup=false"],
     },
-    Limit { commands: &["deleteHost"], parameters: &["forcedestroylocalstorage=true"] },
     Limit { commands: &["destroyVirtualMachine"], parameters: &["volumeids"] },
+    Limit { commands: &["migrateVirtualMachine"], parameters: &["storageid"] },
     Limit { commands: &["restoreVirtualMachine"], parameters: &["diskofferingid", "expunge=true"] },
     Limit {
         commands: &["updateVirtualMachine"],
-        parameters: &[
-            "userdatadetails",
-            "extraconfig",
-            "isdynamicallyscalable=false",
-            "deleteprotection=false",
-        ],
+        parameters: &["details", "instancename", "isdynamicallyscalable=false"],
     },
     Limit {
         commands: &["scaleVirtualMachine", "changeServiceForVirtualMachine"],
-        parameters: &["miniops", "maxiops"],
+        parameters: &["details", "miniops", "maxiops"],
     },
-    Limit { commands: &["listEvents"], parameters: &["archived=false", "duration", "entrytime", "startid"] },
+    Limit { commands: &["deleteHost"], parameters: &["forcedestroylocalstorage=true"] },
+    Limit {
+        commands: &["updateHost"],
+        parameters: &[
+            "allocationstate",
+            "annotation",
+            "externaldetails",
+            "istagarule=false",
+            "name",
+            "oscategoryid",
+            "url",
+        ],
+    },
+    Limit {
+        commands: &["listConfigurations", "updateConfiguration"],
+        parameters: &["accountid", "clusterid", "domainid", "imagestoreuuid", "storageid"],
+    },
     Limit { commands: &["listTemplates"], parameters: &["storageid", "showremoved=false"] },
     Limit {
         commands: &["registerTemplate", "updateTemplate"],
         parameters: &[
-            "details",
             "arch=x86_64",
-            "passwordenabled=false",
+            "bootable=true",
+            "deployasis=false",
+            "details",
+            "extensionid",
+            "externaldetails",
             "isdynamicallyscalable=false",
+            "isrouting=false",
+            "passwordenabled=false",
             "templatetype=USER",
         ],
+    },
+    Limit { commands: &["updateTemplatePermissions"], parameters: &["accounts", "op", "projectids"] },
+    Limit {
+        commands: &["createServiceOffering"],
+        parameters: &[
+            // Corral does not throttle VMs.
+            "bytesreadrate=0",
+            "bytesreadratemax=0",
+            "bytesreadratemaxlength=0",
+            "byteswriterate=0",
+            "byteswriteratemax=0",
+            "byteswriteratemaxlength=0",
+            "customizediops=false",
+            "iopsreadrate=0",
+            "iopsreadratemax=0",
+            "iopsreadratemaxlength=0",
+            "iopswriterate=0",
+            "iopswriteratemax=0",
+            "iopswriteratemaxlength=0",
+            "limitcpuuse=false",
+            "maxiops=0",
+            "miniops=0",
+            "networkrate=0",
+            // An offering has one size, and is available to all accounts.
+            "customized=false",
+            "domainid",
+            "maxcpunumber",
+            "maxmemory",
+            "mincpunumber",
+            "minmemory",
+            // Features that Corral does not have.
+            "deploymentplanner=FirstFitPlanner",
+            "diskofferingid",
+            "encryptroot=false",
+            "externaldetails",
+            "gpucount=0",
+            "gpudisplay=false",
+            "issystem=false",
+            "isvolatile=false",
+            "leaseduration=-1",
+            "leaseexpiryaction",
+            "serviceofferingdetails",
+            "storagepolicy",
+            "systemvmtype",
+            "tags",
+            "vgpuprofileid",
+        ],
+    },
+    Limit {
+        commands: &["createAccount"],
+        parameters: &["accountdetails", "accountid", "networkdomain", "userid"],
+    },
+    Limit { commands: &["createDomain"], parameters: &["domainid", "networkdomain"] },
+    Limit { commands: &["updateDomain"], parameters: &["networkdomain"] },
+    Limit { commands: &["createUser"], parameters: &["userid"] },
+    Limit {
+        commands: &["updateUser"],
+        parameters: &["apikeyaccess=Inherit", "mandate2fa=false", "userapikey", "usersecretkey"],
     },
 ];
 
@@ -63,8 +185,7 @@ pub(super) fn check(command: &str, parameters: &Parameters) -> Result<(), ApiErr
         match limit.split_once('=') {
             None => parameters.refuse(&[limit])?,
             Some((name, only)) => {
-                if let Some(other) = parameters.text(name)?.filter(|value| !value.eq_ignore_ascii_case(only))
-                {
+                if let Some(other) = parameters.text(name)?.filter(|_| !parameters.allows(name, only)) {
                     return Err(ApiError::parameter(format_args!(
                         "Corral cannot do what {name}={other} asks for; leave it out, or say {limit}"
                     )));

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::{Answer, Command, OWNERS, PAGE, machine};
+use super::{Answer, Command, OWNERS, PAGE, vm_list};
 use crate::caller::Caller;
 use crate::parameters::Parameters;
 use crate::request::Request;
@@ -17,7 +17,7 @@ use crate::server::Api;
 
 pub(super) const COMMANDS: &[Command] =
     &[Command::wait("listVirtualMachinesMetrics", "Lists machines with what they use", metrics)
-        .takes(machine::FILTERS)
+        .takes(vm_list::FILTERS)
         .shares(&[OWNERS, PAGE])];
 
 /// How long hosts may take to answer. The machines of the others are listed without what they use.
@@ -29,7 +29,7 @@ fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Answ
         let (mut answer, zone, homes) = {
             let world = api.follower.world();
             let request = Request { host: api.host, world: &world, caller, parameters };
-            let answer = machine::machines(&request)?;
+            let answer = vm_list::machines(&request)?;
             let listed = answer["virtualmachine"].as_array().into_iter().flatten().filter_map(id);
             let homes = listed.filter_map(|vm| Some((vm, measuring_host(&world, vm)?))).collect();
             (answer, request.zone()?.0, homes)

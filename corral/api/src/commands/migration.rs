@@ -29,7 +29,6 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.parameters.refuse(&["storageid"])?;
     let host = chosen_host(request)?;
     if host.is_none() && !request.parameters.flag("autoselect", true) {
         return Err(ApiError::parameter("name a hostid, or leave out autoselect=false"));
@@ -38,6 +37,11 @@ fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn hosts(request: &Request<'_>) -> Result<Value, ApiError> {
+    filtered("host", other_hosts(request)?, request.parameters)
+}
+
+/// The hosts other than that of the running VM `virtualmachineid`, and whether it can migrate to each.
+pub(super) fn other_hosts(request: &Request<'_>) -> Result<Vec<Value>, ApiError> {
     let (world, (vm, _)) = (request.world, request.vm("virtualmachineid")?);
     let state = VmState::of(world, vm);
     let place =
@@ -49,8 +53,9 @@ fn hosts(request: &Request<'_>) -> Result<Value, ApiError> {
     let rows = world.hosts.keys().filter(|host| place.host != Some(**host)).filter_map(|host| {
         let mut row = objects::host(world, *host)?;
         row["suitableformigration"] = json!(suitable.contains(host));
+        row["hasenoughcapacity"] = json!(suitable.contains(host));
         row["requiresStorageMotion"] = json!(place.pool.is_none());
         Some(row)
     });
-    filtered("host", rows.collect(), request.parameters)
+    Ok(rows.collect())
 }

@@ -14,6 +14,7 @@ mod machine;
 mod metrics;
 mod migration;
 mod offering;
+mod recorded;
 mod rows;
 mod setting;
 mod tag;
@@ -21,6 +22,7 @@ mod template;
 mod tombstone;
 mod user;
 mod vm_change;
+mod vm_list;
 
 use std::pin::Pin;
 
@@ -35,13 +37,14 @@ use crate::request::Request;
 use crate::server::Api;
 
 /// The tables of commands, one for each kind of thing.
-const TABLES: [&[Command]; 18] = [
+const TABLES: [&[Command]; 19] = [
     &[Command::look("listApis", "Lists the commands that there are", apis).takes(&[text("name")])],
     catalog::COMMANDS,
     host::COMMANDS,
     offering::COMMANDS,
     template::COMMANDS,
     machine::COMMANDS,
+    vm_list::COMMANDS,
     metrics::COMMANDS,
     vm_change::COMMANDS,
     migration::COMMANDS,
@@ -134,6 +137,10 @@ impl Command {
         self.role = role;
         self
     }
+
+    fn all_parameters(&self) -> impl Iterator<Item = &'static Parameter> {
+        self.parameters.iter().chain(self.common.iter().copied().flatten())
+    }
 }
 
 /// A parameter, as `listApis` tells it.
@@ -141,6 +148,18 @@ struct Parameter {
     name: &'static str,
     kind: &'static str,
     is_required: bool,
+    rows: Rows,
+}
+
+/// Which rows of a list match a filter.
+#[derive(Clone, Copy)]
+enum Rows {
+    /// The command decides, or the parameter is not a filter.
+    Vary,
+    /// All rows match this value, and none matches another.
+    AllHave(&'static str),
+    /// No row matches any value.
+    NoneHas,
 }
 
 impl Parameter {
@@ -148,10 +167,30 @@ impl Parameter {
         self.is_required = true;
         self
     }
+
+    /// A filter for a property that has the same value in all of Corral's objects.
+    const fn always(mut self, value: &'static str) -> Self {
+        self.rows = Rows::AllHave(value);
+        self
+    }
+
+    /// A filter for a property that none of Corral's objects has.
+    const fn never(mut self) -> Self {
+        self.rows = Rows::NoneHas;
+        self
+    }
+
+    fn excludes_all_rows(&self, parameters: &Parameters) -> bool {
+        match self.rows {
+            Rows::Vary => false,
+            Rows::AllHave(value) => !parameters.allows(self.name, value),
+            Rows::NoneHas => parameters.is_set(self.name),
+        }
+    }
 }
 
 const fn parameter(name: &'static str, kind: &'static str) -> Parameter {
-    Parameter { name, kind, is_required: false }
+    Parameter { name, kind, is_required: false, rows: Rows::Vary }
 }
 
 const fn text(name: &'static str) -> Parameter {
@@ -170,6 +209,10 @@ const fn number(name: &'static str) -> Parameter {
     parameter(name, "integer")
 }
 
+const fn long(name: &'static str) -> Parameter {
+    parameter(name, "long")
+}
+
 const fn list(name: &'static str) -> Parameter {
     parameter(name, "list")
 }
@@ -184,6 +227,9 @@ const PAGE: &[Parameter] = &[text("keyword"), number("page"), number("pagesize")
 /// What selects whose objects are listed.
 const OWNERS: &[Parameter] =
     &[text("account"), id("domainid"), flag("isrecursive"), flag("listall"), id("projectid")];
+
+/// Leaves the rows out of a list, and returns only their number.
+const COUNT_ONLY: Parameter = flag("retrieveonlyresourcecount");
 
 /// What says whose a new object is.
 const OWNER: &[Parameter] = &[text("account"), id("domainid")];
@@ -206,7 +252,7 @@ pub(crate) async fn run(
         parameters.require(parameter.name)?;
     }
     limits::check(name, parameters)?;
-    match command.action {
+    let mut answer = match command.action {
         Action::Look(look) => {
             look(&Request { host: api.host, world: &api.follower.world(), caller, parameters })
         }
@@ -215,7 +261,18 @@ pub(crate) async fn run(
         }
         Action::Wait(wait) => wait(api, caller, parameters).await,
         Action::Nothing => Ok(json!({})),
+    }?;
+    // After the command, so that its other parameters are still checked.
+    if command.all_parameters().any(|parameter| parameter.excludes_all_rows(parameters)) {
+        return Ok(json!({}));
     }
+    if parameters.flag(COUNT_ONLY.name, false)
+        && command.all_parameters().any(|parameter| parameter.name == COUNT_ONLY.name)
+        && let Some(fields) = answer.as_object_mut()
+    {
+        fields.retain(|name, _| name == "count");
+    }
+    Ok(answer)
 }
 
 fn apis(request: &Request<'_>) -> Result<Value, ApiError> {
@@ -223,8 +280,7 @@ fn apis(request: &Request<'_>) -> Result<Value, ApiError> {
     let found = available(request.caller).filter(|command| name.is_none_or(|name| name == command.name));
     let rows: Vec<_> = found
         .map(|command| {
-            let parameters = command.parameters.iter().chain(command.common.iter().copied().flatten());
-            let parameters = parameters.map(|parameter| {
+            let parameters = command.all_parameters().map(|parameter| {
                 json!({
                     "name": parameter.name, "type": parameter.kind, "required": parameter.is_required,
                     "description": parameter.name, "length": 255,

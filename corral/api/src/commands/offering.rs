@@ -1,11 +1,11 @@
 //! Sizes of machines.
 
-use corral_model::{Offering, OfferingId, Role, Size, Tombstone, Transaction, path};
+use corral_model::{Notes, Offering, OfferingId, Role, Size, TemplateId, Tombstone, Transaction, path};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::rows::filtered;
-use super::{Command, OWNERS, PAGE, flag, id, number, text, tombstone};
+use super::rows::{filtered, keep};
+use super::{Command, OWNERS, PAGE, Parameter, flag, id, long, number, parameter, recorded, text, tombstone};
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
 use crate::objects;
@@ -13,7 +13,23 @@ use crate::request::Request;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::look("listServiceOfferings", "Lists sizes of machines", list)
-        .takes(&[id("id"), text("name")])
+        .takes(&[
+            id("id"),
+            text("name"),
+            number("cpunumber"),
+            number("cpuspeed"),
+            number("memory"),
+            text("state"),
+            text("storagetype"),
+            id("templateid"),
+            id("virtualmachineid"),
+            id("zoneid"),
+            flag("encryptroot").always("false"),
+            flag("gpuenabled").always("false"),
+            flag("issystem").always("false"),
+            text("systemvmtype").never(),
+            id("vgpuprofileid").never(),
+        ])
         .shares(&[OWNERS, PAGE]),
     Command::change("createServiceOffering", "Offers another size of machines", create)
         .takes(&[
@@ -22,35 +38,75 @@ pub(super) const COMMANDS: &[Command] = &[
             number("cpunumber").required(),
             number("cpuspeed").required(),
             number("memory").required(),
-            number("rootdisksize"),
+            long("rootdisksize"),
             flag("offerha"),
             text("hosttags"),
         ])
+        .shares(&[RECORDED])
         .only_for(Role::Admin),
     Command::change("deleteServiceOffering", "Offers a size no more; machines that have it keep it", delete)
         .takes(&[id("id").required()])
         .only_for(Role::Admin),
 ];
 
-/// What would make another offering than the one that comes of it.
-const NOT_DONE: [&str; 6] =
-    ["customized", "deploymentplanner", "diskofferingid", "domainid", "tags", "zoneid"];
+/// The least memory of an offering in MiB, as in CloudStack.
+const MEMORY_MIN: u32 = 32;
+
+/// Settings that are stored and shown. They tune features of CloudStack, and change nothing that a guest can rely on.
+const RECORDED: &[Parameter] = &[
+    text("cachemode"),
+    flag("diskofferingstrictness"),
+    flag("dynamicscalingenabled"),
+    number("hypervisorsnapshotreserve"),
+    text("provisioningtype"),
+    flag("purgeresources"),
+    text("storagetype"),
+    parameter("zoneid", "list"),
+];
 
 fn list(request: &Request<'_>) -> Result<Value, ApiError> {
-    let mut offerings: Vec<_> = request.world.offerings.iter().collect();
+    let (world, parameters) = (request.world, request.parameters);
+    // Every offering is available to all accounts and templates, so these filters are only checked.
+    request.owners()?;
+    request.check_zone()?;
+    if let Some(id) =
+        parameters.id::<TemplateId>("templateid")?.filter(|id| !world.templates.contains_key(id))
+    {
+        return Err(ApiError::no_such("templateid", id));
+    }
+    let vm = parameters.is_set("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
+    let at_least = |name: &str| parameters.read::<u32>(name).map(Option::unwrap_or_default);
+    let (cpus, mhz, memory_mib) = (at_least("cpunumber")?, at_least("cpuspeed")?, at_least("memory")?);
+    let mut offerings: Vec<_> = world.offerings.iter().collect();
+    offerings.retain(|(id, offering)| {
+        let size = offering.size;
+        size.cpus >= cpus
+            && size.mhz >= mhz
+            && size.memory_mib >= memory_mib
+            && vm.is_none_or(|(_, vm)| vm.offering != **id)
+    });
     offerings.sort_by_key(|(id, offering)| (offering.size.memory_mib, offering.created_ms, **id));
-    let rows = offerings.into_iter().map(|(&id, offering)| objects::offering(id, offering));
-    filtered("serviceoffering", rows.collect(), request.parameters)
+    let mut rows = offerings.into_iter().map(|(&id, offering)| objects::offering(id, offering)).collect();
+    keep(&mut rows, parameters, &["storagetype"])?;
+    if !parameters.allows("state", "all") {
+        keep(&mut rows, parameters, &["state"])?;
+    }
+    filtered("serviceoffering", rows, parameters)
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let parameters = request.parameters;
-    parameters.refuse(&NOT_DONE)?;
+    request.check_zone()?;
     let size = |name: &str| match parameters.read::<u32>(name)? {
         Some(0) | None => Err(ApiError::parameter(format_args!("{name} is a number above 0"))),
         Some(number) => Ok(number),
     };
     let disk_gib = parameters.read::<u32>("rootdisksize")?.unwrap_or(0);
+    if size("memory")? < MEMORY_MIN {
+        return Err(ApiError::parameter(format_args!("memory is in MiB, and must be at least {MEMORY_MIN}")));
+    }
+    let mut notes = Notes::default();
+    recorded::store(&mut notes, RECORDED, parameters)?;
     let offering = Offering {
         name: parameters.required("name")?.into(),
         display_text: parameters.text("displaytext")?.map(Into::into),
@@ -63,6 +119,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         restart: parameters.flag("offerha", false),
         labels: super::host::labels(parameters.text("hosttags")?),
         created_ms: now_ms(),
+        notes,
     };
     if request.world.offerings.values().any(|other| other.name == offering.name) {
         return Err(ApiError::parameter(format_args!(

@@ -11,7 +11,14 @@ use crate::request::Request;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::look("listConfigurations", "Lists settings", list)
-        .takes(&[text("name"), id("zoneid")])
+        .takes(&[
+            text("name"),
+            id("zoneid"),
+            text("category").always("Advanced"),
+            text("group").never(),
+            text("subgroup").never(),
+            text("parent").never(),
+        ])
         .shares(&[PAGE])
         .only_for(Role::Admin),
     Command::change("updateConfiguration", "Changes a setting", update)
@@ -92,7 +99,6 @@ impl Setting {
 
 /// The zone, which is the only scope that there is.
 fn scope(request: &Request<'_>) -> Result<ZoneId, ApiError> {
-    request.parameters.refuse(&["accountid", "clusterid", "domainid", "imagestoreuuid", "storageid"])?;
     let (zone, _) = request.zone()?;
     match request.parameters.id::<ZoneId>("zoneid")? {
         Some(other) if other != zone => Err(ApiError::no_such("zoneid", other)),

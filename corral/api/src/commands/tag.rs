@@ -1,11 +1,11 @@
 //! Tags: what owners noted about machines and templates.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use corral_model::{Notes, Template, TemplateId, Transaction, Vm, VmId, path};
 use serde_json::{Value, json};
 
-use super::rows::keep;
+use super::rows::{keep, search};
 use super::{Command, OWNERS, PAGE, list, map, text};
 use crate::answer::Page;
 use crate::change::Change;
@@ -18,10 +18,15 @@ const TAGS_MAX: usize = 50;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::look("listTags", "Lists tags", tags)
-        .takes(&[text("key"), text("value"), text("resourceid"), text("resourcetype")])
+        .takes(&[text("key"), text("value"), text("resourceid"), text("resourcetype"), text("customer")])
         .shares(&[OWNERS, PAGE]),
     Command::change("createTags", "Tags machines or templates", create)
-        .takes(&[list("resourceids").required(), text("resourcetype").required(), map("tags").required()])
+        .takes(&[
+            list("resourceids").required(),
+            text("resourcetype").required(),
+            map("tags").required(),
+            text("customer"),
+        ])
         .asynchronous(),
     Command::change("deleteTags", "Removes tags", delete)
         .takes(&[list("resourceids").required(), text("resourcetype").required(), map("tags")])
@@ -29,21 +34,17 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn tags(request: &Request<'_>) -> Result<Value, ApiError> {
-    let (world, owners) = (request.world, request.owners()?);
-    // What is asked for by its id is shown whoever owns it.
-    let shows = |owner| match request.parameters.has("resourceid") {
-        true => request.caller.may_use(world, owner),
-        false => owners.include(owner),
-    };
+    let (world, owners) = (request.world, request.owners_by(&["resourceid"])?);
     let vms = world.vms.iter().filter_map(|(id, entry)| Some((id, entry.vm.as_ref()?)));
-    let vms = vms.filter(|(_, vm)| shows(vm.account));
+    let vms = vms.filter(|(_, vm)| owners.include(vm.account));
     let vms = vms.map(|(id, vm)| objects::tags(world, vm.account, "UserVm", &id.to_string(), &vm.notes));
-    let templates = world.templates.iter().filter(|(_, template)| shows(template.account));
+    let templates = world.templates.iter().filter(|(_, template)| owners.include(template.account));
     let templates = templates.map(|(id, template)| {
         objects::tags(world, template.account, "Template", &id.to_string(), &template.notes)
     });
     let mut rows: Vec<_> = vms.chain(templates).flatten().collect();
-    keep(&mut rows, request.parameters, &["key", "value", "resourceid", "resourcetype"])?;
+    keep(&mut rows, request.parameters, &["key", "value", "resourceid", "resourcetype", "customer"])?;
+    search(&mut rows, request.parameters, &["key", "value"])?;
     Ok(Page::asked(request.parameters)?.of("tag", rows))
 }
 
@@ -52,11 +53,13 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     if new.is_empty() || new.values().any(String::is_empty) {
         return Err(ApiError::parameter("each tag needs a key and a value"));
     }
-    change(request, "createTags", |tags| {
+    let customer = request.parameters.text("customer")?;
+    change(request, "createTags", |Notes { tags, customers, .. }| {
         if let Some(key) = new.keys().find(|key| tags.contains_key(*key)) {
             return Err(ApiError::internal(format_args!("there is a tag {key} already; remove it first")));
         }
         tags.extend(new.clone());
+        customers.extend(new.keys().filter_map(|key| Some((key.clone(), customer?.to_owned()))));
         if tags.len() > TAGS_MAX {
             return Err(ApiError::parameter(format_args!("nothing can have more than {TAGS_MAX} tags")));
         }
@@ -67,12 +70,13 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
 /// Without tags all of them go; without a value, one goes whatever its value is.
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let gone = request.parameters.pairs("tags")?;
-    change(request, "deleteTags", |tags| {
+    change(request, "deleteTags", |Notes { tags, customers, .. }| {
         let before = tags.len();
         let goes = |key: &String, value: &String| {
             gone.is_empty() || gone.get(key).is_some_and(|gone| gone.is_empty() || gone == value)
         };
         tags.retain(|key, value| !goes(key, value));
+        customers.retain(|key, _| tags.contains_key(key));
         let found = tags.len() < before;
         if found { Ok(()) } else { Err(ApiError::parameter("there are no such tags")) }
     })
@@ -82,12 +86,12 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 fn change(
     request: &Request<'_>,
     command: &str,
-    change: impl Fn(&mut BTreeMap<String, String>) -> Result<(), ApiError>,
+    change: impl Fn(&mut Notes) -> Result<(), ApiError>,
 ) -> Result<Change, ApiError> {
     let (world, (zone, _)) = (request.world, request.zone()?);
     let changed = |notes: &Notes| {
         let mut notes = notes.clone();
-        change(&mut notes.tags).map(|()| notes)
+        change(&mut notes).map(|()| notes)
     };
     let kind = request.parameters.required("resourcetype")?.to_lowercase();
     let mut transaction = Transaction::default();

@@ -7,14 +7,16 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::rows::{filtered, keep};
-use super::{Command, OWNER, OWNERS, PAGE, flag, id, list, text, tombstone};
+use super::{
+    Command, OWNER, OWNERS, PAGE, Parameter, flag, id, list, map, number, recorded, text, tombstone,
+};
 use crate::change::{Change, now_ms};
 use crate::checksum;
 use crate::error::ApiError;
 use crate::objects::{self, OS_TYPE};
 use crate::request::Request;
 
-/// The longest address of an image, in bytes.
+/// The longest address of an image, in characters.
 const URL_MAX: usize = 2048;
 
 /// What stands for all zones in place of an id.
@@ -29,6 +31,16 @@ pub(super) const COMMANDS: &[Command] = &[
             text("name"),
             flag("isready"),
             id("zoneid"),
+            map("tags"),
+            flag("forcks"),
+            text("arch").always("x86_64"),
+            text("hypervisor").always("KVM"),
+            flag("isvnf").always("false"),
+            text("templatetype").always("USER"),
+            id("extensionid").never(),
+            id("imagestoreid").never(),
+            id("oscategoryid").never(),
+            id("parenttemplateid").never(),
         ])
         .shares(&[OWNERS, PAGE]),
     Command::change("registerTemplate", "Fetches a disk image from which machines can be made", register)
@@ -43,19 +55,26 @@ pub(super) const COMMANDS: &[Command] = &[
             flag("isfeatured"),
             id("ostypeid"),
             id("zoneid"),
+            list("zoneids"),
         ])
-        .shares(&[OWNER]),
-    Command::change("updateTemplate", "Changes what a template is called", update).takes(&[
-        id("id").required(),
-        text("name"),
-        text("displaytext"),
-    ]),
+        .shares(&[OWNER, RECORDED, RECORDED_AT_FIRST, EXTRACTABLE]),
+    Command::change("updateTemplate", "Changes what a template is called", update)
+        .takes(&[id("id").required(), text("name"), text("displaytext"), text("format"), id("ostypeid")])
+        .shares(&[RECORDED, SORT_KEY]),
     Command::change("updateTemplatePermissions", "Changes who may use a template", update_permissions)
-        .takes(&[id("id").required(), flag("ispublic"), flag("isfeatured")]),
+        .takes(&[id("id").required(), flag("ispublic"), flag("isfeatured")])
+        .shares(&[EXTRACTABLE]),
     Command::change("deleteTemplate", "Removes a template; machines made of it go on", delete)
-        .takes(&[id("id").required(), flag("forced")])
+        .takes(&[id("id").required(), flag("forced"), id("zoneid")])
         .asynchronous(),
 ];
+
+/// Settings that are stored and shown. VMs get the `templatetag` as a host tag; the others do not change how they run.
+const RECORDED: &[Parameter] =
+    &[flag("forcks"), flag("requireshvm"), flag("sshkeyenabled"), text("templatetag")];
+const RECORDED_AT_FIRST: &[Parameter] = &[number("bits"), flag("directdownload")];
+const EXTRACTABLE: &[Parameter] = &[flag("isextractable")];
+const SORT_KEY: &[Parameter] = &[number("sortkey")];
 
 const FILTERS: [&str; 7] =
     ["featured", "self", "selfexecutable", "sharedexecutable", "executable", "community", "all"];
@@ -91,7 +110,10 @@ fn templates(request: &Request<'_>) -> Result<Value, ApiError> {
     let tags = parameters.pairs("tags")?;
     templates
         .retain(|(_, template)| tags.iter().all(|(key, value)| template.notes.tags.get(key) == Some(value)));
-    templates.sort_by_key(|(id, template)| (template.created_ms, **id));
+    templates.sort_by_key(|(id, template)| {
+        let key = template.notes.settings.get("sortkey").and_then(Value::as_i64);
+        (key.unwrap_or(0), template.created_ms, **id)
+    });
     let rows = templates.into_iter().map(|(&id, template)| {
         let mut row = objects::template(world, id, template);
         // An address may hold a password, or name a file of a host.
@@ -101,9 +123,8 @@ fn templates(request: &Request<'_>) -> Result<Value, ApiError> {
         row
     });
     let mut rows: Vec<_> = rows.collect();
-    let is_ready = if filter.ends_with("executable") { Some(true) } else { parameters.maybe_flag("isready") };
-    rows.retain(|row| is_ready.is_none_or(|wanted| row["isready"] == wanted));
-    keep(&mut rows, parameters, &["hypervisor", "templatetype", "arch", "oscategoryid"])?;
+    rows.retain(|row| row["isready"] == true || !filter.ends_with("executable"));
+    keep(&mut rows, parameters, &["isready", "forcks"])?;
     if parameters.text("zoneid")? != Some(ALL_ZONES) {
         keep(&mut rows, parameters, &["zoneid"])?;
     }
@@ -114,13 +135,7 @@ fn templates(request: &Request<'_>) -> Result<Value, ApiError> {
 fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     let (parameters, is_admin) = (request.parameters, request.caller.role == Role::Admin);
     check_kind(request)?;
-    let (zone, mut zones) = (
-        request.zone()?.0.to_string(),
-        parameters.list("zoneids").into_iter().chain(parameters.text("zoneid")?),
-    );
-    if let Some(other) = zones.find(|named| ![ALL_ZONES, &zone].contains(named)) {
-        return Err(ApiError::no_such("zoneid", other));
-    }
+    let is_in_all_zones = check_zones(request)?;
     let name = parameters.required("name")?;
     let url = parameters.long_text("url", URL_MAX)?.unwrap_or_default();
     if !["http://", "https://", "file:///"].iter().any(|scheme| url.starts_with(scheme)) {
@@ -130,16 +145,17 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     if url.starts_with("file:") && !is_admin {
         return Err(ApiError::denied("only the cloud's administrators make templates of files on its hosts"));
     }
-    let format = match parameters.required("format")?.to_uppercase().as_str() {
-        "QCOW2" => ImageFormat::Qcow2,
-        "RAW" => ImageFormat::Raw,
-        other => {
-            return Err(ApiError::parameter(format_args!("format={other} is neither QCOW2 nor RAW")));
-        }
-    };
+    let format = image_format(parameters.required("format")?)?;
     let hypervisor = parameters.required("hypervisor")?;
     if !hypervisor.eq_ignore_ascii_case("kvm") {
         return Err(ApiError::parameter(format_args!("hypervisor={hypervisor}: there is only KVM")));
+    }
+    let mut notes = Notes::default();
+    for settings in [RECORDED, RECORDED_AT_FIRST, EXTRACTABLE] {
+        recorded::store(&mut notes, settings, parameters)?;
+    }
+    if is_in_all_zones {
+        notes.settings.insert("crossZones".into(), json!(true));
     }
     let template = Template {
         name: name.into(),
@@ -155,12 +171,30 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
         format,
         state: TemplateState::Fetching,
         created_ms: now_ms(),
-        notes: Notes::default(),
+        notes,
     };
     let id: TemplateId = Uuid::new_v4().into();
     let row = objects::template(request.world, id, &template);
     let transaction = Transaction::default().create(path::template(id), &template);
     Ok(Change { transaction, answer: json!({ "count": 1, "template": [row] }) })
+}
+
+fn image_format(name: &str) -> Result<ImageFormat, ApiError> {
+    match name.to_uppercase().as_str() {
+        "QCOW2" => Ok(ImageFormat::Qcow2),
+        "RAW" => Ok(ImageFormat::Raw),
+        other => Err(ApiError::parameter(format_args!("format={other} is neither QCOW2 nor RAW"))),
+    }
+}
+
+/// Refuses other zones than the only one, and returns whether the request names all zones.
+fn check_zones(request: &Request<'_>) -> Result<bool, ApiError> {
+    let zone = request.zone()?.0.to_string();
+    let named = [request.parameters.list("zoneids"), request.parameters.list("zoneid")].concat();
+    match named.iter().find(|named| **named != ALL_ZONES && **named != zone) {
+        Some(other) => Err(ApiError::no_such("zoneid", other)),
+        None => Ok(named.contains(&ALL_ZONES)),
+    }
 }
 
 /// There is one kind of guest systems.
@@ -193,8 +227,13 @@ fn replace(
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), parameters) = (own(request)?, request.parameters);
     check_kind(request)?;
-    parameters.refuse(&["sortkey"])?;
     let mut template = known.record.clone();
+    for settings in [RECORDED, SORT_KEY] {
+        recorded::store(&mut template.notes, settings, parameters)?;
+    }
+    if let Some(format) = parameters.text("format")? {
+        template.format = image_format(format)?;
+    }
     if let Some(name) = parameters.text("name")? {
         template.name = name.into();
     }
@@ -206,16 +245,16 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn update_permissions(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), parameters) = (own(request)?, request.parameters);
-    parameters.refuse(&["accounts", "projectids", "op"])?;
     let featured = parameters.maybe_flag("isfeatured");
     if featured.is_some() && request.caller.role != Role::Admin {
         return Err(ApiError::denied("only the cloud's administrators feature templates"));
     }
-    let template = Template {
+    let mut template = Template {
         public: parameters.flag("ispublic", known.public),
         featured: featured.unwrap_or(known.featured),
         ..known.record.clone()
     };
+    recorded::store(&mut template.notes, EXTRACTABLE, parameters)?;
     let Change { transaction, .. } = replace(request, id, known, &template);
     Ok(Change { transaction, answer: json!({ "success": true }) })
 }
@@ -223,6 +262,7 @@ fn update_permissions(request: &Request<'_>) -> Result<Change, ApiError> {
 /// Machines that were made of it go on: what they need of the image stays with them.
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = own(request)?;
+    check_zones(request)?;
     let mut machines = request.world.vms.values().filter_map(|entry| entry.vm.as_ref());
     if !request.parameters.flag("forced", true) && machines.any(|vm| vm.template == id) {
         return Err(ApiError::parameter(format_args!(

@@ -6,8 +6,9 @@ use corral_model::{
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::rows::{filtered, keep};
-use super::{Answer, Command, OWNERS, PAGE, id, text};
+use super::rows::{keep, search};
+use super::{Answer, Command, PAGE, flag, id, number, text};
+use crate::answer::Page;
 use crate::caller::Caller;
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
@@ -19,8 +20,19 @@ use crate::server::Api;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::look("listUsers", "Lists users", list)
-        .takes(&[id("id"), text("username"), text("state")])
-        .shares(&[OWNERS, PAGE]),
+        .takes(&[
+            id("id"),
+            text("username"),
+            text("state"),
+            number("accounttype"),
+            text("apikeyaccess").always("Inherit"),
+            text("usersource").always("native"),
+            text("account"),
+            id("domainid"),
+            flag("isrecursive"),
+            flag("listall"),
+        ])
+        .shares(&[PAGE]),
     Command::wait("createUser", "Makes a user of an account", create)
         .takes(&[
             text("account").required(),
@@ -82,8 +94,13 @@ fn list(request: &Request<'_>) -> Result<Value, ApiError> {
     let mut users: Vec<_> = world.users.iter().filter(|(_, user)| is_shown(user)).collect();
     users.sort_by_key(|(id, user)| (user.created_ms, **id));
     let mut rows: Vec<_> = users.into_iter().map(|(id, user)| objects::user(world, *id, user)).collect();
-    keep(&mut rows, request.parameters, &["username", "state"])?;
-    filtered("user", rows, request.parameters)
+    keep(&mut rows, request.parameters, &["id", "username", "state", "accounttype"])?;
+    search(
+        &mut rows,
+        request.parameters,
+        &["username", "firstname", "lastname", "email", "account", "state"],
+    )?;
+    Ok(Page::asked(request.parameters)?.of("user", rows))
 }
 
 /// A new user, as the request describes one.

@@ -1,24 +1,27 @@
 //! Changes to what was asked for when a machine was deployed.
 
-use corral_model::{OfferingId, Place, Size, Transaction, Versioned, Vm, VmId, VmState, path};
+use corral_model::{EventKind, OfferingId, Place, Size, Transaction, Versioned, Vm, VmId, VmState, path};
 use serde_json::{Value, json};
 
-use super::{Command, deploy, flag, id, list, text};
-use crate::change::Change;
+use super::{Command, Parameter, deploy, flag, id, list, recorded, text};
+use crate::change::{Change, now_ms};
 use crate::error::ApiError;
 use crate::objects::{self, OS_TYPE};
 use crate::request::Request;
+use crate::user_data;
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::change("updateVirtualMachine", "Changes what is noted about a machine", update).takes(&[
-        id("id").required(),
-        text("displayname"),
-        text("name"),
-        text("group"),
-        flag("haenable"),
-        text("userdata"),
-        id("ostypeid"),
-    ]),
+    Command::change("updateVirtualMachine", "Changes what is noted about a machine", update)
+        .takes(&[
+            id("id").required(),
+            text("displayname"),
+            text("name"),
+            text("group"),
+            flag("haenable"),
+            text("userdata"),
+            id("ostypeid"),
+        ])
+        .shares(&[RECORDED]),
     Command::change("changeServiceForVirtualMachine", "Gives a stopped machine another size", change_service)
         .takes(&[id("id").required(), id("serviceofferingid").required()]),
     Command::change("scaleVirtualMachine", "Gives a stopped machine another size", scale)
@@ -29,15 +32,10 @@ pub(super) const COMMANDS: &[Command] = &[
         .asynchronous(),
 ];
 
+const RECORDED: &[Parameter] = &[flag("deleteprotection")];
+
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), parameters) = (request.vm("id")?, request.parameters);
-    parameters.refuse(&[
-        "details",
-        "instancename",
-        "userdataid",
-        "securitygroupids",
-        "securitygroupnames",
-    ])?;
     if parameters.text("ostypeid")?.is_some_and(|kind| kind != OS_TYPE) {
         return Err(ApiError::no_such("ostypeid", parameters.required("ostypeid")?));
     }
@@ -50,10 +48,15 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         vm.notes.group = parameters.text("group")?.map(Into::into);
     }
     if parameters.has("userdata") {
-        vm.seed.user_data = deploy::user_data(parameters)?;
+        vm.seed.user_data = user_data::read(parameters)?;
     }
     vm.restart = parameters.flag("haenable", vm.restart);
-    let Some(name) = parameters.text("name")?.filter(|name| *name != vm.name) else {
+    recorded::store(&mut vm.notes, RECORDED, parameters)?;
+    let name = parameters.text("name")?.filter(|name| *name != known.name);
+    if name.is_some() || vm != known.record {
+        add_event(request, &mut vm, EventKind::Updated, "its settings were changed");
+    }
+    let Some(name) = name else {
         return Ok(Change {
             transaction: replace(request, id, known, &vm)?,
             answer: answer(request, id, &vm),
@@ -86,21 +89,27 @@ fn scale(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn regroup(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = request.vm("id")?;
-    let vm = Vm { groups: deploy::groups(request, known.account)?, ..known.record.clone() };
+    let mut vm = Vm { groups: deploy::groups(request, known.account)?, ..known.record.clone() };
+    add_event(request, &mut vm, EventKind::Updated, "its affinity groups were changed");
     let transaction = replace_stopped(request, id, known, &vm)?;
     Change::with_receipt(request, "updateVMAffinityGroup", transaction, answer(request, id, &vm))
 }
 
 /// The machine with the offering that was chosen. Its disk stays as it is.
 fn resized(request: &Request<'_>) -> Result<Vm, ApiError> {
-    request.parameters.refuse(&["details"])?;
     let (_, known) = request.vm("id")?;
     let id: OfferingId = request.parameters.required_id("serviceofferingid")?;
     let offering =
         request.world.offerings.get(&id).ok_or_else(|| ApiError::no_such("serviceofferingid", id))?;
     let size = Size { disk_mib: known.size.disk_mib, ..offering.size };
-    let (restart, labels) = (offering.restart, offering.labels.clone());
-    Ok(Vm { offering: id, size, restart, labels, ..known.record.clone() })
+    let (restart, labels) = (offering.restart, deploy::host_tags(request.world, offering, known.template));
+    let mut vm = Vm { offering: id, size, restart, labels, ..known.record.clone() };
+    add_event(request, &mut vm, EventKind::Scaled, &format!("its offering is now {}", offering.name));
+    Ok(vm)
+}
+
+fn add_event(request: &Request<'_>, vm: &mut Vm, kind: EventKind, text: &str) {
+    vm.notes.changes = vm.notes.changes.with(now_ms(), kind, request.user_name(), text);
 }
 
 fn answer(request: &Request<'_>, id: VmId, vm: &Vm) -> Value {

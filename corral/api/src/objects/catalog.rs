@@ -1,12 +1,16 @@
 //! Zones, networks, hosts, and what machines are made of.
 
+use std::collections::BTreeSet;
+
 use corral_model::{
-    Affinity, Assignment, Facts, Group, GroupId, HostId, Hypervisor, KeyPair, KeyPairId, Offering,
-    OfferingId, Template, TemplateId, TemplateState, Wish, World, Zone, ZoneId,
+    Affinity, Assignment, Facts, Group, GroupId, HostId, Hypervisor, ImageFormat, KeyPair, KeyPairId,
+    Offering, OfferingId, Template, TemplateId, TemplateState, Wish, World, Zone, ZoneId,
 };
 use serde_json::{Value, json};
 
-use super::{NETWORK_OFFERING, OS_NAME, OS_TYPE, known, network_id, owned, tags, time};
+use super::{
+    NETWORK_OFFERING, OS_NAME, OS_TYPE, known, network_id, owned, role_number, tags, time, with_settings,
+};
 
 pub(crate) fn zone(id: ZoneId, zone: &Zone) -> Value {
     json!({
@@ -14,6 +18,30 @@ pub(crate) fn zone(id: ZoneId, zone: &Zone) -> Value {
         "internaldns1": zone.gateway(), "guestcidraddress": format!("{}/{}", zone.network, zone.prefix), "localstorageenabled": true,
         "securitygroupsenabled": false, "dhcpprovider": "VirtualRouter", "tags": [],
     })
+}
+
+/// The memory and CPU time that the zone's hosts may allocate, and how much of it is allocated.
+pub(crate) fn capacities(world: &World) -> Value {
+    let placement = world.zone().map(|(_, zone)| zone.placement).unwrap_or_default();
+    let facts = || world.hosts.values().filter_map(|entry| entry.facts.as_deref());
+    let granted = || world.hosts.values().filter_map(|entry| Some(entry.plan.as_ref()?.granted()));
+    let capacity = |kind: u8, name: &str, physical: u64, percent: u32, used: u64| {
+        let total = physical.saturating_mul(percent.into()) / 100;
+        let percent_used = format!("{:.2}", used as f64 * 100.0 / total.max(1) as f64);
+        json!({ "type": kind, "name": name, "capacitytotal": total, "capacityused": used, "percentused": percent_used })
+    };
+    let memory = facts().map(|facts| facts.memory_mib << 20).sum();
+    let mhz = facts().map(|facts| u64::from(facts.cpus) * u64::from(facts.mhz)).sum();
+    json!([
+        capacity(
+            0,
+            "MEMORY",
+            memory,
+            placement.memory_percent,
+            granted().map(|all| all.memory_mib << 20).sum()
+        ),
+        capacity(1, "CPU", mhz, placement.cpu_percent, granted().map(|all| all.mhz).sum()),
+    ])
 }
 
 pub(crate) fn network(zone_id: ZoneId, zone: &Zone) -> Value {
@@ -35,13 +63,19 @@ pub(crate) fn network_offering() -> Value {
 }
 
 pub(crate) fn offering(id: OfferingId, offering: &Offering) -> Value {
-    json!({
+    let row = json!({
         "id": id, "name": offering.name, "displaytext": offering.display_text.as_ref().unwrap_or(&offering.name),
         "cpunumber": offering.size.cpus,
         "cpuspeed": offering.size.mhz, "memory": offering.size.memory_mib, "offerha": offering.restart,
         "rootdisksize": offering.size.disk_mib / 1024, "iscustomized": false, "issystem": false, "defaultuse": false,
         "storagetype": "local", "provisioningtype": "thin", "state": "Active", "created": time(offering.created_ms),
-    })
+        "hosttags": comma_list(&offering.labels), "limitcpuuse": false, "isvolatile": false, "encryptroot": false,
+    });
+    with_settings(known(row), &offering.notes)
+}
+
+fn comma_list(labels: &BTreeSet<String>) -> Option<String> {
+    (!labels.is_empty()).then(|| labels.iter().cloned().collect::<Vec<_>>().join(","))
 }
 
 pub(crate) fn template(world: &World, id: TemplateId, template: &Template) -> Value {
@@ -54,20 +88,27 @@ pub(crate) fn template(world: &World, id: TemplateId, template: &Template) -> Va
         TemplateState::Failed(reason) => (reason.clone(), None, None),
     };
     let tags = tags(world, template.account, "Template", &id.to_string(), &template.notes);
-    owned(
+    let format = match template.format {
+        ImageFormat::Qcow2 => "QCOW2",
+        ImageFormat::Raw => "RAW",
+    };
+    // Not a field of CloudStack's templates. The command line tells the administrators' images from others by it.
+    let account_type = world.accounts.get(&template.account).map(|account| role_number(account.role));
+    let row = owned(
         world,
         template.account,
         json!({
             "id": id, "name": template.name, "displaytext": template.display_text, "url": template.url,
-            "checksum": template.checksum,
-            "format": "QCOW2", "hypervisor": "KVM", "arch": "x86_64", "isready": size.is_some(), "status": status,
+            "checksum": template.checksum, "accounttype": account_type, "bits": 64, "isrouting": false, "forcks": false,
+            "format": format, "hypervisor": "KVM", "arch": "x86_64", "isready": size.is_some(), "status": status,
             "size": size.unwrap_or(0), "physicalsize": file, "ispublic": template.public,
             "isfeatured": template.featured, "isextractable": false, "passwordenabled": false, "sshkeyenabled": true,
             "isdynamicallyscalable": false, "bootable": true, "crossZones": false, "templatetype": "USER",
             "ostypeid": OS_TYPE, "ostypename": OS_NAME, "accountid": template.account, "zoneid": zone.map(|(id, _)| id),
             "zonename": zone.map(|(_, zone)| &zone.name), "created": time(template.created_ms), "tags": tags,
         }),
-    )
+    );
+    with_settings(row, &template.notes)
 }
 
 pub(crate) fn host(world: &World, id: HostId) -> Option<Value> {
@@ -77,7 +118,7 @@ pub(crate) fn host(world: &World, id: HostId) -> Option<Value> {
     let facts = entry.facts.as_deref();
     let mib = |mib: u64| mib * 1024 * 1024;
     let has = |field: fn(&Facts) -> Value| facts.map(field);
-    let labels = (!host.labels.is_empty()).then(|| host.labels.iter().cloned().collect::<Vec<_>>().join(","));
+    let labels = comma_list(&host.labels);
     let runs = |guest: &Assignment| matches!(guest.wish, Wish::Run { .. });
     let is_empty = entry.plan.as_ref().is_none_or(|plan| !plan.guests.values().any(runs));
     let resource_state = match (host.maintenance, is_empty) {

@@ -5,7 +5,7 @@ use corral_model::{
 };
 use serde_json::{Value, json};
 
-use super::{OS_NAME, OS_TYPE, group, known, network_id, owned, part_of, tags, time};
+use super::{OS_NAME, OS_TYPE, group, known, network_id, owned, part_of, tags, time, with_settings};
 use crate::caller::Caller;
 use crate::error::ApiError;
 
@@ -36,7 +36,7 @@ fn in_state(
     let host_name = host.and_then(|host| Some(world.hosts.get(&host)?.host.as_ref()?.name.clone()));
     let groups = vm.groups.iter().filter_map(|id| Some(group(world, *id, world.groups.get(id)?)));
     let keys: Vec<_> = vm.seed.keys.iter().map(|key| key.name.as_str()).collect();
-    owned(
+    let row = owned(
         world,
         vm.account,
         json!({
@@ -57,8 +57,10 @@ fn in_state(
             "affinitygroup": groups.collect::<Vec<_>>(),
             "tags": tags(world, vm.account, "UserVm", &id.to_string(), &vm.notes),
             "details": place.and_then(|place| place.remark.as_ref()).map(|remark| json!({ "why": remark })),
+            "boottype": "Bios", "bootmode": "legacy", "deleteprotection": false,
         }),
-    )
+    );
+    with_settings(row, &vm.notes)
 }
 
 /// Adds what a machine's guest is told. Lists leave it out: it may be long.
@@ -88,6 +90,8 @@ pub(crate) fn volume(world: &World, id: VmId, vm: &Vm) -> Value {
         TemplateState::Ready { disk_mib, .. } => Some(disk_mib),
         _ => None,
     });
+    let pool = world.vms.get(&id).and_then(|entry| entry.place.as_ref()?.pool);
+    let storage_type = if pool.is_some() { "shared" } else { "local" };
     let bytes = vm.size.disk_mib.max(image_mib.unwrap_or(0)) * 1024 * 1024;
     owned(
         world,
@@ -97,7 +101,7 @@ pub(crate) fn volume(world: &World, id: VmId, vm: &Vm) -> Value {
             "size": bytes, "deviceid": 0, "virtualmachineid": id, "vmname": vm.name, "vmdisplayname": vm.display_name,
             "vmstate": VmState::of(world, id).to_string(), "attached": time(vm.created_ms),
             "created": time(vm.created_ms), "serviceofferingid": vm.offering, "templateid": vm.template,
-            "templatename": world.template_name(vm.template), "storagetype": "local", "hypervisor": "KVM",
+            "templatename": world.template_name(vm.template), "storagetype": storage_type, "hypervisor": "KVM",
             "provisioningtype": "thin", "isextractable": false, "zoneid": zone.map(|(id, _)| id),
             "zonename": zone.map(|(_, zone)| &zone.name), "tags": [],
         }),
@@ -128,14 +132,14 @@ pub(crate) fn job(world: &World, caller: Caller, id: JobId, job: &Versioned<Job>
     let status = if result.is_none() { 0 } else { 1 + u8::from(failed) };
     known(json!({
         "jobid": id, "jobstatus": status, "jobprocstatus": 0, "jobresultcode": if failed { 530 } else { 0 },
-        "jobresulttype": result.is_some().then_some("object"), "jobresult": result, "cmd": name_of(job.command),
+        "jobresulttype": result.is_some().then_some("object"), "jobresult": result, "cmd": command_name(job.command),
         "jobinstancetype": "VirtualMachine", "jobinstanceid": job.vm, "accountid": job.account,
         "created": time(job.created_ms), "completed": job.outcome.as_ref().map(|outcome| time(outcome.at_ms)),
     }))
 }
 
 /// What the API calls a command.
-const fn name_of(command: Command) -> &'static str {
+pub(crate) const fn command_name(command: Command) -> &'static str {
     match command {
         Command::Deploy { .. } => "deployVirtualMachine",
         Command::Start { .. } => "startVirtualMachine",

@@ -4,8 +4,10 @@ mod catalog;
 mod machine;
 mod people;
 
-pub(crate) use catalog::{group, host, key_pair, network, network_offering, offering, template, zone};
-pub(crate) use machine::{described, job, machine, nic, receipt, volume, with_seed};
+pub(crate) use catalog::{
+    capacities, group, host, key_pair, network, network_offering, offering, template, zone,
+};
+pub(crate) use machine::{command_name, described, job, machine, nic, receipt, volume, with_seed};
 pub(crate) use people::{account, domain, domain_path, role_id, role_name, role_number, user};
 
 use corral_model::{AccountId, Notes, World, ZoneId};
@@ -55,10 +57,20 @@ pub(crate) fn owned(world: &World, owner: AccountId, object: Value) -> Value {
     known(Value::Object(fields))
 }
 
+/// An object with the settings that were stored for it.
+fn with_settings(mut object: Value, notes: &Notes) -> Value {
+    for (field, value) in &notes.settings {
+        object[field] = value.clone();
+    }
+    object
+}
+
 /// The tags of something, as parts of it and in lists of tags.
 pub(crate) fn tags(world: &World, owner: AccountId, kind: &str, id: &str, notes: &Notes) -> Vec<Value> {
     let tag = |(key, value): (&String, &String)| {
-        owned(world, owner, json!({ "key": key, "value": value, "resourcetype": kind, "resourceid": id }))
+        let customer = notes.customers.get(key);
+        let tag = json!({ "key": key, "value": value, "resourcetype": kind, "resourceid": id, "customer": customer });
+        owned(world, owner, tag)
     };
     notes.tags.iter().map(tag).collect()
 }

@@ -80,7 +80,7 @@ pub(super) fn details(world: &World, caller: Caller, id: VmId, journal: &Journal
     let vm = world.vms.get(&id)?.vm.as_ref().filter(|vm| caller.may_use(world, vm.account))?;
     let mut life = journal.steps(caller.role == corral_model::Role::Admin, |noted| noted.vm == id, STEPS_MAX);
     let step = |time, what| Step { time, machine: id.to_string(), name: vm.name.clone(), state: None, what };
-    for (_, known) in own_jobs(world, caller).filter(|(_, job)| job.vm == id) {
+    for known in world.jobs.values().filter(|job| job.vm == id) {
         let who = account_name(world, known.account).unwrap_or_else(|| "Somebody".to_owned());
         life.push(step(known.created_ms, format!("{who} asked to {} it.", words(known.command))));
         let outcome = known.outcome.as_ref();

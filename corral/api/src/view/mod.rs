@@ -23,13 +23,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corral_model::VmId;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tracing::warn;
 use zabra_admin_api::Failure;
 
 use crate::caller::Caller;
 use crate::commands;
 use crate::error::ApiError;
-use crate::parameters::Parameters;
+use crate::parameters::{PARAMETERS_MAX, Parameters};
 use crate::server::Api;
 use crate::session::Cookies;
 use crate::signature;
@@ -52,6 +53,11 @@ fn asked(query: Option<String>, name: &str) -> String {
     let query = query.unwrap_or_default();
     let found = form_urlencoded::parse(query.as_bytes()).find(|(have, _)| have == name);
     found.map(|(_, value)| value.into_owned()).unwrap_or_default()
+}
+
+/// Parses a JSON body. Going through `Value` applies `serde_json`'s nesting limit to unknown fields too.
+fn parse<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_value(serde_json::from_slice(body)?)
 }
 
 /// The routes. From now on it is noted what happens to machines.
@@ -101,7 +107,10 @@ async fn command(State(view): State<View>, headers: HeaderMap, body: Bytes) -> R
     let answer = async {
         let caller = view.api.visitor(&headers)?;
         let bad = |error| ApiError { code: 400, text: format!("The request is not as described: {error}.") };
-        let Command { command, parameters } = serde_json::from_slice(&body).map_err(bad)?;
+        let Command { command, parameters } = parse(&body).map_err(bad)?;
+        if parameters.len() > PARAMETERS_MAX {
+            return Err(ApiError::too_many_parameters(PARAMETERS_MAX));
+        }
         let pairs: Vec<_> = parameters.into_iter().collect();
         let answer = commands::run(&view.api, caller, &command, &Parameters::new(&pairs)).await?;
         Ok(CommandAnswer(answer.as_object().cloned().unwrap_or_default()))
@@ -114,7 +123,7 @@ async fn ticket(State(view): State<View>, headers: HeaderMap) -> Response {
 }
 
 async fn enter(State(view): State<View>, body: Bytes) -> Response {
-    let shown = serde_json::from_slice(&body).unwrap_or(Ticket { ticket: String::new() });
+    let shown = parse(&body).unwrap_or(Ticket { ticket: String::new() });
     let Some(user) = view.tickets.redeem(&shown.ticket, Instant::now()) else {
         warn!("a ticket for the console was refused");
         let text = "This ticket was used, or is too old. `corral console` makes a new one.";
@@ -168,7 +177,7 @@ impl Api {
     }
 }
 
-fn respond<T: Serialize>(answer: Result<T, ApiError>) -> Response {
+pub(crate) fn respond<T: Serialize>(answer: Result<T, ApiError>) -> Response {
     let (status, body) = match answer {
         Ok(answer) => (200, serde_json::to_vec(&answer)),
         Err(ApiError { code, text }) => (code, serde_json::to_vec(&Failure { error: text, code: None })),

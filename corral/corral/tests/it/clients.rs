@@ -60,7 +60,7 @@ fn ansible() {
         said(&mut ansible, &cloud)
     };
     for (wanted, changes) in
-        [("wanted=present", "changed=5 "), ("wanted=present", "changed=0 "), ("wanted=absent", "changed=5 ")]
+        [("wanted=present", "changed=6 "), ("wanted=present", "changed=0 "), ("wanted=absent", "changed=6 ")]
     {
         let said = play(wanted);
         assert!(said.contains(changes) && said.contains("failed=0"), "{wanted}: {said}");

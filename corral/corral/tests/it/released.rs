@@ -13,6 +13,18 @@ use crate::cloud::Cloud;
 /// Fields that describe the machine or the binary running the test, not the stored data.
 const LOCAL_FIELDS: [&str; 4] = [".hostname", ".host[0].name", ".disksizetotal", ".hypervisorversion"];
 
+/// Values that a release showed wrongly: the end of the field's path, the recorded value, and the right one.
+const CORRECTED: [(&str, &str, &str); 6] = [
+    // The image `hello` is a raw disk.
+    (".template[0].format", "QCOW2", "RAW"),
+    (".description", "deploying b8485959-2369-4ea3-b11c-e4e532dae170", "deploying expunged"),
+    // An administrator deployed this VM for another account, which owns the event.
+    (".event[9].account", "admin", "lab"),
+    (".event[9].domain", "ROOT", "research"),
+    (".event[9].domainid", "00000000-0000-4000-8000-000000000001", "4bac5f24-a055-4b02-b2b2-6f5b67dc74a0"),
+    (".event[9].domainpath", "ROOT", "ROOT/research"),
+];
+
 #[test]
 fn corral_opens_released_data_directories() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/promises/data");
@@ -94,6 +106,12 @@ fn differences(path: &str, recorded: &Value, found: &Value) -> Vec<String> {
             .collect(),
         _ if recorded == found => Vec::new(),
         _ if !found.is_null() && LOCAL_FIELDS.iter().any(|field| path.ends_with(field)) => Vec::new(),
+        _ if CORRECTED
+            .iter()
+            .any(|&(field, old, new)| path.ends_with(field) && recorded == old && found == new) =>
+        {
+            Vec::new()
+        }
         _ => vec![format!("{path}: recorded {recorded}, found {found}")],
     }
 }

@@ -6,8 +6,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Assignment, Epoch, GuestState, HostId, HostPlan, Lease, Place, PoolId, Promise, Transaction, Versioned,
-    Vm, VmId, VolumePlan, Wish, World, ZoneId, path,
+    Assignment, Epoch, EventKind, GuestState, History, HostId, HostPlan, Lease, Place, PoolId, Promise,
+    Transaction, Versioned, Vm, VmId, VolumePlan, Wish, World, ZoneId, path,
 };
 
 use super::batch::Batch;
@@ -93,6 +93,11 @@ impl<'a> Draft<'a> {
             reserved: BTreeSet::new(),
             leases: None,
         })
+    }
+
+    /// The history of a VM with an event that no user asked for.
+    pub(super) fn history(&self, machine: Machine<'_>, kind: EventKind, reason: &str) -> History {
+        machine.place.history.with(self.now_ms, kind, None, reason)
     }
 
     /// An address that nobody has; none when all are taken.

@@ -6,7 +6,9 @@
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{HostId, Place, Promise, Transaction, VolumeReport, VolumeState, Wanted, Wish, path};
+use corral_model::{
+    EventKind, HostId, Place, Promise, Transaction, VolumeReport, VolumeState, Wanted, Wish, path,
+};
 
 use super::draft::{Draft, Machine, has_ended};
 
@@ -96,7 +98,10 @@ impl Draft<'_> {
         }
         let Ok(host) = self.find_host(machine, None, None) else { return };
         let epoch = self.next_epoch(machine.id, machine.place.epoch, machine.place.pool);
-        let place = Place { host: Some(host), epoch, remark: None, ..machine.place.record.clone() };
+        let mut place = Place { host: Some(host), epoch, remark: None, ..machine.place.record.clone() };
+        if machine.place.host.is_some_and(|old| self.is_lost(old)) {
+            place.history = self.history(machine, EventKind::Restarted, "its host was lost");
+        }
         let decided = self.decide(machine, &place, Wish::Run { abrupt: false });
         self.transactions.push(decided);
     }

@@ -1,6 +1,8 @@
 //! Guests that the records have forgotten, since they come from a backup, and hosts that were removed from them.
 
-use corral_model::{Assignment, Place, Resources, TemplateId, Transaction, VolumeState, Wanted, Wish, path};
+use corral_model::{
+    Assignment, EventKind, Place, Resources, TemplateId, Transaction, VolumeState, Wanted, Wish, path,
+};
 
 use super::draft::{Draft, Machine};
 
@@ -29,8 +31,10 @@ impl Draft<'_> {
             (Some(host), _) if machine.place.pool.is_none() && !self.world.hosts.contains_key(&host) => {
                 let wanted =
                     if machine.place.wanted == Wanted::Expunged { Wanted::Expunged } else { Wanted::Refused };
-                let remark = Some("the host that had its disk was removed".into());
-                let place = Place { wanted, host: None, remark, ..machine.place.record.clone() };
+                let reason = "the host that had its disk was removed";
+                let (remark, history) =
+                    (Some(reason.into()), self.history(machine, EventKind::Stopped, reason));
+                let place = Place { wanted, host: None, remark, history, ..machine.place.record.clone() };
                 let is_removed = Transaction::default().check_absent(path::host(self.zone, host));
                 self.transactions.push(is_removed.set(
                     path::place(self.zone, machine.id),

@@ -50,6 +50,7 @@ impl Draft<'_> {
             nameless: false,
             remark: None,
             migration: None,
+            history: Default::default(),
         };
         if !start {
             return self.answer(asked, guard.create(path, &place), None);

@@ -7,8 +7,8 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Assignment, Destination, Duty, GuestState, HostId, Migration, MigrationState, Place, Promise,
-    Transaction, VmState, VolumePlan, VolumeState, Wish, path,
+    Assignment, Command, Destination, Duty, EventKind, GuestState, HostId, Migration, MigrationState, Place,
+    Promise, Transaction, VmState, VolumePlan, VolumeState, Wish, path,
 };
 
 use super::draft::{Draft, Machine};
@@ -170,7 +170,23 @@ impl Draft<'_> {
         to: Destination,
         state: MigrationState,
     ) -> Transaction {
-        let place = Place { migration: Some(Migration { to, state, since_ms: self.now_ms }), ..place };
+        // A migration that a user asked for has its job as its event.
+        let is_asked = || {
+            let mut open =
+                self.world.jobs.values().filter(|job| job.begun.is_some() && job.outcome.is_none());
+            open.any(|job| job.vm == machine.id && matches!(job.command, Command::Migrate { .. }))
+        };
+        let history = match &state {
+            MigrationState::HandedOver if !is_asked() => {
+                self.history(machine, EventKind::Migrated, "its host was drained, or busier than others")
+            }
+            MigrationState::CalledOff(reason) if !is_asked() => {
+                self.history(machine, EventKind::MigrationFailed, reason)
+            }
+            _ => machine.place.history.clone(),
+        };
+        let place =
+            Place { migration: Some(Migration { to, state, since_ms: self.now_ms }), history, ..place };
         Transaction::default().set(path::place(self.zone, machine.id), machine.place, &place)
     }
 

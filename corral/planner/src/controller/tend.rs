@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{Ending, Epoch, GuestState, HostId, Place, Wanted, Wish};
+use corral_model::{Ending, Epoch, EventKind, GuestState, HostId, Place, Wanted, Wish};
 
 use super::draft::{Draft, Machine};
 
@@ -74,6 +74,7 @@ impl Draft<'_> {
             failures,
             failed_ms: self.now_ms,
             remark: Some(reason.into()),
+            history: self.history(machine, EventKind::Restarted, reason),
             ..machine.place.record.clone()
         };
         let transaction = self.decide(machine, &place, Wish::Run { abrupt: false });
@@ -89,7 +90,9 @@ impl Draft<'_> {
     }
 
     pub(super) fn give_up(&mut self, machine: Machine<'_>, remark: String) {
-        let place = Place { wanted: Wanted::Stopped, remark: Some(remark), ..machine.place.record.clone() };
+        let history = self.history(machine, EventKind::Stopped, &remark);
+        let place =
+            Place { wanted: Wanted::Stopped, remark: Some(remark), history, ..machine.place.record.clone() };
         let transaction = self.decide(machine, &place, self.gentlest_end(machine));
         self.transactions.push(transaction);
     }

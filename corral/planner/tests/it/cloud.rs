@@ -157,7 +157,15 @@ impl Cloud {
     pub(crate) fn ask(&mut self, vm: VmId, command: Command) -> JobId {
         self.now_ms += 1;
         let id = JobId::from_bytes(self.rng.u128(..).to_be_bytes());
-        let job = Job { vm, command, account: ACCOUNT, created_ms: self.now_ms, begun: None, outcome: None };
+        let job = Job {
+            vm,
+            command,
+            account: ACCOUNT,
+            user: None,
+            created_ms: self.now_ms,
+            begun: None,
+            outcome: None,
+        };
         self.ensemble
             .commit(&Transaction::default().create(path::job(ZONE, id), &job))
             .expect("its id is new");

@@ -1,6 +1,6 @@
 //! Machines that migrate: because somebody asks, for maintenance, for balance.
 
-use corral_model::{Command, Placement, VmState};
+use corral_model::{Command, EventKind, Placement, VmState};
 use corral_planner::controller;
 
 use crate::cloud::{Cloud, Fault};
@@ -144,4 +144,28 @@ fn hosts_are_evened_out_only_where_the_zone_wants_it() {
     let migrations = cloud.oracle.migrations;
     later(&mut cloud);
     assert_eq!(cloud.oracle.migrations, migrations, "machines go to and fro");
+}
+
+#[test]
+fn only_what_no_user_asked_for_is_in_the_history_of_a_vm() {
+    let mut cloud = settled(2, 1);
+    let vm = *cloud.world().vms.keys().next().unwrap();
+    let history = |cloud: &Cloud| {
+        let place = cloud.world().vms[&vm].place.as_ref().unwrap();
+        place.history.recent(0).map(|event| event.kind).collect::<Vec<_>>()
+    };
+    for command in [Command::Migrate { host: None }, Command::Reboot { forced: false }] {
+        cloud.ask(vm, command);
+        cloud.settle();
+    }
+    assert_eq!(history(&cloud), []);
+
+    cloud.put_into_maintenance(&cloud.hosts_of(vm));
+    cloud.settle();
+    assert_eq!(history(&cloud), [EventKind::Migrated]);
+
+    cloud.put_into_maintenance(&[]);
+    cloud.cut(cloud.hosts_of(vm)[0]);
+    cloud.run_for(20);
+    assert_eq!(history(&cloud), [EventKind::Migrated, EventKind::Restarted]);
 }

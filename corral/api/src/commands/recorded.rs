@@ -1,0 +1,43 @@
+//! Settings that the API stores and shows again. Clients such as Ansible compare them with what they asked for.
+
+use corral_model::Notes;
+use serde_json::json;
+
+use super::Parameter;
+use crate::error::ApiError;
+use crate::parameters::Parameters;
+
+/// The settings that take only certain values.
+const CHOICES: [(&str, &[&str]); 4] = [
+    ("bits", &["32", "64"]),
+    ("cachemode", &["none", "writeback", "writethrough", "hypervisor_default"]),
+    ("provisioningtype", &["thin", "sparse", "fat"]),
+    ("storagetype", &["local", "shared"]),
+];
+
+/// Stores those of `settings` that the request has. An empty value removes a setting.
+pub(super) fn store(
+    notes: &mut Notes,
+    settings: &[Parameter],
+    parameters: &Parameters,
+) -> Result<(), ApiError> {
+    for &Parameter { name, kind, .. } in settings.iter().filter(|setting| parameters.has(setting.name)) {
+        let field = if name == "cachemode" { "cacheMode" } else { name };
+        let Some(text) = parameters.text(name)? else {
+            notes.settings.remove(field);
+            continue;
+        };
+        if let Some((_, choices)) = CHOICES.iter().find(|(known, _)| *known == name)
+            && !choices.iter().any(|choice| choice.eq_ignore_ascii_case(text))
+        {
+            return Err(ApiError::parameter(format_args!("{name}={text} is none of {}", choices.join(", "))));
+        }
+        let value = match kind {
+            "boolean" => json!(parameters.flag(name, false)),
+            "integer" => json!(parameters.read::<i32>(name)?),
+            _ => json!(text),
+        };
+        notes.settings.insert(field.into(), value);
+    }
+    Ok(())
+}

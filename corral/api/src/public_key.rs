@@ -1,0 +1,172 @@
+//! SSH public keys, in the forms that OpenSSH and CloudStack accept.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use md5::{Digest as _, Md5};
+
+use crate::lenient_base64;
+
+/// Text that marks another format, and how to convert it. The first match counts.
+const OTHER_FORMATS: [(&str, &str); 7] = [
+    ("PuTTY-User-Key-File", "it is a PuTTY private key; `puttygen -L FILE` prints the public key"),
+    (
+        "PRIVATE KEY",
+        "it is a private key; use the .pub file beside it, or the output of `ssh-keygen -y -f FILE`",
+    ),
+    ("BEGIN SSH2 PUBLIC KEY", "it is in RFC 4716 format; convert it with `ssh-keygen -i -f FILE`"),
+    ("BEGIN RSA PUBLIC KEY", "it is in PKCS#1 format; convert it with `ssh-keygen -i -m PEM -f FILE`"),
+    ("BEGIN PUBLIC KEY", "it is in PEM format; convert it with `ssh-keygen -i -m PKCS8 -f FILE`"),
+    ("BEGIN CERTIFICATE", "it is an X.509 certificate; convert it with `ssh-keygen -i -m PKCS8 -f FILE`"),
+    ("-cert-v01@openssh.com", "it is an SSH certificate; use the public key that it certifies"),
+];
+
+/// One entry of an `authorized_keys` file. It is displayed as one line without control characters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PublicKey {
+    /// Restrictions such as `from="10.0.0.0/8"`. Dropping them would grant more than the user meant to.
+    options: String,
+    algorithm: String,
+    blob: Vec<u8>,
+    comment: String,
+}
+
+/// Why a text is not an OpenSSH public key, and what to do about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyError(&'static str);
+
+impl fmt::Display for KeyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "not an OpenSSH public key: {}", self.0)
+    }
+}
+
+impl std::error::Error for KeyError {}
+
+impl FromStr for PublicKey {
+    type Err = KeyError;
+
+    fn from_str(text: &str) -> Result<Self, KeyError> {
+        let text = text.trim_start_matches('\u{feff}').trim();
+        // CloudStack also takes the whole file in base64.
+        let decoded = (!text.contains(' ')).then(|| lenient_base64::decode(text)).flatten();
+        let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
+        let text = decoded.as_deref().unwrap_or(text);
+        let lines = text.split(['\r', '\n']).map(str::trim);
+        let lines: Vec<_> = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        match lines.first().and_then(|line| Self::from_line(line)) {
+            Some(key) if lines.len() == 1 => Ok(key),
+            Some(_) => Err(KeyError("it has more than one line; register each key separately")),
+            None => Err(KeyError(OTHER_FORMATS.iter().find(|(mark, _)| text.contains(mark)).map_or(
+                "expected one complete line such as `ssh-ed25519 AAAA... comment`, as in a .pub file",
+                |(_, remedy)| remedy,
+            ))),
+        }
+    }
+}
+
+impl PublicKey {
+    /// The MD5 fingerprint, with colons, by which CloudStack's clients know the key.
+    pub fn fingerprint(&self) -> String {
+        colon_separated_md5(&self.blob)
+    }
+
+    fn from_line(line: &str) -> Option<Self> {
+        Self::from_fields("", line).or_else(|| {
+            let (options, rest) = split_options(line);
+            Self::from_fields(options, rest).filter(|_| !options.contains(is_unprintable))
+        })
+    }
+
+    fn from_fields(options: &str, text: &str) -> Option<Self> {
+        let (name, rest) = split_word(text);
+        let (encoded, comment) = split_word(rest);
+        let blob = lenient_base64::decode(encoded)?;
+        let algorithm = ssh_key::PublicKey::from_bytes(&blob).ok()?.algorithm().as_str().to_owned();
+        // OpenSSH takes the names of RSA's signature algorithms for the key type.
+        let name = if matches!(name, "rsa-sha2-256" | "rsa-sha2-512") { "ssh-rsa" } else { name };
+        let comment = comment.replace(is_unprintable, " ").trim().to_owned();
+        let is_valid = name == algorithm && !name.contains(is_unprintable);
+        is_valid.then(|| Self { options: options.to_owned(), algorithm, blob, comment })
+    }
+}
+
+impl fmt::Display for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { options, algorithm, blob, comment } = self;
+        f.write_str(format!("{options} {algorithm} {} {comment}", STANDARD.encode(blob)).trim())
+    }
+}
+
+/// The fingerprint of an OpenSSH public key. All texts that are not keys have that of an empty key.
+pub fn fingerprint(public_key: &str) -> String {
+    colon_separated_md5(&public_key.parse::<PublicKey>().map(|key| key.blob).unwrap_or_default())
+}
+
+fn colon_separated_md5(bytes: &[u8]) -> String {
+    Md5::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
+}
+
+/// Whether a character could end a line for some reader of the key, or is not allowed in YAML.
+pub(crate) fn is_unprintable(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}')
+}
+
+fn split_word(text: &str) -> (&str, &str) {
+    let text = text.trim_start_matches([' ', '\t']);
+    text.split_once([' ', '\t']).unwrap_or((text, ""))
+}
+
+/// Splits at the first blank outside double quotes.
+fn split_options(line: &str) -> (&str, &str) {
+    let (mut is_quoted, mut previous) = (false, ' ');
+    for (index, character) in line.char_indices() {
+        match character {
+            '"' if previous != '\\' => is_quoted = !is_quoted,
+            ' ' | '\t' if !is_quoted => return line.split_at(index),
+            _ => {}
+        }
+        previous = character;
+    }
+    (line, "")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGk1n2RgRpNNwwZTnlEVMQy2fNWDSPBQMRoSpJqrTvKY";
+    /// As `ssh-keygen -l -E md5` prints it.
+    const FINGERPRINT: &str = "b1:80:eb:8f:d5:f5:c8:e8:7e:a3:d9:ac:4a:23:40:63";
+
+    #[test]
+    fn options_are_kept_and_do_not_change_the_fingerprint() {
+        let line = format!(r#"no-pty,command="echo \"a b\"" {KEY} me"#);
+        assert_eq!(line.parse::<PublicKey>().unwrap().to_string(), line);
+        assert_eq!(fingerprint(&line), FINGERPRINT);
+    }
+
+    proptest! {
+        #[test]
+        fn an_accepted_key_is_one_printable_line(
+            before in r#"[a-z"\\ \t#\x1b=]{0,6}"#,
+            after in r"[a-z \t\n\r#\x1b\x7f\x{85}\x{2028}\x{ffff}é]{0,6}",
+        ) {
+            if let Ok(key) = format!("{before} {KEY} {after}").parse::<PublicKey>() {
+                let line = key.to_string();
+                prop_assert!(!line.contains(is_unprintable), "{:?}", line);
+                prop_assert_eq!(key.fingerprint(), FINGERPRINT);
+                prop_assert_eq!(line.parse::<PublicKey>(), Ok(key));
+            }
+        }
+
+        #[test]
+        fn a_truncated_key_is_refused(len in 0..KEY.len()) {
+            prop_assert!(KEY[..len].parse::<PublicKey>().is_err());
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The `userdata` parameter.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use corral_model::USER_DATA_MAX;
+use percent_encoding::percent_decode_str;
+
+use crate::error::ApiError;
+use crate::lenient_base64;
+use crate::parameters::Parameters;
+
+/// The user data of a request in strict base64; none if it is missing or empty.
+pub(crate) fn read(parameters: &Parameters) -> Result<Option<String>, ApiError> {
+    // Four characters for three bytes, each of which may be percent-encoded, and line breaks.
+    let text = parameters.long_text("userdata", USER_DATA_MAX * 5)?;
+    Ok(text.map(normalize).transpose()?.filter(|data| !data.is_empty()))
+}
+
+fn normalize(text: &str) -> Result<String, ApiError> {
+    // Some clients URL-encode the value twice.
+    let data = lenient_base64::decode(&percent_decode_str(text).decode_utf8_lossy()).ok_or_else(|| {
+        ApiError::parameter(
+            "userdata is not valid base64; encode the whole file, for example with `base64 -w0`",
+        )
+    })?;
+    if data.len() > USER_DATA_MAX {
+        let text = format_args!("userdata has {} bytes; {USER_DATA_MAX} are allowed", data.len());
+        return Err(ApiError::parameter(text));
+    }
+    Ok(STANDARD.encode(data))
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::signature::encode;
+
+    proptest! {
+        #[test]
+        fn every_encoding_gives_the_strict_form(data: Vec<u8>) {
+            let strict = STANDARD.encode(&data);
+            for engine in [STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD] {
+                let text = engine.encode(&data);
+                let (start, end) = text.split_at(text.len() / 2);
+                let wrapped = format!("{start}\r\n{end}\n");
+                for form in [&text, &wrapped, &encode(&wrapped, "")] {
+                    prop_assert_eq!(normalize(form), Ok(strict.clone()));
+                }
+            }
+        }
+
+        #[test]
+        fn any_text_is_refused_or_made_strict(text in "[A-Za-z0-9+/_=% é-]{0,12}") {
+            if let Ok(strict) = normalize(&text) {
+                prop_assert!(STANDARD.decode(strict).is_ok());
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Events of a VM that no job records.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+/// How long an event is kept, in milliseconds: a day, like the result of a job.
+const KEPT_MS: i64 = 24 * 60 * 60 * 1000;
+/// The most events in a history. Every host that follows a VM reads them with its record.
+const EVENTS_MAX: usize = 10;
+/// The most characters in the text of an event.
+const TEXT_MAX: usize = 300;
+
+/// The latest events of a VM, oldest first. They are part of the record that they explain, so both are written together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct History(Vec<Event>);
+
+/// Something that happened to a VM.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// When, in milliseconds since 1970. No two events of a history have the same time.
+    pub at_ms: i64,
+    /// The type of the event.
+    pub kind: EventKind,
+    /// The name of the user who asked for it; none if the controller decided it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The reason, or what was changed.
+    pub text: String,
+}
+
+/// The type of an [`Event`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventKind {
+    /// The VM was started again after a crash, a failed start or the loss of its host.
+    Restarted,
+    /// The VM stopped and stays off.
+    Stopped,
+    /// The VM migrated to another host.
+    Migrated,
+    /// A migration was cancelled.
+    MigrationFailed,
+    /// The VM got another offering.
+    Scaled,
+    /// The VM's settings changed. Also stands for the types of later versions.
+    #[serde(other)]
+    Updated,
+}
+
+impl History {
+    /// Whether there are no events.
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The events of the last day, oldest first.
+    pub fn recent(&self, now_ms: i64) -> impl Iterator<Item = &Event> {
+        self.0.iter().filter(move |event| now_ms.saturating_sub(event.at_ms) <= KEPT_MS)
+    }
+
+    /// This history with one more event, and without those that are too old or too many.
+    #[must_use]
+    pub fn with(&self, now_ms: i64, kind: EventKind, user: Option<String>, text: &str) -> Self {
+        let mut events: Vec<_> = self.recent(now_ms).cloned().collect();
+        let at_ms = events.last().map_or(now_ms, |last| now_ms.max(last.at_ms.saturating_add(1)));
+        events.push(Event { at_ms, kind, user, text: text.chars().take(TEXT_MAX).collect() });
+        events.drain(..events.len().saturating_sub(EVENTS_MAX));
+        Self(events)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_is_bounded_by_count_and_age() {
+        let add = |history: History, now_ms| history.with(now_ms, EventKind::Restarted, None, "it crashed");
+        let history = [0; 25].into_iter().fold(History::default(), add);
+        assert!(history.recent(0).map(|event| event.at_ms).eq(15..25));
+        assert_eq!(history.recent(KEPT_MS + 24).count(), 1);
+        assert_eq!(add(history, 2 * KEPT_MS).0.len(), 1);
+    }
+}
