@@ -20,10 +20,16 @@ function row(machine) {
   };
 }
 
-/** Rows of a list command, as `[id, name]`. */
+/** The `accounttype` of the cloud's administrators. */
+const ADMIN = 1;
+
+/** Any account can publish an image under any name, so images show their owner unless that is an administrator. */
+const labelOf = (row) => (row.account && row.accounttype !== ADMIN ? `${row.account}: ${row.name}` : row.name);
+
+/** Rows of a list command, as `[id, label]`. */
 async function choices(name, key, parameters = {}) {
   const answer = await command(name, parameters);
-  return (answer[key] ?? []).map((each) => [each.id, each.name]);
+  return (answer[key] ?? []).map((each) => [each.id, labelOf(each)]);
 }
 
 const select = (label, options) => h("select", { "aria-label": label, required: true }, options.map(([id, name]) => h("option", { value: id }, name)));

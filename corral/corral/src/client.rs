@@ -16,6 +16,7 @@ use crate::console;
 use crate::failure::Failure;
 use crate::found::write_private;
 use crate::output;
+use crate::terminal::escape_value;
 
 /// Where the API is and who may use it, in the cloud's directory.
 const FILE: &str = "api.json";
@@ -144,7 +145,7 @@ impl Client {
         let answer = self.answer(agent().post(&self.endpoint).send_form(form))?;
         let root = answer.as_object().and_then(|answer| answer.values().next()).cloned().unwrap_or_default();
         match root["errortext"].as_str() {
-            Some(error) => Err(Failure::Refused(error.to_owned())),
+            Some(error) => Err(Failure::Refused(escape_value(error))),
             None => Ok(root),
         }
     }
@@ -182,7 +183,7 @@ impl Client {
                 Some(1) => return Ok(answer["jobresult"].clone()),
                 _ => {
                     let text = answer["jobresult"]["errortext"].as_str().unwrap_or("it failed");
-                    return Err(Failure::Refused(text.to_owned()));
+                    return Err(Failure::Refused(escape_value(text)));
                 }
             }
         }

@@ -39,9 +39,8 @@ impl Failure {
         move |error| Self::Machine(format!("cannot {doing} {}: {error}", path.display()))
     }
 
-    #[expect(clippy::print_stderr, reason = "this is where errors stop travelling")]
     pub(crate) fn report(&self) -> ExitCode {
-        eprintln!("corral: {self}");
+        crate::output::remark(format_args!("{self}"));
         ExitCode::FAILURE
     }
 }

@@ -5,40 +5,85 @@ use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
+use corral_model::TemplateId;
 use serde_json::Value;
 
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::machines;
+use crate::terminal::escape_value;
 
 /// How often an image is asked about that is being fetched.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// The images that somebody may use, and his own that are not there yet.
-pub(crate) fn all(client: &Client) -> Result<Vec<Value>, Failure> {
-    let list = |filter| machines::all(client, "listTemplates", "template", &[("templatefilter", filter)]);
-    let (mut images, others) = (list("self")?, list("executable")?);
-    let own: Vec<_> = images.iter().map(|image| image["id"].clone()).collect();
-    images.extend(others.into_iter().filter(|image| !own.contains(&image["id"])));
-    Ok(images)
+/// The `accounttype` of the cloud's administrators.
+const ADMIN: u8 = 1;
+
+fn list(client: &Client, filter: &str) -> Result<Vec<Value>, Failure> {
+    machines::all(client, "listTemplates", "template", &[("templatefilter", filter)])
 }
 
-/// The id of the image that has this name or id. One that is being fetched is waited for.
+/// The caller's own images, and the images of other accounts that the caller may use.
+fn own_and_others(client: &Client) -> Result<(Vec<Value>, Vec<Value>), Failure> {
+    let (own, mut others) = (list(client, "self")?, list(client, "executable")?);
+    others.retain(|other| own.iter().all(|image| image["id"] != other["id"]));
+    Ok((own, others))
+}
+
+/// The images that the caller may use, and the caller's own that are not ready.
+pub(crate) fn all(client: &Client) -> Result<Vec<Value>, Failure> {
+    let (own, others) = own_and_others(client)?;
+    Ok([own, others].concat())
+}
+
+/// The image with this ID or name. Any account can publish an image under any name, so a name means one of the caller's
+/// images, or else one that `is_trusted`.
+fn resolve(client: &Client, name: &str, is_trusted: impl Fn(&Value) -> bool) -> Result<Value, Failure> {
+    let (mut images, others) = own_and_others(client)?;
+    let is_meant = |image: &Value| image["name"] == name || image["id"] == name;
+    if !images.iter().any(is_meant) {
+        if name.parse::<TemplateId>().is_ok() {
+            let by_id = [("templatefilter", "executable"), ("id", name)];
+            images.extend(machines::all(client, "listTemplates", "template", &by_id)?);
+        } else {
+            images.extend(others.iter().filter(|image| is_trusted(image)).cloned());
+        }
+    }
+    if let Some(other) = others.iter().find(|image| is_meant(image)).filter(|_| !images.iter().any(is_meant))
+    {
+        let [account, id] = ["account", "id"].map(|field| escape_value(other[field].as_str().unwrap_or("-")));
+        return Err(Failure::Refused(format!(
+            "you have no image named {name}; the account {account} has one. If you mean that, use its ID: {id}"
+        )));
+    }
+    let id = machines::named(&images, "template", name)?;
+    Ok(images.into_iter().find(|image| image["id"] == id).unwrap_or_default())
+}
+
+/// The ID of the image to make a VM of. Waits for one that is being fetched.
 pub(crate) fn find(client: &Client, name: &str) -> Result<String, Failure> {
     loop {
-        let images = all(client)?;
-        let id = machines::named(&images, "template", name)?;
-        let image = images.iter().find(|image| image["id"] == *id);
-        if image.is_none_or(|image| image["status"] != "Downloading") {
-            return Ok(id);
+        // Older versions show no `accounttype`; only administrators can feature an image.
+        let image =
+            resolve(client, name, |image| image["accounttype"] == ADMIN || image["isfeatured"] == true)?;
+        if image["status"] != "Downloading" {
+            return Ok(image["id"].as_str().unwrap_or_default().to_owned());
         }
         std::thread::sleep(ASK_AGAIN);
     }
 }
 
+/// Removes an image. That of another account has to be named by its ID.
+pub(crate) fn remove(client: &Client, name: &str) -> Result<(), Failure> {
+    let image = resolve(client, name, |_| false)?;
+    client.wait("deleteTemplate", &[("id", image["id"].as_str().unwrap_or_default())])?;
+    say!("{name}  gone");
+    Ok(())
+}
+
 /// Registers an image and waits until it is there.
 pub(crate) fn add(client: &Client, name: &str, source: &str, checksum: Option<&str>) -> Result<(), Failure> {
-    if all(client)?.iter().any(|image| image["name"] == name) {
+    if list(client, "self")?.iter().any(|image| image["name"] == name) {
         return Err(Failure::Refused(format!(
             "there is an image named {name} already; corral image rm {name} removes it"
         )));
@@ -68,7 +113,7 @@ pub(crate) fn add(client: &Client, name: &str, source: &str, checksum: Option<&s
         if status != "Downloading" {
             // Nothing can be made of it.
             client.call("deleteTemplate", &[("id", &id)])?;
-            return Err(Failure::Refused(status.to_owned()));
+            return Err(Failure::Refused(escape_value(status)));
         }
         std::thread::sleep(ASK_AGAIN);
     }

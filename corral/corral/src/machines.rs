@@ -12,8 +12,9 @@ use serde_json::Value;
 use crate::cli::{Command, Host, Image};
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::image;
 use crate::output::aligned;
+use crate::terminal::{escape_value, plain_log};
+use crate::{image, key_pair};
 
 /// Carries out a command and prints what it has to say.
 pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), Failure> {
@@ -23,7 +24,8 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         }
         Command::Run { template, name, size, key, user_data } => {
             let template = image::find(client, &template)?;
-            let keys = key.iter().map(|key| key_pair(client, key)).collect::<Result<Vec<_>, _>>()?.join(",");
+            let keys =
+                key.iter().map(|key| key_pair::name(client, key)).collect::<Result<Vec<_>, _>>()?.join(",");
             let user_data = user_data.as_deref().map(read_user_data).transpose()?.unwrap_or_default();
             let offering = find(client, "listServiceOfferings", "serviceoffering", &size, &[])?;
             let zone =
@@ -83,7 +85,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
                 }
                 read => read.map_err(Failure::file("read", &file))?,
             };
-            say!("{}", String::from_utf8_lossy(&text).trim_end());
+            say!("{}", plain_log(&String::from_utf8_lossy(&text)).trim_end());
         }
         Command::Hosts { json } => {
             let hosts = all(client, "listHosts", "host", &[])?;
@@ -108,12 +110,14 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             image::add(client, &name, &source, checksum.as_deref())?
         }
         Command::Image(Image::Ls { json }) => {
-            print(&image::all(client)?, json, &["name", "isready", "status", "size"]);
+            let images = image::all(client)?;
+            let mut columns = vec!["name", "isready", "status", "size"];
+            let has_several_owners =
+                images.windows(2).any(|pair| pair[0]["accountid"] != pair[1]["accountid"]);
+            columns.extend(["account", "id"].into_iter().filter(|_| has_several_owners));
+            print(&images, json, &columns);
         }
-        Command::Image(Image::Rm { name }) => {
-            client.wait("deleteTemplate", &[("id", &named(&image::all(client)?, "template", &name)?)])?;
-            say!("{name}  gone");
-        }
+        Command::Image(Image::Rm { name }) => image::remove(client, &name)?,
         Command::Api { command, parameters } => {
             let pairs = parameters.iter().map(|pair| pair.split_once('=').ok_or(pair));
             let pairs: Result<Vec<_>, _> = pairs.collect();
@@ -189,7 +193,7 @@ pub(crate) fn named(rows: &[Value], key: &str, name: &str) -> Result<String, Fai
             lines.join("\n  ")
         )));
     }
-    let names: Vec<_> = rows.iter().filter_map(|row| row["name"].as_str()).collect();
+    let names: Vec<_> = rows.iter().filter_map(|row| row["name"].as_str()).map(escape_value).collect();
     let others =
         if names.is_empty() { "there are none".into() } else { format!("there are: {}", names.join(", ")) };
     Err(Failure::Refused(format!("no {key} is named {name}; {others}")))
@@ -202,23 +206,6 @@ fn maintain(client: &Client, command: &str, host: &str) -> Result<(), Failure> {
     let field = |name: &str| host[name].as_str().unwrap_or("-").to_owned();
     say!("{}  {}", field("name"), field("resourcestate"));
     Ok(())
-}
-
-/// The name of a key pair. A file with a public key is made one, unless it is known already.
-fn key_pair(client: &Client, key: &str) -> Result<String, Failure> {
-    let file = Path::new(key);
-    if !file.is_file() {
-        return Ok(key.to_owned());
-    }
-    let text = std::fs::read_to_string(file).map_err(Failure::file("read", file))?;
-    let fingerprint = corral_api::fingerprint(&text);
-    let known = all(client, "listSSHKeyPairs", "sshkeypair", &[("fingerprint", &fingerprint)])?;
-    if let Some(name) = known.first().and_then(|pair| pair["name"].as_str()) {
-        return Ok(name.to_owned());
-    }
-    let name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    client.call("registerSSHKeyPair", &[("name", &name), ("publickey", &text)])?;
-    Ok(name)
 }
 
 fn act(client: &Client, command: &str, machine: &str, parameters: &[(&str, &str)]) -> Result<(), Failure> {
@@ -262,7 +249,7 @@ fn why(client: &Client, name: &str) -> Result<(), Failure> {
     say!("{name} is {}{}.", if state == "Error" { "in " } else { "" }, state.to_lowercase());
     if let Some(reason) = reason {
         let what = if state == "Running" { "It was started again" } else { "The reason" };
-        say!("  {what}: {reason}.");
+        say!("  {what}: {}.", escape_value(reason));
     } else if state == "Stopped" && obstacle.is_none() {
         say!("  Somebody stopped it, or it was never started.");
     }

@@ -10,10 +10,13 @@ mod down;
 mod failure;
 mod found;
 mod hello;
+mod http;
 mod hypervisor;
 mod image;
+mod key_pair;
 mod machines;
 mod records;
+mod terminal;
 mod up;
 
 use std::process::ExitCode;

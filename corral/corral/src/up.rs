@@ -121,10 +121,8 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     } else {
         axum::Router::new().fallback((StatusCode::NOT_FOUND, NO_API))
     };
-    let api = axum::serve(listener, router);
-    let api = api.with_graceful_shutdown(ending.clone().wait());
     tokio::select! {
-        ended = async { api.await } => ended.map_err(Failure::machine)?,
+        () = crate::http::serve(listener, router, ending.clone().wait()) => {}
         () = controller => {}
         () = client::follow_keys(data, &endpoint, &follower) => {}
         () = host.keep_agent(first_agent) => {}

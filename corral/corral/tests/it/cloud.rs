@@ -70,6 +70,10 @@ impl Cloud {
         zabra_testkit::signal(self.program.id(), signal).unwrap();
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.program.id()
+    }
+
     /// Holds it with SIGSTOP.
     pub(crate) fn pause(&self) {
         self.signal("STOP");

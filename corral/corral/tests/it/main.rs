@@ -1,12 +1,17 @@
 //! The program as people use it: `corral up` without a hypervisor, its command line, and clients of CloudStack.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod accounts;
 mod clients;
 mod cloud;
 mod hosts;
+mod http_limits;
 mod imports;
+mod input;
+mod parameters;
 mod released;
 mod templates;
+mod user;
 
 use std::fs;
 use std::path::Path;
@@ -281,15 +286,15 @@ fn a_job_outlives_the_program() {
     ];
     let mut begun_late = 0;
     for round in 0..3 {
-        let mut request = vec![("command".to_owned(), "deployVirtualMachine".to_owned())];
-        request.extend(chosen.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
-        request.push(("name".into(), format!("vm-{round}")));
-        let answer = signed(&cloud, request);
+        let name = format!("vm-{round}");
+        let mut request: Vec<_> = chosen.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        request.push(("name", &name));
+        let answer = user::User::admin(&cloud).call("deployVirtualMachine", &request).unwrap();
         let ran = running(data.path());
         drop(cloud);
         begun_late += usize::from(ran <= round);
         cloud = Cloud::start(data.path());
-        let job = format!("jobid={}", answer["deployvirtualmachineresponse"]["jobid"].as_str().unwrap());
+        let job = format!("jobid={}", answer["jobid"].as_str().unwrap());
         let result = loop {
             let result = cloud.api(&["queryAsyncJobResult", &job]);
             if result["jobstatus"] != 0 {
@@ -307,18 +312,4 @@ fn a_job_outlives_the_program() {
 fn running(data: &Path) -> usize {
     let guests = fs::read(data.join("pretended.json")).unwrap_or_else(|_| b"{}".to_vec());
     serde_json::from_slice::<Value>(&guests).unwrap().as_object().unwrap().len()
-}
-
-/// Sends a request without the delay of starting another program.
-fn signed(cloud: &Cloud, mut request: Vec<(String, String)>) -> Value {
-    let environment = cloud.environment();
-    let value = |name: &str| {
-        environment.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone()).unwrap()
-    };
-    request.push(("apiKey".into(), value("CLOUDSTACK_KEY")));
-    request.push(("response".into(), "json".into()));
-    request.push(("signature".into(), corral_api::sign(&request, &value("CLOUDSTACK_SECRET"))));
-    let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
-    let mut answer = agent.post(value("CLOUDSTACK_ENDPOINT")).send_form(request).unwrap();
-    serde_json::from_str(&answer.body_mut().read_to_string().unwrap()).unwrap()
 }

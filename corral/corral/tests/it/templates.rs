@@ -43,3 +43,18 @@ fn image_add_takes_a_digest_as_sha256sum_prints_it() {
     let listed = cloud.api(&["listTemplates", "templatefilter=self", "name=a"]);
     assert_eq!(listed["template"][0]["checksum"], format!("{{SHA-256}}{digest}"));
 }
+
+#[test]
+fn image_add_declares_the_format_of_the_content_whatever_the_name() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    for (name, content, format) in
+        [("a.qcow2", &b"a raw disk"[..], "RAW"), ("b.raw", b"QFI\xfb", "QCOW2"), ("c", b"a raw disk", "RAW")]
+    {
+        let file = data.path().join(name);
+        std::fs::write(&file, content).unwrap();
+        cloud.does(&["image", "add", name, file.to_str().unwrap()]);
+        let listed = cloud.api(&["listTemplates", "templatefilter=self", &format!("name={name}")]);
+        assert_eq!(listed["template"][0]["format"], format, "{name}");
+    }
+}

@@ -1,0 +1,162 @@
+//! Serves the HTTP port within the limits that the README lists.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use corral_api::BODY_MAX;
+use tokio::net::TcpListener;
+use tokio::time::{Instant, timeout};
+use zabra_console::{Exhausted, Pool};
+use zabra_server::Peer;
+
+const KIB: usize = 1 << 10;
+const MIB: usize = 1 << 20;
+
+/// A connection on which nothing moves for so long is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a body may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the rest of an oversized body is read and dropped. Most clients read no response until they have sent it all.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
+/// The most bytes in the request line and the headers. hyper itself stops reading at about 400 KiB.
+const HEAD_MAX: usize = 80 * KIB;
+
+/// The most memory that a byte of a request takes once parsed: an invalid byte decodes to three, and names are copied.
+const PARSED_COST: usize = 12;
+/// The longest request that needs no reservation. The limit on connections bounds the memory of these.
+const SMALL_REQUEST: usize = 4 * KIB;
+/// How long a request waits for memory that others hold.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// The longest response that needs no reservation. Only lists are longer, so a change that was made is always answered.
+const SMALL_RESPONSE: usize = 256 * KIB;
+
+/// The memory that all requests share.
+#[derive(Debug)]
+struct Budget {
+    requests: Pool,
+    responses: Pool,
+}
+
+/// Serves `router` until `stop` completes and the requests in progress are answered.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    router: Router,
+    stop: impl Future<Output = ()> + Send + 'static,
+) {
+    let budget = Arc::new(Budget { requests: Pool::new(32 * MIB), responses: Pool::new(64 * MIB) });
+    Peer::serve_http(listener, router.layer(from_fn_with_state(budget, limit)), IDLE_TIMEOUT, stop).await;
+}
+
+async fn limit(
+    State(budget): State<Arc<Budget>>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (head, body) = request.into_parts();
+    let uri = head.uri.clone();
+    let body = match read_body(&head, body).await {
+        Ok(body) => body,
+        Err((status, text, excerpt)) => return refuse(&uri, &excerpt, status, text),
+    };
+    let head_len = head_len(&head);
+    if head_len > HEAD_MAX {
+        let text = format!("the URL and the headers are longer than {} KiB; send less", HEAD_MAX / KIB);
+        return refuse(&uri, &body, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text);
+    }
+    // Only from here on: waiting for the body is idle time.
+    let _working = peer.working();
+    let len = body.len() + head_len;
+    let answer = async {
+        let _reservation = match len {
+            ..=SMALL_REQUEST => None,
+            _ => Some(budget.requests.reserve_by(len * PARSED_COST, Instant::now() + WAIT_MAX).await?),
+        };
+        let response = next.run(Request::from_parts(head, body.clone().into())).await;
+        hold(response, &budget.responses).await
+    };
+    answer.await.unwrap_or_else(|Exhausted| {
+        let text =
+            "other large requests are using all memory of the API; try again later, or ask for smaller pages";
+        refuse(&uri, &body, StatusCode::SERVICE_UNAVAILABLE, text.to_owned())
+    })
+}
+
+fn head_len(head: &Parts) -> usize {
+    let headers = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+    head.uri.path_and_query().map_or(0, |path| path.as_str().len()) + headers.sum::<usize>()
+}
+
+/// Reads a body. An error carries some of it, because the parameters that choose the form of the response may be there.
+async fn read_body(head: &Parts, mut body: Body) -> Result<Bytes, (StatusCode, String, Vec<u8>)> {
+    let is_announced_too_long = body.size_hint().lower() > BODY_MAX as u64;
+    let mut bytes = Vec::new();
+    let read = async {
+        while !is_announced_too_long && bytes.len() <= BODY_MAX {
+            let Some(chunk) = next_chunk(&mut body).await? else { return Ok(true) };
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok::<_, axum::Error>(false)
+    };
+    let (status, text) = match timeout(BODY_TIMEOUT, read).await {
+        Ok(Ok(true)) => return Ok(bytes.into_boxed_slice().into()),
+        Ok(Ok(false)) => {
+            // Reading would tell a client that waits for `100 Continue` to send its body.
+            if !(is_announced_too_long && head.headers.contains_key(header::EXPECT)) {
+                let _ = timeout(DRAIN_TIME, drain(&mut body, &mut bytes)).await;
+            }
+            let text = format!("the request body is longer than {} KiB; send less", BODY_MAX / KIB);
+            (StatusCode::PAYLOAD_TOO_LARGE, text)
+        }
+        Ok(Err(error)) => (StatusCode::BAD_REQUEST, format!("the request body cannot be read: {error}")),
+        Err(_) => {
+            (StatusCode::REQUEST_TIMEOUT, format!("the request body did not arrive within {BODY_TIMEOUT:?}"))
+        }
+    };
+    Err((status, text, bytes))
+}
+
+/// Reads the rest of a body, and keeps only its first and its last few kilobytes in `ends`.
+async fn drain(body: &mut Body, ends: &mut Vec<u8>) {
+    loop {
+        if ends.len() > 2 * SMALL_REQUEST {
+            ends.drain(SMALL_REQUEST..ends.len() - SMALL_REQUEST);
+            ends.shrink_to_fit();
+        }
+        let Ok(Some(chunk)) = next_chunk(body).await else { return };
+        ends.extend_from_slice(&chunk);
+    }
+}
+
+/// The next part of a body; empty for trailers, and none at the end.
+async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>, axum::Error> {
+    let frame = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await.transpose()?;
+    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+}
+
+/// Counts a large response against the pool until it is sent. It does not wait, because it already occupies the memory.
+async fn hold(response: Response, pool: &Pool) -> Result<Response, Exhausted> {
+    if response.body().size_hint().lower() <= SMALL_RESPONSE as u64 {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    // All routes answer from memory, so this neither fails nor copies.
+    let bytes = to_bytes(body, usize::MAX).await.map_err(|_| Exhausted)?;
+    Ok(Response::from_parts(head, pool.hold(bytes, Instant::now()).await?.into()))
+}
+
+fn refuse(uri: &Uri, body: &[u8], status: StatusCode, text: String) -> Response {
+    let mut response = corral_api::refusal(uri, body, status.as_u16(), text);
+    // Frees the connection's buffer, which may have grown.
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response
+}

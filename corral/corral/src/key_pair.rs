@@ -1,0 +1,37 @@
+//! The `--key` option of `corral run`.
+
+use std::path::Path;
+
+use corral_api::PublicKey;
+
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::machines;
+
+/// The name of the key pair that `key` means. The public key in a file is registered, unless it is known already.
+pub(crate) fn name(client: &Client, key: &str) -> Result<String, Failure> {
+    let file = Path::new(key);
+    if !file.is_file() {
+        return Ok(key.to_owned());
+    }
+    let bytes = std::fs::read(file).map_err(Failure::file("read", file))?;
+    // Parsed here, so that a private key that was named by mistake is never sent.
+    let key: PublicKey = String::from_utf8_lossy(&bytes)
+        .parse()
+        .map_err(|error| Failure::Refused(format!("{} is {error}", file.display())))?;
+    let (known, fingerprint) =
+        (machines::all(client, "listSSHKeyPairs", "sshkeypair", &[])?, key.fingerprint());
+    let same = known.iter().find(|pair| pair["fingerprint"] == fingerprint);
+    if let Some(name) = same.and_then(|pair| pair["name"].as_str()) {
+        return Ok(name.to_owned());
+    }
+    // The API takes the names of key pairs as a comma-separated list.
+    let stem = file.file_stem().unwrap_or_default().to_string_lossy().trim().replace(',', "-");
+    let (mut name, mut number) = (stem.clone(), 1);
+    while known.iter().any(|pair| pair["name"] == name) {
+        number += 1;
+        name = format!("{stem}-{number}");
+    }
+    client.call("registerSSHKeyPair", &[("name", &name), ("publickey", &key.to_string())])?;
+    Ok(name)
+}

@@ -1,0 +1,141 @@
+//! What one account can and cannot do to another.
+
+use std::fs;
+use std::process::Output;
+
+use serde_json::{Value, json};
+
+use crate::cloud::Cloud;
+use crate::user::{User, text, until};
+
+fn stderr(output: &Output) -> String {
+    assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+fn an_image_name_means_ones_own_and_then_the_administrators() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let [ada, _] = ["ada", "eve"].map(|name| admin.create_account(name));
+    let root = admin.ok("listDomains", &[]);
+    let publish = |account, name| {
+        let owner = [("account", account), ("domainid", text(&root["domain"][0]["id"]))];
+        text(&admin.register(data.path(), name, &owner)["id"]).to_owned()
+    };
+    let template_of = |user: &User, image: &str| {
+        let output = user.run(&["run", image, "--size", "tiny"]);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let vms = user.ok("listVirtualMachines", &[]);
+        text(&vms["virtualmachine"].as_array().unwrap().last().unwrap()["templateid"]).to_owned()
+    };
+
+    let eves = publish("eve", "debian");
+    for (user, words) in
+        [(&ada, &["run", "debian"][..]), (&admin, &["run", "debian"]), (&admin, &["image", "rm", "debian"])]
+    {
+        assert!(stderr(&user.run(words)).contains(&format!("use its ID: {eves}")), "{words:?}");
+    }
+    assert_eq!(template_of(&ada, &eves), eves);
+    assert!(cloud.does(&["image", "ls"]).contains(&format!("eve      {eves}")));
+
+    cloud.add_image("debian");
+    let admins = template_of(&admin, "debian");
+    assert_ne!(admins, eves);
+    assert_eq!(template_of(&ada, "debian"), admins);
+    let adas = publish("ada", "debian");
+    assert_eq!(template_of(&ada, "debian"), adas);
+
+    cloud.does(&["image", "rm", "debian"]);
+    cloud.does(&["image", "rm", &eves]);
+    let left = admin.ok("listTemplates", &[("templatefilter", "all"), ("name", "debian")]);
+    assert_eq!((&left["count"], text(&left["template"][0]["id"])), (&json!(1), adas.as_str()));
+}
+
+#[test]
+fn the_text_of_others_does_not_control_the_terminal() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let name = "a\x1b[2J\u{9b}\u{202e}\x7f\nforged row";
+    let template = admin.register(data.path(), name, &[]);
+    let vm = admin.deploy(&[("name", "web"), ("templateid", text(&template["id"]))]);
+    let is_safe = |printed: &str| {
+        !printed.contains(['\x1b', '\u{9b}', '\u{202e}', '\x7f']) && !printed.contains("\nforged")
+    };
+    let json = cloud.does(&["ls", "--json"]);
+    for printed in
+        [&cloud.does(&["ls"]), &cloud.does(&["image", "ls"]), &cloud.refuses(&["run", "other"]), &json]
+    {
+        assert!(is_safe(printed) && printed.contains("forged row"), "{printed:?}");
+    }
+    assert_eq!(serde_json::from_str::<Value>(&json).unwrap()[0]["templatename"], name);
+
+    fs::create_dir_all(data.path().join("logs")).unwrap();
+    let log = "[\x1b[32mOK\x1b[0m] booted\r\n\x1b]52;c;ZWNobw==\x07login:";
+    fs::write(data.path().join(format!("logs/{}.log", text(&vm["id"]))), log).unwrap();
+    assert_eq!(cloud.does(&["log", "web"]), "[OK] booted\nlogin:\n");
+}
+
+/// The type, account and user of the events that `user` sees, oldest first.
+fn events(user: &User) -> Vec<String> {
+    let events = user.ok("listEvents", &[]);
+    let line = |event: &Value| {
+        ["type", "account", "username"].map(|field| event[field].as_str().unwrap_or("-")).join(" ")
+    };
+    events["event"].as_array().into_iter().flatten().rev().map(line).collect()
+}
+
+#[test]
+fn an_event_belongs_to_the_owner_of_the_vm_and_names_the_actor() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let [ada, eve] = ["ada", "eve"].map(|name| admin.create_account(name));
+    let vm = ada.deploy(&[]);
+    let id = ("id", text(&vm["id"]));
+    admin.ok("stopVirtualMachine", &[id]);
+    admin.ok("scaleVirtualMachine", &[id, ("serviceofferingid", text(&vm["serviceofferingid"]))]);
+    ada.ok("updateVirtualMachine", &[id, ("displayname", "Web")]);
+    admin.ok("destroyVirtualMachine", &[id, ("expunge", "true")]);
+    let expected = [
+        "VM.CREATE ada ada",
+        "VM.STOP ada admin",
+        "VM.UPGRADE ada admin",
+        "VM.UPDATE ada ada",
+        "VM.DESTROY ada admin",
+    ];
+    assert_eq!(events(&ada), expected);
+    assert_eq!(admin.ok("listEvents", &[("listall", "true")])["count"], 5);
+    assert_eq!(eve.ok("listEvents", &[("listall", "true"), ("resourceid", id.1)]), json!({}));
+}
+
+#[test]
+fn a_crash_leaves_an_event() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    admin.deploy(&[("name", "restarts")]);
+    let other = admin.deploy(&[("name", "stays-off")]);
+    admin.ok("updateVirtualMachine", &[("id", text(&other["id"])), ("haenable", "false")]);
+    assert!(cloud.end("TERM"));
+    // The simulated host forgets its guests, as if they had been killed.
+    fs::remove_file(data.path().join("pretended.json")).unwrap();
+
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    until("the controller has handled both", || {
+        let vms = admin.ok("listVirtualMachines", &[]);
+        [0, 1].iter().all(|&index| vms["virtualmachine"][index]["details"]["why"].is_string()).then_some(())
+    });
+    for (kind, start) in [("VM.START", "restarts was restarted: "), ("VM.STOP", "stays-off stopped: ")] {
+        let found = admin.ok("listEvents", &[("type", kind)]);
+        let event = &found["event"][0];
+        assert_eq!(
+            json!([found["count"], event["username"], event["account"]]),
+            json!([1, "system", "admin"])
+        );
+        assert!(text(&event["description"]).starts_with(start), "{event}");
+    }
+}

@@ -1,0 +1,176 @@
+//! The limits of the HTTP port, as the README lists them.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+
+use crate::cloud::Cloud;
+use crate::user::{User, text, until};
+
+const KIB: usize = 1 << 10;
+const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\n";
+
+fn connect(user: &User) -> TcpStream {
+    let stream = TcpStream::connect(user.endpoint.split('/').nth(2).unwrap()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    stream
+}
+
+/// Opens a connection and sends a POST request with the user's keys. `headers` describe the body.
+fn send(user: &User, path: &str, headers: &str, body: &str) -> TcpStream {
+    let (mut stream, keys) = (connect(user), STANDARD.encode(format!("{}:{}", user.key, user.secret)));
+    let own = format!("Host: localhost\r\nConnection: close\r\nAuthorization: Basic {keys}\r\n");
+    stream.write_all(format!("POST {path} HTTP/1.1\r\n{own}{headers}\r\n{body}").as_bytes()).unwrap();
+    stream
+}
+
+/// The status and the body of the response.
+fn response(mut stream: TcpStream) -> (u16, String) {
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    (response[9..12].parse().unwrap(), response.split_once("\r\n\r\n").unwrap().1.to_owned())
+}
+
+fn length(len: usize) -> String {
+    format!("{FORM}Content-Length: {len}\r\n")
+}
+
+fn post(user: &User, path: &str, body: &str) -> (u16, String) {
+    response(send(user, path, &length(body.len()), body))
+}
+
+/// Asserts that a response is an error in the JSON form of the routes below `/client/v1`.
+fn assert_error((status, body): (u16, String), expected: u16, reason: &str) {
+    let error: Value = serde_json::from_str(&body).unwrap_or_else(|_| panic!("not JSON: {body}"));
+    assert!(status == expected && text(&error["error"]).contains(reason), "{status} {body}");
+}
+
+#[test]
+fn a_long_body_is_refused_in_the_form_of_its_route() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    admin.ok("listZones", &[("padding", &"a".repeat(159 * KIB))]);
+    for len in [160 * KIB, 1024 * KIB] {
+        let (code, reason) = admin.call("listZones", &[("padding", &"a".repeat(len))]).unwrap_err();
+        assert!(code == 413 && reason.contains("160 KiB"), "{code} {reason}");
+    }
+    let long = "a".repeat(161 * KIB);
+    let (status, xml) = post(&admin, "/client/api?command=listZones", &long);
+    assert!(status == 413 && xml.contains("<listzonesresponse><errorcode>413<"), "{xml}");
+    for path in ["/client/v1/command", "/client/v1/enter", "/client/v1/ticket", "/client/", "/unknown"] {
+        assert_error(post(&admin, path, &long), 413, "160 KiB");
+    }
+    let chunked = format!("{:x}\r\n{long}\r\n0\r\n\r\n", long.len());
+    let stream = send(&admin, "/client/v1/command", "Transfer-Encoding: chunked\r\n", &chunked);
+    assert_error(response(stream), 413, "160 KiB");
+    // The announcement is enough.
+    let headers = format!("{}Expect: 100-continue\r\n", length(1 << 30));
+    assert_error(response(send(&admin, "/client/v1/command", &headers, "")), 413, "160 KiB");
+}
+
+#[test]
+fn parameters_nesting_and_headers_are_limited() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let names: Vec<_> = (0..1001).map(|number| format!("p{number}")).collect();
+    let pairs: Vec<_> = names.iter().map(|name| (name.as_str(), "")).collect();
+    // The client adds four.
+    admin.ok("listZones", &pairs[..996]);
+    let (code, reason) = admin.call("listZones", &pairs[..997]).unwrap_err();
+    assert!(code == 413 && reason.contains("1000 parameters"), "{code} {reason}");
+
+    let command =
+        |more: String| post(&admin, "/client/v1/command", &format!(r#"{{"command":"listZones",{more}}}"#));
+    let fields: Vec<_> = names.iter().map(|name| format!(r#""{name}":"""#)).collect();
+    assert_error(command(format!(r#""parameters":{{{}}}"#, fields.join(","))), 413, "1000 parameters");
+    let nested = |depth| command(format!(r#""other":{}{}"#, "[".repeat(depth), "]".repeat(depth)));
+    assert_eq!(nested(126).0, 200);
+    assert_error(nested(127), 400, "recursion limit");
+
+    let headers = format!("{}Cookie: {}\r\n", length(0), "a".repeat(81 * KIB));
+    assert_error(response(send(&admin, "/client/v1/ticket", &headers, "")), 431, "80 KiB");
+}
+
+#[test]
+#[ignore = "slow: waits for the idle timeout"]
+fn silent_connections_are_closed() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let (silent, mut in_head) = (connect(&admin), connect(&admin));
+    in_head.write_all(b"GET /client/ HTTP/1.1\r\nHost").unwrap();
+    assert_error(response(send(&admin, "/client/v1/command", &length(100), "{")), 408, "did not arrive");
+    for mut stream in [silent, in_head] {
+        let read = stream.read(&mut [0]).map_err(|error| error.kind());
+        assert!(matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)), "{read:?}");
+    }
+}
+
+/// Lets the process allocate only so much more than it has now. Beyond that, it aborts.
+#[cfg(target_os = "linux")]
+fn cap_memory(cloud: &Cloud, more_mib: u64) {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cloud.pid())).unwrap();
+    let data = status.lines().find_map(|line| line.strip_prefix("VmData:")).unwrap();
+    let kib: u64 = data.trim().trim_end_matches(" kB").parse().unwrap();
+    let cap = Some((kib << 10) + (more_mib << 20));
+    let pid = Pid::from_raw(cloud.pid().try_into().unwrap());
+    prlimit(pid, Resource::Data, Rlimit { current: cap, maximum: cap }).unwrap();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "slow: sends and requests hundreds of megabytes"]
+fn floods_of_requests_fit_under_a_memory_cap() {
+    let data = tempfile::tempdir().unwrap();
+    // Each thread that builds a response needs memory for it, so the cap depends on their number.
+    let cloud = Cloud::start_with(data.path(), |up| up.arg("--pretend").env("TOKIO_WORKER_THREADS", "2"));
+    let admin = User::admin(&cloud);
+    let user_data = STANDARD.encode([0; 32 * KIB]);
+    for _ in 0..200 {
+        admin.deploy(&[("startvm", "false"), ("userdata", &user_data)]);
+    }
+    cap_memory(&cloud, 300);
+
+    let endless_head = format!("GET /client/ HTTP/1.1\r\nCookie: {}", "a".repeat(390 * KIB)).into_bytes();
+    let post = |len, body: &[u8]| {
+        [format!("POST /client/api HTTP/1.1\r\n{}\r\n", length(len)).as_bytes(), body].concat()
+    };
+    let unfinished_body = post(160 * KIB, &[b'a'; 159 * KIB]);
+    let login = [&b"command=login&username=a&password=b&"[..], &[0xff; 159 * KIB]].concat();
+    for request in
+        [endless_head, unfinished_body, post(login.len(), &login), post(160 * KIB, &b"a&".repeat(80 * KIB))]
+    {
+        let flood = (0..900).map(|_| {
+            let mut stream = connect(&admin);
+            stream.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
+            // The server drops connections for which it has no room.
+            let _ = stream.write_all(&request);
+            stream
+        });
+        let _open: Vec<_> = flood.collect();
+        assert_eq!(cloud.api(&["listZones"])["count"], 1);
+    }
+
+    // Responses of 9 MB, more than the socket buffers take, of which only the status is read.
+    let list = r#"{"command":"listVirtualMachines","parameters":{"userdata":"true"}}"#;
+    let start_list = || {
+        let (mut stream, mut status) =
+            (send(&admin, "/client/v1/command", &length(list.len()), list), [0; 12]);
+        stream.read_exact(&mut status).unwrap();
+        (String::from_utf8_lossy(&status[9..]).into_owned(), stream)
+    };
+    let unread: Vec<_> = (0..16).map(|_| start_list()).collect();
+    let statuses: Vec<_> = unread.iter().map(|(status, _)| status.as_str()).collect();
+    assert!(statuses[0] == "200" && statuses.contains(&"503"), "{statuses:?}");
+    assert_eq!(cloud.api(&["listZones"])["count"], 1);
+    drop(unread);
+    until("the memory is free again", || (start_list().0 == "200").then_some(()));
+}

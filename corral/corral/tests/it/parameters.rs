@@ -1,0 +1,341 @@
+//! No parameter of CloudStack is silently ignored.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::KEY;
+use crate::cloud::Cloud;
+use crate::user::{User, text};
+
+/// An ID that nothing has.
+const UNKNOWN: &str = "11111111-1111-4111-8111-111111111111";
+
+/// Parameters of lists that choose fields or widen the list, and so remove no row.
+const NOT_FILTERS: &[&str] = &[
+    "accumulate",
+    "details",
+    "isrecursive",
+    "listall",
+    "listsystemvms",
+    "showcapacities",
+    "showicon",
+    "showunique",
+    "storagecustomstats",
+    "tag",
+    "userdata",
+];
+
+/// Parameters of other commands with which every value gives the right result.
+const WITHOUT_EFFECT: &[&str] = &[
+    // Scaling leaves the disk as it is, and never happens while the VM runs.
+    "automigrate",
+    "dynamicscalingenabled",
+    "shrinkok",
+    // There are no details to remove, one OS type, and no system templates.
+    "cleanupdetails",
+    "cleanupexternaldetails",
+    "deleteTemplate.issystem",
+    "forceupdateostype",
+    // Hints for performance, and for a screen that VMs do not have.
+    "considerlasthost",
+    "iodriverpolicy",
+    "iothreadsenabled",
+    "keyboard",
+    "nicmultiqueuenumber",
+    "nicpackedvirtqueuesenabled",
+];
+
+/// CloudStack's parameters with their types, by command.
+fn reference() -> BTreeMap<&'static str, BTreeMap<&'static str, &'static str>> {
+    let lines = include_str!("cloudstack-parameters.txt").lines().filter(|line| !line.starts_with('#'));
+    let command = |line: &'static str| {
+        let mut words = line.split(' ');
+        (words.next().unwrap(), words.map(|word| word.split_once(':').unwrap()).collect())
+    };
+    lines.map(command).collect()
+}
+
+/// Corral's parameters of a command, as `listApis` describes them.
+fn declared(admin: &User, command: &str) -> Vec<Value> {
+    admin.ok("listApis", &[("name", command)])["api"][0]["params"].as_array().unwrap().clone()
+}
+
+/// Requests that ask for something that no object has. For a flag, one of the two does.
+fn probes(name: &str, kind: &str) -> Vec<Vec<(String, &'static str)>> {
+    let values = match kind {
+        "map" => {
+            return vec![vec![
+                (format!("{name}[0].key"), "nothing"),
+                (format!("{name}[0].value"), "nothing"),
+            ]];
+        }
+        "boolean" => vec!["true", "false"],
+        "integer" | "long" => vec!["99999"],
+        "date" | "tzdate" if name == "enddate" => vec!["2001-01-01"],
+        "date" | "tzdate" => vec!["2999-01-01"],
+        _ => vec![UNKNOWN],
+    };
+    values.into_iter().map(|value| vec![(name.to_owned(), value)]).collect()
+}
+
+/// `base`, with the parameters of `probe` added or replaced.
+fn with<'a>(base: &[(&'a str, &'a str)], probe: &'a [(String, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    let kept = base.iter().copied().filter(|(name, _)| probe.iter().all(|(other, _)| other != name));
+    kept.chain(probe.iter().map(|(name, value)| (name.as_str(), *value))).collect()
+}
+
+fn is_list(command: &str) -> bool {
+    command.starts_with("list")
+}
+
+#[test]
+fn list_apis_has_the_names_and_types_of_cloudstack() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let (admin, mut wrong) = (User::admin(&cloud), Vec::new());
+    for (command, parameters) in reference() {
+        for parameter in declared(&admin, command) {
+            let (name, kind) = (text(&parameter["name"]), text(&parameter["type"]));
+            if parameters.get(name) != Some(&kind) {
+                wrong.push(format!("{command} {name}: {kind} instead of {:?}", parameters.get(name)));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn every_filter_of_cloudstack_filters_or_is_refused() {
+    let data = tempfile::tempdir().unwrap();
+    // Only a host with an address can keep disks, which `listStoragePools` needs for a row.
+    let address = format!("127.0.0.1:{}", zabra_testkit::free_ports(4).unwrap().start);
+    let options = ["--pretend", "--address", &address, "--only", "agent,api,controller,storage"];
+    let cloud = Cloud::start_with(data.path(), |up| up.args(options));
+    let admin = User::admin(&cloud);
+    let vm = admin.deploy(&[]);
+    let vm = text(&vm["id"]);
+    admin.ok("registerSSHKeyPair", &[("name", "laptop"), ("publickey", KEY)]);
+    admin.ok("createAffinityGroup", &[("name", "web"), ("type", "host affinity")]);
+    admin.ok("createTags", &[("resourceids", vm), ("resourcetype", "UserVm"), ("tags[0].a", "b")]);
+    // Without VMs, this account has no zone for `available=false`.
+    let newcomer = admin.create_account("newcomer");
+    let has_rows = |answer: &Value| answer.as_object().unwrap().values().any(Value::is_array);
+
+    let mut ignored = Vec::new();
+    for (command, parameters) in reference().into_iter().filter(|(command, _)| is_list(command)) {
+        let (user, base) = match command {
+            "listCapabilities" => continue,
+            "listTemplates" => (&admin, vec![("templatefilter", "all")]),
+            "listNics" => (&admin, vec![("virtualmachineid", vm)]),
+            "listZones" => (&newcomer, vec![]),
+            _ => (&admin, vec![]),
+        };
+        crate::user::until(command, || has_rows(&user.ok(command, &base)).then_some(()));
+        for (name, kind) in parameters.into_iter().filter(|(name, _)| !NOT_FILTERS.contains(name)) {
+            let has_effect =
+                probes(name, kind).iter().any(|probe| match user.call(command, &with(&base, probe)) {
+                    Ok(answer) => !has_rows(&answer),
+                    Err((code, _)) => code == 431,
+                });
+            ignored.extend((!has_effect).then(|| format!("{command} {name}")));
+        }
+    }
+    assert!(ignored.is_empty(), "{} filters are ignored: {ignored:#?}", ignored.len());
+}
+
+#[test]
+fn every_setting_of_cloudstack_is_taken_or_refused() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let (admin, mut ignored) = (User::admin(&cloud), Vec::new());
+    let vm = admin.deploy(&[("startvm", "false")]);
+    for (command, parameters) in reference().into_iter().filter(|(command, _)| !is_list(command)) {
+        let declared = declared(&admin, command);
+        let required = declared.iter().filter(|parameter| parameter["required"] == true);
+        let base: Vec<_> = required.map(|parameter| (text(&parameter["name"]), text(&vm["id"]))).collect();
+        for (name, kind) in parameters {
+            let is_known = declared.iter().any(|parameter| parameter["name"] == name)
+                || WITHOUT_EFFECT.iter().any(|known| *known == name || *known == format!("{command}.{name}"));
+            let is_refused = |probe: &Vec<(String, &str)>| {
+                let refusal = admin.call(command, &with(&base, probe)).err();
+                refusal.is_some_and(|(_, text)| text.starts_with(&format!("Corral cannot do what {name}")))
+            };
+            if !is_known && !probes(name, kind).iter().any(is_refused) {
+                ignored.push(format!("{command} {name}"));
+            }
+        }
+    }
+    assert!(ignored.is_empty(), "{} settings are ignored: {ignored:#?}", ignored.len());
+}
+
+#[test]
+fn filters_keep_the_rows_that_match() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let vm = admin.deploy(&[("name", "web")]);
+    let [id, host, zone, offering] =
+        ["id", "hostid", "zoneid", "serviceofferingid"].map(|field| text(&vm[field]));
+    admin.ok(
+        "createTags",
+        &[("resourceids", id), ("resourcetype", "UserVm"), ("tags[0].a", "b"), ("customer", "acme")],
+    );
+    for (command, filters, count) in [
+        (
+            "listVolumes",
+            &[
+                ("hostid", host),
+                ("serviceofferingid", offering),
+                ("state", "Ready"),
+                ("isencrypted", "False"),
+            ][..],
+            1,
+        ),
+        (
+            "listVirtualMachines",
+            &[("displayvm", "True"), ("hypervisor", "kvm"), ("leased", "false"), ("podid", "")],
+            1,
+        ),
+        (
+            "listServiceOfferings",
+            &[("memory", "2048"), ("zoneid", zone), ("issystem", "false"), ("state", "all")],
+            2,
+        ),
+        ("listServiceOfferings", &[("virtualmachineid", id), ("storagetype", "local")], 3),
+        (
+            "listNetworks",
+            &[("canusefordeploy", "true"), ("acltype", "domain"), ("networkfilter", "all"), ("type", "All")],
+            1,
+        ),
+        ("listNetworkOfferings", &[("guestiptype", "Shared"), ("state", "Enabled"), ("zoneid", zone)], 1),
+        ("listZones", &[("available", "false"), ("networktype", "Advanced")], 1),
+        ("listHosts", &[("hypervisor", "KVM"), ("hahost", "false")], 1),
+        ("listUsers", &[("accounttype", "1"), ("keyword", "ADM")], 1),
+        ("listRoles", &[("type", "Admin")], 1),
+        ("listTags", &[("customer", "acme"), ("keyword", "b")], 1),
+        (
+            "listEvents",
+            &[
+                ("resourcetype", "VirtualMachine"),
+                ("resourceid", id),
+                ("keyword", "web"),
+                ("archived", "false"),
+            ],
+            1,
+        ),
+        ("listAsyncJobs", &[("keyword", "deploy")], 1),
+    ] {
+        assert_eq!(admin.ok(command, filters)["count"], count, "{command} {filters:?}");
+    }
+    assert_eq!(
+        admin.ok("listVirtualMachines", &[("retrieveonlyresourcecount", "true")]),
+        json!({ "count": 1 })
+    );
+    let zones = admin.ok("listZones", &[("showcapacities", "true")]);
+    assert_eq!(zones["zone"][0]["capacity"][1]["capacityused"], 500);
+}
+
+/// Asserts that an object shows each setting under the setting's name.
+fn assert_shown(object: &Value, settings: &[(&str, &str)]) {
+    for (name, value) in settings {
+        let expected = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
+        assert_eq!(object[name], expected, "{name} in {object}");
+    }
+}
+
+#[test]
+fn templates_and_offerings_show_their_settings() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let settings = [
+        ("bits", "32"),
+        ("directdownload", "true"),
+        ("forcks", "true"),
+        ("isextractable", "true"),
+        ("isrouting", "false"),
+        ("requireshvm", "true"),
+        ("sshkeyenabled", "false"),
+        ("templatetag", "ssd"),
+    ];
+    let template = admin.register(data.path(), "debian", &[&settings[..], &[("zoneid", "-1")]].concat());
+    assert_shown(&template, &[("format", "RAW"), ("crossZones", "true")]);
+    assert_shown(&template, &settings);
+    let id = ("id", text(&template["id"]));
+    let changes =
+        [id, ("format", "QCOW2"), ("requireshvm", "false"), ("sshkeyenabled", "true"), ("sortkey", "-1")];
+    admin.ok("updateTemplate", &changes);
+    admin.ok("updateTemplatePermissions", &[id, ("isextractable", "false")]);
+    let first = &admin.ok("listTemplates", &[("templatefilter", "all")])["template"][0];
+    assert_shown(first, &[&changes[..], &[("isextractable", "false")]].concat());
+
+    let settings = [
+        ("name", "fast"),
+        ("cpunumber", "1"),
+        ("cpuspeed", "500"),
+        ("memory", "32"),
+        ("hosttags", "gpu,ssd"),
+        ("storagetype", "shared"),
+        ("provisioningtype", "fat"),
+        ("dynamicscalingenabled", "false"),
+        ("limitcpuuse", "false"),
+    ];
+    admin.ok(
+        "createServiceOffering",
+        &[&settings[..], &[("customized", "false"), ("cachemode", "none")]].concat(),
+    );
+    let offering = &admin.ok("listServiceOfferings", &[("name", "fast")])["serviceoffering"][0];
+    assert_shown(offering, &[&settings[..], &[("cacheMode", "none")]].concat());
+
+    let domain = admin.ok("createDomain", &[("name", "old")]);
+    let renamed = admin.ok("updateDomain", &[("id", text(&domain["domain"]["id"])), ("name", "new")]);
+    assert_eq!(renamed["domain"]["path"], "ROOT/new");
+}
+
+#[test]
+fn an_offering_needs_32_mib() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let offering = ["api", "createServiceOffering", "name=a", "cpunumber=1", "cpuspeed=500", "memory=31"];
+    assert!(cloud.refuses(&offering).contains("at least 32"));
+}
+
+#[test]
+fn settings_of_a_vm_take_effect() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let template = admin.register(data.path(), "debian", &[("templatetag", "ssd")]);
+    let template = text(&template["id"]);
+    admin.ok(
+        "createTags",
+        &[("resourceids", template), ("resourcetype", "Template"), ("tags[0].os", "debian")],
+    );
+    let settings = [
+        ("boottype", "BIOS"),
+        ("bootmode", "LEGACY"),
+        ("copyimagetags", "true"),
+        ("details[0].rootdisksize", "3"),
+    ];
+    let vm = admin.deploy(
+        &[&settings[..], &[("templateid", template), ("name", "web"), ("startvm", "false")]].concat(),
+    );
+    assert_eq!((text(&vm["boottype"]), text(&vm["tags"][0]["value"])), ("Bios", "debian"));
+    assert_eq!(admin.ok("listVolumes", &[])["volume"][0]["size"], 3_u64 << 30);
+
+    cloud.refuses(&["start", "web"]);
+    let hosts = admin.ok("listHosts", &[]);
+    let host = ("id", text(&hosts["host"][0]["id"]));
+    admin.ok("updateHost", &[host, ("hosttags", "ssd")]);
+    cloud.does(&["start", "web"]);
+    admin.ok("updateHost", &[host, ("hosttags", "")]);
+    assert_eq!(admin.ok("listHosts", &[])["host"][0]["hosttags"], Value::Null);
+
+    let protect =
+        |value| admin.ok("updateVirtualMachine", &[("id", text(&vm["id"])), ("deleteprotection", value)]);
+    assert_eq!(protect("true")["virtualmachine"]["deleteprotection"], true);
+    assert!(cloud.refuses(&["rm", "web"]).contains("protected from deletion"));
+    protect("false");
+    cloud.does(&["rm", "web"]);
+}

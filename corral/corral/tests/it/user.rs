@@ -1,0 +1,128 @@
+//! A user of a running cloud, who calls the API without the delay of starting a program.
+
+use std::path::Path;
+use std::process::Output;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::cloud::{Cloud, corral};
+
+pub(crate) struct User {
+    pub(crate) endpoint: String,
+    pub(crate) key: String,
+    pub(crate) secret: String,
+    agent: ureq::Agent,
+}
+
+/// The `errorcode` and `errortext` of a refusal.
+pub(crate) type Refusal = (u64, String);
+
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
+}
+
+/// Polls until `look` returns something.
+pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+impl User {
+    pub(crate) fn admin(cloud: &Cloud) -> Self {
+        let environment = cloud.environment();
+        let [endpoint, key, secret] = ["CLOUDSTACK_ENDPOINT", "CLOUDSTACK_KEY", "CLOUDSTACK_SECRET"]
+            .map(|name| environment.iter().find(|(known, _)| known == name).unwrap().1.clone());
+        let agent = ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().into();
+        Self { endpoint, key, secret, agent }
+    }
+
+    /// Creates an ordinary account, and returns its user. Both have this name.
+    pub(crate) fn create_account(&self, name: &str) -> Self {
+        let person = ["username", "password", "firstname", "lastname", "email"].map(|field| (field, name));
+        let account = self.ok("createAccount", &person);
+        let keys = self.ok("registerUserKeys", &[("id", text(&account["account"]["user"][0]["id"]))]);
+        let [key, secret] = ["apikey", "secretkey"].map(|field| text(&keys["userkeys"][field]).to_owned());
+        Self { endpoint: self.endpoint.clone(), key, secret, agent: self.agent.clone() }
+    }
+
+    pub(crate) fn call(&self, command: &str, parameters: &[(&str, &str)]) -> Result<Value, Refusal> {
+        // In the order of the client `cs`, which puts these last.
+        let own = [("apiKey", self.key.as_str()), ("command", command), ("response", "json")];
+        let all =
+            parameters.iter().chain(&own).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let mut all: Vec<_> = all.collect();
+        all.push(("signature".into(), corral_api::sign(&all, &self.secret)));
+        let body =
+            self.agent.post(&self.endpoint).send_form(all).unwrap().body_mut().read_to_string().unwrap();
+        let answer: Value =
+            serde_json::from_str(&body).unwrap_or_else(|_| panic!("{command}: not JSON: {body}"));
+        let root = answer.as_object().unwrap().values().next().unwrap().clone();
+        match root["errorcode"].as_u64() {
+            Some(code) => Err((code, text(&root["errortext"]).to_owned())),
+            None => Ok(root),
+        }
+    }
+
+    /// Calls a command that must succeed. If it starts a job, returns the job's result.
+    pub(crate) fn ok(&self, command: &str, parameters: &[(&str, &str)]) -> Value {
+        let answer = self.call(command, parameters).unwrap_or_else(|error| panic!("{command}: {error:?}"));
+        let Some(id) = answer["jobid"].as_str() else { return answer };
+        let job = until("the job ends", || {
+            Some(self.call("queryAsyncJobResult", &[("jobid", id)]).unwrap())
+                .filter(|job| job["jobstatus"] != 0)
+        });
+        assert_eq!(job["jobstatus"], 1, "{job}");
+        job["jobresult"].clone()
+    }
+
+    /// The IDs that deploy a tiny VM of the image `hello`, once that is ready.
+    pub(crate) fn tiny_vm(&self) -> [(&'static str, String); 3] {
+        let id = |command, key: &str, filter| {
+            self.ok(command, &[filter])[key][0]["id"].as_str().map(str::to_owned)
+        };
+        [
+            ("zoneid", id("listZones", "zone", ("name", "here")).unwrap()),
+            ("serviceofferingid", id("listServiceOfferings", "serviceoffering", ("name", "tiny")).unwrap()),
+            (
+                "templateid",
+                until("hello is ready", || id("listTemplates", "template", ("templatefilter", "executable"))),
+            ),
+        ]
+    }
+
+    /// Deploys a tiny VM of the image `hello`, and returns it.
+    pub(crate) fn deploy(&self, more: &[(&str, &str)]) -> Value {
+        let ids = self.tiny_vm();
+        let ids = ids.iter().filter(|(name, _)| more.iter().all(|(other, _)| other != name));
+        let all: Vec<_> = ids.map(|(name, id)| (*name, id.as_str())).chain(more.iter().copied()).collect();
+        self.ok("deployVirtualMachine", &all)["virtualmachine"].clone()
+    }
+
+    /// Registers a public template of a file in `data`, waits until it is ready, and returns it.
+    pub(crate) fn register(&self, data: &Path, name: &str, more: &[(&str, &str)]) -> Value {
+        let file = data.join("disk");
+        if !file.exists() {
+            std::fs::write(&file, "anything").unwrap();
+        }
+        let url = format!("file://{}", file.display());
+        let required = [("name", name), ("url", url.as_str()), ("format", "RAW"), ("hypervisor", "KVM")];
+        let made = self.ok("registerTemplate", &[&required[..], more].concat());
+        let filters = [("templatefilter", "executable"), ("id", text(&made["template"][0]["id"]))];
+        until("the template is ready", || self.ok("listTemplates", &filters)["template"].get(0).cloned())
+    }
+
+    /// Runs the command line with this user's keys.
+    pub(crate) fn run(&self, words: &[&str]) -> Output {
+        let mut command = corral(Path::new(""));
+        command.env_remove("CORRAL_DATA").env("CLOUDSTACK_ENDPOINT", &self.endpoint);
+        command.env("CLOUDSTACK_KEY", &self.key).env("CLOUDSTACK_SECRET", &self.secret);
+        command.args(words).output().unwrap()
+    }
+}
