@@ -66,25 +66,39 @@ pub(crate) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
     X509Certificate::from_der(certificate).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, parsed)| parsed)
 }
 
-/// The certificate of a key, and behind it those of its issuers, as far as they are there. The last to expire, if the key has
-/// several.
-pub(crate) fn chain_of(key: &PublicKey, pool: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
+/// The certificate of a key, followed by those of its issuers that are in the pool. If the key has several certificates, the one
+/// that the store `assigned` to it is taken, or else the last to expire.
+pub(crate) fn chain_of(
+    key: &PublicKey,
+    assigned: Option<&CertificateDer<'_>>,
+    pool: &[CertificateDer<'static>],
+) -> Vec<CertificateDer<'static>> {
     let parsed: Vec<_> = pool.iter().filter_map(|der| Some((der, parse(der)?))).collect();
-    let own = parsed
-        .iter()
-        .filter(|(_, certificate)| PublicKey::of(certificate.public_key()) == *key)
-        .max_by_key(|(_, certificate)| certificate.validity().not_after.timestamp());
+    let own =
+        parsed.iter().filter(|(_, certificate)| PublicKey::of(certificate.public_key()) == *key).max_by_key(
+            |(der, certificate)| (assigned == Some(der), certificate.validity().not_after.timestamp()),
+        );
     let mut chain = Vec::new();
     let mut next = own;
     while let Some((der, certificate)) = next {
         chain.push((*der).clone());
         let issuer = canonical(certificate.issuer());
-        next = parsed
-            .iter()
-            .find(|(der, certificate)| canonical(certificate.subject()) == issuer && !chain.contains(der));
         if canonical(certificate.subject()) == issuer {
             break;
         }
+        let named: Vec<_> = parsed
+            .iter()
+            .filter(|(der, other)| canonical(other.subject()) == issuer && !chain.contains(der))
+            .collect();
+        // After a CA got a new key, a store can have two certificates with its name.
+        let signer = named.iter().filter(|_| named.len() > 1).find(|(_, other)| {
+            let (message, signature) =
+                (certificate.tbs_certificate.as_ref(), &certificate.signature_value.data);
+            PublicKey::of(other.public_key())
+                .signed(&certificate.signature_algorithm, message, signature)
+                .is_ok()
+        });
+        next = signer.or(named.first()).copied();
     }
     chain
 }

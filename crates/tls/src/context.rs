@@ -7,28 +7,31 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::pki_types::{PrivateKeyDer, UnixTime};
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, ServerConfig, SignatureScheme};
+use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::UnixTime;
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
+use rustls::{ClientConfig, ServerConfig};
 
-use crate::certificate::{CertificateSummary, Holder, chain_of, parse};
+use crate::certificate::{CertificateSummary, Holder};
 use crate::error::{StoreFault, TlsError};
 use crate::inspect::{Inspection, Inspector};
-use crate::name::java_name;
-use crate::options::{Prefix, StoreOptions, TlsOptions};
+use crate::keys::{Keys, secp521r1};
+use crate::options::{ClientAuth, Prefix, StoreOptions, TlsOptions};
 use crate::peer::{Identifier, Peer, WrongName};
-use crate::protocols::spoken;
+use crate::protocols::{Spoken, spoken};
 use crate::staple::Stapler;
-use crate::store::{KeyEntry, Role, open};
-use crate::verify::{Anchors, Judge, PublicKey, Purpose, Revocation, Untrusted};
+use crate::store::{Role, open};
+use crate::verify::{Anchors, Judge, Purpose, Revocation, Untrusted};
 
 /// How long the files are believed to be as they were.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// When an expiry is worth a word.
 const EXPIRES_SOON: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The most bytes of CA names in a certificate request. Java refuses handshake messages above 32 KiB.
+const CA_NAMES_MAX: usize = 30 * 1024;
 
 /// Where the system keeps the authorities that it trusts, which count where no trust store is set, as Java's own do for Java.
 /// They prove who a server is to its clients, but let nobody into a port.
@@ -55,6 +58,8 @@ struct State {
     current: Configs,
     stamps: Vec<Stamp>,
     looked: Instant,
+    /// Whether a port uses this context, so that changed stores must be able to serve.
+    serves: bool,
 }
 
 /// What tells that a file is another one than before.
@@ -63,13 +68,26 @@ struct Stamp(PathBuf, Option<(SystemTime, u64)>);
 
 #[derive(Clone, Debug)]
 struct Configs {
-    /// None without a key of our own.
-    server: Option<Arc<ServerConfig>>,
+    server: Result<Arc<ServerConfig>, CannotServe>,
+    server_notices: Arc<[String]>,
     client: Arc<ClientConfig>,
     /// Decides about servers.
     judge: Arc<Judge>,
     certificates: Arc<[CertificateSummary]>,
     keys: Keys,
+}
+
+/// Why settings that suit a client do not suit a port.
+#[derive(Clone, Debug)]
+struct CannotServe {
+    setting: String,
+    text: String,
+}
+
+impl From<CannotServe> for TlsError {
+    fn from(CannotServe { setting, text }: CannotServe) -> Self {
+        Self::Setting { setting, text }
+    }
 }
 
 impl TlsContext {
@@ -78,19 +96,24 @@ impl TlsContext {
     /// # Errors
     /// A store cannot be used, or a setting asks for what is not there; the error names it.
     pub fn load(options: TlsOptions) -> Result<Self, TlsError> {
-        let notices = spoken(&options)?.notices;
+        let mut notices = spoken(&options)?.notices;
         let identifier = Identifier::new(&options.identity)?;
         let stamps = stamps(&options);
         let asks_authorities = options.checks_revocation() || options.staples;
         let revocation = asks_authorities.then(|| Revocation::new(&options)).transpose()?.map(Arc::new);
-        let current = Configs::load(&options, revocation.clone())?;
-        let state = Mutex::new(State { current, stamps, looked: Instant::now() });
+        let current = Configs::load(&options, revocation.clone(), &mut notices)?;
+        let state = Mutex::new(State { current, stamps, looked: Instant::now(), serves: false });
         Ok(Self { options, identifier, notices, revocation, state })
     }
 
     /// What of the settings has no effect, for the log.
     pub fn notices(&self) -> &[String] {
         &self.notices
+    }
+
+    /// Warnings for a port that uses this context: reasons why some or all of its clients will be refused.
+    pub fn server_notices(&self) -> Arc<[String]> {
+        self.current().server_notices
     }
 
     /// The settings it was made of.
@@ -101,12 +124,11 @@ impl TlsContext {
     /// For the next connection that somebody makes to us.
     ///
     /// # Errors
-    /// There is no key store.
+    /// There is no key store, or no cipher suite fits its keys.
     pub fn server_config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        self.current().server.ok_or_else(|| {
-            let setting = format!("{}keyStore.location", self.options.prefix);
-            TlsError::setting(setting, "is missing; a port with TLS needs a key and its certificate")
-        })
+        let config = self.current().server?;
+        self.state.lock().serves = true;
+        Ok(config)
     }
 
     /// For the next connection that we make.
@@ -177,13 +199,14 @@ impl TlsContext {
             }
         }
         // Servers trust each other by stores with the same content, so ours tells what the others will say.
-        if self.options.prefix == Prefix::Quorum
-            && let Some((own, others)) = keys.0.first().and_then(|key| key.cert.split_first())
-        {
+        if self.options.prefix == Prefix::Quorum {
             for (purpose, side) in
                 [(Purpose::Server, "connect to this one"), (Purpose::Client, "this one connects to")]
             {
-                if let Err(untrusted) = judge.check(own, others, purpose, &[], UnixTime::now()) {
+                if let Some((own, others)) =
+                    keys.default_for(purpose).and_then(|key| key.certified.cert.split_first())
+                    && let Err(untrusted) = judge.check(own, others, purpose, &[], UnixTime::now())
+                {
                     concerns.push(format!(
                         "servers with this trust store that {side} will refuse it: {untrusted}"
                     ));
@@ -198,7 +221,8 @@ impl TlsContext {
     /// # Errors
     /// It is for none of them.
     pub fn check_own_name<'a>(&self, hosts: impl IntoIterator<Item = &'a str>) -> Result<(), Untrusted> {
-        let own = Peer::of(self.current().keys.0.first().map(|key| &key.cert[..]));
+        let own =
+            Peer::of(self.current().keys.default_for(Purpose::Server).map(|key| &key.certified.cert[..]));
         own.map_or(Ok(()), |own| own.check_name(hosts))
     }
 
@@ -228,9 +252,20 @@ impl TlsContext {
             state.looked = Instant::now();
             let stamps = stamps(&self.options);
             if stamps != state.stamps {
-                match Configs::load(&self.options, self.revocation.clone()) {
+                let mut notices = Vec::new();
+                let loaded = Configs::load(&self.options, self.revocation.clone(), &mut notices);
+                let loaded = loaded.and_then(|configs| match &configs.server {
+                    Err(cause) if state.serves => Err(cause.clone().into()),
+                    _ => Ok(configs),
+                });
+                match loaded {
                     Ok(configs) => {
                         tracing::info!(stores = %self.options.prefix, "key and trust stores have changed and are read again");
+                        for notice in
+                            notices.iter().chain(configs.server_notices.iter().filter(|_| state.serves))
+                        {
+                            tracing::warn!("{notice}");
+                        }
                         state.current = configs;
                     }
                     Err(error) => {
@@ -259,9 +294,13 @@ fn stamps(options: &TlsOptions) -> Vec<Stamp> {
 }
 
 impl Configs {
-    fn load(options: &TlsOptions, revocation: Option<Arc<Revocation>>) -> Result<Self, TlsError> {
-        let mut certificates = Vec::new();
-        let keys = Keys::load(options, &mut certificates)?;
+    fn load(
+        options: &TlsOptions,
+        revocation: Option<Arc<Revocation>>,
+        notices: &mut Vec<String>,
+    ) -> Result<Self, TlsError> {
+        let keys = Keys::load(options, notices)?;
+        let mut certificates: Vec<_> = keys.all().iter().map(|key| key.summary.clone()).collect();
         let anchors = load_anchors(options, &mut certificates)?;
         let judge = Judge {
             anchors: anchors.map(Arc::new),
@@ -269,19 +308,24 @@ impl Configs {
             revocation: revocation.clone().filter(|_| options.checks_revocation()),
             allows_reverse_dns: options.allow_reverse_dns,
             client_auth: options.client_auth,
+            authorities: Arc::default(),
             checks_server_names: options.checks_server_names(),
             address: None,
         };
         // Anybody can have a certificate of a public authority, so the system's authorities let no client in.
-        let judge_of_clients = Judge {
+        let mut judge_of_clients = Judge {
             anchors: judge.anchors.clone().filter(|_| options.trust_store.is_set()),
             ..judge.clone()
         };
+        let mut server_notices = prepare_for_clients(&mut judge_of_clients);
         let judge = Arc::new(judge);
         let spoken = spoken(options)?;
-        let provider = Arc::new(spoken.provider);
+        let can_serve = check_keys(options, &keys, &spoken, &mut server_notices);
+        // Only for clients: a server needs no such group, and would let any caller make it run the slowest exchange.
+        let mut of_clients = CryptoProvider::clone(&spoken.provider);
+        of_clients.kx_groups.push(&secp521r1::Group);
         let unusable = |error: rustls::Error| TlsError::setting(options.prefix, error.to_string());
-        let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        let mut client = ClientConfig::builder_with_provider(Arc::new(of_clients))
             .with_protocol_versions(&spoken.versions)
             .map_err(unusable)?
             .dangerous()
@@ -291,7 +335,7 @@ impl Configs {
         if let Some(revocation) = revocation.filter(|_| options.staples) {
             shown = Arc::new(Stapler::new(shown, judge.anchors.clone().unwrap_or_default(), revocation));
         }
-        let mut server = ServerConfig::builder_with_provider(provider)
+        let mut server = ServerConfig::builder_with_provider(Arc::new(spoken.provider))
             .with_protocol_versions(&spoken.versions)
             .map_err(unusable)?
             .with_client_cert_verifier(Arc::new(judge_of_clients))
@@ -301,9 +345,78 @@ impl Configs {
         client.resumption = Resumption::disabled();
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
-        let server = (!keys.0.is_empty()).then(|| Arc::new(server));
-        Ok(Self { server, client: Arc::new(client), certificates: certificates.into(), judge, keys })
+        Ok(Self {
+            server: can_serve.map(|()| Arc::new(server)),
+            server_notices: server_notices.into(),
+            client: Arc::new(client),
+            certificates: certificates.into(),
+            judge,
+            keys,
+        })
     }
+}
+
+/// Sets the CA names of the certificate request, and returns warnings about the trust store.
+fn prepare_for_clients(judge: &mut Judge) -> Vec<String> {
+    let mut notices = match (&judge.anchors, judge.client_auth) {
+        (_, ClientAuth::None) => Vec::new(),
+        (None, _) => vec![
+            "is missing, so every client certificate is refused; set it, or set clientAuth to none"
+                .to_owned(),
+        ],
+        (Some(anchors), _) => anchors.unsupported(),
+    };
+    let names = judge.anchors.as_deref().map(Anchors::names).unwrap_or_default();
+    // Each name is preceded by two bytes of length.
+    if names.iter().map(|name| name.as_ref().len() + 2).sum::<usize>() <= CA_NAMES_MAX {
+        judge.authorities = names.into();
+    } else if judge.client_auth != ClientAuth::None {
+        notices.push(
+            "has too many CAs to name them in a handshake, so a client with several keys may choose the wrong one"
+                .to_owned(),
+        );
+    }
+    notices.iter().map(|notice| format!("{}: {notice}", judge.setting)).collect()
+}
+
+/// Checks that a port can complete a handshake with these keys, and warns if only some handshakes can succeed.
+fn check_keys(
+    options: &TlsOptions,
+    keys: &Keys,
+    spoken: &Spoken,
+    notices: &mut Vec<String>,
+) -> Result<(), CannotServe> {
+    let prefix = options.prefix;
+    let location = format!("{prefix}keyStore.location");
+    let Some(key) = keys.default_for(Purpose::Server) else {
+        let text = "is missing; a port with TLS needs a key and its certificate".to_owned();
+        return Err(CannotServe { setting: location, text });
+    };
+    // Between servers, `concerns` reports this.
+    if let (Err(wrong), false) = (&key.for_servers, prefix == Prefix::Quorum) {
+        notices.push(format!("{location}: clients will refuse this server: {wrong}"));
+    }
+    let suites = &spoken.provider.cipher_suites;
+    let usable = spoken.versions.iter().filter(|version| {
+        suites.iter().any(|suite| suite.version().version == version.version && keys.can_serve(*suite))
+    });
+    let usable = usable.count();
+    if usable == spoken.versions.len() {
+        return Ok(());
+    }
+    // The suites of TLS 1.3 fit every key.
+    let is_rsa = key.certified.key.algorithm() == rustls::SignatureAlgorithm::RSA;
+    let (kind, fitting) = if is_rsa { ("RSA", "RSA") } else { ("EC", "ECDSA") };
+    let setting = format!("{prefix}ciphersuites");
+    let text = format!(
+        "no TLSv1.2 suite in this list fits the {kind} key in {location}; add TLS_ECDHE_{fitting}_WITH_AES_128_GCM_SHA256, or \
+         use another type of key"
+    );
+    if usable == 0 {
+        return Err(CannotServe { setting, text });
+    }
+    notices.push(format!("{setting}: {text}"));
+    Ok(())
 }
 
 /// The certificates that are trusted. Without a trust store those of the system, but none between servers: each of them is a
@@ -342,82 +455,4 @@ fn load_anchors(
         )));
     }
     Ok(Some(anchors))
-}
-
-/// Our keys, each with its certificates. The first that the other side understands is taken.
-#[derive(Clone, Debug)]
-struct Keys(Arc<[Arc<CertifiedKey>]>);
-
-impl Keys {
-    fn load(options: &TlsOptions, certificates: &mut Vec<CertificateSummary>) -> Result<Self, TlsError> {
-        let Some(store) = open(options.prefix, Role::Key, &options.key_store)? else {
-            return Ok(Self(Arc::new([])));
-        };
-        let location = options.key_store.location.clone().unwrap_or_default();
-        let fault = |fault| TlsError::store(format!("{}keyStore.location", options.prefix), &location, fault);
-        if store.keys.is_empty() {
-            let hint =
-                if store.trusted.is_empty() { "" } else { ", only certificates: is it the trust store?" };
-            return Err(fault(StoreFault::NoKey(hint)));
-        }
-        let mut keys = Vec::new();
-        for entry in store.keys {
-            let alias = entry.alias.clone();
-            let key = certified(entry).map_err(fault)?;
-            let summary = key.cert.first().and_then(|own| CertificateSummary::of(Holder::Own, &alias, own));
-            keys.push((
-                summary.ok_or_else(|| fault(StoreFault::damaged("its certificate cannot be read")))?,
-                key,
-            ));
-        }
-        // What is valid comes first, and among that what is so for longest.
-        let now = SystemTime::now();
-        keys.sort_by_key(|(summary, _)| {
-            let is_valid = summary.not_before <= now && now <= summary.not_after;
-            std::cmp::Reverse((is_valid, summary.not_after))
-        });
-        let (summaries, keys): (Vec<_>, Vec<_>) = keys.into_iter().unzip();
-        certificates.extend(summaries);
-        Ok(Self(keys.into_iter().map(Arc::new).collect()))
-    }
-
-    fn for_schemes(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.0.iter().find(|key| key.key.choose_scheme(schemes).is_some()).cloned()
-    }
-}
-
-/// Finds the certificate of a key.
-fn certified(KeyEntry { alias, key, certificates }: KeyEntry) -> Result<CertifiedKey, StoreFault> {
-    let subject = certificates.first().and_then(parse).map(|own| java_name(own.subject()));
-    let subject = subject.ok_or(StoreFault::NoCertificate("certificate for its private key"))?;
-    let is_pkcs8 = matches!(key, PrivateKeyDer::Pkcs8(_));
-    let key = crate::protocols::provider().key_provider.load_private_key(key).map_err(|_| {
-        let other = if is_pkcs8 { "" } else { ", or convert it with openssl pkcs8 -topk8" };
-        StoreFault::Unsupported(format!(
-            "its private key {alias} of {subject} is of a kind that cannot be used here; make one with RSA and 2048 to 4096 \
-             bits, with EC and the curve secp256r1 or secp384r1, or with Ed25519{other}"
-        ))
-    })?;
-    let public = key.public_key().and_then(|info| PublicKey::of_der(&info));
-    let chain = public.map(|public| chain_of(&public, &certificates)).unwrap_or_default();
-    if chain.is_empty() {
-        return Err(StoreFault::Mismatch { alias, subject });
-    }
-    Ok(CertifiedKey::new(chain, key))
-}
-
-impl ResolvesServerCert for Keys {
-    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.for_schemes(hello.signature_schemes())
-    }
-}
-
-impl ResolvesClientCert for Keys {
-    fn resolve(&self, _authorities: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.for_schemes(schemes)
-    }
-
-    fn has_certs(&self) -> bool {
-        !self.0.is_empty()
-    }
 }

@@ -25,7 +25,9 @@ fn explain_tls(error: &Error) -> String {
             "the other side does not speak TLS on this port".to_owned()
         }
         Error::NoCertificatesPresented => {
-            "the other side showed no certificate, and one is needed (clientAuth)".to_owned()
+            "the other side showed no certificate, and one is needed (clientAuth); it has none, or none from a CA in our trust \
+             store"
+                .to_owned()
         }
         Error::PeerIncompatible(reason) => {
             format!("the two sides have no version or cipher in common ({reason:?})")
@@ -37,9 +39,13 @@ fn explain_tls(error: &Error) -> String {
 
 fn explain_alert(alert: AlertDescription) -> String {
     let meaning = match alert {
-        AlertDescription::CertificateRequired => "it wants a certificate and was shown none",
+        AlertDescription::CertificateRequired => {
+            "it wants a certificate and was shown none; we have none, or none from a CA in its trust store"
+        }
         // Java's word for a client without one.
-        AlertDescription::BadCertificate => "it wants a certificate and was shown none, or cannot read ours",
+        AlertDescription::BadCertificate => {
+            "it wants a certificate and was shown none, or cannot read ours; we may have none from a CA in its trust store"
+        }
         AlertDescription::CertificateUnknown | AlertDescription::UnsupportedCertificate => {
             "it does not trust our certificate; its log says why, most often our issuer is not in its trust store"
         }

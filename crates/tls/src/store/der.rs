@@ -3,14 +3,27 @@
 use super::StoreFault;
 
 pub(crate) const INTEGER: u8 = 0x02;
+pub(crate) const BIT_STRING: u8 = 0x03;
 pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const SET: u8 = 0x31;
 /// `[0]`, with elements inside.
 pub(crate) const CONTEXT_0: u8 = 0xa0;
+/// `[1]`, with elements inside.
+pub(crate) const CONTEXT_1: u8 = 0xa1;
 /// `[0]` in place of the tag of a string.
 pub(crate) const CONTEXT_0_STRING: u8 = 0x80;
+
+/// An element with this tag and content.
+pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
+    let len = content.len().to_be_bytes();
+    let len = &len[content.len().leading_zeros() as usize / 8..];
+    match content.len() {
+        short @ 0..=0x7f => [&[tag, short as u8], content].concat(),
+        _ => [&[tag, 0x80 | len.len() as u8], len, content].concat(),
+    }
+}
 
 /// Bytes with one element of DER behind the other.
 #[derive(Clone, Copy, Debug)]
@@ -34,13 +47,7 @@ impl<'a> Der<'a> {
         let (&first, mut rest) = rest.split_first().ok_or_else(cut)?;
         let len = match first {
             0..=0x7f => usize::from(first),
-            0x80 => {
-                return Err(StoreFault::Unsupported(
-                    "it has elements of indefinite length (BER); write it again with openssl pkcs12 or keytool \
-                     -importkeystore"
-                        .to_owned(),
-                ));
-            }
+            0x80 => return Err(StoreFault::damaged("an element has no length")),
             _ => {
                 let (len, behind) = rest.split_at_checked(usize::from(first & 0x7f)).ok_or_else(cut)?;
                 rest = behind;

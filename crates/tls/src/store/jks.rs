@@ -41,12 +41,19 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, role: Role) -> Result<S
         match kind {
             PRIVATE_KEY => {
                 let sealed = reader.bytes()?;
-                let certificates =
+                let certificates: Vec<_> =
                     (0..reader.number()?).map(|_| reader.certificate(version)).collect::<Result<_, _>>()?;
                 if role == Role::Key {
                     let wrong = || StoreFault::WrongPassword { alias: Some(alias.clone()) };
-                    let key = unseal(sealed, password.ok_or(StoreFault::NoPassword)?)?.ok_or_else(wrong)?;
-                    store.keys.push(KeyEntry { key: key_of_pkcs8(key), alias, certificates });
+                    match unseal(sealed, password.ok_or(StoreFault::NoPassword)?)
+                        .and_then(|key| key.ok_or_else(wrong))
+                    {
+                        Ok(key) => {
+                            let own = certificates.first().cloned();
+                            store.keys.push(KeyEntry { key: key_of_pkcs8(key), alias, own, certificates });
+                        }
+                        Err(fault) => store.unreadable_keys.push(fault),
+                    }
                 }
             }
             TRUSTED_CERTIFICATE => {

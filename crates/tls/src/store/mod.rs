@@ -1,5 +1,6 @@
 //! Key stores and trust stores: files in several formats, one content.
 
+mod ber;
 pub(crate) mod der;
 mod jks;
 mod password;
@@ -14,6 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::{StoreFault, TlsError};
 use crate::options::{Prefix, StoreOptions};
+use crate::pasted::is_pasted_key;
 
 /// What a store is opened for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +41,8 @@ impl Role {
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     pub(crate) keys: Vec<KeyEntry>,
+    /// Why other keys could not be decrypted. Java decrypts a key only to use it, so they do not spoil the store.
+    pub(crate) unreadable_keys: Vec<StoreFault>,
     pub(crate) trusted: Vec<TrustedEntry>,
 }
 
@@ -46,6 +50,8 @@ pub(crate) struct Store {
 pub(crate) struct KeyEntry {
     pub(crate) alias: String,
     pub(crate) key: PrivateKeyDer<'static>,
+    /// The certificate that the store assigns to the key, if it does.
+    pub(crate) own: Option<CertificateDer<'static>>,
     pub(crate) certificates: Vec<CertificateDer<'static>>,
 }
 
@@ -103,8 +109,9 @@ pub(crate) fn open(prefix: Prefix, role: Role, options: &StoreOptions) -> Result
     let setting = |what: &str| format!("{prefix}{}.{what}", role.setting());
     // Errors quote the path, so a key that was pasted in its place must not get that far.
     for (name, path) in [("location", Some(path)), ("passwordPath", options.password_path.as_deref())] {
-        if path.is_some_and(|path| path.to_string_lossy().contains("--BEGIN")) {
-            let text = "contains PEM data instead of a file name; save the data in a file and name that file";
+        if path.is_some_and(|path| is_pasted_key(&path.to_string_lossy())) {
+            let text =
+                "contains a key or certificate instead of a file name; save it in a file and name that file";
             return Err(TlsError::setting(setting(name), text));
         }
     }
@@ -131,7 +138,7 @@ fn password_of(options: &StoreOptions) -> Result<Option<String>, (std::path::Pat
 }
 
 fn read(bytes: &[u8], format: StoreFormat, password: Option<&str>, role: Role) -> Result<Store, StoreFault> {
-    match format {
+    let mut store = match format {
         StoreFormat::Bcfks => Err(StoreFault::Unsupported(
             "stores of the type BCFKS can only be read by Bouncy Castle; convert it to PKCS12 with keytool -importkeystore"
                 .to_owned(),
@@ -149,7 +156,11 @@ fn read(bytes: &[u8], format: StoreFormat, password: Option<&str>, role: Role) -
             }
             _ => pkcs12::read(bytes, password, role),
         },
+    }?;
+    if store.keys.is_empty() && !store.unreadable_keys.is_empty() {
+        return Err(store.unreadable_keys.remove(0));
     }
+    Ok(store)
 }
 
 fn key_of_pkcs8(der: Vec<u8>) -> PrivateKeyDer<'static> {
@@ -160,6 +171,8 @@ fn key_of_pkcs8(der: Vec<u8>) -> PrivateKeyDer<'static> {
 mod tests {
     use std::path::PathBuf;
 
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
     use proptest::prelude::*;
 
     use super::*;
@@ -310,9 +323,15 @@ mod tests {
                 assert!(refused.contains("line 1") && !refused.to_uppercase().contains(&secret), "{refused}");
             }
         }
-        let misplaced = StoreOptions { location: Some(plain.into()), ..StoreOptions::default() };
-        let refused = open(Prefix::Client, Role::Key, &misplaced).unwrap_err().to_string();
-        assert!(refused.contains("file name") && !refused.to_uppercase().contains(&secret), "{refused}");
+        let encoded = STANDARD.encode(&plain);
+        let body: String = plain.lines().skip(1).take(3).collect();
+        for (pasted, secret) in
+            [(&plain, &secret), (&body, &secret), (&encoded, &encoded[60..80].to_uppercase())]
+        {
+            let misplaced = StoreOptions { location: Some(pasted.into()), ..StoreOptions::default() };
+            let refused = open(Prefix::Client, Role::Key, &misplaced).unwrap_err().to_string();
+            assert!(refused.contains("file name") && !refused.to_uppercase().contains(secret), "{refused}");
+        }
     }
 
     #[test]

@@ -11,8 +11,8 @@ use md5::{Digest, Md5};
 use rc2::Rc2;
 use ring::{digest, pbkdf2};
 
-use super::StoreFault;
 use super::der::{Der, OCTET_STRING, SEQUENCE};
+use super::{StoreFault, ber};
 
 /// What a derived key is for, in the key derivation of PKCS#12.
 #[derive(Clone, Copy, Debug)]
@@ -22,8 +22,28 @@ pub(super) enum Purpose {
     Mac = 3,
 }
 
-/// Decrypts what an `AlgorithmIdentifier` says about itself. `algorithm` is its content.
-pub(super) fn decrypt(mut algorithm: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>, StoreFault> {
+/// Decrypts a private key or a list of bags, and returns it as DER. `algorithm` is the content of an `AlgorithmIdentifier`.
+pub(super) fn decrypt(algorithm: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>, StoreFault> {
+    let attempt = |utf16: &[u8]| {
+        let plain = decrypt_with(algorithm, password, utf16, data)?;
+        // One wrong password in 256 gives valid padding, so the structure is checked too.
+        let der = ber::to_der(&plain).ok().filter(|der| Der(der).is_next(SEQUENCE));
+        der.ok_or(StoreFault::WrongPassword { alias: None })
+    };
+    match attempt(&pkcs12_password(password)) {
+        // Bouncy Castle encodes an empty password without the terminating zero.
+        Err(StoreFault::WrongPassword { .. }) if password.is_empty() => attempt(&[]),
+        result => result,
+    }
+}
+
+/// The schemes of PKCS#12 take the password as `utf16`, and those of PKCS#5 as text.
+fn decrypt_with(
+    mut algorithm: Der<'_>,
+    password: &str,
+    utf16: &[u8],
+    data: &[u8],
+) -> Result<Vec<u8>, StoreFault> {
     let name = algorithm.oid()?;
     let mut parameters = algorithm.enter(SEQUENCE)?;
     if name == "1.2.840.113549.1.5.13" {
@@ -31,9 +51,7 @@ pub(super) fn decrypt(mut algorithm: Der<'_>, password: &str, data: &[u8]) -> Re
     }
     let salt = parameters.expect(OCTET_STRING)?;
     let rounds = rounds(&mut parameters)?;
-    let old = |purpose, len| {
-        pkcs12_key(&digest::SHA1_FOR_LEGACY_USE_ONLY, purpose, &pkcs12_password(password), salt, rounds, len)
-    };
+    let old = |purpose, len| pkcs12_key(&digest::SHA1_FOR_LEGACY_USE_ONLY, purpose, utf16, salt, rounds, len);
     let iv = old(Purpose::Iv, 8);
     match name.as_str() {
         "1.2.840.113549.1.12.1.3" => cbc_with::<TdesEde3>(&old(Purpose::Key, 24), &iv, data),

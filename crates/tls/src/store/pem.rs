@@ -26,9 +26,12 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, role: Role) -> Result<S
     }
     let mut store = Store::default();
     match role {
-        Role::Key => {
-            store.keys.extend(key.map(|key| KeyEntry { alias: "key".to_owned(), key, certificates }))
-        }
+        Role::Key => store.keys.extend(key.map(|key| KeyEntry {
+            alias: "key".to_owned(),
+            key,
+            own: None,
+            certificates,
+        })),
         Role::Trust => store.trusted.extend(
             certificates
                 .into_iter()

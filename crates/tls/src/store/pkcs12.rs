@@ -5,7 +5,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::der::{CONTEXT_0, CONTEXT_0_STRING, Der, OCTET_STRING, SEQUENCE, SET};
 use super::password::{Purpose, decrypt, pkcs12_key, pkcs12_password, rounds};
-use super::{KeyEntry, Role, Store, StoreFault, TrustedEntry, key_of_pkcs8};
+use super::{KeyEntry, Role, Store, StoreFault, TrustedEntry, ber, key_of_pkcs8};
 
 const DATA: &str = "1.2.840.113549.1.7.1";
 const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
@@ -15,6 +15,7 @@ const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
 const NESTED_BAGS: &str = "1.2.840.113549.1.12.10.1.6";
 const X509_CERTIFICATE: &str = "1.2.840.113549.1.9.22.1";
 const FRIENDLY_NAME: &str = "1.2.840.113549.1.9.20";
+const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
 /// Java's mark of a certificate that is trusted.
 const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
 
@@ -22,7 +23,8 @@ const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
 const DEPTH_MAX: usize = 4;
 
 pub(super) fn read(bytes: &[u8], password: Option<&str>, role: Role) -> Result<Store, StoreFault> {
-    let mut pfx = Der(bytes).enter(SEQUENCE)?;
+    let bytes = ber::to_der(bytes)?;
+    let mut pfx = Der(&bytes).enter(SEQUENCE)?;
     let version = pfx.number()?;
     if version != 3 {
         return Err(StoreFault::damaged(format!("it has version {version} of PKCS#12, not 3")));
@@ -36,19 +38,23 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, role: Role) -> Result<S
         check(pfx.enter(SEQUENCE)?, safe, password)?;
     }
     let mut bags = Bags { password, role, ..Bags::default() };
-    let mut parts = Der(safe).enter(SEQUENCE)?;
+    let safe = ber::to_der(safe)?;
+    let mut parts = Der(&safe).enter(SEQUENCE)?;
     while !parts.is_empty() {
         let mut part = parts.enter(SEQUENCE)?;
         match part.oid()?.as_str() {
-            DATA => bags.read(part.enter(CONTEXT_0)?.expect(OCTET_STRING)?, 0)?,
+            DATA => bags.read(&ber::to_der(part.enter(CONTEXT_0)?.expect(OCTET_STRING)?)?, 0)?,
             ENCRYPTED_DATA => {
                 let mut sealed = part.enter(CONTEXT_0)?.enter(SEQUENCE)?;
                 sealed.number()?;
                 let mut sealed = sealed.enter(SEQUENCE)?;
                 sealed.oid()?;
                 let algorithm = sealed.enter(SEQUENCE)?;
-                let opened =
-                    decrypt(algorithm, password.unwrap_or_default(), sealed.expect(CONTEXT_0_STRING)?);
+                let data = match sealed.enter(CONTEXT_0) {
+                    Ok(segments) => ber::join(segments)?,
+                    Err(_) => sealed.expect(CONTEXT_0_STRING)?.to_vec(),
+                };
+                let opened = decrypt(algorithm, password.unwrap_or_default(), &data);
                 bags.read(&opened.map_err(|fault| without(password, fault))?, 0)?;
             }
             other => {
@@ -97,20 +103,18 @@ fn without(password: Option<&str>, fault: StoreFault) -> StoreFault {
 struct Bags<'a> {
     password: Option<&'a str>,
     role: Role,
-    keys: Vec<(String, Vec<u8>)>,
-    certificates: Vec<Certificate>,
+    has_keys: bool,
+    keys: Vec<(Attributes, Vec<u8>)>,
+    unreadable_keys: Vec<StoreFault>,
+    certificates: Vec<(Attributes, CertificateDer<'static>)>,
 }
 
-struct Certificate {
-    alias: Option<String>,
-    trusted: bool,
-    der: CertificateDer<'static>,
-}
-
-/// What a bag says about itself.
+/// The attributes of a bag.
 #[derive(Default)]
 struct Attributes {
     alias: Option<String>,
+    /// Links a key to its certificate.
+    key_id: Option<Vec<u8>>,
     trusted: bool,
 }
 
@@ -121,31 +125,29 @@ impl Bags<'_> {
             let mut bag = bags.enter(SEQUENCE)?;
             let kind = bag.oid()?;
             let value = bag.expect(CONTEXT_0)?;
-            let Attributes { alias, trusted } = Attributes::read(bag)?;
-            let named = || alias.clone().unwrap_or_else(|| "without a name".to_owned());
+            let attributes = Attributes::read(bag)?;
+            self.has_keys |= kind == KEY_BAG || kind == ENCRYPTED_KEY_BAG;
             match kind.as_str() {
-                KEY_BAG => self.keys.push((named(), value.to_vec())),
+                KEY_BAG if self.role == Role::Key => self.keys.push((attributes, value.to_vec())),
                 ENCRYPTED_KEY_BAG if self.role == Role::Key => {
                     let mut sealed = Der(value).enter(SEQUENCE)?;
                     let algorithm = sealed.enter(SEQUENCE)?;
                     let key =
                         decrypt(algorithm, self.password.unwrap_or_default(), sealed.expect(OCTET_STRING)?);
-                    self.keys.push((
-                        named(),
-                        key.map_err(|fault| match without(self.password, fault) {
-                            StoreFault::WrongPassword { .. } => {
-                                StoreFault::WrongPassword { alias: Some(named()) }
-                            }
-                            other => other,
-                        })?,
-                    ));
+                    match key.map_err(|fault| without(self.password, fault)) {
+                        Ok(key) => self.keys.push((attributes, key)),
+                        Err(StoreFault::WrongPassword { .. }) => {
+                            self.unreadable_keys
+                                .push(StoreFault::WrongPassword { alias: Some(attributes.name()) });
+                        }
+                        Err(fault) => self.unreadable_keys.push(fault),
+                    }
                 }
-                ENCRYPTED_KEY_BAG => self.keys.push((named(), Vec::new())),
                 CERTIFICATE_BAG => {
                     let mut certificate = Der(value).enter(SEQUENCE)?;
                     if certificate.oid()? == X509_CERTIFICATE {
                         let der = certificate.enter(CONTEXT_0)?.expect(OCTET_STRING)?.to_vec().into();
-                        self.certificates.push(Certificate { alias, trusted, der });
+                        self.certificates.push((attributes, der));
                     }
                 }
                 NESTED_BAGS if depth < DEPTH_MAX => self.read(value, depth + 1)?,
@@ -158,26 +160,35 @@ impl Bags<'_> {
 
     fn into_store(self) -> Store {
         // Only Java marks what is trusted. In a store without keys and marks, as openssl writes it, all certificates are meant.
-        let all = self.keys.is_empty() && !self.certificates.iter().any(|certificate| certificate.trusted);
-        let chain: Vec<_> = self.certificates.iter().map(|certificate| certificate.der.clone()).collect();
-        let (role, mut store) = (self.role, Store::default());
-        if role == Role::Key {
-            store.keys.extend(self.keys.into_iter().map(|(alias, key)| KeyEntry {
-                alias,
-                key: key_of_pkcs8(key),
-                certificates: chain.clone(),
-            }));
-        }
-        let trusted = self.certificates.into_iter().filter(|certificate| all || certificate.trusted);
-        store.trusted.extend(trusted.map(|certificate| TrustedEntry {
-            alias: certificate.alias.unwrap_or_default(),
-            certificate: certificate.der,
-        }));
-        store
+        let all = !self.has_keys && !self.certificates.iter().any(|(attributes, _)| attributes.trusted);
+        let pool: Vec<_> = self.certificates.iter().map(|(_, der)| der.clone()).collect();
+        let keys = self.keys.into_iter().map(|(attributes, key)| {
+            let own = self.certificates.iter().find(|(other, _)| attributes.is_linked_to(other));
+            let own = own.map(|(_, der)| der.clone());
+            KeyEntry { alias: attributes.name(), key: key_of_pkcs8(key), own, certificates: pool.clone() }
+        });
+        let keys = keys.collect();
+        let trusted = self.certificates.into_iter().filter(|(attributes, _)| all || attributes.trusted);
+        let trusted = trusted.map(|(attributes, certificate)| TrustedEntry {
+            alias: attributes.alias.unwrap_or_default(),
+            certificate,
+        });
+        Store { keys, unreadable_keys: self.unreadable_keys, trusted: trusted.collect() }
     }
 }
 
 impl Attributes {
+    fn name(&self) -> String {
+        self.alias.clone().unwrap_or_else(|| "without a name".to_owned())
+    }
+
+    fn is_linked_to(&self, certificate: &Self) -> bool {
+        match self.key_id {
+            Some(_) => self.key_id == certificate.key_id,
+            None => self.alias.is_some() && self.alias == certificate.alias,
+        }
+    }
+
     /// Reads what stands behind the content of a bag.
     fn read(mut bag: Der<'_>) -> Result<Self, StoreFault> {
         let mut found = Self::default();
@@ -194,6 +205,7 @@ impl Attributes {
                         name.chunks_exact(2).map(|unit| u16::from_be_bytes([unit[0], unit[1]])).collect();
                     found.alias = Some(String::from_utf16_lossy(&units));
                 }
+                LOCAL_KEY_ID => found.key_id = Some(attribute.expect(SET)?.to_vec()),
                 TRUSTED_KEY_USAGE => found.trusted = true,
                 _ => {}
             }

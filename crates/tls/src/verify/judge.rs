@@ -11,6 +11,7 @@ use rustls::{
     SignatureScheme,
 };
 
+use super::key::{BadSignature, RSA_PSS_PSS_SHA256, RSA_PSS_PSS_SHA384, RSA_PSS_PSS_SHA512};
 use super::{Anchors, PublicKey, Purpose, Revocation, Untrusted};
 use crate::certificate::parse;
 use crate::name::{host_names, is_of_host, java_name};
@@ -19,13 +20,17 @@ use crate::reverse::confirmed_name;
 
 /// What may sign a handshake, the best first. The last two are for certificates only: a client that has one signed with SHA-1
 /// would not show it otherwise.
-const SCHEMES: [SignatureScheme; 11] = [
+const SCHEMES: [SignatureScheme; 15] = [
     SignatureScheme::ECDSA_NISTP384_SHA384,
     SignatureScheme::ECDSA_NISTP256_SHA256,
     SignatureScheme::ED25519,
+    SignatureScheme::ECDSA_NISTP521_SHA512,
     SignatureScheme::RSA_PSS_SHA512,
     SignatureScheme::RSA_PSS_SHA384,
     SignatureScheme::RSA_PSS_SHA256,
+    RSA_PSS_PSS_SHA256,
+    RSA_PSS_PSS_SHA384,
+    RSA_PSS_PSS_SHA512,
     SignatureScheme::RSA_PKCS1_SHA512,
     SignatureScheme::RSA_PKCS1_SHA384,
     SignatureScheme::RSA_PKCS1_SHA256,
@@ -42,6 +47,8 @@ pub(crate) struct Judge {
     pub(crate) setting: String,
     pub(crate) revocation: Option<Arc<Revocation>>,
     pub(crate) client_auth: ClientAuth,
+    /// The CAs that a certificate request names.
+    pub(crate) authorities: Arc<[DistinguishedName]>,
     pub(crate) checks_server_names: bool,
     /// Whether the certificate of a server that is known by its address only may be for the name of that address.
     pub(crate) allows_reverse_dns: bool,
@@ -109,7 +116,15 @@ fn check_handshake(
     PublicKey::of(certificate.public_key())
         .signed_handshake(signed.scheme, is_tls13, message, signed.signature())
         .map(|()| HandshakeSignatureValid::assertion())
-        .map_err(|_| Error::InvalidCertificate(CertificateError::BadSignature))
+        .map_err(|fault| match fault {
+            BadSignature::Wrong => Error::InvalidCertificate(CertificateError::BadSignature),
+            BadSignature::Unknown(what) => {
+                let subject = java_name(certificate.subject());
+                let text = format!("{subject} signed the handshake with {what}, which is not supported");
+                let cause: Box<dyn std::error::Error + Send + Sync> = text.into();
+                Error::InvalidCertificate(CertificateError::Other(OtherError(cause.into())))
+            }
+        })
 }
 
 impl ServerCertVerifier for Judge {
@@ -161,8 +176,7 @@ impl ClientCertVerifier for Judge {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // With hints, Java clients keep back a certificate whose issuer is known by its key but not by its name.
-        &[]
+        &self.authorities
     }
 
     fn verify_client_cert(

@@ -1,76 +1,78 @@
-//! Public keys and what they signed.
+//! Public keys, and verification of their signatures.
 
 use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use rustls::SignatureScheme;
-use x509_parser::oid_registry::asn1_rs::oid;
 use x509_parser::prelude::FromDer as _;
-use x509_parser::signature_algorithm::SignatureAlgorithm;
 use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 
-/// A public key of a kind that can be checked with.
+use super::algorithm::{Algorithm, Hash};
+use super::fallback::{RSA_BITS, verify_p256, verify_p384, verify_p521, verify_rsa};
+use crate::store::der::{Der, INTEGER, SEQUENCE};
+
+/// The TLS signature schemes of keys that are restricted to RSASSA-PSS, for which rustls has no names.
+pub(super) const RSA_PSS_PSS_SHA256: SignatureScheme = SignatureScheme::Unknown(0x0809);
+pub(super) const RSA_PSS_PSS_SHA384: SignatureScheme = SignatureScheme::Unknown(0x080a);
+pub(super) const RSA_PSS_PSS_SHA512: SignatureScheme = SignatureScheme::Unknown(0x080b);
+
+/// The public key of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PublicKey {
     kind: KeyKind,
     bits: Vec<u8>,
 }
 
-/// The kinds of keys.
+/// The algorithm of a key, and its curve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum KeyKind {
+pub(crate) enum KeyKind {
     Rsa,
     P256,
     P384,
+    P521,
     Ed25519,
-    /// One that ring does not know: DSA, other curves.
-    Other,
-}
-
-/// The hashes that are signed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hash {
-    Sha1,
-    Sha256,
-    Sha384,
-    Sha512,
-}
-
-/// How something is signed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Manner {
-    /// RSA with the padding of PKCS#1.
-    Rsa(Hash),
-    /// RSA with the padding PSS.
-    Pss(Hash),
-    Ecdsa(Hash),
-    Ed25519,
+    /// An unsupported kind, with its name.
+    Other(&'static str),
 }
 
 /// Why a signature was not accepted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BadSignature {
     /// It was made by another key, or over something else.
     Wrong,
-    /// Its algorithm is not known, or too weak.
-    Unknown,
+    /// The named algorithm or kind of key is unsupported, or too weak.
+    Unknown(String),
+}
+
+impl KeyKind {
+    /// The OID of RSA keys that are restricted to RSASSA-PSS.
+    pub(crate) const RSA_PSS: &str = "1.2.840.113549.1.1.10";
+    /// The OID of EC keys, whose parameter names the curve.
+    pub(crate) const EC: &str = "1.2.840.10045.2.1";
+
+    pub(crate) fn of(algorithm: &str, curve: Option<&str>) -> Self {
+        match (algorithm, curve) {
+            ("1.2.840.113549.1.1.1" | Self::RSA_PSS, _) => Self::Rsa,
+            ("1.3.101.112", _) => Self::Ed25519,
+            (Self::EC, Some("1.2.840.10045.3.1.7")) => Self::P256,
+            (Self::EC, Some("1.3.132.0.34")) => Self::P384,
+            (Self::EC, Some("1.3.132.0.35")) => Self::P521,
+            (Self::EC, Some("1.3.132.0.10")) => Self::Other("an EC key on the curve secp256k1"),
+            (Self::EC, Some(curve)) if curve.starts_with("1.3.36.3.3.2.8.") => {
+                Self::Other("an EC key on a Brainpool curve")
+            }
+            (Self::EC, Some(_)) => Self::Other("an EC key on a curve other than P-256, P-384 and P-521"),
+            (Self::EC, None) => Self::Other("an EC key with explicit curve parameters"),
+            ("1.2.840.10040.4.1", _) => Self::Other("a DSA key"),
+            ("1.3.101.113", _) => Self::Other("an Ed448 key"),
+            _ => Self::Other("a key of an unknown algorithm"),
+        }
+    }
 }
 
 impl PublicKey {
     pub(crate) fn of(info: &SubjectPublicKeyInfo<'_>) -> Self {
-        let algorithm = info.algorithm.oid();
-        let curve = || info.algorithm.parameters().and_then(|parameters| parameters.clone().oid().ok());
-        let kind = if *algorithm == oid!(1.2.840.113549.1.1.1) || *algorithm == oid!(1.2.840.113549.1.1.10) {
-            KeyKind::Rsa
-        } else if *algorithm == oid!(1.3.101.112) {
-            KeyKind::Ed25519
-        } else if *algorithm == oid!(1.2.840.10045.2.1) {
-            match curve() {
-                Some(curve) if curve == oid!(1.2.840.10045.3.1.7) => KeyKind::P256,
-                Some(curve) if curve == oid!(1.3.132.0.34) => KeyKind::P384,
-                _ => KeyKind::Other,
-            }
-        } else {
-            KeyKind::Other
-        };
+        let curve = info.algorithm.parameters().and_then(|parameters| parameters.clone().oid().ok());
+        let curve = curve.map(|curve| curve.to_id_string());
+        let kind = KeyKind::of(&info.algorithm.oid().to_id_string(), curve.as_deref());
         Self { kind, bits: info.subject_public_key.data.to_vec() }
     }
 
@@ -84,6 +86,18 @@ impl PublicKey {
         &self.bits
     }
 
+    /// Describes the key if none of its signatures can be verified.
+    pub(crate) fn unsupported(&self) -> Option<String> {
+        match self.kind {
+            KeyKind::Other(name) => Some(name.to_owned()),
+            KeyKind::Rsa => {
+                let bits = self.rsa_bits();
+                (!RSA_BITS.contains(&bits)).then(|| format!("an RSA key of {bits} bits"))
+            }
+            _ => None,
+        }
+    }
+
     /// Whether this key signed a certificate or a revocation list. RSA with 1024 bits and SHA-1 are accepted, as Java accepts
     /// them from authorities that are not its own.
     pub(crate) fn signed(
@@ -92,8 +106,7 @@ impl PublicKey {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), BadSignature> {
-        let manner = Manner::of_certificate(algorithm).ok_or(BadSignature::Unknown)?;
-        self.verify(manner, message, signature)
+        self.verify(Algorithm::of(algorithm).map_err(BadSignature::Unknown)?, message, signature)
     }
 
     /// Whether this key signed a handshake. TLS 1.3 binds a curve to each name of an algorithm.
@@ -104,80 +117,109 @@ impl PublicKey {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), BadSignature> {
-        let (manner, curve) = match scheme {
-            SignatureScheme::RSA_PKCS1_SHA256 => (Manner::Rsa(Hash::Sha256), None),
-            SignatureScheme::RSA_PKCS1_SHA384 => (Manner::Rsa(Hash::Sha384), None),
-            SignatureScheme::RSA_PKCS1_SHA512 => (Manner::Rsa(Hash::Sha512), None),
-            SignatureScheme::RSA_PSS_SHA256 => (Manner::Pss(Hash::Sha256), None),
-            SignatureScheme::RSA_PSS_SHA384 => (Manner::Pss(Hash::Sha384), None),
-            SignatureScheme::RSA_PSS_SHA512 => (Manner::Pss(Hash::Sha512), None),
-            SignatureScheme::ECDSA_NISTP256_SHA256 => (Manner::Ecdsa(Hash::Sha256), Some(KeyKind::P256)),
-            SignatureScheme::ECDSA_NISTP384_SHA384 => (Manner::Ecdsa(Hash::Sha384), Some(KeyKind::P384)),
-            SignatureScheme::ED25519 => (Manner::Ed25519, None),
-            _ => return Err(BadSignature::Unknown),
+        let unknown = || Err(BadSignature::Unknown(format!("{scheme:?}")));
+        let (algorithm, curve) = match scheme {
+            SignatureScheme::RSA_PKCS1_SHA256 => (Algorithm::Rsa(Hash::Sha256), None),
+            SignatureScheme::RSA_PKCS1_SHA384 => (Algorithm::Rsa(Hash::Sha384), None),
+            SignatureScheme::RSA_PKCS1_SHA512 => (Algorithm::Rsa(Hash::Sha512), None),
+            SignatureScheme::RSA_PSS_SHA256 | RSA_PSS_PSS_SHA256 => (Algorithm::Pss(Hash::Sha256, 32), None),
+            SignatureScheme::RSA_PSS_SHA384 | RSA_PSS_PSS_SHA384 => (Algorithm::Pss(Hash::Sha384, 48), None),
+            SignatureScheme::RSA_PSS_SHA512 | RSA_PSS_PSS_SHA512 => (Algorithm::Pss(Hash::Sha512, 64), None),
+            SignatureScheme::ECDSA_NISTP256_SHA256 => (Algorithm::Ecdsa(Hash::Sha256), Some(KeyKind::P256)),
+            SignatureScheme::ECDSA_NISTP384_SHA384 => (Algorithm::Ecdsa(Hash::Sha384), Some(KeyKind::P384)),
+            SignatureScheme::ECDSA_NISTP521_SHA512 => (Algorithm::Ecdsa(Hash::Sha512), Some(KeyKind::P521)),
+            SignatureScheme::ED25519 => (Algorithm::Ed25519, None),
+            _ => return unknown(),
         };
-        let allowed = match manner {
-            Manner::Rsa(_) => !binds_curve,
+        let allowed = match algorithm {
+            Algorithm::Rsa(_) => !binds_curve,
             _ => curve.is_none_or(|curve| !binds_curve || curve == self.kind),
         };
         if !allowed {
-            return Err(BadSignature::Unknown);
+            return unknown();
         }
-        self.verify(manner, message, signature)
+        self.verify(algorithm, message, signature)
     }
 
-    fn verify(&self, manner: Manner, message: &[u8], proof: &[u8]) -> Result<(), BadSignature> {
-        let algorithm: &'static dyn VerificationAlgorithm = match (self.kind, manner) {
-            (KeyKind::Rsa, Manner::Rsa(Hash::Sha1)) => {
-                &signature::RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY
-            }
-            (KeyKind::Rsa, Manner::Rsa(Hash::Sha256)) => {
-                &signature::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY
-            }
-            (KeyKind::Rsa, Manner::Rsa(Hash::Sha384)) => &signature::RSA_PKCS1_2048_8192_SHA384,
-            (KeyKind::Rsa, Manner::Rsa(Hash::Sha512)) => {
-                &signature::RSA_PKCS1_1024_8192_SHA512_FOR_LEGACY_USE_ONLY
-            }
-            (KeyKind::Rsa, Manner::Pss(Hash::Sha256)) => &signature::RSA_PSS_2048_8192_SHA256,
-            (KeyKind::Rsa, Manner::Pss(Hash::Sha384)) => &signature::RSA_PSS_2048_8192_SHA384,
-            (KeyKind::Rsa, Manner::Pss(Hash::Sha512)) => &signature::RSA_PSS_2048_8192_SHA512,
-            (KeyKind::P256, Manner::Ecdsa(Hash::Sha256)) => &signature::ECDSA_P256_SHA256_ASN1,
-            (KeyKind::P256, Manner::Ecdsa(Hash::Sha384)) => &signature::ECDSA_P256_SHA384_ASN1,
-            (KeyKind::P384, Manner::Ecdsa(Hash::Sha256)) => &signature::ECDSA_P384_SHA256_ASN1,
-            (KeyKind::P384, Manner::Ecdsa(Hash::Sha384)) => &signature::ECDSA_P384_SHA384_ASN1,
-            (KeyKind::Ed25519, Manner::Ed25519) => &signature::ED25519,
-            _ => return Err(BadSignature::Unknown),
+    fn verify(&self, algorithm: Algorithm, message: &[u8], proof: &[u8]) -> Result<(), BadSignature> {
+        if let Some(key) = self.unsupported() {
+            return Err(BadSignature::Unknown(key));
+        }
+        let rsa =
+            |hash, salt| self.rsa_parts().is_some_and(|key| verify_rsa(key, hash, salt, message, proof));
+        let is_valid = match (self.in_ring(algorithm), self.kind, algorithm) {
+            (Some(ring), ..) => UnparsedPublicKey::new(ring, &self.bits).verify(message, proof).is_ok(),
+            (None, KeyKind::Rsa, Algorithm::Rsa(hash)) => rsa(hash, None),
+            (None, KeyKind::Rsa, Algorithm::Pss(hash, salt)) => rsa(hash, Some(salt)),
+            (None, KeyKind::P256, Algorithm::Ecdsa(hash)) => verify_p256(&self.bits, hash, message, proof),
+            (None, KeyKind::P384, Algorithm::Ecdsa(hash)) => verify_p384(&self.bits, hash, message, proof),
+            (None, KeyKind::P521, Algorithm::Ecdsa(hash)) => verify_p521(&self.bits, hash, message, proof),
+            _ => false,
         };
-        UnparsedPublicKey::new(algorithm, &self.bits).verify(message, proof).map_err(|_| BadSignature::Wrong)
+        if is_valid { Ok(()) } else { Err(BadSignature::Wrong) }
+    }
+
+    fn in_ring(&self, algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
+        if self.kind == KeyKind::Rsa && !(2048..=8192).contains(&self.rsa_bits()) {
+            return None;
+        }
+        Some(match (self.kind, algorithm) {
+            (KeyKind::Rsa, Algorithm::Rsa(Hash::Sha1)) => {
+                &signature::RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY
+            }
+            (KeyKind::Rsa, Algorithm::Rsa(Hash::Sha256)) => &signature::RSA_PKCS1_2048_8192_SHA256,
+            (KeyKind::Rsa, Algorithm::Rsa(Hash::Sha384)) => &signature::RSA_PKCS1_2048_8192_SHA384,
+            (KeyKind::Rsa, Algorithm::Rsa(Hash::Sha512)) => &signature::RSA_PKCS1_2048_8192_SHA512,
+            (KeyKind::Rsa, Algorithm::Pss(Hash::Sha256, 32)) => &signature::RSA_PSS_2048_8192_SHA256,
+            (KeyKind::Rsa, Algorithm::Pss(Hash::Sha384, 48)) => &signature::RSA_PSS_2048_8192_SHA384,
+            (KeyKind::Rsa, Algorithm::Pss(Hash::Sha512, 64)) => &signature::RSA_PSS_2048_8192_SHA512,
+            (KeyKind::P256, Algorithm::Ecdsa(Hash::Sha256)) => &signature::ECDSA_P256_SHA256_ASN1,
+            (KeyKind::P256, Algorithm::Ecdsa(Hash::Sha384)) => &signature::ECDSA_P256_SHA384_ASN1,
+            (KeyKind::P384, Algorithm::Ecdsa(Hash::Sha256)) => &signature::ECDSA_P384_SHA256_ASN1,
+            (KeyKind::P384, Algorithm::Ecdsa(Hash::Sha384)) => &signature::ECDSA_P384_SHA384_ASN1,
+            (KeyKind::Ed25519, Algorithm::Ed25519) => &signature::ED25519,
+            _ => return None,
+        })
+    }
+
+    /// The modulus and the exponent of an RSA key, without leading zeros and not empty.
+    fn rsa_parts(&self) -> Option<(&[u8], &[u8])> {
+        let mut key = Der(&self.bits).enter(SEQUENCE).ok()?;
+        let mut number = || {
+            let bytes = key.expect(INTEGER).ok()?;
+            Some(&bytes[bytes.iter().position(|byte| *byte != 0)?..])
+        };
+        Some((number()?, number()?))
+    }
+
+    /// Zero for a malformed key.
+    fn rsa_bits(&self) -> usize {
+        self.rsa_parts().map_or(0, |(modulus, _)| modulus.len() * 8 - modulus[0].leading_zeros() as usize)
     }
 }
 
-impl Manner {
-    fn of_certificate(algorithm: &AlgorithmIdentifier<'_>) -> Option<Self> {
-        let name = algorithm.oid().to_id_string();
-        Some(match name.as_str() {
-            "1.2.840.113549.1.1.5" | "1.3.14.3.2.29" => Self::Rsa(Hash::Sha1),
-            "1.2.840.113549.1.1.11" => Self::Rsa(Hash::Sha256),
-            "1.2.840.113549.1.1.12" => Self::Rsa(Hash::Sha384),
-            "1.2.840.113549.1.1.13" => Self::Rsa(Hash::Sha512),
-            "1.2.840.10045.4.3.2" => Self::Ecdsa(Hash::Sha256),
-            "1.2.840.10045.4.3.3" => Self::Ecdsa(Hash::Sha384),
-            "1.2.840.10045.4.3.4" => Self::Ecdsa(Hash::Sha512),
-            "1.3.101.112" => Self::Ed25519,
-            "1.2.840.113549.1.1.10" => {
-                let SignatureAlgorithm::RSASSA_PSS(parameters) =
-                    SignatureAlgorithm::try_from(algorithm).ok()?
-                else {
-                    return None;
-                };
-                match parameters.hash_algorithm_oid().to_id_string().as_str() {
-                    "2.16.840.1.101.3.4.2.1" => Self::Pss(Hash::Sha256),
-                    "2.16.840.1.101.3.4.2.2" => Self::Pss(Hash::Sha384),
-                    "2.16.840.1.101.3.4.2.3" => Self::Pss(Hash::Sha512),
-                    _ => return None,
-                }
-            }
-            _ => return None,
-        })
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::store::der::encode;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        /// A peer chooses the key, the parameters and the signature.
+        #[test]
+        fn arbitrary_rsa_keys_verify_nothing(
+            modulus in prop::collection::vec(any::<u8>(), 126..132),
+            exponent in prop_oneof![Just(vec![1, 0, 1]), prop::collection::vec(any::<u8>(), 0..200)],
+            salt in prop::option::of(0..200_usize),
+            fill in any::<u8>(),
+        ) {
+            let bits = encode(SEQUENCE, &[encode(INTEGER, &modulus), encode(INTEGER, &exponent)].concat());
+            let algorithm = salt.map_or(Algorithm::Rsa(Hash::Sha512), |salt| Algorithm::Pss(Hash::Sha512, salt));
+            let key = PublicKey { kind: KeyKind::Rsa, bits };
+            prop_assert!(key.verify(algorithm, b"message", &vec![fill; modulus.len()]).is_err());
+        }
     }
 }

@@ -4,10 +4,14 @@
 //! that is there. Unlike webpki, this takes certificates of version 1, holders that are marked as authorities, SHA-1 and
 //! RSA with 1024 bits.
 
+mod algorithm;
 mod constraints;
+mod fallback;
 mod judge;
 mod key;
 mod revocation;
+
+use std::collections::BTreeSet;
 
 use thiserror::Error;
 use x509_parser::certificate::X509Certificate;
@@ -17,16 +21,18 @@ use x509_parser::oid_registry::asn1_rs::oid;
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Version;
 
+use rustls::DistinguishedName;
 use rustls::pki_types::CertificateDer;
 
 use crate::certificate::parse;
 use crate::name::{canonical, java_name};
-use crate::store::der::Der;
+use crate::store::der::{BIT_STRING, Der};
 
 pub(crate) use judge::{Judge, check_host};
-pub(crate) use key::PublicKey;
+pub(crate) use key::{KeyKind, PublicKey};
 pub(crate) use revocation::Revocation;
 
+use algorithm::Algorithm;
 use key::BadSignature;
 
 /// The longest path of issuers.
@@ -86,7 +92,7 @@ pub enum Untrusted {
     UnknownAlgorithm {
         /// Whose it is.
         subject: String,
-        /// The algorithm's number.
+        /// The name or OID of the algorithm, or the kind of the issuer's key.
         algorithm: String,
     },
     /// Somebody issued it who may not.
@@ -199,6 +205,42 @@ impl Anchors {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The CA names for a certificate request, by which a client chooses its key.
+    pub(crate) fn names(&self) -> Vec<DistinguishedName> {
+        let mut names = BTreeSet::new();
+        for certificate in self.0.iter().filter_map(|anchor| parse(&anchor.certificate)) {
+            names.insert(certificate.subject().as_raw().to_vec());
+            // Java clients compare only issuers, so they would withhold a certificate that is trusted by itself.
+            if !certificate.is_ca() {
+                names.insert(certificate.issuer().as_raw().to_vec());
+            }
+        }
+        names.into_iter().map(DistinguishedName::from).collect()
+    }
+
+    /// One message for each trusted certificate whose key or signature algorithm is unsupported.
+    pub(crate) fn unsupported(&self) -> Vec<String> {
+        let describe = |anchor: &Anchor| {
+            let certificate = parse(&anchor.certificate)?;
+            let subject = java_name(certificate.subject());
+            if let Some(key) = anchor.key.unsupported() {
+                return Some(format!(
+                    "{subject} has {key}, whose signatures cannot be verified, so peers that rely on it are refused; use a \
+                     CA with RSA, P-256, P-384, P-521 or Ed25519"
+                ));
+            }
+            // Its own signature is never verified, but a CA usually signs all certificates alike.
+            let algorithm = Algorithm::of(&certificate.signature_algorithm).err()?;
+            check_anchor(anchor).is_ok().then(|| {
+                format!(
+                    "{subject} is signed with {algorithm}, which cannot be verified; certificates that it signs in the same \
+                     way are refused"
+                )
+            })
+        };
+        self.0.iter().filter_map(describe).collect()
     }
 
     /// The key that signed a certificate: that of one of the `others`, or of a trusted one.
@@ -323,10 +365,7 @@ impl<'a> Search<'a> {
             BadSignature::Wrong => {
                 Untrusted::WrongSignature { subject, issuer: java_name(certificate.issuer()) }
             }
-            BadSignature::Unknown => Untrusted::UnknownAlgorithm {
-                subject,
-                algorithm: certificate.signature_algorithm.oid().to_id_string(),
-            },
+            BadSignature::Unknown(algorithm) => Untrusted::UnknownAlgorithm { subject, algorithm },
         })
     }
 }
@@ -412,7 +451,7 @@ fn check_names(issuer: &X509Certificate<'_>, path: &[&X509Certificate<'_>]) -> R
 }
 
 /// Whether the holder of a certificate may use it for this.
-fn check_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), Untrusted> {
+pub(crate) fn check_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), Untrusted> {
     let name = match purpose {
         Purpose::Client => "clients",
         Purpose::Server => "servers",
@@ -454,7 +493,6 @@ fn allows(certificate: &X509Certificate<'_>, is_set: fn(&KeyUsage) -> bool) -> b
 
 /// Whether the Netscape certificate type, a predecessor of the extended key usage, permits a purpose.
 fn netscape_type_allows(certificate: &X509Certificate<'_>, purpose: Purpose) -> bool {
-    const BIT_STRING: u8 = 3;
     let bit = match purpose {
         Purpose::Client => 0x80,
         Purpose::Server => 0x40,

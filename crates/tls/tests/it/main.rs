@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "in tests, a panic is a failure with its place")]
 
+mod differential;
+mod keys;
 mod resumption;
 
 use std::fs;
@@ -132,7 +134,7 @@ fn clients_without_a_certificate() {
     let anonymous = || TlsOptions { key_store: StoreOptions::default(), ..client() };
     let host = "zk1.example.com";
     let refused = meet_with(server(), anonymous(), host).err().unwrap();
-    assert_eq!(refused, "the other side showed no certificate, and one is needed (clientAuth)");
+    assert!(refused.starts_with("the other side showed no certificate, and one is needed"), "{refused}");
     for client_auth in [ClientAuth::Want, ClientAuth::None] {
         let met = meet_with(TlsOptions { client_auth, ..server() }, anonymous(), host).unwrap();
         assert_eq!(met.client, None);
@@ -140,10 +142,12 @@ fn clients_without_a_certificate() {
     let met = meet_with(TlsOptions { client_auth: ClientAuth::None, ..server() }, client(), host).unwrap();
     assert_eq!(met.client, None, "nobody asked for it");
     // One that is shown has to be good even if none is needed.
-    let stranger = options("stores/sha1.pem", "certificates/ca.pem");
-    let refused =
-        meet_with(TlsOptions { client_auth: ClientAuth::Want, ..server() }, stranger, host).err().unwrap();
-    assert!(refused.contains("Small CA"), "{refused}");
+    let renewed = TlsOptions {
+        client_auth: ClientAuth::Want,
+        ..options("stores/plain.pem", "certificates/renewed-ca.pem")
+    };
+    let refused = meet_with(renewed, client(), host).err().unwrap();
+    assert!(refused.contains("whose key did not sign it"), "{refused}");
 }
 
 #[test]

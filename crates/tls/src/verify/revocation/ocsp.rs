@@ -15,12 +15,10 @@ use x509_parser::x509::AlgorithmIdentifier;
 use super::CLOCK_SKEW;
 use super::list::serial;
 use crate::error::StoreFault;
-use crate::store::der::{CONTEXT_0, Der, INTEGER, OCTET_STRING, SEQUENCE};
+use crate::store::der::{BIT_STRING, CONTEXT_0, CONTEXT_1, Der, INTEGER, OCTET_STRING, SEQUENCE, encode};
 use crate::verify::{PublicKey, check_itself};
 
-const BIT_STRING: u8 = 0x03;
 const ENUMERATED: u8 = 0x0a;
-const CONTEXT_1: u8 = 0xa1;
 /// The `AlgorithmIdentifier` of SHA-1, the hash by which every responder finds an issuer.
 const SHA1: &[u8] = b"\x30\x09\x06\x05\x2b\x0e\x03\x02\x1a\x05\x00";
 /// `id-pkix-ocsp-basic`, the only kind of answer there is.
@@ -98,11 +96,11 @@ impl Question {
     /// The `OCSPRequest`.
     pub(super) fn encode(&self) -> Vec<u8> {
         let hash =
-            |bytes| element(OCTET_STRING, digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref());
-        let id = [SHA1, &hash(&self.issuer_name), &hash(self.issuer.bits()), &element(INTEGER, &self.serial)]
+            |bytes| encode(OCTET_STRING, digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref());
+        let id = [SHA1, &hash(&self.issuer_name), &hash(self.issuer.bits()), &encode(INTEGER, &self.serial)]
             .concat();
         // CertID, Request, requestList, TBSRequest, OCSPRequest: each holds nothing but the one before.
-        (0..5).fold(id, |inner, _| element(SEQUENCE, &inner))
+        (0..5).fold(id, |inner, _| encode(SEQUENCE, &inner))
     }
 
     /// Reads an `OCSPResponse` to this question.
@@ -226,15 +224,6 @@ fn next<'a, T: FromDer<'a, E>, E>(der: &mut Der<'a>) -> Result<T, BadAnswer> {
     Ok(value)
 }
 
-fn element(tag: u8, content: &[u8]) -> Vec<u8> {
-    let len = content.len().to_be_bytes();
-    let len = &len[content.len().leading_zeros() as usize / 8..];
-    match content.len() {
-        short @ ..0x80 => [&[tag, short as u8], content].concat(),
-        _ => [&[tag, 0x80 | len.len() as u8], len, content].concat(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -258,7 +247,7 @@ mod tests {
     #[test]
     fn the_question_is_that_of_openssl() {
         assert_eq!(question().encode(), made("question"));
-        assert_eq!(element(INTEGER, &[7; 300])[..5], [INTEGER, 0x82, 1, 44, 7]);
+        assert_eq!(encode(INTEGER, &[7; 300])[..5], [INTEGER, 0x82, 1, 44, 7]);
     }
 
     #[test]

@@ -60,7 +60,7 @@ fn both_servers_refuse_the_same_certificates_and_ours_says_why() {
         ("unanswered", "/nobody: http status: 503"),
         ("bare", "it names no responder"),
         ("expired", "CN=expired expired on 2020-01-01"),
-        ("stranger", "CN=stranger is self-signed"),
+        ("stranger", "none from a CA in our trust store"),
         ("for-servers", "CN=for-servers is not meant for clients"),
     ] {
         assert!(theirs.knock(ca.client(name)).is_err(), "the genuine server lets {name} in");

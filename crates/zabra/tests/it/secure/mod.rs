@@ -165,7 +165,7 @@ fn meets_clients(port: u16) {
         (
             TlsOptions { key_store: store("stores/sha1.pem"), ..known.clone() },
             &server,
-            "the other side refused: it does not trust our certificate",
+            "none from a CA in its trust store",
         ),
     ] {
         let error = refused(options, server);

@@ -1,0 +1,182 @@
+//! The keys of a key store, and the choice of one for a handshake. Mirrors Java's PKIX key manager, which ZooKeeper uses.
+
+mod private;
+pub(crate) mod secp521r1;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use rustls::client::ResolvesClientCert;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{SignatureScheme, SupportedCipherSuite};
+use x509_parser::prelude::FromDer as _;
+use x509_parser::x509::X509Name;
+
+use crate::certificate::{CertificateSummary, Holder, chain_of, parse};
+use crate::error::{StoreFault, TlsError};
+use crate::name::{canonical, is_of_host, java_name};
+use crate::options::TlsOptions;
+use crate::store::{KeyEntry, Role, open};
+use crate::verify::{PublicKey, Purpose, Untrusted, check_usage};
+
+/// A usable key with its certificate chain.
+#[derive(Debug)]
+pub(crate) struct Key {
+    pub(crate) certified: Arc<CertifiedKey>,
+    pub(crate) summary: CertificateSummary,
+    /// Whether the certificate's extensions allow a server to use it.
+    pub(crate) for_servers: Result<(), Untrusted>,
+    for_clients: bool,
+    /// The canonical subjects and issuers of the chain.
+    names: Vec<Vec<String>>,
+}
+
+/// The usable keys of a store. The first is a server's default.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Keys(Arc<[Key]>);
+
+impl Keys {
+    /// Reads the key store. Keys that cannot be used are skipped with a notice, as long as one remains.
+    pub(crate) fn load(options: &TlsOptions, notices: &mut Vec<String>) -> Result<Self, TlsError> {
+        let Some(store) = open(options.prefix, Role::Key, &options.key_store)? else {
+            return Ok(Self::default());
+        };
+        let location = options.key_store.location.clone().unwrap_or_default();
+        let error = |fault| TlsError::store(format!("{}keyStore.location", options.prefix), &location, fault);
+        let (mut keys, mut skipped) = (Vec::new(), store.unreadable_keys);
+        for entry in store.keys {
+            match Key::new(entry) {
+                Ok(key) => keys.push(key),
+                Err(fault) => skipped.push(fault),
+            }
+        }
+        if keys.is_empty() {
+            let hint =
+                if store.trusted.is_empty() { "" } else { ", only certificates: is it the trust store?" };
+            return Err(error(skipped.into_iter().next().unwrap_or(StoreFault::NoKey(hint))));
+        }
+        notices.extend(skipped.into_iter().map(|fault| format!("{} (this key is skipped)", error(fault))));
+        let now = SystemTime::now();
+        keys.sort_by_key(|key| Reverse((key.rank(Purpose::Server, now), key.summary.not_after)));
+        Ok(Self(keys.into()))
+    }
+
+    pub(crate) fn all(&self) -> &[Key] {
+        &self.0
+    }
+
+    /// The key for a peer that has no preferences.
+    pub(crate) fn default_for(&self, purpose: Purpose) -> Option<&Key> {
+        best(self.0.iter(), purpose, |_| ())
+    }
+
+    /// Whether a server with these keys can negotiate a cipher suite.
+    pub(crate) fn can_serve(&self, suite: SupportedCipherSuite) -> bool {
+        self.0.iter().any(|key| suite.usable_for_signature_algorithm(key.certified.key.algorithm()))
+    }
+
+    fn signing_with(&self, schemes: &[SignatureScheme]) -> impl Iterator<Item = &Key> {
+        self.0.iter().filter(move |key| key.certified.key.choose_scheme(schemes).is_some())
+    }
+}
+
+/// Chooses by purpose, then by validity, then by `preference`, and then the key that expires last.
+fn best<'a, P: Ord>(
+    keys: impl Iterator<Item = &'a Key>,
+    purpose: Purpose,
+    preference: impl Fn(&Key) -> P,
+) -> Option<&'a Key> {
+    let now = SystemTime::now();
+    keys.min_by_key(|key| Reverse((key.rank(purpose, now), preference(key), key.summary.not_after)))
+}
+
+impl Key {
+    fn new(KeyEntry { alias, key, own, certificates }: KeyEntry) -> Result<Self, StoreFault> {
+        let subject = |certificate| parse(certificate).map(|parsed| java_name(parsed.subject()));
+        let named = own.as_ref().or(certificates.first()).and_then(subject);
+        let named = named.ok_or(StoreFault::NoCertificate("certificate for its private key"))?;
+        let key = private::load(&key).map_err(|kind| {
+            let of = if own.is_some() { format!(" of {named}") } else { String::new() };
+            StoreFault::Unsupported(format!(
+                "the private key {alias}{of} is {kind}; use RSA with 2048 to 4096 bits, EC on P-256, P-384 or P-521, or \
+                 Ed25519"
+            ))
+        })?;
+        let public = key.public_key().and_then(|info| PublicKey::of_der(&info));
+        let chain = public.map(|public| chain_of(&public, own.as_ref(), &certificates)).unwrap_or_default();
+        let parsed: Vec<_> = chain.iter().filter_map(parse).collect();
+        let summary = chain.first().and_then(|leaf| CertificateSummary::of(Holder::Own, &alias, leaf));
+        let (Some(leaf), Some(summary)) = (parsed.first(), summary) else {
+            return Err(StoreFault::Mismatch { alias, subject: named });
+        };
+        Ok(Self {
+            summary,
+            for_servers: check_usage(leaf, Purpose::Server),
+            for_clients: check_usage(leaf, Purpose::Client).is_ok(),
+            names: parsed.iter().flat_map(|one| [one.subject(), one.issuer()]).map(canonical).collect(),
+            certified: Arc::new(CertifiedKey::new(chain.clone(), key)),
+        })
+    }
+
+    fn rank(&self, purpose: Purpose, now: SystemTime) -> (bool, bool) {
+        let fits = match purpose {
+            Purpose::Server => self.for_servers.is_ok(),
+            Purpose::Client => self.for_clients,
+        };
+        (fits, (self.summary.not_before..=self.summary.not_after).contains(&now))
+    }
+
+    /// Whether the chain leads to one of the CAs that the peer named, or the peer named none.
+    fn is_accepted_by(&self, authorities: &[Vec<String>]) -> bool {
+        authorities.is_empty() || self.names.iter().any(|name| authorities.contains(name))
+    }
+}
+
+fn canonical_names<'a>(encoded: impl IntoIterator<Item = &'a [u8]>) -> Vec<Vec<String>> {
+    encoded
+        .into_iter()
+        .filter_map(|der| X509Name::from_der(der).ok())
+        .map(|(_, name)| canonical(&name))
+        .collect()
+}
+
+impl ResolvesServerCert for Keys {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let authorities = hello.certificate_authorities().unwrap_or_default();
+        let authorities = canonical_names(authorities.iter().map(AsRef::as_ref));
+        let is_for_host = |key: &Key| {
+            // With one key there is nothing to choose, so its certificate is not parsed.
+            let host = hello.server_name().filter(|_| self.0.len() > 1);
+            host.is_some_and(|host| {
+                key.certified.cert.first().and_then(parse).is_some_and(|own| is_of_host(&own, host))
+            })
+        };
+        let preference = |key: &Key| (key.is_accepted_by(&authorities), is_for_host(key));
+        let key = best(self.signing_with(hello.signature_schemes()), Purpose::Server, preference)?;
+        Some(Arc::clone(&key.certified))
+    }
+}
+
+impl ResolvesClientCert for Keys {
+    fn resolve(&self, authorities: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let authorities = canonical_names(authorities.iter().copied());
+        // A server that only wants a certificate admits a client without one, but not a client with an untrusted one.
+        let accepted = self.signing_with(schemes).filter(|key| key.is_accepted_by(&authorities));
+        let key = best(accepted, Purpose::Client, |_| ());
+        if let (None, Some(Key { summary, .. })) = (key, self.default_for(Purpose::Client)) {
+            tracing::warn!(
+                "connecting without a certificate: the server does not accept {}, issued by {}; check that its trust store \
+                 has this CA",
+                summary.subject,
+                summary.issuer
+            );
+        }
+        key.map(|key| Arc::clone(&key.certified))
+    }
+
+    fn has_certs(&self) -> bool {
+        !self.0.is_empty()
+    }
+}

@@ -1,0 +1,195 @@
+//! Key types, signature algorithms and stores with several keys. `fixtures/keys/make` generates the files.
+
+use zabra_tls::Secret;
+use zabra_tls::rustls::pki_types::CertificateDer;
+use zabra_tls::rustls::pki_types::pem::PemObject as _;
+
+use super::*;
+
+const PROTOCOLS: [&str; 2] = ["TLSv1.3", "TLSv1.2"];
+
+fn side(keys: &str) -> TlsOptions {
+    let mut options = options(&format!("keys/{keys}"), "keys/trusted.pem");
+    options.key_store.password = (!keys.contains("no-password")).then(|| Secret::new("secret".to_owned()));
+    TlsOptions { hostname_verification: false, ..options }
+}
+
+/// The subject of the client's certificate, which must be the same with both TLS versions.
+#[track_caller]
+fn client_seen(server: TlsOptions, client: &TlsOptions) -> Option<String> {
+    let server = TlsContext::load(server).unwrap();
+    let [new, old] = PROTOCOLS.map(|protocol| {
+        let options = TlsOptions { protocol: Some(protocol.to_owned()), ..client.clone() };
+        let met = meet(&server, &TlsContext::load(options).unwrap(), "localhost");
+        met.unwrap_or_else(|error| panic!("{protocol}: {error}")).client.map(|peer| peer.subject())
+    });
+    assert_eq!(new, old);
+    new
+}
+
+#[test]
+fn ec_keys_from_keytool_are_used() {
+    for (file, subject) in
+        [("keytool-p256.jks", "CN=p256"), ("keytool-p384.p12", "CN=p384"), ("keytool-p521.jks", "CN=p521")]
+    {
+        assert_eq!(client_seen(side(file), &side(file)).unwrap(), subject);
+    }
+}
+
+const SIGNED: [&str; 6] =
+    ["by-p256-sha1", "by-p384-sha512", "by-p521-sha256", "by-rsa-pss", "by-rsa-sha224", "by-rsa1024-sha384"];
+
+#[test]
+fn signatures_that_ring_lacks_are_verified() {
+    for name in SIGNED {
+        let subject = client_seen(side("good.pem"), &side(&format!("{name}.pem")));
+        assert_eq!(subject.unwrap(), format!("CN={name}"));
+    }
+}
+
+#[test]
+fn a_changed_certificate_fails_with_every_algorithm() {
+    let server = TlsContext::load(side("good.pem")).unwrap();
+    for name in SIGNED {
+        let mut der = CertificateDer::from_pem_file(fixture(&format!("keys/{name}.pem"))).unwrap().to_vec();
+        let at = der.windows(name.len()).position(|window| window == name.as_bytes()).unwrap();
+        der[at] = b'm';
+        let refused = server.check_client(&Peer::of(Some(&[der.into()])).unwrap()).unwrap_err().to_string();
+        assert!(refused.contains("whose key did not sign it"), "{name}: {refused}");
+    }
+}
+
+#[test]
+fn a_ca_that_cannot_be_verified_is_named() {
+    let server = TlsOptions { trust_store: store("keys/ca-ed448.pem"), ..side("good.pem") };
+    let notices = TlsContext::load(server.clone()).unwrap().server_notices().join("\n");
+    assert!(notices.contains("CN=ca-ed448 has an Ed448 key"), "{notices}");
+    let refused = meet_with(server, side("by-ed448.pem"), "localhost").err().unwrap();
+    assert!(refused.contains("is signed with Ed448"), "{refused}");
+    assert_eq!(TlsContext::load(side("good.pem")).unwrap().server_notices()[..], [""; 0]);
+}
+
+#[test]
+fn settings_that_refuse_clients_are_named() {
+    let suites = [RSA_SUITE, "TLS_AES_128_GCM_SHA256"].map(str::to_owned).to_vec();
+    for (options, expected) in [
+        (
+            TlsOptions { trust_store: StoreOptions::default(), ..server() },
+            "ssl.trustStore.location: is missing",
+        ),
+        (
+            client(),
+            "ssl.keyStore.location: clients will refuse this server: the certificate CN=client is not meant",
+        ),
+        (
+            TlsOptions { cipher_suites: suites, ..server() },
+            "ssl.ciphersuites: no TLSv1.2 suite in this list fits the EC key",
+        ),
+    ] {
+        let context = TlsContext::load(options).unwrap();
+        context.server_config().unwrap();
+        let notices = context.server_notices();
+        assert!(matches!(&notices[..], [notice] if notice.starts_with(expected)), "{notices:?}");
+    }
+}
+
+#[test]
+fn a_trust_store_with_too_many_names_for_a_handshake_still_works() {
+    use base64::Engine as _;
+
+    let template = CertificateDer::from_pem_file(fixture("certificates/name-long.pem")).unwrap();
+    let at = template.windows(8).rposition(|window| window == b"xxxxxxxx").unwrap();
+    let mut trusted = fs::read_to_string(fixture("certificates/ca.pem")).unwrap();
+    for number in 0..320 {
+        let mut der = template.to_vec();
+        der[at..at + 8].copy_from_slice(format!("{number:08}").as_bytes());
+        let base64 = base64::engine::general_purpose::STANDARD.encode(der);
+        trusted += &format!("-----BEGIN CERTIFICATE-----\n{base64}\n-----END CERTIFICATE-----\n");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let location = dir.path().join("trusted.pem");
+    fs::write(&location, trusted).unwrap();
+    let trust_store = StoreOptions { location: Some(location), ..StoreOptions::default() };
+    let server = TlsContext::load(TlsOptions { trust_store, ..server() }).unwrap();
+    assert!(server.server_notices()[0].contains("too many CAs"));
+    assert!(meet(&server, &TlsContext::load(client()).unwrap(), "127.0.0.1").unwrap().client.is_some());
+}
+
+#[test]
+fn keys_are_chosen_by_purpose() {
+    let member = side("two-purposes.jks");
+    assert_eq!(client_seen(member.clone(), &member).unwrap(), "CN=for-clients");
+    let quorum =
+        TlsOptions { key_store: member.key_store, trust_store: member.trust_store, ..TlsOptions::quorum() };
+    let quorum = TlsContext::load(quorum).unwrap();
+    assert_eq!(quorum.concerns(), [""; 0]);
+    assert_eq!(quorum.certificates()[0].subject, "CN=for-servers");
+}
+
+#[test]
+fn keys_are_chosen_by_the_cas_that_the_server_names() {
+    assert_eq!(client_seen(side("good.pem"), &side("two-issuers.jks")).unwrap(), "CN=good");
+    let optional = TlsOptions { client_auth: ClientAuth::Want, ..side("good.pem") };
+    assert_eq!(client_seen(optional, &side("foreign.pem")), None);
+    // The trust store has the client's own certificate instead of its CA.
+    let pinned = TlsOptions { trust_store: store("keys/foreign.pem"), ..side("good.pem") };
+    assert_eq!(client_seen(pinned, &side("two-issuers.jks")).unwrap(), "CN=foreign");
+}
+
+#[test]
+fn stores_from_bouncy_castle_are_read() {
+    for file in ["bouncy.p12", "bouncy-aes.p12", "bouncy-no-password.p12"] {
+        assert_eq!(client_seen(side("good.pem"), &side(file)).unwrap(), "CN=long", "{file}");
+    }
+}
+
+#[test]
+fn unusable_keys_are_skipped_with_a_notice() {
+    for (file, cause) in [
+        ("dsa-and-good.p12", "old of CN=old is a DSA key"),
+        ("two-passwords.jks", "password is wrong for the key old"),
+    ] {
+        let context = TlsContext::load(side(file)).unwrap();
+        let [notice] = context.notices() else { panic!("{:?}", context.notices()) };
+        assert!(notice.contains(cause) && notice.contains(file), "{notice}");
+        assert_eq!(meet(&context, &context, "localhost").unwrap().client.unwrap().subject(), "CN=good");
+    }
+    let refused = TlsContext::load(side("dsa.jks")).unwrap_err().to_string();
+    assert!(refused.contains("old of CN=old is a DSA key"), "{refused}");
+}
+
+const RSA_SUITE: &str = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
+
+#[test]
+fn cipher_suites_that_fit_no_key_are_refused() {
+    for protocol in [Some("TLSv1.2".to_owned()), None] {
+        let options = TlsOptions { protocol, cipher_suites: vec![RSA_SUITE.to_owned()], ..client() };
+        let context = TlsContext::load(options).unwrap();
+        let refused = context.server_config().unwrap_err().to_string();
+        assert!(
+            refused.starts_with("ssl.ciphersuites: ") && refused.contains("ssl.keyStore.location"),
+            "{refused}"
+        );
+        // The suite restricts only the server's key.
+        let server = TlsContext::load(self::options("stores/rsa.pem", "certificates/ca.pem")).unwrap();
+        meet(&server, &context, "localhost").unwrap();
+    }
+}
+
+#[test]
+fn a_changed_key_store_that_cannot_serve_is_not_used() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("key.pem");
+    fs::copy(fixture("stores/rsa.pem"), &path).unwrap();
+    let key_store = StoreOptions { location: Some(path.clone()), ..StoreOptions::default() };
+    let options = TlsOptions { key_store, cipher_suites: vec![RSA_SUITE.to_owned()], ..server() };
+    let (serving, dialing) = (TlsContext::load(options.clone()).unwrap(), TlsContext::load(options).unwrap());
+    serving.server_config().unwrap();
+    fs::copy(fixture("stores/client.pem"), &path).unwrap();
+    // `dialing` was loaded last, so `serving` is due to look at the file as well once this loop ends.
+    while dialing.certificates()[0].subject != "CN=client" {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(serving.certificates()[0].subject, "CN=rsa");
+    meet(&serving, &dialing, "localhost").unwrap();
+}
