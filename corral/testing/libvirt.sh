@@ -39,8 +39,9 @@ spawn_libvirt() {
     # libvirt migrates only between hosts with different names and UUIDs.
     printf '%s\n' 'auth_unix_rw = "none"' 'unix_sock_group = "nogroup"' 'unix_sock_rw_perms = "0770"' \
         "host_uuid = \"00000000-0000-4000-8000-$(md5sum <<<"$name" | cut -c1-12)\"" >"$directory/etc/libvirtd.conf"
-    # Control groups and AppArmor profiles would be created outside the test's namespaces.
-    printf '%s\n' 'security_driver = "none"' 'cgroup_controllers = []' >"$directory/etc/qemu.conf"
+    # Control groups and AppArmor profiles would be created outside the test's namespaces, and libvirt cannot move the mount
+    # on /dev/kvm below into a namespace of its own.
+    printf '%s\n' 'security_driver = "none"' 'cgroup_controllers = []' 'namespaces = []' >"$directory/etc/qemu.conf"
     ip netns exec "$namespace" unshare -m -u bash -e -s "$directory" "$name" >"$directory/libvirtd.out" 2>&1 <<'SCRIPT' &
 hostname "$2.invalid"
 for pair in etc:/etc lib:/var/lib run:/run log:/var/log cache:/var/cache; do
