@@ -54,6 +54,7 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
         notes: Notes {
             group: parameters.text("group")?.map(Into::into),
             tags: tags.unwrap_or_default(),
+            settings: [("userid".into(), json!(request.caller.user))].into(),
             ..Notes::default()
         },
     };
@@ -112,8 +113,13 @@ fn choose(request: &Request<'_>) -> Result<Chosen, ApiError> {
 
 /// The tags that the host of a VM must have: those of its offering, and the `templatetag` of its template.
 pub(super) fn host_tags(world: &World, offering: &Offering, template: TemplateId) -> BTreeSet<String> {
+    &offering.labels | &template_tags(world, template)
+}
+
+/// The host tags that a template demands with its `templatetag`.
+pub(super) fn template_tags(world: &World, template: TemplateId) -> BTreeSet<String> {
     let tag = world.templates.get(&template).and_then(|template| template.notes.settings.get("templatetag"));
-    &offering.labels | &super::host::labels(tag.and_then(Value::as_str))
+    super::host::labels(tag.and_then(Value::as_str))
 }
 
 /// The requested size of the root disk, from `rootdisksize` or the detail of that name. Other details are refused.

@@ -24,7 +24,6 @@ const WITH_OWNER: &[&str] = &[
 
 const LIMITS: &[Limit] = &[
     Limit { commands: WITH_OWNER, parameters: &["projectid"] },
-    Limit { commands: &["listVirtualMachines", "listVirtualMachinesMetrics"], parameters: &["userid"] },
     Limit {
         commands: &["deployVirtualMachine"],
         parameters: &[

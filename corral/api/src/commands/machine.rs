@@ -122,6 +122,14 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
         return Err(ApiError::parameter("the machine's template was removed; name another by templateid"));
     }
     let disk_mib = deploy::disk_mib(request, template, asked_gib, vm.size.disk_mib)?;
+    if template != vm.template
+        && let Some(tag) = deploy::template_tags(request.world, template).difference(&vm.labels).next()
+    {
+        return Err(ApiError::parameter(format_args!(
+            "the template needs a host with the tag {tag}, which {} does not ask for; deploy a new VM instead",
+            vm.name
+        )));
+    }
     let place = request.world.vms.get(&id).and_then(|entry| entry.place.as_ref());
     let epoch = place.map(|place| place.epoch).unwrap_or_default();
     job(request, Wish::Restore(Restore { template, disk_mib, epoch, start: false }))

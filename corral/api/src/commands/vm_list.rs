@@ -21,6 +21,7 @@ pub(super) const FILTERS: &[Parameter] = &[
     text("state"),
     id("hostid"),
     id("storageid"),
+    id("userid"),
     id("zoneid"),
     id("templateid"),
     id("serviceofferingid"),
@@ -113,6 +114,8 @@ struct Filter<'a> {
     offering: Option<OfferingId>,
     group: Option<GroupId>,
     key: Option<&'a str>,
+    /// The user who deployed the VM.
+    user: Option<&'a str>,
     tags: Vec<(String, String)>,
     restart: Option<bool>,
     network: Option<&'a str>,
@@ -136,6 +139,7 @@ impl<'a> Filter<'a> {
             offering: parameters.id("serviceofferingid")?,
             group: parameters.id("affinitygroupid")?,
             key: parameters.text("keypair")?,
+            user: parameters.text("userid")?,
             tags: parameters.pairs("tags")?.into_iter().collect(),
         })
     }
@@ -165,6 +169,7 @@ impl<'a> Filter<'a> {
             && self.offering.is_none_or(|offering| offering == vm.offering)
             && self.group.is_none_or(|group| vm.groups.contains(&group))
             && self.key.is_none_or(|key| vm.seed.keys.iter().any(|known| known.name == key))
+            && self.user.is_none_or(|user| vm.notes.settings.get("userid").is_some_and(|known| known == user))
             && self.tags.iter().all(|(key, value)| vm.notes.tags.get(key) == Some(value))
     }
 }

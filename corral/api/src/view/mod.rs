@@ -183,7 +183,11 @@ pub(crate) fn respond<T: Serialize>(answer: Result<T, ApiError>) -> Response {
         Err(ApiError { code, text }) => (code, serde_json::to_vec(&Failure { error: text, code: None })),
     };
     match body {
-        Ok(body) => json(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST), body.into()),
+        // Boxed, so that there is no spare capacity, which the server's memory budget would not count.
+        Ok(body) => json(
+            StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
+            body.into_boxed_slice().into(),
+        ),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }

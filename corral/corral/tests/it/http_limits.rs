@@ -131,7 +131,9 @@ fn cap_memory(cloud: &Cloud, more_mib: u64) {
 fn floods_of_requests_fit_under_a_memory_cap() {
     let data = tempfile::tempdir().unwrap();
     // Each thread that builds a response needs memory for it, so the cap depends on their number.
-    let cloud = Cloud::start_with(data.path(), |up| up.arg("--pretend").env("TOKIO_WORKER_THREADS", "2"));
+    let cloud = Cloud::start_with(data.path(), |up| {
+        up.arg("--pretend").env("TOKIO_WORKER_THREADS", "2").env("CORRAL_LOG", "error")
+    });
     let admin = User::admin(&cloud);
     let user_data = STANDARD.encode([0; 32 * KIB]);
     for _ in 0..200 {

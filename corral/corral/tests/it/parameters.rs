@@ -225,6 +225,7 @@ fn filters_keep_the_rows_that_match() {
             1,
         ),
         ("listAsyncJobs", &[("keyword", "deploy")], 1),
+        ("listVirtualMachines", &[("userid", text(&vm["userid"]))], 1),
     ] {
         assert_eq!(admin.ok(command, filters)["count"], count, "{command} {filters:?}");
     }
@@ -324,6 +325,9 @@ fn settings_of_a_vm_take_effect() {
     assert_eq!((text(&vm["boottype"]), text(&vm["tags"][0]["value"])), ("Bios", "debian"));
     assert_eq!(admin.ok("listVolumes", &[])["volume"][0]["size"], 3_u64 << 30);
 
+    let untagged = admin.deploy(&[("startvm", "false")]);
+    let restore = [("virtualmachineid", text(&untagged["id"])), ("templateid", template)];
+    assert!(admin.call("restoreVirtualMachine", &restore).unwrap_err().1.contains("the tag ssd"));
     cloud.refuses(&["start", "web"]);
     let hosts = admin.ok("listHosts", &[]);
     let host = ("id", text(&hosts["host"][0]["id"]));
