@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::str::FromStr;
 use std::time::Duration;
 
-use corral_model::{ImageFormat, Restoration, Seed, TemplateId, VmId};
+use corral_model::{Restoration, Seed, TemplateId, VmId};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -36,13 +36,6 @@ pub struct Disks {
     disks: &'static str,
     /// Whether anything reads them. Pretended guests have empty files.
     is_real: bool,
-}
-
-/// What an image holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ImageSize {
-    pub(crate) disk_mib: u64,
-    pub(crate) file_bytes: u64,
 }
 
 impl Disks {
@@ -207,58 +200,11 @@ impl Disks {
             next.as_ref(),
         ];
         while_it_grows(&next, SILENCE, qemu_img(&words)).await?;
-        std::fs::rename(&next, &image).map_err(Error::file("making", image))
-    }
-
-    /// Takes over a file as the image of a template.
-    pub(crate) async fn take_image(
-        &self,
-        template: TemplateId,
-        file: &Path,
-        format: ImageFormat,
-    ) -> Result<ImageSize, Error> {
-        let image = self.image(template);
-        if file.is_dir() {
-            return Err(Error::Image(format!("{} is a directory", file.display())));
-        }
-        let file_bytes = std::fs::metadata(file).map_err(Error::file("reading", file))?.len();
-        if !self.is_real {
-            return Ok(ImageSize { disk_mib: 1024, file_bytes });
-        }
-        if file_bytes == 0 {
-            return Err(Error::Image(format!("{} is empty", file.display())));
-        }
-        let format = match format {
-            ImageFormat::Qcow2 => "qcow2",
-            ImageFormat::Raw => "raw",
+        // Without the sync, a power failure could leave an incomplete image under the final name.
+        let settled = async {
+            tokio::fs::File::open(&next).await?.sync_all().await.and_then(|()| std::fs::rename(&next, &image))
         };
-        let words: [&OsStr; 5] =
-            ["info".as_ref(), "--output=json".as_ref(), "-f".as_ref(), format.as_ref(), file.as_ref()];
-        let about: serde_json::Value = serde_json::from_slice(&qemu_img(&words).await?)
-            .map_err(|error| Error::Program { program: "qemu-img info", reason: error.to_string() })?;
-        // An image that names other files would show whoever boots it what they hold.
-        let names_others = about.get("backing-filename").is_some()
-            || about["format-specific"]["data"].get("data-file").is_some();
-        if names_others {
-            return Err(Error::Image(
-                "it is no whole image: it refers to another file. Convert it with qemu-img".into(),
-            ));
-        }
-        let bytes = about["virtual-size"].as_u64().filter(|bytes| *bytes > 0);
-        let bytes = bytes.ok_or_else(|| Error::Image("it holds no disk".into()))?;
-        let next = image.with_extension("next");
-        let words: [&OsStr; 7] = [
-            "convert".as_ref(),
-            "-f".as_ref(),
-            format.as_ref(),
-            "-O".as_ref(),
-            "qcow2".as_ref(),
-            file.as_ref(),
-            next.as_ref(),
-        ];
-        qemu_img(&words).await?;
-        std::fs::rename(&next, &image).map_err(Error::file("making", image))?;
-        Ok(ImageSize { disk_mib: bytes.div_ceil(1024 * 1024), file_bytes })
+        settled.await.map_err(Error::file("making", &image))
     }
 
     /// The images that are here.
@@ -283,7 +229,11 @@ impl Disks {
         for file in entries.flatten().map(|entry| entry.path()) {
             let template = file.file_stem().and_then(OsStr::to_str).and_then(|name| name.parse().ok());
             if template.is_some_and(|template| !templates.contains(&template)) && !self.is_used(&file)? {
-                std::fs::remove_file(&file).map_err(Error::file("removing", file))?;
+                // A cancelled import removes its temporary files at the same time.
+                match std::fs::remove_file(&file) {
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                    removed => removed.map_err(Error::file("removing", file))?,
+                }
             }
         }
         Ok(())
@@ -362,6 +312,7 @@ async fn qemu_img(words: &[&OsStr]) -> Result<Vec<u8>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::import::Import;
 
     #[tokio::test]
     async fn a_copy_may_be_slow_but_not_silent() {
@@ -386,14 +337,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (disks, raw) = (Disks::open(directory.path(), true).unwrap(), directory.path().join("raw"));
         let (vm, [old, new]) = (VmId::from_bytes([1; 16]), [2, 3].map(|id| TemplateId::from_bytes([id; 16])));
-        std::fs::write(&raw, "").unwrap();
-        assert!(
-            disks.take_image(old, &raw, ImageFormat::Raw).await.is_err(),
-            "a failed download is no image"
-        );
-        std::fs::write(&raw, [7; 512]).unwrap();
+        std::fs::write(&raw, [0; 512]).unwrap();
         for template in [old, new] {
-            disks.take_image(template, &raw, ImageFormat::Raw).await.expect("this test needs qemu-img");
+            Import { image: disks.image(template), is_admin: true }.run(&raw).await.unwrap();
         }
         disks.make(vm, old, 1).await.unwrap();
         let order =
