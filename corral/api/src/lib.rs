@@ -24,6 +24,8 @@ mod signature;
 mod user_data;
 mod view;
 
+#[doc(hidden)]
+pub use commands::fuzz_commands;
 pub use public_key::{KeyError, PublicKey, fingerprint};
 pub use server::{Api, BODY_MAX, STALE, refusal};
 pub use signature::sign;

@@ -5,6 +5,7 @@ mod catalog;
 mod deploy;
 mod domain;
 mod event;
+mod fuzz;
 mod group;
 mod host;
 mod job;
@@ -29,6 +30,7 @@ use std::pin::Pin;
 use corral_model::Role;
 use serde_json::{Value, json};
 
+pub use self::fuzz::fuzz_commands;
 use crate::caller::Caller;
 use crate::change::Change;
 use crate::error::ApiError;

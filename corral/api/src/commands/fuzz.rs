@@ -1,0 +1,121 @@
+//! The entry point of the fuzz target: commands with arbitrary parameters, on a small cloud in memory.
+
+use std::sync::LazyLock;
+
+use corral_model::{Role, Transaction, World, Write, path};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{Action, Command, available, limits};
+use crate::answer::{Form, respond};
+use crate::caller::Caller;
+use crate::parameters::Parameters;
+use crate::request::Request;
+
+/// The id of every record that the cloud starts with.
+const ID: Uuid = Uuid::from_bytes([1; 16]);
+
+static CLOUD: LazyLock<World> = LazyLock::new(|| {
+    let root = corral_model::DomainId::ROOT;
+    let size = json!({ "cpus": 1, "mhz": 500, "memory_mib": 512, "disk_mib": 0 });
+    let ready = json!({ "ready": { "disk_mib": 1024, "file_bytes": 1 } });
+    let records = [
+        (path::CLOUD.into(), json!({ "layout": 1, "zone": ID.to_string() })),
+        (path::zone(ID.into()), json!({ "network": "10.77.0.0" })),
+        (path::domain(root), json!({})),
+        (path::account(ID.into()), json!({ "domain": root, "role": Role::Admin, "standing": "enabled" })),
+        (
+            path::user(ID.into()),
+            json!({ "first_name": "a", "last_name": "b", "email": "", "standing": "enabled" }),
+        ),
+        (path::offering(ID.into()), json!({ "size": size, "restart": true })),
+        (
+            path::template(ID.into()),
+            json!({ "display_text": "a", "url": "", "format": "raw", "state": ready }),
+        ),
+    ];
+    let mut world = World::default();
+    for (path, mut record) in records {
+        (record["name"], record["account"], record["created_ms"]) =
+            ("a".into(), ID.to_string().into(), 0.into());
+        world.learn(&path, Some((record.to_string().as_bytes(), 0))).expect("the record is valid");
+    }
+    for name in ["deployVirtualMachine", "createAffinityGroup"] {
+        let command = available(caller(Role::Admin)).find(|command| command.name == name);
+        run(&mut world, Role::Admin, command.expect("the command exists"), &mut std::iter::empty());
+    }
+    assert!(!world.vms.is_empty(), "the cloud has no VM to run commands on");
+    world
+});
+
+/// Runs up to four commands, one for each line. Must not panic.
+///
+/// A line's first byte selects the role and its second one the command. The rest is split at zero bytes into the values of the
+/// command's parameters, and then further parameters in URL encoding. `@` and a byte stand for the id of a record.
+pub fn fuzz_commands(bytes: &[u8]) {
+    let mut world = CLOUD.clone();
+    for line in bytes.split(|byte| *byte == b'\n').take(4) {
+        let [role, number, values @ ..] = line else { continue };
+        let role = [Role::Admin, Role::DomainAdmin, Role::User][usize::from(*role) % 3];
+        if let Some(command) = available(caller(role)).nth(usize::from(*number)) {
+            run(&mut world, role, command, &mut values.split(|byte| *byte == 0));
+        }
+    }
+}
+
+fn caller(role: Role) -> Caller {
+    Caller { user: ID.into(), account: ID.into(), domain: corral_model::DomainId::ROOT, role }
+}
+
+fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterator<Item = &[u8]>) {
+    let mut ids = vec![ID.to_string(), corral_model::DomainId::ROOT.to_string()];
+    ids.extend(world.vms.keys().map(ToString::to_string).chain(world.jobs.keys().map(ToString::to_string)));
+    let mut pairs = Vec::new();
+    for parameter in command.all_parameters() {
+        let value = match values.next().unwrap_or_default() {
+            [b'@', number] => ids[usize::from(*number) % ids.len()].clone(),
+            [] if parameter.is_required => ID.to_string(),
+            [] => continue,
+            value => String::from_utf8_lossy(value).into_owned(),
+        };
+        pairs.push((parameter.name.to_owned(), value));
+    }
+    pairs.extend(values.flat_map(|form| form_urlencoded::parse(form).into_owned()));
+    // Hashing a password is slow on purpose.
+    pairs.retain(|(name, _)| !name.to_lowercase().contains("password"));
+    let parameters = Parameters::new(&pairs);
+    let request = Request { host: None, world, caller: caller(role), parameters: &parameters };
+    let mut transaction = Transaction::default();
+    let answer = limits::check(command.name, &parameters).and_then(|()| match command.action {
+        Action::Look(look) => look(&request),
+        Action::Change(plan) => plan(&request).map(|change| {
+            transaction = change.transaction;
+            change.answer
+        }),
+        Action::Wait(_) | Action::Nothing => Ok(json!({})),
+    });
+    respond(Form::Xml, command.name, answer);
+    for write in &transaction.writes {
+        let node = match write {
+            Write::Create { data, .. } | Write::Set { data, .. } => Some((&data[..], 0)),
+            Write::Delete { .. } => None,
+            Write::Check { .. } => continue,
+        };
+        world.learn(write.path(), node).expect("a command writes only records that can be read");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn no_parameters_cause_a_panic(
+            command in 0..128_u8,
+            values in prop::collection::vec("|@.|-?[0-9]{1,20}|true|tags\\[[0-9]\\]\\.key=.|.{0,8}", 0..12),
+        ) {
+            super::fuzz_commands(&[&[0, command], values.join("\0").as_bytes()].concat());
+        }
+    }
+}
