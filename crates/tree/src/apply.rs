@@ -231,7 +231,15 @@ impl Tree {
         hint: Hint,
         sink: &mut impl ChangeSink,
     ) -> Result<Stat, KeeperError> {
-        let node = self.find(path, hint.place).ok_or(KeeperError::NoNode)?;
+        let node = match self.find(path, hint.place) {
+            Some(node) => node,
+            // A reconfiguration that is replayed onto a snapshot of ZooKeeper 3.4.
+            None if path == CONFIG_PATH => {
+                let slot = self.ensure_config_node().ok_or(KeeperError::NoNode)?;
+                self.arena.look(slot)
+            }
+            None => return Err(KeeperError::NoNode),
+        };
         let (slot, acl) = (node.slot(), node.acl());
         let (stat, data_before) = node.stat_and_data();
         let growth = len(data) - len(data_before);
@@ -256,7 +264,7 @@ impl Tree {
     /// Sets the membership of the ensemble, which each server knows by itself, as `/zookeeper/config` shows it. Not a
     /// transaction: the node has no part in the digest. Mirrors `ZKDatabase.initConfigInZKDatabase`.
     pub fn set_config(&mut self, text: &[u8], version: i64, time: WallTime) {
-        let Some(slot) = self.arena.resolve(CONFIG_PATH) else { return };
+        let Some(slot) = self.ensure_config_node() else { return };
         let growth = len(Some(text)) - len(self.arena.look(slot).data());
         let changed = Changed { mzxid: version, mtime: time.millis(), version: -1 };
         self.arena.change_data(slot, CONFIG_PATH, Some(text), changed, 0);
@@ -299,6 +307,28 @@ impl Tree {
     fn delete_ephemerals(&mut self, session: SessionId, zxid: Zxid, sink: &mut impl ChangeSink) -> u64 {
         let paths: Vec<String> = self.ephemerals_of(session).collect();
         paths.iter().filter(|path| self.delete(zxid, path, Hint::NONE, sink).is_ok()).count() as u64
+    }
+
+    /// Raises the counter for sequential children of each node to its value in `other`, where that is higher, without a
+    /// transaction. Returns the number of nodes that changed.
+    pub fn raise_sequence_counters(&mut self, other: &Self) -> u64 {
+        let mut raised = 0;
+        let mut pending = Vec::from([Slot::ROOT]);
+        while let Some(theirs) = pending.pop() {
+            pending.extend(other.arena.children(theirs));
+            let (counter, _) = other.arena.look(theirs).child_counts();
+            if counter <= 0 {
+                continue;
+            }
+            let path = other.arena.path(theirs);
+            let Some(slot) = self.arena.resolve(&path) else { continue };
+            let (own_counter, pzxid) = self.arena.look(slot).child_counts();
+            if counter > own_counter {
+                self.restate(slot, &path, None, |arena| arena.set_child_counts(slot, counter, pzxid));
+                raised += 1;
+            }
+        }
+        raised
     }
 
     /// Deletes the ephemeral nodes of sessions that do not exist, as a server does that has just loaded its state and

@@ -4,7 +4,7 @@ use crate::acl_table::AclLoader;
 use crate::arena::{NewNode, RecordPage, Slot};
 use crate::index::{HashKey, IndexBatch};
 use crate::tree::split;
-use crate::{Tree, TreeOptions, node_digest};
+use crate::{QUOTA_PATH, Tree, TreeOptions, ZOOKEEPER_PATH, node_digest};
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -222,8 +222,9 @@ impl TreeLoader {
     }
 
     /// The tree, holding every transaction up to `last_zxid`; `digest` is the snapshot's own digest and the
-    /// transaction it belongs to, if it has one. Nodes every tree has are added if they are missing, and the usage of
-    /// every quota is counted anew.
+    /// transaction it belongs to, if it has one. `/zookeeper` and `/zookeeper/quota` are added if they are missing, and
+    /// the usage of every quota is recounted. As in ZooKeeper, only [`Tree::set_config`] and a reconfiguration add a missing
+    /// `/zookeeper/config`.
     ///
     /// # Errors
     /// A node came twice.
@@ -233,7 +234,7 @@ impl TreeLoader {
         tree.arena.drop_given();
         tree.acls = self.acls.finish();
         tree.last_zxid = last_zxid;
-        tree.add_builtin();
+        tree.add_builtin(&[ZOOKEEPER_PATH, QUOTA_PATH]);
         tree.recompute_quotas();
         tree.digests.loaded(last_zxid, digest);
         Ok(tree)

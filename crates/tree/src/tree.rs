@@ -60,7 +60,8 @@ impl Tree {
     /// The fresh tree: the root and `/zookeeper` with `quota` and `config`.
     pub fn new(options: TreeOptions) -> Self {
         let mut tree = Self::bare(options);
-        tree.add_builtin();
+        // In this order the first snapshot of an empty tree is the genuine server's, byte for byte.
+        tree.add_builtin(&[ZOOKEEPER_PATH, CONFIG_PATH, QUOTA_PATH]);
         tree
     }
 
@@ -84,13 +85,21 @@ impl Tree {
         tree
     }
 
-    /// Adds what every tree has and this one lacks.
-    pub(crate) fn add_builtin(&mut self) {
-        // In this order the first snapshot of an empty tree is the genuine server's, byte for byte.
-        for path in [ZOOKEEPER_PATH, CONFIG_PATH, QUOTA_PATH] {
+    /// Returns `/zookeeper/config`, and creates it if it is missing, as in data from ZooKeeper 3.4.
+    #[cold]
+    pub(crate) fn ensure_config_node(&mut self) -> Option<Slot> {
+        self.add_builtin(&[CONFIG_PATH]);
+        self.arena.resolve(CONFIG_PATH)
+    }
+
+    /// Adds those of the given system nodes that are missing.
+    pub(crate) fn add_builtin(&mut self, paths: &[&str]) {
+        for &path in paths {
             if self.arena.resolve(path).is_some() {
                 continue;
             }
+            let Some((parent, name)) = split(path) else { continue };
+            let Some(parent) = self.arena.resolve(parent) else { continue };
             let mut stat = StatPersisted::default();
             let mut acl = AclId::OPEN;
             if path == CONFIG_PATH {
@@ -99,8 +108,6 @@ impl Tree {
                 let list = AclList::from_encoded(&list).expect("a list just encoded is well formed");
                 acl = self.acls.acquire(list);
             }
-            let Some((parent, name)) = split(path) else { continue };
-            let Some(parent) = self.arena.resolve(parent) else { continue };
             self.add_node(parent, path, NewNode { name, data: Some(&[]), acl, stat: &stat, digest: 0 }, None);
         }
     }

@@ -500,6 +500,30 @@ fn a_list_that_dangles_denies_until_it_is_set() {
     assert_eq!(bench.tree.get("/a").unwrap().acl(), NodeAcl::List(acl));
 }
 
+#[test]
+fn a_snapshot_of_zookeeper_3_4_gains_the_config_node_only_in_an_ensemble() {
+    let load = || {
+        let mut loader = TreeLoader::new(TreeOptions::default());
+        for path in ["", "/zookeeper", "/zookeeper/quota"] {
+            loader.node(path, Some(b""), -1, &StatPersisted::default()).unwrap();
+        }
+        Bench { tree: loader.finish(Zxid::ZERO, None).unwrap(), zxid: 0, session: 7 }
+    };
+    assert!(load().tree.get("/zookeeper/config").is_none());
+
+    let (mut started, mut replayed) = (load(), load());
+    started.tree.set_config(b"members", 0, WallTime::from_millis(TIME));
+    replayed.apply(&Txn::SetData { path: "/zookeeper/config".into(), data: Some(b"members"), version: -1 });
+    let fresh = Tree::new(TreeOptions::default());
+    for tree in [started.tree, replayed.tree] {
+        tree.check().unwrap();
+        let config = tree.get("/zookeeper/config").unwrap();
+        assert_eq!(config.data(), Some(&b"members"[..]));
+        assert_eq!(config.acl(), fresh.get("/zookeeper/config").unwrap().acl());
+        assert_eq!(tree.digest(), fresh.digest());
+    }
+}
+
 /// The nodes of a fresh standalone server's first snapshot, as the reference has them, but for their order.
 #[test]
 fn a_fresh_tree_is_written_as_the_genuine_server_writes_it() {
