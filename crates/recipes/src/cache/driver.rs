@@ -107,7 +107,7 @@ impl Driver {
         loop {
             // What the session went through before does not matter to this watch.
             while self.states.try_next().is_some() {}
-            match self.client.add_watch(&self.root, self.mode).await {
+            match self.try_watch().await {
                 Ok(watch) => return Ok(watch),
                 Err(error) if session::is_outage(&error) => {
                     if !session::connected(&self.client, &mut self.states).await {
@@ -118,6 +118,22 @@ impl Driver {
             }
             backoff.pause().await;
         }
+    }
+
+    /// Sets the watch. If there are nodes from an earlier session, also brings the server up to date, so that a lagging server
+    /// cannot be mistaken for restored data.
+    async fn try_watch(&mut self) -> Result<WatchStream, Error> {
+        let watch = self.client.add_watch(&self.root, self.mode).await?;
+        let has_nodes = !self.shared.lock().contents.is_empty();
+        let mut is_synced = false;
+        if has_nodes && self.client.state() != SessionState::ConnectedReadOnly {
+            match self.client.sync(&self.root).await {
+                Err(error) if session::is_outage(&error) => return Err(error),
+                result => is_synced = result.is_ok(),
+            }
+        }
+        self.mirror.accept_older(is_synced);
+        Ok(watch)
     }
 
     async fn follow(&mut self, mut watch: WatchStream) -> End {

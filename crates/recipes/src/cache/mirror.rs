@@ -6,7 +6,8 @@
 //!
 //! - A read is answered from a state at least as new as every event that came before its reply. So after an event a
 //!   read that is sent later shows what happened, and one that was already on its way may not.
-//! - Within one node `czxid` and `mzxid` only grow. So a reply that is older than what is stored is recognized.
+//! - Within one node `czxid` and `mzxid` only grow. So a reply that is older than what is stored is recognized. The
+//!   exception is a restore from a backup, which ends the session: see [`Mirror::accept_older`].
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Bound;
@@ -112,6 +113,8 @@ pub(super) struct Mirror {
     /// Whether the children of every stored node are stored too, as of that node's `cversion`.
     complete: bool,
     told_initialized: bool,
+    /// See [`Self::accept_older`].
+    accepts_older: bool,
     queue: VecDeque<Ask>,
     /// At most one read a node at a time, however many events.
     flights: HashMap<String, Flight>,
@@ -126,11 +129,18 @@ impl Mirror {
             phase: Phase::Apart,
             complete: false,
             told_initialized: false,
+            accepts_older: false,
             queue: VecDeque::new(),
             flights: HashMap::new(),
             lists: HashSet::new(),
             events: Vec::new(),
         }
+    }
+
+    /// Sets whether replies may replace newer nodes until everything has been read. This is for a new session whose server is
+    /// known to be up to date: if it has an older node, the data was restored and the stored node no longer exists.
+    pub(super) fn accept_older(&mut self, accepts: bool) {
+        self.accepts_older = accepts;
     }
 
     /// The watch is set and the server connected: read what was missed.
@@ -267,6 +277,7 @@ impl Mirror {
                 CacheEvent::Initialized
             });
             self.told_initialized = true;
+            self.accepts_older = false;
         }
     }
 
@@ -328,11 +339,10 @@ impl Mirror {
     fn store(&mut self, contents: &mut Contents, path: &str, data: Bytes, stat: Stat) {
         let old = contents.get(path).cloned();
         if let Some(old) = &old {
-            // Never from one server, and never from two that both follow the ensemble: a client goes to no server that is
-            // behind what it has seen. This is for those that do not keep to it.
+            // Within a session, a client goes to no server that is behind what it has seen. A new session may.
             let older =
                 (stat.czxid, stat.mzxid, stat.pzxid) < (old.stat.czxid, old.stat.mzxid, old.stat.pzxid);
-            if older {
+            if older && !self.accepts_older {
                 return;
             }
         }

@@ -24,7 +24,8 @@
 //!   Until then it is behind by what is on its way: never decide by a cache what needs the present state; use versions
 //!   (`set(..).version(..)`) or a transaction.
 //! - **Never backwards.** The data of one node only becomes newer, by `mzxid`; a deleted node does not come back unless
-//!   it was created again. Different nodes may be of different moments.
+//!   it was created again. The one exception is a restore of the servers' data, which the cache follows.
+//!   Different nodes may be of different moments.
 //! - **Not every change.** Changes of one node that follow one another quickly may be seen, and told, as one. What is
 //!   told of a node is consistent: created, changed any number of times, deleted.
 //! - **Cost.** One persistent (recursive) watch at the server, however many nodes. To fill: one read of data for every

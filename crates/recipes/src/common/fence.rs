@@ -13,8 +13,8 @@ use zabra_types::Zxid;
 /// The token is the `czxid` of the contender's own node. It grows with every grant: contenders are served in the order
 /// of their sequence numbers, a node with a higher number was created by a later transaction, and zxids never repeat
 /// nor go back, not even when the parent node is removed and its numbers start again. Tokens of different recipes and
-/// paths of one ensemble may be compared too, but mean nothing then. An ensemble restored from a backup may hand out
-/// old tokens again, as it hands out old zxids.
+/// paths of one ensemble may be compared too, but mean nothing then. Tokens keep growing across Zabra's `restore` and
+/// `zabra ensemble recover`. An ensemble that is started on old copies of its files may hand out old tokens again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fence(i64);
 

@@ -38,6 +38,7 @@ impl<T> Versioned<T> {
 /// - **Connection loss.** The value at hand stays, and may be old; it is read again after the loss. A `try_set` whose reply
 ///   was lost is looked into; if what it did cannot be found out, it fails with an error of
 ///   [unknown](zabra_client::Outcome::Unknown) outcome, never with a wrong answer. A [`set`](Self::set) is repeated.
+/// - **Restore.** When the servers' data is restored from a backup, the value goes back with it.
 /// - **Session expiry.** As connection loss: the node is persistent. When the client has no further session, the value is
 ///   not followed any more, and the [changes](Self::changes) end.
 ///
@@ -187,7 +188,12 @@ async fn follow(
     loop {
         let changed = match through_everything(|| client.get(&path).watch()).await {
             Ok(((value, stat), changed)) => {
-                update(&current, versioned(value, &stat));
+                let known = current.borrow().zxid;
+                if stat.mzxid < known.raw() {
+                    follow_restore(&client, &path, &current, known).await;
+                } else {
+                    update(&current, versioned(value, &stat));
+                }
                 changed
             }
             Err(error) if error.is_no_node() => {
@@ -201,6 +207,25 @@ async fn follow(
         };
         changed.await;
     }
+}
+
+/// Handles a read that was older than the value with the zxid `known`. Usually the read was overtaken or the server lags. If the
+/// node is still older after a sync, the data was restored and the known value no longer exists.
+async fn follow_restore(client: &Client, path: &str, current: &watch::Sender<Versioned<Bytes>>, known: Zxid) {
+    let read = through_everything(|| async move {
+        let session = client.pinned();
+        session.sync(path).await?;
+        session.get(path).await
+    });
+    // If the node is gone or cannot be read, the caller's watch reports the next change.
+    let Ok((value, stat)) = read.await else { return };
+    current.send_if_modified(|value_at_hand| {
+        let is_restored = value_at_hand.zxid == known && stat.mzxid < known.raw();
+        if is_restored {
+            *value_at_hand = versioned(value, &stat);
+        }
+        is_restored
+    });
 }
 
 /// Takes over a newer value.
