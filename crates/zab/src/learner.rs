@@ -98,13 +98,19 @@ enum Step {
 type Stepped = Result<Step, CloseReason>;
 
 impl Learner {
-    /// Sets out to reach the leader.
-    pub(crate) fn begin(ctx: &mut Context<'_>, leader: ServerId, kind: LearnerKind, route: Route) -> Self {
+    /// Sets out to reach the leader, after waiting for at least `pause`.
+    pub(crate) fn begin(
+        ctx: &mut Context<'_>,
+        leader: ServerId,
+        kind: LearnerKind,
+        route: Route,
+        pause: Duration,
+    ) -> Self {
         ctx.out.push(Output::Became(Role::Synchronizing(leader)));
         let phase = Phase::Connecting(Connecting::begin(ctx));
         let kind_version = ctx.membership.committed().version;
         let mut learner = Self { leader, kind, kind_version, route, line: None, phase, successor: None };
-        learner.connect_after(ctx, learner.route.first_pause());
+        learner.connect_after(ctx, learner.route.first_pause().max(pause));
         learner
     }
 

@@ -5,6 +5,7 @@ mod noise;
 mod prospect;
 #[cfg(test)]
 mod reconfig;
+mod retry;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ use crate::role::{Elected, Verdict};
 use crate::{CloseReason, Durable, Input, LinkId, Membership, Options, Output, Role, StoreOp, Ticket};
 
 use prospect::Prospect;
+use retry::Retry;
 
 /// Links from learners that wait for this server's election to end. Beyond it, new ones are closed.
 const WAITING_MAX: usize = 256;
@@ -61,6 +63,7 @@ pub struct Peer {
     settled: bool,
     /// Whether the role has a future.
     prospect: Prospect,
+    retry: Retry,
     chance: Chance,
 }
 
@@ -136,6 +139,7 @@ impl Peer {
             waiting: BTreeMap::new(),
             settled: false,
             prospect: Prospect::default(),
+            retry: Retry::default(),
             chance: Chance(seed),
         }
     }
@@ -585,6 +589,7 @@ impl Peer {
         if let Some(epoch) = established.filter(|_| !self.settled) {
             self.election.settled(epoch);
             self.settled = true;
+            self.retry.reset();
         }
     }
 
@@ -673,7 +678,8 @@ impl Peer {
             ctx.close(link, CloseReason::NotLeading);
         }
         let route = Route::choose(ctx, leader, kind, &mut self.chance);
-        self.part = Part::Learning(Learner::begin(ctx, leader, kind, route));
+        let pause = self.retry.attempt(self.election.vote(), ctx.options.tick);
+        self.part = Part::Learning(Learner::begin(ctx, leader, kind, route, pause));
         Verdict::Stay
     }
 

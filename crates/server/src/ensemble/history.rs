@@ -84,6 +84,10 @@ fn find(core: &Core, at: Zxid, before: Zxid) -> Result<Option<Zxid>, StorageErro
 }
 
 impl HistoryStore for ServerHistory {
+    fn suspend_purge(&self) -> Option<Suspension> {
+        Some(self.0.upgrade()?.purge_suspensions.begin())
+    }
+
     fn read_log(
         &self,
         after: Zxid,
@@ -91,7 +95,6 @@ impl HistoryStore for ServerHistory {
         each: &mut dyn FnMut(Zxid, &[u8]) -> io::Result<()>,
     ) -> Result<(), String> {
         let core = self.core()?;
-        let _suspended = core.purge_suspensions.begin();
         let dirs = options::recover(&core.config).dirs;
         let mut reader =
             LogReader::open_found(Arc::clone(&core.disk), &dirs, after, before, core.field_limit())
@@ -106,8 +109,6 @@ impl HistoryStore for ServerHistory {
 
     fn write_snapshot(&self, out: &mut dyn Write) -> Result<(), String> {
         let core = self.core()?;
-        // What comes up meanwhile is read from the log afterwards.
-        let _suspended = core.purge_suspensions.begin();
         send_database(&*core, out).map(drop).map_err(|error| error.to_string())
     }
 

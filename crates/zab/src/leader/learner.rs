@@ -66,6 +66,8 @@ pub(super) struct Syncing {
     /// The highest proposal it acknowledged before NEWLEADER; the base when none. Followers of releases 3.8.0 to 3.8.4,
     /// 3.9.0 and 3.9.1 do that (ZOOKEEPER-4685).
     pub(super) early: Zxid,
+    /// How often it was sent a part of the log that would have fit into memory, to shorten the backlog in front of NEWLEADER.
+    pub(super) short_rounds: u32,
 }
 
 impl Syncing {

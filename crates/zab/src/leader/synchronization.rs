@@ -15,6 +15,13 @@ use crate::context::Context;
 use crate::role::Verdict;
 use crate::{CloseReason, LinkId, Output, Role, Ticket};
 
+/// The backlog that should at most be queued in front of NEWLEADER, as a fraction of `catch_up_bytes`. Once NEWLEADER is queued,
+/// the learner has `initLimit` to acknowledge it and new writes wait for it in memory, so a slow link must be nearly drained.
+const BACKLOG_DIVISOR: usize = 64;
+
+/// The number of rounds spent on reaching that backlog. Under steady writes it may never be reached.
+const SHORT_ROUNDS_MAX: u32 = 8;
+
 impl Leader {
     /// A learner whose history ends with `last` may have this leader's.
     pub(super) fn synchronize(&mut self, ctx: &mut Context<'_>, link: LinkId, last: Zxid) {
@@ -99,7 +106,7 @@ impl Leader {
         };
         let base = self.broadcast.committed();
         let sending = Some(ctx.state.applied);
-        learner.enter(Phase::Syncing(Syncing { mode, sending, base, early: base }), beat);
+        learner.enter(Phase::Syncing(Syncing { mode, sending, base, early: base, short_rounds: 0 }), beat);
         if let Some(has) = has {
             self.bring_on(ctx, link, has, in_log);
         }
@@ -113,7 +120,14 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else { return };
         let is_observer = learner.is_observer();
         let Phase::Syncing(syncing) = &mut learner.phase else { return };
-        if has < ctx.state.history.floor() || in_log && is_much(ctx, has, logged) {
+        let needs_log = has < ctx.state.history.floor() || in_log && is_much(ctx, has, logged);
+        let is_short_round = !needs_log
+            && in_log
+            && has < logged
+            && syncing.short_rounds < SHORT_ROUNDS_MAX
+            && ctx.state.history.exceeds(has, ctx.options.catch_up_bytes / BACKLOG_DIVISOR);
+        if needs_log || is_short_round {
+            syncing.short_rounds += u32::from(is_short_round);
             syncing.sending = Some(logged);
             return ctx.out.push(Output::SendLog { link, after: has, before: behind(logged) });
         }

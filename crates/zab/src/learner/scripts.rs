@@ -41,6 +41,8 @@ struct Learning {
     received: BTreeMap<LinkId, Tree>,
     /// The link asked for last.
     link: Option<LinkId>,
+    /// The election round of the last `follow`. Each has its own, so that the peer does not pause between attempts.
+    round: i64,
     lines: Vec<String>,
 }
 
@@ -116,12 +118,13 @@ impl Learning {
     /// The others say that server 3 leads.
     fn follow(&mut self, command: &Command<'_>) -> Result<(), String> {
         let peer_epoch = command.value(0)?;
+        self.round += 1;
         for (from, state) in [(2, ServerState::Following), (3, ServerState::Leading)] {
             let notification = Notification {
                 state,
                 leader: LEADER,
                 zxid: Zxid::ZERO,
-                election_epoch: 1,
+                election_epoch: self.round,
                 peer_epoch,
                 version: Notification::VERSION,
                 config: None,

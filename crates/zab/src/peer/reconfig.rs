@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use proptest::prelude::*;
-use zabra_types::{Host, Members, PeerRole, ServerId};
+use zabra_types::{Epoch, Host, Members, PeerRole, ServerId};
 
 use super::tests::{Action, act, action, check_progress, config, heal, options, settle};
 use crate::testing::cluster::Cluster;
@@ -91,6 +91,26 @@ fn a_server_that_missed_everything_finds_the_others() {
     cluster.start(away);
     check_progress(&mut cluster);
     assert_eq!(cluster.members(away).map(|members| members.servers.len()), Some(2));
+}
+
+#[test]
+fn a_removed_server_with_a_later_epoch_pauses_between_attempts() {
+    let mut cluster = cluster(3, 3);
+    check_progress(&mut cluster);
+    change(&mut cluster, testing::members(2..=3, []));
+    let removed = id(1);
+    cluster.crash(removed);
+    cluster.servers.get_mut(&removed).expect("a server").disk.accepted_epoch = Epoch::new(50);
+    cluster.told.clear();
+    cluster.start(removed);
+    let end = cluster.now + 20 * options(removed).tick;
+    while cluster.now < end {
+        // Fails if the attempts continue while the clock stands still.
+        settle(&mut cluster);
+        cluster.pass_time();
+    }
+    let attempts = cluster.told.iter().filter(|line| line.starts_with("1   connects to")).count();
+    assert!((15..=30).contains(&attempts), "{attempts} attempts in 20 ticks");
 }
 
 fn heal_without(cluster: &mut Cluster, away: ServerId) {

@@ -70,6 +70,9 @@ pub(crate) struct LinkOptions {
 
 /// The log and the database, which links send to learners and receive from a leader. Called on threads that may block.
 pub(crate) trait HistoryStore: Send + Sync {
+    /// Keeps old logs from being purged for as long as the result lives.
+    fn suspend_purge(&self) -> Option<Suspension>;
+
     /// Hands out the transactions of the log on disk after `after` and before `before`, all of them.
     ///
     /// # Errors

@@ -18,8 +18,16 @@ use crate::transport::WriteHalf;
 
 /// Sends whatever is left to it, until the link ends.
 pub(super) async fn run(inner: Arc<Inner>, link: LinkId, queue: Arc<Queue>, stream: Arc<WriteHalf>) {
+    let mut purge_suspension = None;
     loop {
-        let sent = match queue.next().await {
+        let item = queue.next().await;
+        // Each part of the history is followed by the log that was written meanwhile, so the suspension must have no gaps until
+        // ordinary packets follow.
+        purge_suspension = match item {
+            Item::Bytes(_) => None,
+            Item::Log { .. } | Item::Snapshot => purge_suspension.or_else(|| inner.history.suspend_purge()),
+        };
+        let sent = match item {
             Item::Bytes(bytes) => {
                 let sent = write_all(&stream, &bytes, inner.options.stall_max).await;
                 queue.sent(bytes.len());

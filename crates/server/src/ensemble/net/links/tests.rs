@@ -53,8 +53,8 @@ fn txn_of(kind: TxnType, n: i64, len: usize) -> Bytes {
     payload.into()
 }
 
-/// A server's data: a tree with so many sessions, and a log of ten transactions.
-struct TestHistory(Tree);
+/// A server's data: a tree with so many sessions, a log of ten transactions, and the suspensions of purging.
+struct TestHistory(Tree, Arc<Suspensions>);
 
 const OPTIONS: TreeOptions = TreeOptions {
     owner_rules: OwnerRules { extended_types: true, emulate_353_ttl: false },
@@ -75,7 +75,7 @@ impl TestHistory {
             };
             tree.apply(&header, &Txn::CreateSession { timeout_ms: 1000 }, &mut ());
         }
-        Self(tree)
+        Self(tree, Arc::default())
     }
 }
 
@@ -86,6 +86,10 @@ impl SharedTree for TestHistory {
 }
 
 impl HistoryStore for TestHistory {
+    fn suspend_purge(&self) -> Option<Suspension> {
+        Some(self.1.begin())
+    }
+
     fn read_log(
         &self,
         after: Zxid,
@@ -334,6 +338,28 @@ async fn a_database_and_pieces_of_the_log_keep_their_place_among_packets() {
     leader.links.flush();
     assert_eq!(leader.hear().await, Input::HistorySent(theirs));
     assert_eq!(leader.hear().await, Input::Closed(theirs));
+}
+
+#[tokio::test]
+async fn purging_stays_suspended_between_a_database_and_the_log_behind_it() {
+    let history = TestHistory::new(3);
+    let purge = Arc::clone(&history.1);
+    let mut leader = start(history, 0, 1 << 20);
+    let _learner = leader.connect().await;
+    let link = leader.accepted().await;
+    leader.links.send_snapshot(link);
+    leader.links.flush();
+    assert_eq!(leader.hear().await, Input::HistorySent(link));
+    assert!(purge.any());
+    leader.links.send_log(link, zxid(3), zxid(6));
+    leader.links.send(link, &ping(1));
+    leader.links.flush();
+    let resumed = async {
+        while purge.any() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(LONG, resumed).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,0 +1,40 @@
+//! Pauses between failed attempts to join the same leader.
+//!
+//! A leader refuses some learners every time, such as a removed server that has promised a later epoch. Each election then leads
+//! straight back to that leader, and without a pause both servers would spin and flood their logs.
+
+use core::time::Duration;
+
+use zabra_types::ServerId;
+
+use crate::election::Vote;
+
+/// The first pause is a tick halved this many times. Each further failure doubles it, up to a whole tick.
+const HALVINGS: u32 = 4;
+
+/// The consecutive failures to join one leader.
+#[derive(Debug, Default)]
+pub(super) struct Retry {
+    /// The leader, with its election round and epoch. A new election result is always tried at once, so failover is not delayed.
+    target: Option<(ServerId, i64, i64)>,
+    failures: u32,
+}
+
+impl Retry {
+    /// Notes an attempt to join the leader that `vote` names, and returns the time to wait before it. The attempt counts as failed
+    /// until [`Self::reset`] is called. The first retry is immediate, because a single broken connection is common.
+    pub(super) fn attempt(&mut self, vote: Vote, tick: Duration) -> Duration {
+        let target = Some((vote.leader, vote.election_epoch, vote.peer_epoch));
+        self.failures = if self.target == target { self.failures.saturating_add(1) } else { 0 };
+        self.target = target;
+        match self.failures.checked_sub(2) {
+            None => Duration::ZERO,
+            Some(doublings) => tick / (1 << HALVINGS.saturating_sub(doublings)),
+        }
+    }
+
+    /// Notes that this server has an established role.
+    pub(super) fn reset(&mut self) {
+        *self = Self::default();
+    }
+}
