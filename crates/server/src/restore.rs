@@ -4,9 +4,10 @@
 //! away, or the next start brings the old data back. Here the restored database is on disk before it is served:
 //!
 //! 1. The snapshot is loaded beside the present database, while that one is served.
-//! 2. On the log thread, with nothing under way: it gets a zxid after everything logged here, and is written.
-//! 3. It takes the place of the present one, and every client is cut: clients connect again, set their watches again,
-//!    and learn whether their sessions still exist.
+//! 2. On the log thread, with no write in progress, it starts a new timeline ([`begin_timeline`]) and is written as one
+//!    snapshot. A crash therefore leaves either the old data, or the restored data without any session.
+//! 3. Every client is disconnected, and it replaces the present database. Clients reconnect and learn that their
+//!    sessions have expired.
 //! 4. The files of the database before go into a folder beside, where no recovery looks for them.
 
 use std::io::{self, ErrorKind, Read};
@@ -16,13 +17,14 @@ use std::time::Instant;
 
 use thiserror::Error;
 use tracing::{info, warn};
-use zabra_proto::{FieldLimit, Txn, TxnHeader};
+use zabra_proto::FieldLimit;
 use zabra_storage::{
-    DataDirs, Disk, NamedFile, SnapshotOptions, SnapshotProblem, StorageError, list_logs, list_snapshots,
-    read_packed_snapshot, write_snapshot,
+    DataDirs, Disk, EpochsExhausted, NamedFile, SnapshotOptions, SnapshotProblem, StorageError, Timeline,
+    TimelineOptions, begin_timeline, inspect_epochs, list_logs, list_snapshots, read_packed_snapshot,
+    write_accepted_epoch, write_current_epoch, write_snapshot,
 };
 use zabra_tree::Tree;
-use zabra_types::{KeeperError, SessionId, Xid, Zxid};
+use zabra_types::{Epoch, Zxid};
 
 use crate::clock::Clock;
 use crate::core::Core;
@@ -45,25 +47,34 @@ pub(crate) enum RestoreError {
     /// It cannot be written to the data directory.
     #[error("the restored database cannot be written")]
     Disk(#[from] StorageError),
-    /// No zxid is left for it in this epoch.
-    #[error("no transaction id is left after {0}")]
-    NoZxid(Zxid),
+    /// No epoch is left for it.
+    #[error(transparent)]
+    NoEpoch(#[from] EpochsExhausted),
     /// The server ends.
     #[error("the server is stopping")]
     Stopping,
     /// The other servers would not know.
     #[error(
-        "this server is a member of an ensemble, whose other servers would keep their data; restore the data \
-             directory of one server while all are stopped, empty those of the others, and start it first"
+        "this server is a member of an ensemble, whose other servers would keep their data; restore the snapshot \
+         on a standalone server, then stop all servers and replace the data of every member with the data of that server"
     )]
     InEnsemble,
 }
 
-/// Restores a snapshot; the zxid that the database has then. May block for long.
+/// The result of a restore.
+#[derive(Debug)]
+pub(crate) struct Restored {
+    /// The zxid of the restored database.
+    pub(crate) zxid: Zxid,
+    /// The timeline that it starts.
+    pub(crate) timeline: Timeline,
+}
+
+/// Restores a snapshot. May block for a long time.
 ///
 /// # Errors
 /// See [`RestoreError`].
-pub(crate) fn restore(core: &Core, input: impl Read + 'static) -> Result<Zxid, RestoreError> {
+pub(crate) fn restore(core: &Core, input: impl Read + 'static) -> Result<Restored, RestoreError> {
     if core.ensemble.is_some() {
         return Err(RestoreError::InEnsemble);
     }
@@ -72,32 +83,42 @@ pub(crate) fn restore(core: &Core, input: impl Read + 'static) -> Result<Zxid, R
     let loaded = read_packed_snapshot(input, options::tree(&core.config), limit)
         .map_err(|(offset, problem)| RestoreError::Damaged { offset, problem })?;
     info!(zxid = %loaded.zxid, nodes = loaded.nodes, "a snapshot to be restored is loaded");
-    let mut tree = loaded.tree;
-    tree.remove_orphan_ephemerals();
+    let tree = loaded.tree;
+    // Only a directory that once belonged to an ensemble has epoch files. A standalone server runs even if they are damaged.
+    let filed_epoch =
+        inspect_epochs(&*core.disk, &dirs(core).snapshots, Zxid::ZERO).unwrap_or_default().accepted;
 
     // A snapshot being written must not see two databases.
     let no_snapshot = core.snapshotting.lock();
     let (sender, outcome) = mpsc::sync_channel(1);
     core.log_queue.run_when_quiet(Box::new(move |quiet| {
         // Nobody may be listening any more.
-        let _ = sender.send(replace(quiet, tree));
+        let _ = sender.send(replace(quiet, tree, filed_epoch));
     }));
-    let zxid = outcome.recv().map_err(|_| RestoreError::Stopping)??;
+    let restored = outcome.recv().map_err(|_| RestoreError::Stopping)??;
     drop(no_snapshot);
-    set_aside(core, zxid);
+    set_aside(core, restored.zxid);
+    if filed_epoch > Epoch::default() {
+        update_epoch_files(core, restored.timeline.epoch);
+    }
     core.stats.restore_time.record(millis(start.elapsed()));
-    Ok(zxid)
+    Ok(restored)
 }
 
 /// Replaces the database, on the log thread.
-fn replace(quiet: &mut Quiet<'_>, mut tree: Tree) -> Result<Zxid, RestoreError> {
+fn replace(quiet: &mut Quiet<'_>, mut tree: Tree, filed_epoch: Epoch) -> Result<Restored, RestoreError> {
     let core = quiet.core;
-    let logged = quiet.brain.serving.last_zxid();
-    // Later than everything in the logs, so that recovery replays none of it.
-    if tree.last_zxid() <= logged {
-        let zxid = logged.next().ok_or(RestoreError::NoZxid(logged))?;
-        advance(&mut tree, zxid);
-    }
+    let timeline = begin_timeline(
+        &mut tree,
+        TimelineOptions {
+            // The new epoch is later than everything in the logs, so recovery replays none of it.
+            known_epoch: quiet.brain.serving.last_zxid().epoch().max(filed_epoch),
+            jitter: options::random() as u16,
+            time: Clock::wall(),
+            replaced: Some(&core.tree.read()),
+            keep_sessions: false,
+        },
+    )?;
     let zxid = tree.last_zxid();
     let dirs = dirs(core);
     let options = SnapshotOptions { sync: true, ..options::snapshot(&core.config) };
@@ -116,13 +137,14 @@ fn replace(quiet: &mut Quiet<'_>, mut tree: Tree) -> Result<Zxid, RestoreError> 
     }
 
     quiet.brain.serving.replaced(&tree, core.clock.now());
-    let before = std::mem::replace(&mut *core.tree.write(), tree);
+    // First, so that no session of the old timeline reads restored data.
     for conn in core.conns.all() {
         conn.cut();
     }
+    let before = std::mem::replace(&mut *core.tree.write(), tree);
     // A large one takes a while to fall apart.
     drop(before);
-    Ok(zxid)
+    Ok(Restored { zxid, timeline })
 }
 
 /// Removes a file, if it is there, so that a crash cannot bring it back.
@@ -133,11 +155,17 @@ fn forget(disk: &dyn Disk, file: &Path, dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Brings the tree to a later zxid without a change.
-fn advance(tree: &mut Tree, zxid: Zxid) {
-    let header =
-        TxnHeader { session: SessionId::NONE, cxid: Xid::from_raw(0), zxid, time: Clock::wall(), kind: -1 };
-    tree.apply(&header, &Txn::Error { code: KeeperError::RuntimeInconsistency.code() }, &mut ());
+/// ZooKeeper does not start as a member of an ensemble if the epoch files are older than the data.
+fn update_epoch_files(core: &Core, epoch: Epoch) {
+    let (disk, dir) = (&*core.disk, dirs(core).snapshots);
+    let written =
+        write_accepted_epoch(disk, &dir, epoch).and_then(|()| write_current_epoch(disk, &dir, epoch));
+    if let Err(error) = written {
+        warn!(
+            error = chain(&error),
+            "cannot update acceptedEpoch and currentEpoch; remove both files before this server joins an ensemble"
+        );
+    }
 }
 
 fn dirs(core: &Core) -> DataDirs {

@@ -24,6 +24,7 @@ mod purge;
 mod recover;
 mod small_file;
 mod snapshot;
+mod timeline;
 mod trigger;
 mod truncate;
 
@@ -55,5 +56,6 @@ pub use snapshot::{
     load_snapshot_as, read_packed_snapshot, read_snapshot, receive_database, send_database, stream_snapshot,
     valid_snapshots, write_snapshot,
 };
+pub use timeline::{EpochsExhausted, Timeline, TimelineOptions, begin_timeline};
 pub use trigger::SnapshotTrigger;
 pub use truncate::{TruncateError, Truncated, truncate};

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tokio::task::spawn_blocking;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 use zabra_storage::{DiskFile, SnapshotInfo, StorageError};
 
 use super::json::Fields;
@@ -124,9 +124,14 @@ pub(super) async fn restore(admin: &Arc<Admin>, name: &str, snapshot: Body) -> A
     })
     .await;
     match restored {
-        Ok(Ok(zxid)) => {
-            info!(%zxid, "the database was restored from a snapshot");
-            let fields = Fields::from_iter([("last_zxid".to_owned(), zxid.raw().into())]);
+        Ok(Ok(restore::Restored { zxid, timeline })) => {
+            warn!(%zxid, "the database was restored from a snapshot. {timeline}");
+            let fields = Fields::from_iter([
+                ("last_zxid".to_owned(), zxid.raw().into()),
+                ("sessions_ended".to_owned(), timeline.sessions_ended.into()),
+                ("ephemerals_removed".to_owned(), timeline.ephemerals_removed.into()),
+                ("warning".to_owned(), timeline.to_string().into()),
+            ]);
             Answer { fields, ..Answer::of(name) }
         }
         Ok(Err(failure)) => {

@@ -11,4 +11,5 @@ mod log;
 mod recover;
 mod replace;
 mod snapshot;
+mod timeline;
 mod wire;

@@ -64,6 +64,13 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
     }
     let mut json = json!({ "survivors": survey::json(&survivors), "missing": missing });
     if let Some(to) = &arguments.to {
+        if arguments.keep_sessions && !missing.starts_with(survey::NOTHING_MISSING) {
+            return Err(Failure::new(
+                Code::Invocation,
+                "cannot keep sessions because acknowledged writes may be missing, so two clients could hold the same lock; \
+                 name the zoo.cfg of more servers, or leave out --keep-sessions",
+            ));
+        }
         let target = std::path::absolute(to).unwrap_or_else(|_| to.clone());
         let reason = format!("the ensemble of this server was recovered into {}", target.display());
         check_unused(&survivors, &reason, target.join("myid").exists())?;
@@ -76,17 +83,23 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
             }
         }
         let line = renew::line(arguments, &survivors, best)?;
-        let renewed = renew::renew(to, line, &survivors, best, || retire_all(&survivors, &reason))?;
+        let renewed = renew::renew(to, line, &survivors, best, arguments.keep_sessions, || {
+            retire_all(&survivors, &reason)
+        })?;
         json["server"] = json!({
             "id": renewed.server.id.get(),
             "dir": renewed.dir,
             "config": renewed.dir.join("zoo.cfg"),
             "last_zxid": renewed.last.to_string(),
             "clients": renewed.clients,
+            "epoch": renewed.timeline.epoch.get(),
+            "sessions_ended": renewed.timeline.sessions_ended,
+            "ephemerals_removed": renewed.timeline.ephemerals_removed,
         });
         if !arguments.json {
             print(&told(&renewed))?;
         }
+        tell(&renewed.timeline.to_string());
         warn(&survivors);
     } else {
         tell("nothing was changed; --to DIR makes the first server of a new ensemble there");
@@ -126,7 +139,7 @@ fn retire_all(survivors: &[Survivor], reason: &str) -> Result<(), Failure> {
 }
 
 fn told(renewed: &Renewed) -> String {
-    let Renewed { dir, server, clients: at, last, has_settings } = renewed;
+    let Renewed { dir, server, clients: at, last, has_settings, .. } = renewed;
     let place = if server.client.is_some() {
         "--data DIR"
     } else {

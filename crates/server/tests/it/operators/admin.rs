@@ -307,10 +307,9 @@ fn a_snapshot_can_be_taken_away_and_restored() {
     succeed(&mut client, &RawRequest::read(OpCode::GetData, "/lost", false));
     let restored = request(admin, "POST", "/commands/restore", &[SOMEBODY], &taken.body);
     // After the transactions that were logged here, so that no restart brings them back.
-    assert_eq!(
-        (restored.status, restored.text()),
-        (200, "{\n  \"last_zxid\" : 5,\n  \"command\" : \"restore\",\n  \"error\" : null\n}".to_owned())
-    );
+    let answer: serde_json::Value = serde_json::from_slice(&restored.body).unwrap();
+    assert_eq!((restored.status, &answer["command"]), (200, &"restore".into()), "{answer}");
+    assert!(answer["error"].is_null() && answer["last_zxid"].as_i64().unwrap() >> 32 >= 1 << 16, "{answer}");
     assert!(client.call(&RawRequest::read(OpCode::GetData, "/lost", false)).is_err(), "clients are cut");
 
     let running = check_restored(running);

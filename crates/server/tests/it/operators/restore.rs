@@ -1,13 +1,16 @@
 //! A restore on a disk that fails at every step: either it happened or it did not, and nothing acknowledged is lost.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use zabra_proto::OpCode;
 use zabra_server::config::Endpoint;
-use zabra_storage::{Fault, FaultDisk, Loss};
+use zabra_storage::{
+    Epochs, Fault, FaultDisk, Loss, inspect_epochs, write_accepted_epoch, write_current_epoch,
+};
 use zabra_testkit::{Body, RawClient, RawRequest};
+use zabra_types::{Epoch, SessionId, Zxid};
 
 use crate::operators::common::{Running, succeed};
 use crate::operators::http::request;
@@ -36,8 +39,9 @@ fn restore_with(nth: u64, fault: Fault, loss: Loss) -> bool {
     let disk = FaultDisk::new();
     let running = start(&disk);
     let admin = running.server().admin_address().unwrap();
-    let (mut client, _) = running.client();
+    let (mut client, session) = running.client();
     succeed(&mut client, &RawRequest::create("/n", b"saved", 0));
+    succeed(&mut client, &RawRequest::create("/ephemeral", b"", 1));
     let snapshot = request(admin, "GET", "/commands/snapshot", &[SOMEBODY], b"").body;
     succeed(&mut client, &RawRequest::set_data("/n", Some(b"later"), -1));
     let before = disk.calls();
@@ -62,6 +66,15 @@ fn restore_with(nth: u64, fault: Fault, loss: Loss) -> bool {
         500 => assert!(found == b"saved" || found == b"later", "call {nth}"),
         status => panic!("{status}"),
     }
+    let id = SessionId::from_raw(session.session);
+    let has_session = RawClient::renew(running.address(), 10_000, id, &session.password).is_ok();
+    let has_node = client.call(&RawRequest::read(OpCode::Exists, "/ephemeral", false)).unwrap().err == 0;
+    let is_old = found == b"later";
+    assert_eq!(
+        (has_session, has_node),
+        (is_old, is_old),
+        "call {nth}: sessions end exactly if the data goes back"
+    );
     let there = client.call(&RawRequest::read(OpCode::Exists, "/written", false)).unwrap();
     assert!(there.err == 0 || !written, "call {nth}: an acknowledged write is lost");
     reached
@@ -80,4 +93,20 @@ fn a_restore_happens_wholly_or_not_at_all() {
         let reached = (1..60).take_while(|&nth| restore_with(nth, fault, loss)).count();
         assert!((5..59).contains(&reached), "{reached} calls change the disk");
     }
+}
+
+#[test]
+fn a_restore_moves_the_epoch_files_of_a_former_member_forward() {
+    let disk = FaultDisk::new();
+    let running = start(&disk);
+    let (admin, dir) = (running.server().admin_address().unwrap(), Path::new("/data/version-2"));
+    let promised = Epoch::new(1 << 20);
+    write_accepted_epoch(&disk, dir, promised).unwrap();
+    write_current_epoch(&disk, dir, Epoch::new(3)).unwrap();
+    let snapshot = request(admin, "GET", "/commands/snapshot", &[SOMEBODY], b"").body;
+    let answer = request(admin, "POST", "/commands/restore", &[SOMEBODY], &snapshot);
+    let answer: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+    let epoch = Zxid::from_raw(answer["last_zxid"].as_i64().unwrap()).epoch();
+    assert!(epoch > promised, "{answer}");
+    assert_eq!(inspect_epochs(&disk, dir, Zxid::ZERO).unwrap(), Epochs { accepted: epoch, current: epoch });
 }

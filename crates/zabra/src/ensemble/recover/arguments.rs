@@ -15,7 +15,8 @@ use clap::Args;
 #[command(after_help = "\
 For an ensemble that has lost a majority of its servers for good. Without --to it only shows what each directory holds, which is
 best, and what may be missing. With --to it makes the first server of a new ensemble from the best; the others join it with
-`zabra server --join`. The old directories keep all their data, but no server starts on them any more.")]
+`zabra server --join`. The old directories keep all their data, but no server starts on them any more. All sessions
+expire and their ephemeral nodes are removed. If writes were lost, node versions and sequence numbers go back.")]
 pub(crate) struct RecoverArguments {
     /// What is left: the zoo.cfg of each old server or its dataDir, also copies from other machines
     #[arg(value_name = "PLACE", required = true)]
@@ -29,6 +30,9 @@ pub(crate) struct RecoverArguments {
     /// Where clients will reach it [default: where they reached the old server]
     #[arg(long, requires = "to")]
     pub(crate) port: Option<u16>,
+    /// Keep sessions and ephemeral nodes; refused if acknowledged writes may be missing
+    #[arg(long, requires = "to")]
+    pub(crate) keep_sessions: bool,
     /// A JSON object instead of the table
     #[arg(long)]
     pub(crate) json: bool,

@@ -12,13 +12,16 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use zabra_server::chain;
 use zabra_server::config::properties::escape;
 use zabra_storage::{
-    DataDirs, Disk, RealDisk, VERSION_DIR, restore, write_accepted_epoch, write_current_epoch,
+    DataDirs, Disk, RealDisk, Timeline, TimelineOptions, VERSION_DIR, begin_timeline, restore,
+    write_accepted_epoch, write_current_epoch,
 };
-use zabra_types::{Endpoint, Epoch, Members, PeerRole, ServerSpec, Zxid};
+use zabra_tree::Tree;
+use zabra_types::{Endpoint, Members, PeerRole, ServerSpec, WallTime, Zxid};
 
 use super::arguments::RecoverArguments;
 use super::survey::{self, Holding, Survivor};
@@ -26,12 +29,6 @@ use crate::ensemble::join::{free_id, is_this_machine};
 use crate::ensemble::members::client_address;
 use crate::exit::{Code, Failure};
 use crate::server_files::{MEMBER_KEYS, without, write_whole};
-
-/// How far the new epoch is above the old ones: as many elections would old servers need to catch up.
-const EPOCH_STEP: u32 = 1 << 16;
-
-/// Epochs beyond would make negative zxids.
-const EPOCH_MAX: u32 = i32::MAX as u32;
 
 /// What the ports between servers of the new ensemble are at least.
 const QUORUM_PORT: u16 = 2889;
@@ -44,7 +41,9 @@ pub(super) struct Renewed {
     pub(super) server: ServerSpec,
     /// Where clients reach it: with TLS, if its line has no port for them.
     pub(super) clients: String,
+    /// The last transaction that was taken from the old ensemble.
     pub(super) last: Zxid,
+    pub(super) timeline: Timeline,
     /// Whether it has the settings of an old server.
     pub(super) has_settings: bool,
 }
@@ -126,6 +125,7 @@ pub(super) fn renew(
     server: ServerSpec,
     survivors: &[Survivor],
     best: &Survivor,
+    keep_sessions: bool,
     before_it_counts: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<Renewed, Failure> {
     let unusable = |path: &Path| {
@@ -156,11 +156,9 @@ pub(super) fn renew(
     }
     let data = part.join(VERSION_DIR);
     fs::create_dir_all(&data).map_err(unusable(&data))?;
-    let last = copy(best, &part, &data)?;
-    let epoch = raised(survivors, last)?;
-    let storage = |error: zabra_storage::StorageError| Failure::new(Code::Storage, chain(&error));
-    write_accepted_epoch(&RealDisk, &data, epoch).map_err(storage)?;
-    write_current_epoch(&RealDisk, &data, epoch).map_err(storage)?;
+    let tree = copy(best, &part, &data)?;
+    let last = tree.last_zxid();
+    let timeline = write_timeline(tree, &data, survivors, keep_sessions)?;
     let configured = survey::configured(survivors, best);
     let settings = configured.settings.as_deref();
     let number = format!("{}\n", server.id).into_bytes();
@@ -173,7 +171,7 @@ pub(super) fn renew(
     File::open(parent).and_then(|parent| parent.sync_all()).map_err(unusable(parent))?;
     let secure = || Some(format!("{}:{}", server.addresses.first()?.host, configured.secure_port?));
     let clients = client_address(&server).or_else(secure).unwrap_or_default();
-    Ok(Renewed { dir, server, clients, last, has_settings: settings.is_some() })
+    Ok(Renewed { dir, server, clients, last, timeline, has_settings: settings.is_some() })
 }
 
 /// Whether a directory is the root of a mounted volume, which no other directory can take the place of.
@@ -192,7 +190,7 @@ fn is_ours(part: &Path) -> bool {
 }
 
 /// Copies the database, cuts the copy where it is damaged, and reads it back.
-fn copy(best: &Survivor, dir: &Path, data: &Path) -> Result<Zxid, Failure> {
+fn copy(best: &Survivor, dir: &Path, data: &Path) -> Result<Tree, Failure> {
     let failed = |text: String| Failure::new(Code::Storage, text);
     let files = survey::files(best).map_err(|error| failed(chain(&error)))?;
     for file in files {
@@ -211,19 +209,37 @@ fn copy(best: &Survivor, dir: &Path, data: &Path) -> Result<Zxid, Failure> {
         }
     }
     let restored = restore(&disk, &options, |_, _| {});
-    Ok(restored.map_err(|error| failed(format!("the copy cannot be used: {}", chain(&error))))?.last_zxid)
+    Ok(restored.map_err(|error| failed(format!("the copy cannot be used: {}", chain(&error))))?.tree)
 }
 
-/// An epoch that no old server has, or will soon have. Chance is in it, as somebody may make another ensemble from a copy elsewhere.
-fn raised(survivors: &[Survivor], last: Zxid) -> Result<Epoch, Failure> {
+/// Starts a new timeline on the copy in `data`, whose content is `tree`.
+fn write_timeline(
+    mut tree: Tree,
+    data: &Path,
+    survivors: &[Survivor],
+    keep_sessions: bool,
+) -> Result<Timeline, Failure> {
     let epochs = survivors.iter().filter_map(|survivor| survivor.epochs).map(|epochs| epochs.accepted);
-    let highest = epochs.chain([last.epoch()]).max().unwrap_or_default();
-    let raised = highest.get().checked_add(EPOCH_STEP + fastrand::u32(..EPOCH_STEP));
-    let raised = raised.filter(|&epoch| epoch < EPOCH_MAX - EPOCH_STEP);
-    raised.map(Epoch::new).ok_or_else(|| {
-        let text = format!("there are not enough epochs left after {highest}: export the data and import it into a new ensemble");
-        Failure::new(Code::DataDirectory, text)
-    })
+    let logged =
+        survivors.iter().filter_map(|survivor| survivor.holds.database()).map(|found| found.last.epoch());
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let options = TimelineOptions {
+        known_epoch: epochs.chain(logged).max().unwrap_or_default(),
+        jitter: fastrand::u16(..),
+        time: WallTime::from_millis(i64::try_from(now.as_millis()).unwrap_or(i64::MAX)),
+        replaced: None,
+        keep_sessions,
+    };
+    let timeline = begin_timeline(&mut tree, options)
+        .map_err(|error| Failure::new(Code::DataDirectory, error.to_string()))?;
+    // The log is used because the format of a snapshot depends on settings, which may be unknown here.
+    timeline
+        .write_log(Arc::new(RealDisk), data)
+        .map_err(|error| Failure::new(Code::Storage, chain(&error)))?;
+    write_accepted_epoch(&RealDisk, data, timeline.epoch)
+        .and_then(|()| write_current_epoch(&RealDisk, data, timeline.epoch))
+        .map_err(|error| Failure::new(Code::Storage, chain(&error)))?;
+    Ok(timeline)
 }
 
 /// The `zoo.cfg` of the new server: with the settings of an old one, if they are known, but for places and members.

@@ -24,6 +24,9 @@ const CONFIG_NODE: &str = "/zookeeper/config";
 /// What was acknowledged is read back, however long it is.
 const ANY_LEN: FieldLimit = FieldLimit(i32::MAX as usize);
 
+/// The text from [`missing`] starts with this if, and only if, the best directory has every acknowledged write.
+pub(super) const NOTHING_MISSING: &str = "Nothing that was acknowledged is missing";
+
 /// A directory that was looked at.
 #[derive(Debug)]
 pub(super) struct Survivor {
@@ -268,7 +271,8 @@ pub(super) fn missing(survivors: &[Survivor], best: &Survivor) -> String {
         ),
         (None, _) => {
             return text
-                + "Nothing that was acknowledged is missing, if these are the directories as the servers left them and no older \
+                + NOTHING_MISSING
+                + ", if these are the directories as the servers left them and no older \
                    copies: every majority had one of the servers";
         }
     };

@@ -6,6 +6,8 @@ mod clients;
 mod observers;
 mod oracle;
 mod rig;
+mod rollback;
+mod slow_link;
 
 use std::fs::{self, File};
 use std::net::SocketAddr;

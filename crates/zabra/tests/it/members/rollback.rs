@@ -1,0 +1,297 @@
+//! Sessions end when data goes back: after the admin command `restore`, and after `zabra ensemble recover`.
+
+use std::io::{BufRead, BufReader, Lines, Read, Write};
+use std::net::TcpStream;
+use std::process::ChildStdout;
+
+use zabra_client::RetryPolicy;
+use zabra_client::blocking::Client;
+use zabra_recipes::blocking::{Cache, Guard, Mutex, SharedValue};
+use zabra_recipes::{Loss, cache};
+use zabra_testkit::Connected;
+use zabra_types::SessionId;
+
+use super::*;
+
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/members");
+
+/// Long enough that no session ends by its timeout, and no client gives its session up by itself.
+const TIMEOUT_MS: i32 = 100_000;
+const LONG_SESSIONS: &str = "maxSessionTimeout=100000\n";
+
+const EPHEMERAL: i32 = 1;
+const SEQUENTIAL: i32 = 2;
+
+/// Two clients in another language. See `Holders.java` and `holders.py` for their steps.
+struct ForeignHolders {
+    child: Child,
+    output: Lines<BufReader<ChildStdout>>,
+}
+
+impl ForeignHolders {
+    fn start(mut command: Command, servers: &str) -> Self {
+        let mut child = command.arg(servers).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let output = BufReader::new(child.stdout.take().unwrap()).lines();
+        let mut holders = Self { child, output };
+        holders.expect("ready");
+        holders
+    }
+
+    fn step(&mut self, result: &str) {
+        self.child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        self.expect(result);
+    }
+
+    fn expect(&mut self, line: &str) {
+        assert_eq!(self.output.next().map(Result::unwrap).as_deref(), Some(line));
+    }
+}
+
+impl Drop for ForeignHolders {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// The clients that stay connected while the data goes back. Of each pair, the first holds a lock at the point to which the data
+/// returns, and the second holds it at the end of the lost history.
+struct Holders {
+    clients: [Client; 2],
+    guard: Guard,
+    cache: Cache,
+    shared: SharedValue,
+    foreign: Vec<ForeignHolders>,
+    /// A session that owns `/ephemeral`.
+    owner: Connected,
+}
+
+impl Holders {
+    fn start(server: &Server, servers: &str, zookeeper: Option<&Genuine>) -> Self {
+        let (mut raw, owner) = RawClient::connect(server.addr(), TIMEOUT_MS).unwrap();
+        for (path, flags) in [("/cfg", 0), ("/queue", 0), ("/ephemeral", EPHEMERAL)] {
+            assert_eq!(raw.call(&RawRequest::create(path, b"old", flags)).unwrap().err, 0);
+        }
+        let clients = [(); 2].map(|()| {
+            let retry = RetryPolicy::forever(Duration::from_millis(50)).within(PATIENCE);
+            let builder = Client::builder().retry(retry).session_timeout(Duration::from_secs(100));
+            builder.connect_within(PATIENCE).connect_blocking(servers).unwrap()
+        });
+        let guard = lock(&clients[0]).acquire().unwrap();
+        let cache = Cache::load(&clients[1], cache::Cache::node(&clients[1], "/cfg")).unwrap();
+        let shared = SharedValue::open(&clients[1], "/cfg", "").unwrap();
+        let foreign = zookeeper.into_iter().flat_map(|zookeeper| {
+            let (mut java, mut python) = (zookeeper.java(128), Command::new(zookeeper.require_kazoo()));
+            java.arg("-XX:TieredStopAtLevel=1").arg(format!("{PROGRAMS}/Holders.java"));
+            python.arg(format!("{PROGRAMS}/holders.py"));
+            [java, python].map(|command| ForeignHolders::start(command, servers))
+        });
+        Self { foreign: foreign.collect(), clients, guard, cache, shared, owner }
+    }
+
+    /// Makes the changes that will be lost.
+    fn hand_over(mut self) -> Self {
+        self.guard.release().unwrap();
+        self.guard = lock(&self.clients[1]).acquire().unwrap();
+        self.clients[1].set("/cfg", "new").idempotent().wait().unwrap();
+        self.wait_for_cached("new");
+        self.foreign.iter_mut().for_each(|holders| holders.step("handed over"));
+        self
+    }
+
+    fn wait_for_cached(&self, data: &str) {
+        let begun = Instant::now();
+        loop {
+            let copies = [self.cache.get("/cfg").unwrap().data.clone(), self.shared.get()];
+            if copies == [data; 2] {
+                return;
+            }
+            assert!(begun.elapsed() < PATIENCE, "the cache and the shared value have {copies:?}, not {data}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Checks that every client learns of the end of its session, and carries on with a new one.
+    fn check_expired(mut self, server: &Server) -> Connected {
+        server.serves();
+        check_ended(server, &self.owner);
+        assert_eq!(self.guard.wait_lost(), Loss::SessionExpired);
+        self.wait_for_cached("old");
+        // The first client may still be about to find out.
+        self.clients[0].sync("/").wait().unwrap();
+        let guard = lock(&self.clients[0]).acquire_within(PATIENCE).unwrap().expect("the lock is free");
+        assert!(guard.fence() > self.guard.fence(), "the fencing token went back");
+        assert!(lock(&self.clients[1]).try_acquire().unwrap().is_none());
+        self.foreign.iter_mut().for_each(|holders| holders.step("expired"));
+        self.owner
+    }
+}
+
+fn lock(client: &Client) -> Mutex {
+    Mutex::new(client, "/lock").unwrap()
+}
+
+fn can_renew(server: &Server, session: &Connected) -> bool {
+    RawClient::renew(server.addr(), TIMEOUT_MS, SessionId::from_raw(session.session), &session.password)
+        .is_ok()
+}
+
+fn check_ended(server: &Server, owner: &Connected) {
+    assert!(server.has("/cfg"));
+    assert!(!can_renew(server, owner), "a session of the lost history was renewed");
+    assert!(!server.has("/ephemeral"));
+}
+
+/// Checks that the sessions stay ended after a crash, for Zabra and for ZooKeeper.
+fn check_durable(server: &mut Server, owner: &Connected, zookeeper: Option<&Genuine>) {
+    server.write("/after");
+    if let Some(zookeeper) = zookeeper {
+        server.kill();
+        server.run_genuine(zookeeper);
+        // ZooKeeper can leave a connection unanswered that arrives while it starts, so each attempt is short.
+        let status = || four_letter(server.addr(), "srvr", Duration::from_secs(1));
+        eventually(server, || status().is_ok_and(|status| status.contains("Mode: ")));
+        check_ended(server, owner);
+        assert!(server.has("/after"));
+    }
+    server.kill();
+    server.run_zabra(&server.config());
+    check_ended(server, owner);
+    assert!(server.has("/after") && !server.log().contains("digest after"), "{}", server.log());
+}
+
+/// Runs an admin command and returns the body of its response.
+fn admin(port: u16, request: &str, body: &[u8]) -> Vec<u8> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let head = format!(
+        "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
+        body.len()
+    );
+    stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    assert!(response.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&response));
+    let head_len = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4;
+    response.split_off(head_len)
+}
+
+fn restore(zookeeper: Option<&Genuine>) {
+    let root = TempDir::new().unwrap();
+    let (mut server, port) = (Server::new(&root, "standalone"), free_port().unwrap());
+    let ports = format!("clientPort={}\nadmin.serverPort={port}\n", server.clients);
+    server.configure(
+        1,
+        &format!("{LONG_SESSIONS}{ports}admin.enableServer=true\nadmin.serverAddress=127.0.0.1\n"),
+    );
+    server.run_zabra(&server.config());
+    server.serves();
+    let holders = Holders::start(&server, &server.at(), zookeeper);
+    let snapshot = admin(port, "GET /commands/snapshot", b"");
+    let holders = holders.hand_over();
+    let enqueue = || server.client().call(&RawRequest::create("/queue/n", b"", SEQUENTIAL)).unwrap().body;
+    let lost_name = enqueue();
+
+    let response = admin(port, "POST /commands/restore", &snapshot);
+    let owner = holders.check_expired(&server);
+    assert_ne!(enqueue(), lost_name, "a sequential name was given out twice");
+    let response: Value = serde_json::from_slice(&response).unwrap();
+    assert!(response["warning"].as_str().unwrap().contains("sequence numbers"), "{response}");
+    assert_eq!(response["sessions_ended"], if zookeeper.is_some() { 7 } else { 3 });
+    check_durable(&mut server, &owner, zookeeper);
+}
+
+#[test]
+fn restore_ends_all_sessions() {
+    restore(None);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper and kazoo"]
+fn restore_ends_the_sessions_of_curator_and_kazoo() {
+    restore(Some(&Genuine::require()));
+}
+
+fn start_three(root: &TempDir) -> [Server; 3] {
+    let mut servers = ["one", "two", "three"].map(|name| Server::new(root, name));
+    let line = |(id, server): (i64, &Server)| {
+        format!("server.{id}=127.0.0.1:{}:{};{}\n", free_port().unwrap(), free_port().unwrap(), server.at())
+    };
+    let lines: String = (1..).zip(&servers).map(line).collect();
+    for (id, server) in (1..).zip(&mut servers) {
+        server.configure(id, &format!("{LONG_SESSIONS}{lines}"));
+        server.run_zabra(&server.config());
+    }
+    servers.iter().for_each(Server::serves);
+    servers
+}
+
+fn run_recover(survivors: &[&Server], to: &Path, options: &[&str]) -> Output {
+    let mut command = zabra(&["ensemble", "recover"]);
+    command.args(survivors.iter().map(|server| server.config())).arg("--to").arg(to);
+    command.args(options).output().unwrap()
+}
+
+fn recover(zookeeper: Option<&Genuine>) {
+    let root = TempDir::new().unwrap();
+    let [mut one, mut two, mut three] = start_three(&root);
+    let holders = Holders::start(&one, &[one.at(), two.at(), three.at()].join(","), zookeeper);
+    one.write("/last-on-one");
+    one.kill();
+    // Server 1 may have been the leader.
+    two.serves();
+    for client in &holders.clients {
+        client.sync("/").wait().unwrap();
+    }
+    let holders = holders.hand_over();
+    two.kill();
+    three.kill();
+
+    let new = root.path().join("new");
+    let output = run_recover(&[&one], &new, &[]);
+    assert!(output.status.success(), "{}", said(&output));
+    one.dir = new;
+    one.run_zabra(&one.config());
+    let owner = holders.check_expired(&one);
+    assert!(said(&output).contains("sequence numbers"), "{}", said(&output));
+    check_durable(&mut one, &owner, zookeeper);
+
+    let mut joiner = Server::new(&root, "joiner");
+    joiner.join(&one, &[]);
+    eventually(&joiner, || voters(&one).len() == 2);
+    eventually(&joiner, || RawClient::connect(joiner.addr(), TIMEOUT_MS).is_ok());
+    check_ended(&joiner, &owner);
+}
+
+#[test]
+#[ignore = "slow: starts an ensemble, recovers it and grows it again"]
+fn recover_ends_all_sessions() {
+    recover(None);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper and kazoo"]
+fn recover_ends_the_sessions_of_curator_and_kazoo() {
+    recover(Some(&Genuine::require()));
+}
+
+#[test]
+fn recover_keeps_sessions_only_if_no_write_can_be_missing() {
+    let root = TempDir::new().unwrap();
+    let mut servers = start_three(&root);
+    let (mut client, owner) = RawClient::connect(servers[0].addr(), TIMEOUT_MS).unwrap();
+    assert_eq!(client.call(&RawRequest::create("/ephemeral", b"", EPHEMERAL)).unwrap().err, 0);
+    servers.iter_mut().for_each(Server::kill);
+    let [mut one, two, _] = servers;
+
+    let new = root.path().join("new");
+    let refused = run_recover(&[&one], &new, &["--keep-sessions"]);
+    assert!(said(&refused).contains("acknowledged writes may be missing"), "{}", said(&refused));
+    assert!(!refused.status.success() && !new.exists() && !one.dir.join("myid.retired").exists());
+
+    let port = one.clients.to_string();
+    let output = run_recover(&[&one, &two], &new, &["--keep-sessions", "--port", &port]);
+    assert!(output.status.success(), "{}", said(&output));
+    one.dir = new;
+    one.run_zabra(&one.config());
+    assert!(one.has("/ephemeral") && can_renew(&one, &owner));
+}
