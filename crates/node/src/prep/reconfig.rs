@@ -66,18 +66,19 @@ impl Preparer {
         }
         let voters_min = if self.options.standalone_enabled { 2 } else { 1 };
         let has_many = members.servers.values().any(|server| server.addresses.len() > 1);
-        if members.voters().count() < voters_min
-            || (has_many && !self.options.multi_address)
-            || misleads(&members)
-            || !reads_back(&members)
-        {
+        if members.voters().count() < voters_min || (has_many && !self.options.multi_address) {
             return Err(KeeperError::BadArguments);
         }
-        if !quorum.is_synced(&members) {
+        // ZooKeeper does not have these checks, so a client without permission must get NoAuth instead.
+        let is_usable = !misleads(&members) && reads_back(&members);
+        if is_usable && !quorum.is_synced(&members) {
             return Err(KeeperError::NewConfigNoQuorum);
         }
         let node = self.look(at, CONFIG_PATH)?;
         self.allow(at, from, &mut draft.verdicts, &node, Perms::WRITE)?;
+        if !is_usable {
+            return Err(KeeperError::BadArguments);
+        }
         let text = members.to_string();
         let txn = Txn::SetData { path: CONFIG_PATH.into(), data: Some(text.as_bytes()), version: -1 };
         draft.put(TxnType::Reconfig, &txn, text.len())?;
@@ -88,8 +89,9 @@ impl Preparer {
 
 /// Whether a list says what no server can start with, or where no other server gets. Genuine servers take it, and fail later.
 fn misleads(members: &Members) -> bool {
-    let mut addresses = members.servers.values().flat_map(|server| &server.addresses);
-    addresses.any(|address| address.host.is_any())
+    // An observer connects to the others, so it needs no address at which they can reach it.
+    let voters = members.servers.values().filter(|server| server.role != PeerRole::Observer);
+    voters.flat_map(|server| &server.addresses).any(|address| address.host.is_any())
         || members.weights.values().any(|weight| *weight < 0)
         || members.groups.values().flatten().any(|id| !members.contains(*id))
 }

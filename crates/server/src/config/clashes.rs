@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use zabra_types::ServerId;
+use zabra_types::{PeerRole, ServerId};
 
 use super::report::{NoticeKind, Report, Subject};
 use super::settings::{Endpoint, Host, Members, ServerSpec};
@@ -109,7 +109,10 @@ pub(super) fn check_own(
     report: &mut Report,
     subject: &impl Fn(&str) -> Subject,
 ) {
-    for server in membership.servers.values().filter(|server| server.id != id) {
+    // An observer connects to the others, so it needs no address at which they can reach it.
+    for server in
+        membership.servers.values().filter(|server| server.id != id && server.role != PeerRole::Observer)
+    {
         for address in server.addresses.iter().filter(|address| address.host.is_any()) {
             let text =
                 format!("no server can be reached at {}; only a server's own line may say so", address.host);

@@ -65,6 +65,12 @@ impl Directory {
         endpoints
     }
 
+    /// Whether a server is an observer whose line has only wildcard addresses. Dialing those would reach this machine.
+    pub(crate) fn is_wildcard_observer(&self, server: ServerId) -> bool {
+        let votes = self.membership.borrow().is_voter(server);
+        !votes && self.endpoints(server).iter().all(|endpoint| endpoint.host.is_any())
+    }
+
     /// The host in the principal of a member: that of the last address in its line, as genuine servers have it.
     pub(crate) fn principal_host(&self, server: ServerId) -> Option<Host> {
         let membership = self.membership.borrow();
@@ -103,6 +109,17 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_observer_with_a_wildcard_address_is_recognized() {
+        let lines = "server.1=0.0.0.0:1:2\nserver.2=0.0.0.0:1:2:observer\nserver.3=c:1:2:observer";
+        let membership = watch::channel(Members::parse(lines).unwrap().into()).1;
+        let directory = Directory::of_election_ports(ServerId::new(4), membership);
+        assert_eq!(
+            [1, 2, 3].map(|id| directory.is_wildcard_observer(ServerId::new(id))),
+            [false, true, false]
+        );
+    }
 
     #[test]
     fn a_principal_names_the_last_address() {

@@ -140,6 +140,28 @@ fn a_list_that_servers_could_not_load_again_is_refused() {
 }
 
 #[test]
+fn an_observer_may_have_a_wildcard_address() {
+    let there = ensemble(THREE, true);
+    let joining = ask("server.100=0.0.0.0:1234:2345:observer;0.0.0.0:3456", "", "", -1);
+    assert_eq!(outcome(&mut world(options()), ALICE, &there, &joining), Err(NoAuth));
+    let members = outcome(&mut world(options()), ROOT, &there, &joining).unwrap();
+    assert_eq!(members.lines().last(), Some("server.100=1234:2345:observer;3456"));
+}
+
+/// ZooKeeper accepts these lists, so the only error that it has for them is about permissions.
+#[test]
+fn permissions_are_checked_before_the_rules_that_zookeeper_does_not_have() {
+    for asked in [
+        ask("server.4=0.0.0.0:1:2;3", "", "", -1),
+        ask("server.4=d\u{fc}:1:2;3", "", "", -1),
+        ask("", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2,weight.1=-1", -1),
+    ] {
+        let refusal = outcome(&mut world(options()), ALICE, &ensemble(THREE, true), &asked);
+        assert_eq!(refusal, Err(NoAuth), "{asked:?}");
+    }
+}
+
+#[test]
 fn servers_on_different_hosts_may_have_the_same_loopback_client_port() {
     let lines = "server.4=d:1:2;127.0.0.1:12181,server.5=e:1:2;127.0.0.1:12181";
     outcome(&mut world(options()), ROOT, &ensemble(THREE, true), &ask(lines, "", "", -1)).unwrap();

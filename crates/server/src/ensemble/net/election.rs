@@ -178,7 +178,7 @@ impl Inner {
             debug!(server = %to, "a server that is no member cannot be dialled");
             return;
         }
-        if self.slots.lock().begin_attempt(to) {
+        if !self.options.members.is_wildcard_observer(to) && self.slots.lock().begin_attempt(to) {
             self.runtime.spawn(Arc::clone(self).attempt(to, endpoints));
         }
     }
@@ -315,6 +315,10 @@ impl Inner {
             .collect();
         if endpoints.is_empty() {
             endpoints = self.options.members.endpoints(to);
+            for endpoint in endpoints.iter_mut().filter(|endpoint| endpoint.host.is_any()) {
+                // The server listens on all of its addresses, including the one that it called from.
+                endpoint.host = Host::Ip(remote.ip().to_canonical());
+            }
         }
         if endpoints.is_empty() {
             warn!(server = %to, %remote, "a server that is no member asks to be called, but does not say where");

@@ -127,3 +127,13 @@ fn only_a_follower_has_the_port_and_only_for_observers() {
     assert!(!is_answered(11), "FOLLOWERINFO");
     write(ensemble.server(3), "/served");
 }
+
+/// The observer has the lowest id, so the voters have to call it back on the election port.
+#[test]
+fn an_observer_with_a_wildcard_address_is_served() {
+    let mut ensemble = voters(3).create().unwrap();
+    let (quorum, election) = (ensemble.member(1).quorum_port(), ensemble.member(1).election_port());
+    set_address(&mut ensemble, 1, &format!("0.0.0.0:{quorum}:{election}:observer"));
+    ensemble.start().unwrap();
+    assert_eq!(ensemble.server(1).mode().as_deref(), Some("observer"));
+}
