@@ -288,7 +288,7 @@ fn session_of(core: &Core, conn: ConnId) -> SessionId {
 
 fn monitor(core: &Core, out: &mut Text) {
     let mut line =
-        |key: &str, value: &dyn Display| out.line(format_args!("zk_{}\t{value}", escape::word(key)));
+        |key: &str, value: &dyn Display| out.line(format_args!("zk_{}\t{value}", escape::metric_name(key)));
     line("version", &version::full());
     line("server_state", &observe::mode(core));
     if let Some(state) = observe::ensemble::peer_state(core) {

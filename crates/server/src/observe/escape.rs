@@ -3,27 +3,34 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// The text as one word of visible ASCII characters: all others, and the percent sign, as `%` and two hexadecimal digits for each
-/// byte. No two texts become the same word.
-pub(crate) fn word(text: &str) -> Cow<'_, str> {
-    escape(text, |c| !c.is_ascii_graphic() || c == '%')
+/// Starts an escaped byte in a metric name. Two upper-case hexadecimal digits follow.
+const NAME_ESCAPE: &str = "_0x";
+
+/// The text as a metric name. Collectors such as Telegraf accept only ASCII letters, digits, `_`, `.` and `-`, so every other byte
+/// is escaped. So is a `_` that looks like the start of an escape, which keeps the names of different nodes distinct.
+pub(crate) fn metric_name(text: &str) -> Cow<'_, str> {
+    let looks_escaped = |at: usize| {
+        let digits = text[at..].strip_prefix(NAME_ESCAPE).and_then(|rest| rest.get(..2));
+        digits.is_some_and(|digits| digits.chars().all(|c| matches!(c, '0'..='9' | 'A'..='F')))
+    };
+    escape(text, NAME_ESCAPE, |at, c| !(c.is_ascii_alphanumeric() || "_.-".contains(c)) || looks_escaped(at))
 }
 
-/// The text as one line: whatever some program takes for the end of a line is written like that.
+/// The text as one line: characters that some programs treat as line breaks are percent-encoded.
 pub(crate) fn line(text: &str) -> Cow<'_, str> {
-    escape(text, |c| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}'))
+    escape(text, "%", |_, c| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}'))
 }
 
-fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
-    if !text.contains(&is_escaped) {
+fn escape<'a>(text: &'a str, prefix: &str, is_escaped: impl Fn(usize, char) -> bool) -> Cow<'a, str> {
+    if !text.char_indices().any(|(at, c)| is_escaped(at, c)) {
         return Cow::Borrowed(text);
     }
     let mut out = String::new();
-    for c in text.chars() {
-        if is_escaped(c) {
+    for (at, c) in text.char_indices() {
+        if is_escaped(at, c) {
             for byte in c.encode_utf8(&mut [0; 4]).bytes() {
                 // Writing to a string does not fail.
-                let _ = write!(out, "%{byte:02X}");
+                let _ = write!(out, "{prefix}{byte:02X}");
             }
         } else {
             out.push(c);
@@ -37,17 +44,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_and_lines_stay_whole() {
-        for (text, as_word, as_line) in [
-            ("app-1_x.y", "app-1_x.y", "app-1_x.y"),
-            ("a b", "a%20b", "a b"),
-            ("a%20b", "a%2520b", "a%20b"),
-            ("a\tb\r\nc", "a%09b%0D%0Ac", "a%09b%0D%0Ac"),
-            ("\"é\"", "\"%C3%A9\"", "\"é\""),
-            ("a\u{a0}b\u{85}c\u{2028}", "a%C2%A0b%C2%85c%E2%80%A8", "a\u{a0}b%C2%85c%E2%80%A8"),
+    fn names_and_lines_stay_whole() {
+        for (text, as_name, as_line) in [
+            ("app-1_x86.y_0", "app-1_x86.y_0", "app-1_x86.y_0"),
+            ("a b", "a_0x20b", "a b"),
+            ("a_0x20b", "a_0x5F0x20b", "a_0x20b"),
+            ("a\tb\r\nc", "a_0x09b_0x0D_0x0Ac", "a%09b%0D%0Ac"),
+            ("é:", "_0xC3_0xA9_0x3A", "é:"),
+            ("\u{85}\u{2028}", "_0xC2_0x85_0xE2_0x80_0xA8", "%C2%85%E2%80%A8"),
             ("", "", ""),
         ] {
-            assert_eq!((&*word(text), &*line(text)), (as_word, as_line));
+            assert_eq!((&*metric_name(text), &*line(text)), (as_name, as_line));
+        }
+    }
+
+    fn unescape(mut name: &str) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        while let Some(first) = name.bytes().next() {
+            let digits = name.strip_prefix(NAME_ESCAPE).and_then(|rest| rest.get(..2));
+            let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+            bytes.push(escaped.unwrap_or(first));
+            name = &name[if escaped.is_some() { NAME_ESCAPE.len() + 2 } else { 1 }..];
+        }
+        bytes
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_metric_name_is_plain_and_identifies_its_text(text in "(_0x|[_0x2F %é]){0,12}") {
+            let name = metric_name(&text);
+            assert!(name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'), "{name}");
+            assert_eq!(unescape(&name), text.as_bytes());
         }
     }
 }

@@ -270,8 +270,9 @@ fn names_that_clients_chose_break_no_line() {
         let [name, value] = words[..] else { panic!("{line:?}") };
         assert!(value.parse::<f64>().is_ok() || name == "zk_server_state", "{line}");
         assert!(line.is_ascii() && names.insert(name), "{line}");
+        assert!(name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c)), "{line}");
     }
-    for name in ["a%20b", "\"%C3%A9\"", "a%2520b"] {
+    for name in ["a_0x20b", "_0x22_0xC3_0xA9_0x22", "a_0x2520b"] {
         assert!(names.contains(&*format!("zk_cnt_{name}_write_per_namespace")), "{name}: {names:?}");
         assert!(names.contains(&*format!("zk_{name}_quota_count_limit_per_namespace")), "{name}: {names:?}");
     }
