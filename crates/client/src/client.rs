@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use zabra_proto::OpCode;
-use zabra_types::SessionId;
+use zabra_types::{SessionId, Zxid};
 
 /// A client of Apache ZooKeeper or Zabra, holding one session. Mirrors `ZooKeeper`.
 ///
@@ -74,6 +74,11 @@ impl Client {
     /// The session time-out the server has agreed to; the one asked for until then.
     pub fn session_timeout(&self) -> Duration {
         self.session.timeout()
+    }
+
+    /// The highest zxid in a reply to a request of the current session, or zero before the first reply.
+    pub fn last_zxid(&self) -> Zxid {
+        self.session.last_zxid()
     }
 
     /// The server connected to.

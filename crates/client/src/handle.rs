@@ -6,13 +6,13 @@ use crate::core::{
 use crate::event::{SessionState, SessionTicket};
 use crate::state::StateStream;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use zabra_proto::OpCode;
-use zabra_types::{SessionId, SessionPassword};
+use zabra_types::{SessionId, SessionPassword, Zxid};
 
 /// Where the answer to a request goes.
 pub(crate) type Answer = oneshot::Sender<Result<Reply, Failure>>;
@@ -65,6 +65,7 @@ pub(crate) struct Shared {
     pending: AtomicUsize,
     pending_max: usize,
     watchers: AtomicU64,
+    last_zxid: AtomicI64,
     renews_expired: bool,
     runtime: Handle,
 }
@@ -92,6 +93,7 @@ impl Session {
             pending: AtomicUsize::new(0),
             pending_max,
             watchers: AtomicU64::new(0),
+            last_zxid: AtomicI64::new(0),
             renews_expired: options.renew_expired,
             runtime,
         });
@@ -193,6 +195,10 @@ impl Session {
         lock(&self.shared.status).server
     }
 
+    pub(crate) fn last_zxid(&self) -> Zxid {
+        Zxid::from_raw(self.shared.last_zxid.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn obstacle(&self) -> Option<String> {
         lock(&self.shared.obstacle).clone()
     }
@@ -219,6 +225,9 @@ impl WeakSession {
 impl Shared {
     /// Tells everybody how the session stands.
     pub(crate) fn tell(&self, status: Status) {
+        if status.state.is_over() {
+            self.last_zxid.store(0, Ordering::Relaxed);
+        }
         let before = std::mem::replace(&mut *lock(&self.status), status).state;
         if before != status.state {
             let mut listeners = lock(&self.listeners);
@@ -229,6 +238,11 @@ impl Shared {
     /// A request has its answer.
     pub(crate) fn answered(&self) {
         self.pending.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Records the zxid of a reply.
+    pub(crate) fn replied_at(&self, zxid: Zxid) {
+        self.last_zxid.fetch_max(zxid.raw(), Ordering::Relaxed);
     }
 
     /// Remembers why there is no connection.

@@ -327,6 +327,9 @@ impl Driver {
         match output {
             Output::Done(id, result) => {
                 self.shared.answered();
+                if let Ok(reply) = &result {
+                    self.shared.replied_at(reply.zxid);
+                }
                 self.answers.give(id, result);
             }
             Output::Event(watcher, told) => {
