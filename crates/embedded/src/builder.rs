@@ -9,7 +9,7 @@ use std::time::Duration;
 use zabra_server::config::{Config, Counts, Flags};
 
 use crate::port::Port;
-use crate::server::{Home, Server};
+use crate::server::{CONFIG_FILE, Home, Server};
 use crate::{Error, blocking};
 
 /// The tick of an embedded server. Sessions may be as short as two of them.
@@ -115,6 +115,13 @@ impl Builder {
 
     /// What the server is told; `more` are lines of its own.
     pub(crate) fn config(&self, data_dir: &Path, more: &str) -> Result<Config, Error> {
+        let (text, flags) = self.settings(data_dir, more);
+        let loaded = Config::from_bytes(&data_dir.join(CONFIG_FILE), text.as_bytes(), &flags);
+        loaded.map(|loaded| loaded.config).map_err(Error::Config)
+    }
+
+    /// The text of `zoo.cfg`, and the settings that count only as flags.
+    pub(crate) fn settings(&self, data_dir: &Path, more: &str) -> (String, Flags) {
         let ticks = |time: Duration| time.as_millis().div_ceil(self.tick_time.as_millis()).max(2);
         let mut text = format!(
             "tickTime={}\nmaxSessionTimeout={}\ninitLimit={limit}\nsyncLimit={limit}\ndataDir={}\npreAllocSize=64\n\
@@ -132,8 +139,7 @@ impl Builder {
                 Counts::AsFlag(key) => flags = flags.with(key, value),
             }
         }
-        let loaded = Config::from_bytes(&data_dir.join("zoo.cfg"), text.as_bytes(), &flags);
-        loaded.map(|loaded| loaded.config).map_err(Error::Config)
+        (text, flags)
     }
 }
 

@@ -93,7 +93,11 @@ impl EnsembleBuilder {
         let mut servers = Vec::new();
         for (port, between, home) in members {
             let config = self.each.config(home.path(), &lines)?;
-            let server = Server::new(config, self.each.durable, port, home).with_ports(between);
+            let file = config.reconfig_enabled.then(|| self.each.settings(home.path(), &lines));
+            let mut server = Server::new(config, self.each.durable, port, home).with_ports(between);
+            if let Some((text, flags)) = file {
+                server = server.with_file(&text, flags)?;
+            }
             server.restart().await?;
             servers.push(server);
         }

@@ -7,12 +7,15 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use zabra_server::Standing;
-use zabra_server::config::Config;
+use zabra_server::config::{Config, Flags};
 use zabra_types::SessionId;
 
 use crate::host::Host;
 use crate::port::Port;
 use crate::{Builder, Error};
+
+/// The name of the configuration file in the data directory.
+pub(crate) const CONFIG_FILE: &str = "zoo.cfg";
 
 /// How long the end of a session may take. It takes a millisecond.
 const EXPIRY_MAX: Duration = Duration::from_secs(20);
@@ -23,6 +26,8 @@ const EXPIRY_MAX: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub struct Server {
     config: Config,
+    /// Set if each start reads the configuration file, with these flags.
+    file_flags: Option<Flags>,
     durable: bool,
     /// One change of its state at a time.
     changing: tokio::sync::Mutex<()>,
@@ -77,6 +82,7 @@ impl Server {
     pub(crate) fn new(config: Config, durable: bool, port: Port, home: Home) -> Self {
         Self {
             config,
+            file_flags: None,
             durable,
             changing: tokio::sync::Mutex::default(),
             host: Mutex::default(),
@@ -90,6 +96,13 @@ impl Server {
     pub(crate) fn with_ports(mut self, ports: [Port; 2]) -> Self {
         self._more_ports.extend(ports);
         self
+    }
+
+    /// Keeps the configuration in a file, where `reconfig` records the members for the next start.
+    pub(crate) fn with_file(mut self, text: &str, flags: Flags) -> Result<Self, Error> {
+        std::fs::write(self.data_dir().join(CONFIG_FILE), text).map_err(Error::Directory)?;
+        self.file_flags = Some(flags);
+        Ok(self)
     }
 
     /// What a client connects to: `127.0.0.1:` and the port. The same for its whole life.
@@ -145,7 +158,13 @@ impl Server {
         if self.is_running() {
             return Err(Error::Running);
         }
-        let host = Host::start(self.config.clone(), self.durable).await?;
+        let config = match &self.file_flags {
+            Some(flags) => {
+                Config::load(&self.data_dir().join(CONFIG_FILE), flags).map_err(Error::Config)?.config
+            }
+            None => self.config.clone(),
+        };
+        let host = Host::start(config, self.durable).await?;
         debug_assert_eq!(host.client_address().port(), self.address().port());
         *self.host() = Some(host);
         Ok(())
