@@ -1,14 +1,21 @@
 //! The client: its operations as requests.
 
+use std::collections::HashMap;
 use std::future::Future;
-use std::sync::Mutex;
+use std::io;
+use std::sync::{Arc, Mutex};
 
-use pyo3::exceptions::PyRuntimeError;
+use bytes::Bytes;
+use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
-use zabra_client::{AddWatchMode, Error, MultiResult, OneShot, Outcome, SessionState, Stat};
+use zabra_client::{
+    AddWatchMode, Error, MultiResult, OneShot, Outcome, SessionId, SessionPassword, SessionState,
+    SessionTicket, Stat,
+};
 
+use crate::dial::Recorder;
 use crate::errors::Failure;
-use crate::events::{self, Watch};
+use crate::inbox::Subscription;
 use crate::options::Options;
 use crate::request::{Request, lock, runtime, seconds_of};
 use crate::values::{self, PlainAcl, acls, pair, plain, plain_acls};
@@ -17,16 +24,25 @@ use crate::values::{self, PlainAcl, acls, pair, plain, plain_acls};
 #[pyclass(frozen, module = "zabra")]
 pub(crate) struct Client {
     pub(crate) client: zabra_client::Client,
+    dial: Recorder,
 }
 
 #[pymethods]
 impl Client {
-    /// Begins to look for a server.
+    /// Begins to look for a server. With a ticket, it continues that session.
     #[new]
-    fn new(hosts: &str, options: &Options, py: Python<'_>) -> PyResult<Self> {
+    fn new(hosts: &str, options: &Options, ticket: Option<(i64, Vec<u8>)>, py: Python<'_>) -> PyResult<Self> {
+        let dial = Recorder::new(Arc::clone(&options.dial));
+        let mut builder = options.builder().dial(dial.clone());
+        if let Some((id, password)) = ticket {
+            let password = password.try_into().map(SessionPassword::from_bytes);
+            let password = password
+                .map_err(|_| PyValueError::new_err("the password in client_id must have 16 bytes"))?;
+            builder = builder.session(SessionTicket { id: SessionId::from_raw(id), password });
+        }
         let _runtime = runtime().enter();
-        let client = options.builder().start(hosts).map_err(|error| Failure::from(error).to_python(py))?;
-        Ok(Self { client })
+        let client = builder.start(hosts).map_err(|error| Failure::from(error).to_python(py))?;
+        Ok(Self { client, dial })
     }
 
     /// Ready when there is a session.
@@ -50,9 +66,24 @@ impl Client {
         (ticket.id.raw(), ticket.password.as_bytes().to_vec())
     }
 
-    /// Calls a function with each state from now on.
-    fn listen(&self, function: Py<PyAny>) {
-        events::call_with_states(&self.client, function);
+    fn last_zxid(&self) -> i64 {
+        self.client.last_zxid().raw()
+    }
+
+    /// The number of connection attempts by address.
+    fn attempts(&self) -> HashMap<String, u64> {
+        self.dial.attempts()
+    }
+
+    /// Results in the server's answer to a four-letter word.
+    fn command(&self, word: Vec<u8>) -> Request {
+        let (dial, server, limit) = (self.dial.clone(), self.client.server(), self.client.session_timeout());
+        Request::plain(async move {
+            let answer = tokio::time::timeout(limit, dial.command(server, &word)).await;
+            answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
+                Failure::connection_loss(format!("command {} failed: {error}", word.escape_ascii()))
+            })
+        })
     }
 
     fn update_servers(&self, hosts: &str, py: Python<'_>) -> PyResult<()> {
@@ -61,12 +92,12 @@ impl Client {
 
     fn chroot(&self, path: &str, py: Python<'_>) -> PyResult<Self> {
         let client = self.client.chroot(path).map_err(|error| Failure::from(error).to_python(py))?;
-        Ok(Self { client })
+        Ok(Self { client, dial: self.dial.clone() })
     }
 
     /// The same session, in which nodes are created with this ACL: also parents, and those of recipes.
     fn with_acl(&self, acl: Vec<PlainAcl>) -> Self {
-        Self { client: self.client.with_acl(acls(acl)) }
+        Self { client: self.client.with_acl(acls(acl)), dial: self.dial.clone() }
     }
 
     fn add_auth(&self, scheme: String, credential: Vec<u8>) -> Request {
@@ -113,42 +144,42 @@ impl Client {
         Request::new(create.send(), |py, made| pair(py, plain(py, made.path)?, values::stat(py, &made.stat)?))
     }
 
-    fn get(&self, path: String, watch: Option<Py<PyAny>>) -> Request {
-        let get = self.client.get(path);
-        let got = |py: Python<'_>, (data, stat)| pair(py, values::data(py, &data), values::stat(py, &stat)?);
-        match watch {
-            None => Request::new(get.send(), got),
-            Some(function) => Request::new(watched(get.watch().send(), function), got),
-        }
+    /// With `null`, data that is null results in `None` and not in empty bytes. See [`watched`] for `watch`.
+    fn get(&self, path: String, watch: bool, null: bool) -> Request {
+        let get = self.client.get(path).or_null();
+        let got = move |py: Python<'_>, (data, stat): (Option<Bytes>, Stat)| {
+            let data = data.or_else(|| (!null).then(Bytes::new));
+            pair(py, data.map_or_else(|| py.None(), |data| values::data(py, &data)), values::stat(py, &stat)?)
+        };
+        if watch { watched(get.watch().send(), got) } else { Request::new(get.send(), got) }
     }
 
-    fn exists(&self, path: String, watch: Option<Py<PyAny>>) -> Request {
+    fn exists(&self, path: String, watch: bool) -> Request {
         let exists = self.client.exists(path);
         let found = |py: Python<'_>, stat: Option<Stat>| match stat {
             Some(stat) => values::stat(py, &stat),
             None => Ok(py.None()),
         };
-        match watch {
-            None => Request::new(exists.send(), found),
-            Some(function) => Request::new(watched(exists.watch().send(), function), found),
-        }
+        if watch { watched(exists.watch().send(), found) } else { Request::new(exists.send(), found) }
     }
 
-    fn children(&self, path: String, watch: Option<Py<PyAny>>, include_stat: bool) -> Request {
+    fn children(&self, path: String, watch: bool, include_stat: bool) -> Request {
         if include_stat {
             let children = self.client.children_stat(path);
             let named = |py: Python<'_>, (names, stat): (Vec<String>, Stat)| {
                 pair(py, plain(py, names)?, values::stat(py, &stat)?)
             };
-            return match watch {
-                None => Request::new(children.send(), named),
-                Some(function) => Request::new(watched(children.watch().send(), function), named),
+            return if watch {
+                watched(children.watch().send(), named)
+            } else {
+                Request::new(children.send(), named)
             };
         }
         let children = self.client.children(path);
-        match watch {
-            None => Request::plain(children.send()),
-            Some(function) => Request::plain(watched(children.watch().send(), function)),
+        if watch {
+            watched(children.watch().send(), |py, names| plain(py, names))
+        } else {
+            Request::plain(children.send())
         }
     }
 
@@ -172,6 +203,42 @@ impl Client {
         Request::done(self.client.ensure_path(path))
     }
 
+    /// Like `ensure_path`, but looks first. Results in whether the node existed.
+    fn ensure_missing_path(&self, path: String) -> Request {
+        let (client, exists) = (self.client.clone(), self.client.exists(&path).send());
+        Request::plain(async move {
+            match exists.await {
+                Ok(Some(_)) => Ok(true),
+                Err(error) if error.is_no_auth() => Ok(true),
+                Ok(None) => client.ensure_path(path).await.map(|()| false),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    /// Results in the new configuration and its Stat.
+    fn reconfig(
+        &self,
+        joining: Option<String>,
+        leaving: Option<String>,
+        members: Option<String>,
+        version: i64,
+    ) -> Request {
+        let mut reconfig = self.client.reconfig().version(version);
+        if let Some(joining) = joining {
+            reconfig = reconfig.joining(joining);
+        }
+        if let Some(leaving) = leaving {
+            reconfig = reconfig.leaving(leaving);
+        }
+        if let Some(members) = members {
+            reconfig = reconfig.members(members);
+        }
+        Request::new(reconfig.send(), |py, (data, stat)| {
+            pair(py, values::data(py, &data), values::stat(py, &stat)?)
+        })
+    }
+
     fn sync(&self, path: String) -> Request {
         Request::new(self.client.sync(path).send(), |py, _| Ok(py.None()))
     }
@@ -187,11 +254,11 @@ impl Client {
         Request::new(set.send(), |py, stat| values::stat(py, &stat))
     }
 
-    /// Results in a [`Watch`] that stays.
-    fn add_watch(&self, path: String, function: Py<PyAny>, recursive: bool) -> Request {
+    /// Results in a persistent [`Subscription`].
+    fn add_watch(&self, path: String, recursive: bool) -> Request {
         let mode = if recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
         let added = self.client.add_watch(path, mode).send();
-        Request::plain(async { added.await.map(|events| Watch::start(events, function)) })
+        Request::plain(async { added.await.map(Subscription::from) })
     }
 
     fn transaction(&self) -> Transaction {
@@ -218,14 +285,14 @@ async fn connected(client: zabra_client::Client) -> Result<(), Error> {
     }
 }
 
-/// A read that left a watch, which calls a function.
-async fn watched<T>(
-    read: impl Future<Output = Result<(T, OneShot), Error>>,
-    function: Py<PyAny>,
-) -> Result<T, Error> {
-    let (result, watch) = read.await?;
-    events::call_once(watch, function);
-    Ok(result)
+/// A read that leaves a watch. Results in the value and the watch's [`Subscription`].
+fn watched<T: Send + 'static>(
+    read: impl Future<Output = Result<(T, OneShot), Error>> + Send + 'static,
+    convert: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>> + Send + 'static,
+) -> Request {
+    Request::new(read, |py, (value, watch)| {
+        pair(py, convert(py, value)?, plain(py, Subscription::from(watch))?)
+    })
 }
 
 /// Writes that happen together or not at all.

@@ -16,6 +16,11 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
+    /// A connection failed before anything could be changed.
+    pub(crate) const fn connection_loss(text: String) -> Self {
+        Self { name: "ConnectionLoss", text, outcome: Outcome::DidNotHappen, index: None }
+    }
+
     /// The exception.
     pub(crate) fn to_python(&self, py: Python<'_>) -> PyErr {
         static MAKE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
@@ -56,6 +61,7 @@ impl From<zabra_recipes::Error> for Failure {
             error => {
                 let name = match &error {
                     zabra_recipes::Error::Lost(_) => "Lost",
+                    zabra_recipes::Error::Malformed { .. } => "Malformed",
                     zabra_recipes::Error::BadPath { .. } | zabra_recipes::Error::BadArgument(_) => {
                         "BadArguments"
                     }

@@ -5,8 +5,11 @@
 
 mod barriers;
 mod client;
+mod dial;
 mod errors;
-mod events;
+mod inbox;
+mod interpreter;
+mod locking_queue;
 mod options;
 mod process;
 mod recipes;
@@ -25,7 +28,10 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<barriers::Entered>()?;
     module.add_class::<client::Client>()?;
     module.add_class::<client::Transaction>()?;
-    module.add_class::<events::Watch>()?;
+    module.add_class::<inbox::Inbox>()?;
+    module.add_class::<inbox::Subscription>()?;
+    module.add_class::<locking_queue::Claim>()?;
+    module.add_class::<locking_queue::LockingQueue>()?;
     module.add_class::<options::Options>()?;
     module.add_class::<recipes::Counter>()?;
     module.add_class::<recipes::Guard>()?;
@@ -37,5 +43,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<server::Ensemble>()?;
     module.add_class::<server::Server>()?;
     module.add_function(wrap_pyfunction!(request::deliver, module)?)?;
-    module.add_function(wrap_pyfunction!(events::end, module)?)
+    module.add_function(wrap_pyfunction!(options::parse_hosts, module)?)?;
+    module.add_function(wrap_pyfunction!(interpreter::end, module)?)
 }

@@ -1,18 +1,27 @@
 //! How a client connects and who it is.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use zabra_client::sasl::{DigestMd5, Kerberos};
-use zabra_client::{Client, ClientBuilder, Secret, StoreOptions, Tls, TlsOptions};
+use zabra_client::{Client, ClientBuilder, ConnectString, Dial, Secret, StoreOptions, Tcp, Tls, TlsOptions};
 
 use crate::request::seconds_of;
+
+/// The names and ports of the servers in a connect string.
+#[pyfunction]
+pub(crate) fn parse_hosts(hosts: &str) -> PyResult<Vec<(String, u16)>> {
+    let parsed = hosts.parse::<ConnectString>().map_err(|error| PyValueError::new_err(error.to_string()))?;
+    Ok(parsed.hosts.into_iter().map(|host| (host.name, host.port)).collect())
+}
 
 /// The settings with which a client begins each of its sessions.
 #[pyclass(module = "zabra")]
 pub(crate) struct Options {
     builder: ClientBuilder,
+    pub(crate) dial: Arc<dyn Dial>,
 }
 
 impl Options {
@@ -26,7 +35,16 @@ impl Options {
     #[new]
     fn new(session_timeout: f64, read_only: bool, shuffle: bool) -> Self {
         let builder = Client::builder().session_timeout(seconds_of(session_timeout));
-        Self { builder: builder.read_only(read_only).shuffle(shuffle) }
+        Self { builder: builder.read_only(read_only).shuffle(shuffle), dial: Arc::new(Tcp) }
+    }
+
+    fn shuffle(&mut self, shuffle: bool) {
+        self.builder = self.builder().shuffle(shuffle);
+    }
+
+    /// Leaves it to the server to limit the size and the number of requests.
+    fn unlimited(&mut self) {
+        self.builder = self.builder().packet_len_max(i32::MAX as usize).pending_max(usize::MAX);
     }
 
     fn auth(&mut self, scheme: &str, credential: Vec<u8>) {
@@ -62,7 +80,7 @@ impl Options {
             hostname_verification,
             ..TlsOptions::client()
         });
-        self.builder = self.builder().dial(tls.map_err(|error| PyValueError::new_err(error.to_string()))?);
+        self.dial = Arc::new(tls.map_err(|error| PyValueError::new_err(error.to_string()))?);
         Ok(())
     }
 }

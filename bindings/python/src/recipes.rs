@@ -118,6 +118,11 @@ impl Guard {
         take(&self.guard).as_ref().map(|guard| guard.fence().get())
     }
 
+    /// The path of the node that holds the lock.
+    fn path(&self) -> Option<String> {
+        take(&self.guard).as_ref().map(|guard| guard.path().to_owned())
+    }
+
     fn release(&self) -> PyResult<Request> {
         let guard = take(&self.guard).take();
         let guard = guard.ok_or_else(|| PyRuntimeError::new_err("the lock was released already"))?;

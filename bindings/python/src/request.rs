@@ -20,8 +20,9 @@ use crate::process::PerProcess;
 const SLICE: Duration = Duration::from_millis(100);
 
 /// Makes the Python object of a result, on a thread that may do so.
-type Convert = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
-type Work = Pin<Box<dyn Future<Output = Result<Convert, Failure>> + Send>>;
+pub(crate) type Convert = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+pub(crate) type Finished = Result<Convert, Failure>;
+pub(crate) type Work = Pin<Box<dyn Future<Output = Finished> + Send>>;
 
 /// The threads of all clients and servers of this process.
 pub(crate) fn runtime() -> &'static Runtime {
@@ -87,7 +88,7 @@ impl Request {
         Self::new(work, |py, ()| Ok(py.None()))
     }
 
-    fn take(&self) -> PyResult<Work> {
+    pub(crate) fn take(&self) -> PyResult<Work> {
         let work = lock(&self.work).take();
         work.ok_or_else(|| PyRuntimeError::new_err("the result of this request was taken already"))
     }
@@ -150,7 +151,7 @@ impl Canceller {
 /// A result on its way to the thread of an event loop.
 struct Delivery {
     waiting: Py<PyAny>,
-    result: Result<Convert, Failure>,
+    result: Finished,
 }
 
 /// What waits for each event loop to fetch it, by the loop's address. One call wakes a loop for all that comes until it looks.
@@ -168,7 +169,7 @@ fn hand_over(to: Py<PyAny>, delivery: Delivery) {
         waiting.len() == 1
     };
     if is_first {
-        crate::events::with_python(|py| {
+        crate::interpreter::with_python(|py| {
             static DELIVER: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
             let deliver = DELIVER.import(py, "zabra._native", "deliver")?;
             let woken = to.call_method1(py, "call_soon_threadsafe", (deliver, key));

@@ -146,4 +146,9 @@ impl Ensemble {
         let ensemble = Arc::clone(&self.ensemble);
         Request::done(async move { ensemble.expire(SessionId::from_raw(session)).await })
     }
+
+    fn cut(&self, session: i64) -> Request {
+        let ensemble = Arc::clone(&self.ensemble);
+        Request::done(async move { ensemble.cut(SessionId::from_raw(session)).await })
+    }
 }

@@ -54,3 +54,125 @@ def test_lock(zabra_server) -> None:
                 assert later.fence
 
     asyncio.run(main())
+
+
+def _run(server, program) -> None:
+    async def main() -> None:
+        async with Client(server.connect_string) as client:
+            await asyncio.wait_for(program(client), 30)
+
+    asyncio.run(main())
+
+
+def test_coroutine_watches_are_awaited(zabra_server) -> None:
+    """Those of a persistent watch run in order, and `stop` waits for them."""
+    seen = []
+
+    async def program(client) -> None:
+        async def note(event) -> None:
+            await asyncio.sleep(0.05 if event.path == "/a/1" else 0)
+            seen.append((await client.get(event.path))[0])
+
+        await client.exists("/a", watch=note)
+        await client.create("/a", b"once")
+        while not seen:
+            await asyncio.sleep(0.01)
+        await client.add_watch("/a", note, recursive=True)
+        await client.create("/a/1", b"1")
+        await client.create("/a/2", b"2")
+
+    _run(zabra_server, program)
+    assert seen == [b"once", b"1", b"2"]
+
+
+def test_cancel_delivers_the_events_of_finished_writes(zabra_server) -> None:
+    """Also when the loop has had no turn since."""
+
+    async def program(client) -> None:
+        seen = []
+        watch = await client.add_watch("/a", lambda event: seen.append(event.type))
+        client.native.create("/a", b"", False, False, False, False, None).wait()
+        watch.cancel()
+        assert seen == ["CREATED"]
+        await client.delete("/a")
+        await client.stop()
+        assert seen == ["CREATED"]
+
+    _run(zabra_server, program)
+
+
+def test_failing_watch_is_reported_and_continues(zabra_server) -> None:
+    """The loop's exception handler gets each error."""
+
+    async def program(client) -> None:
+        errors = asyncio.Queue()
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.put_nowait(context["exception"]))
+
+        async def fail(event) -> None:
+            raise KeyError(event.type)
+
+        await client.add_watch("/a", fail)
+        await client.create("/a")
+        await client.delete("/a")
+        assert [(await errors.get()).args[0] for _ in range(2)] == ["CREATED", "DELETED"]
+
+    _run(zabra_server, program)
+
+
+def test_transaction(zabra_server) -> None:
+    """`commit` returns the errors, and a block raises them."""
+
+    async def program(client) -> None:
+        async with client.transaction() as transaction:
+            transaction.create("/a", b"1")
+            transaction.set_data("/a", b"2", version=0)
+        refused = client.transaction()
+        refused.create("/b")
+        refused.create("/a")
+        assert [type(result).__name__ for result in await refused.commit()] == ["RolledBackError", "NodeExistsError"]
+        with pytest.raises(NodeExistsError):
+            async with client.transaction() as transaction:
+                transaction.create("/a")
+        assert ((await client.get("/a"))[0], await client.exists("/b")) == (b"2", None)
+
+    _run(zabra_server, program)
+
+
+def test_data_watch_and_children_watch(zabra_server) -> None:
+    """They continue in the next session."""
+
+    async def program(client) -> None:
+        values, names = asyncio.Queue(), asyncio.Queue()
+
+        @client.DataWatch("/a")
+        async def changed(data, stat) -> None:
+            await values.put(data)
+
+        assert await values.get() is None
+        await client.create("/a", b"1")
+        await client.ChildrenWatch("/a", names.put_nowait)
+        assert (await values.get(), names.get_nowait()) == (b"1", [])
+        zabra_server.expire(client)
+        await client.set("/a", b"2")
+        await client.create("/a/b")
+        assert (await values.get(), await names.get()) == (b"2", ["b"])
+
+    _run(zabra_server, program)
+
+
+def test_election(zabra_server) -> None:
+    """The second candidate leads after the first."""
+
+    async def program(client) -> None:
+        first, second = client.Election("/election", "first"), client.Election("/election", "second")
+
+        async def lead():
+            waiting = asyncio.ensure_future(second.run(second.contenders))
+            while await first.contenders() != ["first", "second"]:
+                await asyncio.sleep(0.01)
+            assert not waiting.done()
+            return waiting
+
+        assert await (await first.run(lead)) == ["second"]
+
+    _run(zabra_server, program)

@@ -13,7 +13,7 @@ import pytest
 
 from zabra import Client
 from zabra.exceptions import ConnectionClosedError, LockTimeout, NoNodeError, OperationTimeoutError, ServerError
-from zabra.server import ZooServer
+from zabra.server import ZooEnsemble, ZooServer
 
 
 class Registry(ZooServer):
@@ -193,6 +193,19 @@ def test_ensemble(zabra_ensemble) -> None:
         with Client(zabra_ensemble.connect_string) as other:
             other.sync("/")
             assert other.get("/kept")[0] == b"yes"
+
+
+def test_reconfig_outlives_a_restart() -> None:
+    """Embedded servers record the new members as other servers do."""
+    with ZooEnsemble(3, observers=1, settings={"reconfigEnabled": "true", "skipACL": "yes"}) as ensemble:
+        first = ensemble.connect_string.split(",")[0]
+        with Client(first) as client:
+            members, _ = client.reconfig(None, "4", None)
+        assert b"server.3=" in members and b"server.4=" not in members
+        ensemble.kill(0)
+        ensemble.restart(0)
+        with Client(first) as client:
+            assert client.get("/zookeeper/config")[0] == members
 
 
 def test_no_server(zabra_server) -> None:

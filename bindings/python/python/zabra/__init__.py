@@ -9,18 +9,31 @@
 >>> data, stat.version
 (b'hello', 0)
 
-`zabra.aio` has the same client for asyncio.
+`zabra.KazooClient` is the replacement for kazoo's class. `zabra.aio` has the same client for asyncio.
 """
 
 import atexit
 
 from zabra import _native
-from zabra._types import EventType, SessionState, WatchedEvent, ZnodeStat
-from zabra.client import Client, Transaction
+from zabra._types import EventType, KazooState, KeeperState, SessionState, WatchedEvent, ZnodeStat
+from zabra.client import Client, KazooClient, Transaction
 from zabra.exceptions import ZabraError
+from zabra.retry import KazooRetry
 
 # Threads that are not Python's must not call it once it ends.
 atexit.register(_native.end)
 
 __version__ = _native.__version__
-__all__ = ["Client", "EventType", "SessionState", "Transaction", "WatchedEvent", "ZabraError", "ZnodeStat"]
+__all__ = [
+    "Client",
+    "EventType",
+    "KazooClient",
+    "KazooRetry",
+    "KazooState",
+    "KeeperState",
+    "SessionState",
+    "Transaction",
+    "WatchedEvent",
+    "ZabraError",
+    "ZnodeStat",
+]

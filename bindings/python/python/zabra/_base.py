@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import weakref
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Generic, Protocol, TypeVar
 
 from zabra import _native
 from zabra._connection import Connection
-from zabra._types import SessionState, state_of
+from zabra._types import SessionState, keeper_state_of, state_of
 from zabra.exceptions import ConnectionClosedError
-from zabra.security import ACL, OPEN_ACL_UNSAFE, plain
+from zabra.security import ACL, plain
 
 T = TypeVar("T")
 
@@ -30,6 +31,16 @@ def normal(path: str, sequence: bool = False) -> str:
     return "/" + "/".join([*parts, ""] if sequence and path.endswith("/") else parts)
 
 
+def takes_event(func: Callable[..., object]) -> bool:
+    """Whether the function of a `DataWatch` accepts the event as a third argument."""
+    try:
+        inspect.signature(func).bind("data", "stat", "event")
+    except (TypeError, ValueError):
+        # It takes only two, or is built in and does not tell.
+        return False
+    return True
+
+
 def watcher(watch: T, needed: bool = False) -> T:
     """Refuses a watch that is no function: it would fail only at the event, where nobody catches it."""
     if (needed or watch is not None) and not callable(watch):
@@ -42,6 +53,8 @@ class BaseClient:
 
     def __init__(self, connection: Connection, default_acl: Iterable[ACL] | None) -> None:
         self._connection = connection
+        # The session without the chroot and the default ACL, and with them.
+        self._root: _native.Client | None = None
         self._native: _native.Client | None = None
         self._held: dict[object, Any] = {}
         self.default_acl = default_acl
@@ -63,8 +76,49 @@ class BaseClient:
     @default_acl.setter
     def default_acl(self, acl: Iterable[ACL] | None) -> None:
         self._default_acl = None if acl is None else list(acl)
-        if self._native is not None:
-            self._native = _with_acl(self._native, self._default_acl or OPEN_ACL_UNSAFE)
+        self._use(self._root)
+
+    @property
+    def chroot(self) -> str:
+        """The prefix of all paths, or an empty string."""
+        return self._connection.chroot
+
+    @chroot.setter
+    def chroot(self, path: str) -> None:
+        self._connection.chroot = normal(path or "/").rstrip("/")
+        self._use(self._root)
+
+    def unchroot(self, path: str) -> str:
+        """A path without the chroot. A path outside of the chroot is returned unchanged."""
+        is_inside = f"{path}/".startswith(f"{self.chroot}/")
+        return path[len(self.chroot) :] or "/" if is_inside else path
+
+    @property
+    def hosts(self) -> list[tuple[str, int]]:
+        """The names and ports of the servers."""
+        return _native.parse_hosts(self._connection.servers)
+
+    @property
+    def auth_data(self) -> set[tuple[str, str]]:
+        """The schemes and credentials that the client sends to each server."""
+        return set(self._connection.auth)
+
+    @property
+    def connected(self) -> bool:
+        """Whether there is a server right now."""
+        return self.state == SessionState.CONNECTED
+
+    @property
+    def client_state(self) -> str:
+        """One of `KeeperState`."""
+        native = self._native
+        return keeper_state_of("Closed" if native is None else native.state())
+
+    @property
+    def last_zxid(self) -> int:
+        """The highest zxid in a reply to a request of this session, or 0."""
+        native = self._native
+        return 0 if native is None else native.last_zxid()
 
     @property
     def state(self) -> str:
@@ -76,9 +130,20 @@ class BaseClient:
         """The number of the session and its password."""
         return None if self._native is None else self._native.ticket()
 
-    def _begin(self) -> _native.Client:
+    def _begin(self, ticket: tuple[int, bytes] | None = None) -> _native.Client:
         self._held = {}
-        return _with_acl(self._connection.begin(), self._default_acl)
+        self._use(self._connection.begin(ticket))
+        return self.native
+
+    def _use(self, root: _native.Client | None) -> None:
+        self._native = None if root is None else _with_acl(root.chroot(self.chroot or "/"), self._default_acl)
+        self._root = root
+
+    def _leave_to_parent(self) -> list[object]:
+        """Becomes a stopped client after a fork. Returns the objects that must not be dropped in this process."""
+        kept: list[object] = [self._root, self._native, self._held]
+        self._root, self._native, self._held = None, None, {}
+        return kept
 
     def _creating(self, acl: Iterable[ACL] | None) -> _native.Client:
         """The native part, such that nodes and their missing parents get this ACL."""
@@ -118,8 +183,7 @@ def _begin_child() -> None:
     """Lets the clients of a forked process be stopped ones: the sessions stay the parent's."""
     for client in _clients:
         # Forgetting them would call on threads that are not here.
-        _of_parent.extend([client._native, client._held])
-        client._native, client._held = None, {}
+        _of_parent.extend(client._leave_to_parent())
 
 
 os.register_at_fork(after_in_child=_begin_child)

@@ -12,8 +12,8 @@ from typing import TypedDict
 from zabra import _native
 
 
-class Security(TypedDict, total=False):
-    """The arguments of a client for TLS and SASL, under kazoo's names."""
+class Tls(TypedDict, total=False):
+    """The arguments of a client for TLS, under kazoo's names."""
 
     use_ssl: bool
     """Whether the client speaks TLS."""
@@ -29,6 +29,11 @@ class Security(TypedDict, total=False):
     """Has to be true: the client always checks the certificates of servers."""
     check_hostname: bool
     """Whether a server's certificate has to be for the name in `hosts`. True unless set."""
+
+
+class Security(Tls, total=False):
+    """The arguments of a client for TLS and SASL, under kazoo's names."""
+
     sasl_options: Mapping[str, str] | None
     """`mechanism` is `DIGEST-MD5`, with `username` and `password`; or `GSSAPI`, by `kinit`, perhaps with a `service`."""
 
@@ -37,7 +42,14 @@ def connect_string(hosts: str | Iterable[str]) -> str:
     """The servers, and the path behind them without a slash at its end."""
     if not isinstance(hosts, Iterable):
         raise TypeError(f'hosts are given as "host:port,host:port" or in a list, not as {hosts!r}')
-    return (hosts if isinstance(hosts, str) else ",".join(hosts)).rstrip("/")
+    # In a list, the chroot may be an item of its own.
+    return (hosts if isinstance(hosts, str) else ",".join(hosts).replace(",/", "/")).rstrip("/")
+
+
+def split_chroot(hosts: str | Iterable[str]) -> tuple[str, str]:
+    """The servers and the chroot, which is empty if there is none."""
+    servers, slash, path = connect_string(hosts).partition("/")
+    return servers, slash + path
 
 
 class Connection:
@@ -58,13 +70,13 @@ class Connection:
             raise TypeError(f"Client() got an unexpected keyword argument {unknown[0]!r}")
         if not timeout > 0:
             raise ValueError(f"the timeout of a session is more than 0 seconds, not {timeout}")
-        self._options = _native.Options(timeout, read_only, shuffle)
-        self._auth: set[tuple[str, str]] = set()
-        self.hosts = connect_string(hosts)
+        self.options = _native.Options(timeout, read_only, shuffle)
+        self.auth: set[tuple[str, str]] = set()
+        self.servers, self.chroot = split_chroot(hosts)
         for scheme, credential in auth_data or []:
             if scheme == "sasl":
                 user, _, password = credential.partition(":")
-                self._options.digest_md5(user, password)
+                self.options.digest_md5(user, password)
             else:
                 self.add_auth(scheme, credential)
         if sasl := security.get("sasl_options"):
@@ -74,24 +86,24 @@ class Connection:
 
     def add_auth(self, scheme: str, credential: str) -> None:
         """Adds to what later sessions prove."""
-        if (scheme, credential) not in self._auth:
-            self._auth.add((scheme, credential))
-            self._options.auth(scheme, credential.encode())
+        if (scheme, credential) not in self.auth:
+            self.auth.add((scheme, credential))
+            self.options.auth(scheme, credential.encode())
 
-    def begin(self) -> _native.Client:
-        """A native client that looks for a server."""
-        return _native.Client(self.hosts, self._options)
+    def begin(self, ticket: tuple[int, bytes] | None) -> _native.Client:
+        """A native client without the chroot that looks for a server. With a ticket, it continues that session."""
+        return _native.Client(self.servers, self.options, ticket)
 
     def _use_sasl(self, sasl: Mapping[str, str]) -> None:
         mechanism = sasl.get("mechanism", "").upper()
         if mechanism == "GSSAPI":
             if sasl.get("principal"):
                 raise ValueError("the client logs in as who has called kinit: take principal out of sasl_options")
-            self._options.kerberos(sasl.get("service"))
+            self.options.kerberos(sasl.get("service"))
         elif mechanism != "DIGEST-MD5":
             raise ValueError(f"the mechanism in sasl_options is DIGEST-MD5 or GSSAPI, not {sasl.get('mechanism')!r}")
         elif "username" in sasl and "password" in sasl:
-            self._options.digest_md5(sasl["username"], sasl["password"])
+            self.options.digest_md5(sasl["username"], sasl["password"])
         else:
             raise ValueError("sasl_options needs a username and a password for DIGEST-MD5")
 
@@ -103,7 +115,7 @@ class Connection:
             raise ValueError("keyfile needs a certfile")
         if key and key_store and key != key_store:
             key_store = self._nameless_file(Path(key).read_bytes() + b"\n" + Path(key_store).read_bytes())
-        self._options.tls(security.get("ca"), key_store, security.get("keyfile_password"), security.get("check_hostname", True))
+        self.options.tls(security.get("ca"), key_store, security.get("keyfile_password"), security.get("check_hostname", True))
 
     def _nameless_file(self, content: bytes) -> str:
         """The path of a file that lies in no folder and goes with this object."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 
 class ZnodeStat(NamedTuple):
@@ -84,6 +84,20 @@ class SessionState:
     LOST = "LOST"
 
 
+KazooState = SessionState
+
+
+class KeeperState:
+    """The state of a client in more detail, as `client_state` reports it."""
+
+    CONNECTING = "CONNECTING"
+    CONNECTED = "CONNECTED"
+    CONNECTED_RO = "CONNECTED_RO"
+    EXPIRED_SESSION = "EXPIRED_SESSION"
+    AUTH_FAILED = "AUTH_FAILED"
+    CLOSED = "CLOSED"
+
+
 class WatchedEvent(NamedTuple):
     """An event, as the functions that watch are called with it."""
 
@@ -105,6 +119,27 @@ _STATES = {
     "SaslAuthenticated": SessionState.CONNECTED,
     "Disconnected": SessionState.SUSPENDED,
 }
+
+
+_KEEPER_STATES = {
+    "Disconnected": KeeperState.CONNECTING,
+    "SyncConnected": KeeperState.CONNECTED,
+    "SaslAuthenticated": KeeperState.CONNECTED,
+    "ConnectedReadOnly": KeeperState.CONNECTED_RO,
+    "Expired": KeeperState.EXPIRED_SESSION,
+    "AuthFailed": KeeperState.AUTH_FAILED,
+}
+
+
+def keeper_state_of(name: str) -> str:
+    """The `KeeperState` for a name that `zabra_client` has."""
+    return _KEEPER_STATES.get(name, KeeperState.CLOSED)
+
+
+def kazoo_event_of(kind: str, state: str, path: str) -> WatchedEvent:
+    """The event as kazoo reports it: with a `KeeperState`, and without a path at the end of a session."""
+    where: Any = path if kind in _EVENTS else None
+    return WatchedEvent(_EVENTS.get(kind, EventType.NONE), keeper_state_of(state), where)
 
 
 def state_of(name: str) -> str:

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from zabra import _native
+from zabra._aio_watches import ChildrenWatch as ChildrenWatch
+from zabra._aio_watches import DataWatch as DataWatch
+from zabra._aio_watches import LoopDispatcher, Watch
 from zabra._base import BaseClient, Held, normal, watcher
 from zabra._connection import Connection, Security
+from zabra._transaction import BaseTransaction
 from zabra._types import SessionState, WatchedEvent, ZnodeStat, state_of
-from zabra.exceptions import AuthFailedError, LockTimeout, OperationTimeoutError
+from zabra.exceptions import AuthFailedError, LockTimeout, OperationTimeoutError, ZabraError
 from zabra.security import ACL, from_plain, plain
 
 if TYPE_CHECKING:
@@ -24,7 +29,7 @@ Watcher = Callable[[WatchedEvent], object]
 class Client(BaseClient):
     """A session with a server or an ensemble: `async with Client("zoo1:2181") as client:`.
 
-    Functions that watch are called by the event loop.
+    Functions that watch are called by the event loop. They may be `async def` functions.
     """
 
     def __init__(
@@ -40,26 +45,29 @@ class Client(BaseClient):
         """As `zabra.Client`."""
         connection = Connection(hosts, timeout, read_only=bool(read_only), shuffle=True, auth_data=auth_data, security=security)
         super().__init__(connection, default_acl)
+        self._dispatcher: LoopDispatcher | None = None
 
     async def start(self, timeout: float | None = 15) -> None:
         """Waits until there is a session, at most for so many seconds."""
-        if self._native is None:
-            self._native = self._begin()
-        connected = asyncio.ensure_future(_result(self._native.connected()))
+        native = self._native or self._begin()
+        connected = asyncio.ensure_future(_result(native.connected()))
         try:
             await asyncio.wait_for(connected, timeout)
         except asyncio.TimeoutError as late:
-            obstacle = self._native.obstacle() or "no server was tried yet"
-            self._native = None
+            obstacle = native.obstacle() or "no server was tried yet"
+            self._use(None)
             raise OperationTimeoutError(f"no session within {timeout} s: {obstacle}") from late
         except AuthFailedError:
             # The next start tries again.
-            self._native = None
+            self._use(None)
             raise
 
     async def stop(self) -> None:
-        """Ends the session, and its ephemeral nodes with it."""
-        native, self._native = self._native, None
+        """Ends the session, and its ephemeral nodes with it. Waits for the functions of the events that have arrived."""
+        if self._native is not None:
+            await self._events().finish()
+        native = self._native
+        self._use(None)
         if native is None:
             return
         if state_of(native.state()) == SessionState.CONNECTED:
@@ -68,6 +76,8 @@ class Client(BaseClient):
             # Goes on by itself, and gives up soon.
             with contextlib.suppress(TimeoutError):
                 native.close().wait(0)
+        # The watches that were still set have now been told of the end of the session.
+        await self._events().finish()
 
     async def __aenter__(self) -> Self:
         """Starts."""
@@ -100,15 +110,17 @@ class Client(BaseClient):
 
     async def exists(self, path: str, watch: Watcher | None = None) -> ZnodeStat | None:
         """The Stat of a node, or `None` without one."""
-        return await self.native.exists(normal(path), _on_loop(watch))
+        stat: ZnodeStat | None = await self._read(self.native.exists(normal(path), watcher(watch) is not None), watch)
+        return stat
 
     async def get(self, path: str, watch: Watcher | None = None) -> tuple[bytes, ZnodeStat]:
         """The data and the Stat of a node."""
-        return await self.native.get(normal(path), _on_loop(watch))
+        found: tuple[bytes, ZnodeStat] = await self._read(self.native.get(normal(path), watcher(watch) is not None, False), watch)
+        return found
 
     async def get_children(self, path: str, watch: Watcher | None = None) -> list[str]:
         """The names of a node's children, sorted."""
-        children: list[str] = await self.native.children(normal(path), _on_loop(watch), False)
+        children: list[str] = await self._read(self.native.children(normal(path), watcher(watch) is not None, False), watch)
         return children
 
     async def set(self, path: str, value: bytes | None, version: int = -1) -> ZnodeStat:
@@ -137,18 +149,91 @@ class Client(BaseClient):
         await self.native.add_auth(scheme, credential.encode())
         self._connection.add_auth(scheme, credential)
 
-    async def add_watch(self, path: str, watch: Watcher, recursive: bool = False) -> _native.Watch:
+    async def add_watch(self, path: str, watch: Watcher, recursive: bool = False) -> Watch:
         """Calls a function at every change of a node, with `recursive` also of those below it.
 
         It ends by `cancel()` of the result, or with the session.
         """
-        on_loop = _on_loop(watcher(watch, needed=True))
-        assert on_loop is not None
-        return await self.native.add_watch(normal(path), on_loop, recursive)
+        watcher(watch, needed=True)
+        return self._events().listen(await self.native.add_watch(normal(path), recursive), watch, persistent=True)
+
+    def transaction(self) -> Transaction:
+        """Writes that happen together or not at all."""
+        return Transaction(self)
 
     def lock(self, path: str, identifier: str | None = None) -> Lock:
         """One at a time: `async with client.lock("/lock"):`."""
         return Lock(self, path, identifier)
+
+    def Election(self, path: str, identifier: str | None = None) -> Election:  # noqa: N802
+        """See `zabra.aio.Election`."""
+        return Election(self, path, identifier)
+
+    def DataWatch(self, path: str, func: Callable[..., object] | None = None) -> DataWatch:  # noqa: N802
+        """See `zabra.aio.DataWatch`."""
+        return DataWatch(self, path, func)
+
+    def ChildrenWatch(self, path: str, func: Callable[..., object] | None = None) -> ChildrenWatch:  # noqa: N802
+        """See `zabra.aio.ChildrenWatch`."""
+        return ChildrenWatch(self, path, func)
+
+    def _events(self) -> LoopDispatcher:
+        loop = asyncio.get_running_loop()
+        if self._dispatcher is None or self._dispatcher.loop is not loop:
+            self._dispatcher = LoopDispatcher(loop)
+        return self._dispatcher
+
+    def _leave_to_parent(self) -> list[object]:
+        dispatcher, self._dispatcher = self._dispatcher, None
+        return [*super()._leave_to_parent(), dispatcher]
+
+    async def _read(self, request: _native.Request[Any], watch: Watcher | None) -> Any:
+        if watch is None:
+            return await request
+        value, subscription = await request
+        self._events().listen(subscription, watch, persistent=False)
+        return value
+
+
+class Transaction(BaseTransaction):
+    """Writes that happen together or not at all.
+
+    `async with client.transaction() as t:` commits at the end, and raises the error if the server refuses an operation.
+    """
+
+    async def commit(self) -> list[Any]:
+        """What each operation did: a path, a Stat or true. If one was refused, an exception for each."""
+        try:
+            return await self._send()
+        except ZabraError as error:
+            return self._results_of_failure(error)
+
+    async def __aenter__(self) -> Self:
+        """Begins."""
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        """Commits, unless the block raised an exception or has committed."""
+        if kind is None and not self.committed:
+            await self._send()
+
+
+class Election:
+    """As `zabra.recipe.Election`. Cancelling `run` leaves the election."""
+
+    def __init__(self, client: Client, path: str, identifier: str | None = None) -> None:
+        """Use `Client.Election`."""
+        self.lock = Lock(client, path, identifier)
+
+    async def run(self, func: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        """Waits until this program leads, calls a function, awaits its result if it is a coroutine, and lets the next lead."""
+        async with self.lock:
+            result = func(*args, **kwargs)
+            return await result if inspect.isawaitable(result) else result
+
+    async def contenders(self) -> list[str]:
+        """Who leads and who waits, in their order."""
+        return await self.lock.contenders()
 
 
 class Lock:
@@ -175,6 +260,10 @@ class Lock:
         if guard is not None:
             await guard.release()
 
+    async def contenders(self) -> list[str]:
+        """Who holds it and who waits, in their order."""
+        return await self._native.contenders()
+
     @property
     def is_held(self) -> bool:
         """Whether it is ours for certain: not while the connection is lost."""
@@ -197,18 +286,3 @@ class Lock:
 
 async def _result(request: _native.Request[Any]) -> Any:
     return await request
-
-
-def _on_loop(watch: Watcher | None) -> Watcher | None:
-    """A function that may be called from any thread."""
-    watch = watcher(watch)
-    if watch is None:
-        return None
-    loop = asyncio.get_running_loop()
-
-    def call(event: WatchedEvent) -> None:
-        # Nobody listens any more when the loop is closed.
-        if not loop.is_closed():
-            loop.call_soon_threadsafe(watch, event)
-
-    return call

@@ -32,10 +32,20 @@ class ACL(NamedTuple):
     perms: int
     id: Id
 
+    @property
+    def acl_list(self) -> list[str]:
+        """The names of the permissions, or only `ALL`."""
+        names = ["READ", "WRITE", "CREATE", "DELETE", "ADMIN"]
+        granted = [name for name in names if self.perms & getattr(Permissions, name)]
+        return ["ALL"] if granted == names else granted
 
-OPEN_ACL_UNSAFE = [ACL(Permissions.ALL, Id("world", "anyone"))]
-READ_ACL_UNSAFE = [ACL(Permissions.READ, Id("world", "anyone"))]
-CREATOR_ALL_ACL = [ACL(Permissions.ALL, Id("auth", ""))]
+
+ANYONE_ID_UNSAFE = Id("world", "anyone")
+AUTH_IDS = Id("auth", "")
+
+OPEN_ACL_UNSAFE = [ACL(Permissions.ALL, ANYONE_ID_UNSAFE)]
+READ_ACL_UNSAFE = [ACL(Permissions.READ, ANYONE_ID_UNSAFE)]
+CREATOR_ALL_ACL = [ACL(Permissions.ALL, AUTH_IDS)]
 
 
 def make_acl(
@@ -67,9 +77,9 @@ def make_digest_acl_credential(username: str, password: str) -> str:
     return f"{username}:{base64.b64encode(digest).decode()}"
 
 
-def make_digest_acl(username: str, password: str, **allowed: bool) -> ACL:
-    """An ACL for a user with a password."""
-    return make_acl("digest", make_digest_acl_credential(username, password), **allowed)
+def make_digest_acl(username: str, password: str, *flags: bool, **allowed: bool) -> ACL:
+    """An ACL for a user with a password. The permissions are given as for `make_acl`."""
+    return make_acl("digest", make_digest_acl_credential(username, password), *flags, **allowed)
 
 
 def plain(acls: Iterable[ACL] | None) -> list[tuple[int, str, str]] | None:

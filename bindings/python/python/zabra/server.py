@@ -8,6 +8,7 @@ Any ZooKeeper client can connect. The program goes on until `server.stop()` or C
 
 from __future__ import annotations
 
+import contextlib
 import os
 import socket
 import sys
@@ -18,7 +19,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from zabra import _native
-from zabra._types import WatchedEvent, ZnodeStat
+from zabra._dispatch import Watch
+from zabra._types import SessionState, WatchedEvent, ZnodeStat
 from zabra.client import Client
 from zabra.exceptions import ServerError
 
@@ -55,7 +57,7 @@ class ZooServer:
         self._settings = {key: str(value) for key, value in (settings or {}).items()}
         self._native: _native.Server | None = None
         self._client: Client | None = None
-        self._watches: dict[str, list[_native.Watch]] = {}
+        self._watches: dict[str, list[Watch]] = {}
         self._lock = threading.RLock()
 
     @property
@@ -77,12 +79,14 @@ class ZooServer:
 
     def stop(self) -> None:
         """Ends the server in good order, and its own client with it."""
+        # Before the lock is taken, because the functions that get the last events may use the server.
+        for path in list(self._watches):
+            self.cancel(path)
         with self._lock:
-            native, self._native = self._native, None
-            client, self._client = self._client, None
+            if self._client is not None:
+                self._client.stop()
+            native, self._native, self._client = self._native, None, None
             self._watches.clear()
-            if client is not None:
-                client.stop()
             if native is not None:
                 native.stop().wait()
         with _changed:
@@ -110,6 +114,9 @@ class ZooServer:
     @property
     def client(self) -> Client:
         """A client of this server, for everything that has no method here."""
+        # Without the lock if possible, because `stop` holds it while it waits for callbacks.
+        if (client := self._client) is not None:
+            return client
         with self._lock:
             if self._client is None:
                 client = Client(self.connect_string)
@@ -133,19 +140,24 @@ class ZooServer:
         """Deletes a node, if it has this version; with `recursive` also everything below it."""
         self.client.delete(path, version, recursive)
 
-    def register(self, path: str, function: Callable[[WatchedEvent], object], *, recursive: bool = False) -> _native.Watch:
+    def register(self, path: str, function: Callable[[WatchedEvent], object], *, recursive: bool = False) -> Watch:
         """Calls a function at every change of a node, whoever made it, until `cancel`. The node may be missing yet."""
         watch = self.client.add_watch(path, function, recursive)
         self._watches.setdefault(path, []).append(watch)
         return watch
 
-    def cancel(self, watch: _native.Watch | str) -> None:
-        """Ends what `register` began: one watch, or all of a path."""
+    def cancel(self, watch: Watch | str) -> None:
+        """Ends what `register` began: one watch, or all of a path.
+
+        When it returns, the function has been called for every write that had finished.
+        """
         for path, watches in list(self._watches.items()):
             for one in list(watches):
                 if watch == path or watch is one:
                     one.cancel()
-                    watches.remove(one)
+                    # A function that was called meanwhile may have cancelled it too.
+                    with contextlib.suppress(ValueError):
+                        watches.remove(one)
 
     # For tests.
 
@@ -225,6 +237,10 @@ class ZooEnsemble:
         """Ends the session of a client at once, and waits until it knows."""
         _expire(self.native, client)
 
+    def cut(self, client: Client) -> None:
+        """Breaks the connection of a client, whose session lives on."""
+        self.native.cut(_session_of(client)).wait()
+
     def _checked(self, number: int) -> int:
         if not 0 <= number < self.native.count():
             raise IndexError(f"there is no server {number}")
@@ -247,7 +263,11 @@ def _expire(servers: _native.Server | _native.Ensemble, client: Client) -> None:
     servers.expire(session).wait()
     # Until it has heard, its requests fail with the old session. One that reaches no server never hears.
     deadline = time.monotonic() + 60
-    while (ticket := client.client_id) and ticket[0] == session and time.monotonic() < deadline:
+    while time.monotonic() < deadline:
+        ticket = client.client_id
+        # KazooClient has no client_id while it is suspended.
+        if ticket[0] != session if ticket else client.state == SessionState.LOST:
+            return
         time.sleep(0.005)
 
 
