@@ -59,4 +59,6 @@ fi
 echo $$ >"$1/libvirtd.pid"
 exec libvirtd --pid-file /run/libvirt/libvirtd.pid
 SCRIPT
+    # Otherwise the shell prints the script above when libvirtd is killed.
+    disown
 }

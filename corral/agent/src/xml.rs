@@ -318,6 +318,19 @@ mod tests {
         }
     }
 
+    proptest::proptest! {
+        #[test]
+        fn any_names_are_read_back(
+            entries in proptest::collection::vec((proptest::num::u32::ANY, "[a-z][a-z0-9-]{0,62}"), 0..8),
+            noise in "(<host ip='|10.77.0.9|'>|<hostname>|<|\\PC){0,20}",
+        ) {
+            let entries: Vec<_> = entries.into_iter().map(|(address, name)| (Lease(address.into()), name)).collect();
+            let xml: String = entries.iter().map(|(lease, name)| dns_host(*lease, name)).collect();
+            proptest::prop_assert_eq!(&dns_names(&xml), &entries);
+            proptest::prop_assert!(dns_names(&(xml + &noise)).starts_with(&entries));
+        }
+    }
+
     #[test]
     fn each_address_has_its_card() {
         let zone = Zone {

@@ -1,7 +1,7 @@
 //! The commands about machines and images.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+use std::io::Read as _;
 use std::path::Path;
 
 use base64::Engine as _;
@@ -13,6 +13,7 @@ use crate::cli::{Command, Host, Image};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::aligned;
+use crate::serial_log;
 use crate::terminal::{escape_value, plain_log};
 use crate::{image, key_pair};
 
@@ -77,13 +78,9 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Why { machine } => why(client, &machine)?,
         Command::Log { machine } => {
             let id = find_machine(client, &machine)?;
-            let file = data.join(format!("logs/{id}.log"));
-            let text = match std::fs::read(&file) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    let text = format!("{machine} has said nothing here: it never ran, or only pretends to");
-                    return Err(Failure::Refused(text));
-                }
-                read => read.map_err(Failure::file("read", &file))?,
+            let Some(text) = serial_log::read(data, &id)? else {
+                let text = format!("{machine} has said nothing here: it never ran, or only pretends to");
+                return Err(Failure::Refused(text));
             };
             say!("{}", plain_log(&String::from_utf8_lossy(&text)).trim_end());
         }

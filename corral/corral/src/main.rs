@@ -16,6 +16,7 @@ mod image;
 mod key_pair;
 mod machines;
 mod records;
+mod serial_log;
 mod terminal;
 mod up;
 
