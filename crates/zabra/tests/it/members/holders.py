@@ -1,4 +1,7 @@
-"""Two kazoo clients hold a lock and a cache while the data goes back: holders.py SERVERS. Each input line starts a step."""
+"""Two kazoo clients hold a lock and a cache while the data goes back: holders.py SERVERS.
+
+Each input line starts a step.
+"""
 
 import logging
 import sys

@@ -175,9 +175,9 @@ fn admin(port: u16, request: &str, body: &[u8]) -> Vec<u8> {
     response.split_off(head_len)
 }
 
-fn restore(zookeeper: Option<&Genuine>) {
-    let root = TempDir::new().unwrap();
-    let (mut server, port) = (Server::new(&root, "standalone"), free_port().unwrap());
+/// Starts a standalone server, and returns it with its admin port.
+fn start_standalone(root: &TempDir) -> (Server, u16) {
+    let (mut server, port) = (Server::new(root, "standalone"), free_port().unwrap());
     let ports = format!("clientPort={}\nadmin.serverPort={port}\n", server.clients);
     server.configure(
         1,
@@ -185,6 +185,12 @@ fn restore(zookeeper: Option<&Genuine>) {
     );
     server.run_zabra(&server.config());
     server.serves();
+    (server, port)
+}
+
+fn restore(zookeeper: Option<&Genuine>) {
+    let root = TempDir::new().unwrap();
+    let (mut server, port) = start_standalone(&root);
     let holders = Holders::start(&server, &server.at(), zookeeper);
     let snapshot = admin(port, "GET /commands/snapshot", b"");
     let holders = holders.hand_over();
@@ -294,4 +300,35 @@ fn recover_keeps_sessions_only_if_no_write_can_be_missing() {
     one.dir = new;
     one.run_zabra(&one.config());
     assert!(one.has("/ephemeral") && can_renew(&one, &owner));
+}
+
+/// Follows "Restore an ensemble" in `docs/operations.md`.
+#[test]
+fn an_ensemble_is_restored_by_way_of_a_standalone_server() {
+    let root = TempDir::new().unwrap();
+    let (mut standalone, port) = start_standalone(&root);
+    let (mut client, owner) = RawClient::connect(standalone.addr(), TIMEOUT_MS).unwrap();
+    for (path, flags) in [("/cfg", 0), ("/ephemeral", EPHEMERAL)] {
+        assert_eq!(client.call(&RawRequest::create(path, b"", flags)).unwrap().err, 0);
+    }
+    admin(port, "POST /commands/restore", &admin(port, "GET /commands/snapshot", b""));
+    standalone.kill();
+    let mut files = fs::read_dir(standalone.dir.join("version-2")).unwrap().map(Result::unwrap);
+    let snapshot = files.find(|file| file.file_name().to_string_lossy().starts_with("snapshot.")).unwrap();
+
+    let mut members = start_three(&root);
+    members[0].write("/lost");
+    members.iter_mut().for_each(Server::kill);
+    for member in &mut members {
+        let data = member.dir.join("version-2");
+        fs::remove_dir_all(&data).unwrap();
+        fs::create_dir(&data).unwrap();
+        fs::copy(snapshot.path(), data.join(snapshot.file_name())).unwrap();
+        member.run_zabra(&member.config());
+    }
+    members.iter().for_each(Server::serves);
+    for member in &members {
+        check_ended(member, &owner);
+        assert!(!member.has("/lost"));
+    }
 }
