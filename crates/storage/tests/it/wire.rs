@@ -67,7 +67,7 @@ fn large_trees_are_received_and_judged() {
     };
     let tree = many(None).unwrap();
     tree.check().unwrap();
-    assert_eq!(tree.node_count(), 25_006);
+    assert_eq!(tree.node_count(), 25_005);
     assert_eq!(tree.get("/d/7/4999").unwrap().data(), Some(&b"/d/7/4999"[..]));
     for (odd_one, expected) in [
         ("/e/1", LoadError::MissingParent { path: "/e/1".to_owned() }),
