@@ -94,6 +94,7 @@ mod tests {
             (r"(?U)\w", "é", "-"),
             ("(?i)é", "é", "É"),
             ("(?iu)é", "É", "e"),
+            ("(?iu)[A-Z]", "ı", "\u{212a}"),
             ("(?i:a)b", "Ab", "AB"),
             ("(?x) a b # c", "ab", "a b"),
             (r"\0101\x42\u0043\cA\uD83D\uDE00", "ABC\x01😀", "ABC"),
@@ -117,6 +118,7 @@ mod tests {
             r"\1(a)",
             "[a&&]",
             "(?<=a*)",
+            "(?!(a))",
             &deep,
         ] {
             assert!(JavaRegex::new(pattern).unwrap_err().contains("is not supported"), "{pattern}");

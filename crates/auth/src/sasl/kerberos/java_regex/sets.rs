@@ -29,7 +29,24 @@ const POSIX: [(&str, &str, &str); 13] = [
 pub(super) fn range(first: char, last: char, flags: Flags) -> ClassUnicode {
     let mut set = ClassUnicode::new([ClassUnicodeRange::new(first, last)]);
     if flags.ignore_case && flags.unicode_case {
-        set.case_fold_simple();
+        // Java compares the upper and lower case of a character, which is not quite Unicode's case folding.
+        let matches = |c: &char| {
+            let (upper, lower) = cases(*c);
+            if first == last {
+                lower == cases(first).1
+            } else {
+                [upper, lower].iter().any(|c| (first..=last).contains(c))
+            }
+        };
+        let mut candidates = set.clone();
+        candidates.union(&ClassUnicode::new([ClassUnicodeRange::new('İ', 'ı')]));
+        if matches!(first, 'İ' | 'ı') {
+            candidates.push(ClassUnicodeRange::new('i', 'i'));
+        }
+        candidates.case_fold_simple();
+        candidates.difference(&set);
+        let others = candidates.iter().flat_map(|range| range.start()..=range.end()).filter(matches);
+        set.union(&ClassUnicode::new(others.map(|c| ClassUnicodeRange::new(c, c))));
     } else if flags.ignore_case {
         let letters = ('A'..='Z').chain('a'..='z').filter(|letter| (first..=last).contains(letter));
         for letter in letters.flat_map(|letter| [letter.to_ascii_lowercase(), letter.to_ascii_uppercase()]) {
@@ -37,6 +54,13 @@ pub(super) fn range(first: char, last: char, flags: Flags) -> ClassUnicode {
         }
     }
     set
+}
+
+/// The upper case of a character, and the lower case of that. Like Java, this never maps to several characters.
+fn cases(c: char) -> (char, char) {
+    let mut upper = c.to_uppercase();
+    let upper = if upper.len() == 1 { upper.next().unwrap_or(c) } else { c };
+    (upper, upper.to_lowercase().next().unwrap_or(upper))
 }
 
 /// The set of `\d`, `\h`, `\s`, `\v` or `\w`, or its complement for an upper-case letter.
@@ -79,13 +103,13 @@ pub(super) fn property(name: &str, flags: Flags) -> Result<ClassUnicode, String>
     let set = parse(&items).ok_or_else(|| unsupported(&format!("the character property {name}")))?;
     if flags.ignore_case {
         // Java widens each property that stands for one letter case to all cases.
-        for cases in [
+        for variants in [
             &["a-z", "A-Z"][..],
             &[r"\p{Ll}", r"\p{Lu}", r"\p{Lt}"],
             &[r"\p{Lowercase}", r"\p{Uppercase}", r"\p{Lt}"],
         ] {
-            if cases.iter().any(|case| parse(case).as_ref() == Some(&set)) {
-                return Ok(parse(&cases.concat()).unwrap_or(set));
+            if variants.iter().any(|case| parse(case).as_ref() == Some(&set)) {
+                return Ok(parse(&variants.concat()).unwrap_or(set));
             }
         }
     }

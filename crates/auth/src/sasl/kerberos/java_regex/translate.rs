@@ -263,6 +263,10 @@ impl Translator<'_> {
         if !self.eat(")") {
             return Err("a ( has no )".into());
         }
+        // Java keeps what such a group captured, although the lookaround did not match.
+        if kind.ends_with('!') && self.groups.len() > number {
+            return Err(unsupported("a capturing group in a negative lookaround"));
+        }
         self.flags = outer_flags;
         if kind.is_empty() {
             self.closed.push((number, inner.can_be_empty));
