@@ -4,6 +4,7 @@ mod ber;
 pub(crate) mod der;
 mod jks;
 mod password;
+mod password_file;
 mod pem;
 mod pkcs12;
 
@@ -115,26 +116,32 @@ pub(crate) fn open(prefix: Prefix, role: Role, options: &StoreOptions) -> Result
             return Err(TlsError::setting(setting(name), text));
         }
     }
-    let password = password_of(options)
+    let passwords = passwords_of(options)
         .map_err(|(path, error)| TlsError::store(setting("passwordPath"), &path, error.into()))?;
     let format = StoreFormat::of(options.format.as_deref(), path);
     let wrong = |fault| TlsError::store(setting("location"), path, fault);
     let format = format.ok_or_else(|| wrong(StoreFault::UnknownFormat { setting: setting("type") }))?;
     let bytes = fs::read(path).map_err(|error| wrong(error.into()))?;
-    read(&bytes, format, password.as_deref(), role).map(Some).map_err(wrong)
+    let attempt = |password: Option<&String>| {
+        read(&bytes, format, password.map(String::as_str).filter(|password| !password.is_empty()), role)
+    };
+    let mut store = attempt(passwords.first());
+    for password in passwords.iter().skip(1) {
+        store = store.or_else(|_| attempt(Some(password)));
+    }
+    store.map(Some).map_err(wrong)
 }
 
-/// The password by value or file; none if it is empty. A line break at the end of a file is not part of it.
-fn password_of(options: &StoreOptions) -> Result<Option<String>, (std::path::PathBuf, std::io::Error)> {
-    let password = match options.password_path.as_deref().filter(|path| !path.as_os_str().is_empty()) {
-        Some(path) => {
-            let text = fs::read_to_string(path).map_err(|error| (path.to_owned(), error))?;
-            let line = text.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
-            line.map(str::to_owned).unwrap_or(text)
-        }
-        None => options.password.as_ref().map(|password| password.expose().to_owned()).unwrap_or_default(),
-    };
-    Ok(Some(password).filter(|password| !password.is_empty()))
+/// The passwords to try, at least one. An empty password stands for none.
+fn passwords_of(options: &StoreOptions) -> Result<Vec<String>, (std::path::PathBuf, std::io::Error)> {
+    match options.password_path.as_deref().filter(|path| !path.as_os_str().is_empty()) {
+        Some(path) => fs::read(path)
+            .and_then(|contents| password_file::candidates(&contents))
+            .map_err(|error| (path.to_owned(), error)),
+        None => Ok(vec![
+            options.password.as_ref().map(|password| password.expose().to_owned()).unwrap_or_default(),
+        ]),
+    }
 }
 
 fn read(bytes: &[u8], format: StoreFormat, password: Option<&str>, role: Role) -> Result<Store, StoreFault> {
@@ -344,7 +351,7 @@ mod tests {
             fs::write(&path, text).unwrap();
             let options =
                 StoreOptions { password_path: Some(path.clone()), ..options("x.p12", "other", None) };
-            assert_eq!(password_of(&options).unwrap().as_deref(), Some(expected));
+            assert_eq!(passwords_of(&options).unwrap()[0], expected);
         }
         let options =
             StoreOptions { password_path: Some(PathBuf::from("/none/here")), ..options("x.p12", "", None) };

@@ -1,0 +1,57 @@
+//! Files that contain the password of a store (`passwordPath`).
+
+use std::io;
+
+use zabra_types::text::TextFile;
+
+/// The passwords that the contents of a file may stand for, in the order in which to try them.
+///
+/// ZooKeeper removes only one line ending, so a password can really end with another one. Editors and Windows tools add a
+/// byte-order mark, UTF-16 or empty lines, so the text without those comes second.
+pub(super) fn candidates(contents: &[u8]) -> io::Result<Vec<String>> {
+    let literal = str::from_utf8(contents).ok().map(|text| {
+        text.strip_suffix('\n').map_or(text, |line| line.strip_suffix('\r').unwrap_or(line)).to_owned()
+    });
+    let cleaned = TextFile::new(contents)
+        .ok()
+        .and_then(|file| Some(str::from_utf8(&file.bytes).ok()?.trim_end_matches(['\r', '\n']).to_owned()));
+    let mut candidates: Vec<_> = literal.into_iter().chain(cleaned).collect();
+    candidates.dedup();
+    if candidates.is_empty() {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it is neither UTF-8 nor UTF-16; save it as UTF-8",
+        ));
+    }
+    Ok(candidates)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn zookeepers_reading_comes_first() {
+        for (contents, expected) in [
+            (&b"secret\n"[..], &["secret"][..]),
+            (b"secret\r\n", &["secret"]),
+            (b" se cret ", &[" se cret "]),
+            (b"a\n\n", &["a\n", "a"]),
+            (b"\xef\xbb\xbfa", &["\u{feff}a", "a"]),
+            (b"\xff\xfea\0\r\0\n\0", &["a"]),
+            (b"", &[""]),
+        ] {
+            assert_eq!(candidates(contents).unwrap(), expected);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_password_can_be_written_with_a_line_ending(password in "[^\r]{0,8}") {
+            let contents = format!("{password}\n");
+            prop_assert_eq!(&candidates(contents.as_bytes()).unwrap()[0], &password);
+        }
+    }
+}
