@@ -18,6 +18,7 @@ mod keys;
 mod load;
 mod membership;
 mod own_address;
+mod pasted;
 pub mod properties;
 mod read;
 mod reference;

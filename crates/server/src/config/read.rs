@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use zabra_tls::Secret;
 
 use super::draft::Draft;
-use super::flags::Flags;
+use super::flags::{Flag, Flags};
 use super::keys::{self, Bound, Class, Key, Parse, Reach, Spelt, Wrong};
+use super::pasted;
 use super::properties::{Entry, Properties};
 use super::report::{NoticeKind, Place, Report, Subject};
 use super::{java, suggest};
@@ -71,6 +72,12 @@ impl Settings {
             report.notice(NoticeKind::NoEffect, subject, missed.advice());
         }
         for flag in flags.iter() {
+            let value = without_pasted_key(flag.name.strip_prefix(PREFIX).unwrap_or(&flag.name), &flag.value);
+            if value != flag.value {
+                let subject = Subject::missing(Place::Variable(flag.variable), &format!("-D{}", flag.name));
+                report.notice(NoticeKind::Risk, subject, pasted::ADVICE);
+            }
+            let flag = &Flag { value, ..flag.clone() };
             let subject = |value: &str| Subject {
                 place: Place::Variable(flag.variable),
                 key: format!("-D{}", flag.name),
@@ -131,12 +138,23 @@ impl Settings {
 
     /// Takes a file in.
     pub(super) fn add_file(&mut self, properties: &Properties, home: &Place, report: &mut Report) {
+        let key_lines =
+            pasted::key_lines(properties.entries(), |key| !matches!(find_key(key), Found::Unknown));
+        let cleaned =
+            |entry: &Entry| Entry { value: without_pasted_key(&entry.key, &entry.value), ..entry.clone() };
+        let is_pasted = |entry: &&Entry| key_lines.contains(&entry.line) || cleaned(entry) != **entry;
+        if let Some(first) = properties.entries().iter().find(is_pasted) {
+            report.notice(NoticeKind::Risk, Subject::whole(home.line(first.line)), pasted::ADVICE);
+        }
         for (entry, overridden) in properties.effective() {
-            for old in overridden {
-                let text = format!("line {} gives it again, and the last one counts", entry.line);
-                report.notice(NoticeKind::Overridden, file_subject(old, home), text);
+            if key_lines.contains(&entry.line) {
+                continue;
             }
-            self.add_entry(entry, home, report);
+            for old in overridden.into_iter().filter(|old| !key_lines.contains(&old.line)) {
+                let text = format!("line {} gives it again, and the last one counts", entry.line);
+                report.notice(NoticeKind::Overridden, file_subject(&cleaned(old), home), text);
+            }
+            self.add_entry(&cleaned(entry), home, report);
         }
     }
 
@@ -236,6 +254,12 @@ fn file_subject(entry: &Entry, home: &Place) -> Subject {
         Found::Unknown => &entry.value,
     };
     Subject { place: home.line(entry.line), key: entry.key.clone(), value: Some(value.to_owned()) }
+}
+
+/// A password may look like anything, and is never shown.
+fn without_pasted_key(name: &str, value: &str) -> String {
+    let hidden = pasted::hidden(value);
+    if hidden == value || keys::is_secret(name) { value } else { hidden }.to_owned()
 }
 
 fn display<'a>(key: &Key, value: &'a str) -> &'a str {
