@@ -2,7 +2,7 @@
 //! promise.
 
 use super::report::Refusal;
-use super::settings::{ClientAuth, Config, Mode, ProviderClass};
+use super::settings::{BusyPort, ClientAuth, Config, Endpoint, Host, Mode, ProviderClass};
 
 impl Config {
     /// Everything for which this server must refuse to start. Empty is good.
@@ -36,6 +36,51 @@ impl Config {
                 }
             }
         }
+        refusals.extend(self.tls_port_clashes());
         refusals
     }
+
+    /// TLS ports that this server also needs for something else. Binding would fail as if another program had them.
+    fn tls_port_clashes(&self) -> Vec<Refusal> {
+        let mut taken = Vec::new();
+        if let Mode::Ensemble(ensemble) = &self.mode
+            && let Some(own) = ensemble.members.servers.get(&ensemble.id)
+        {
+            let name = |port| format!("the {port} port in server.{}", own.id);
+            taken.extend(own.client.clone().map(|client| (name("client"), client)));
+            for address in &own.addresses {
+                let host = if self.quorum.listen_on_all_ips { Host::Any } else { address.host.clone() };
+                taken.push((name("quorum"), Endpoint::new(host.clone(), address.quorum_port)));
+                taken.push((name("election"), Endpoint::new(host, address.election_port)));
+            }
+        }
+        let needs_admin_port = self.admin.enabled && self.admin.busy_port != BusyPort::GoOnWithout;
+        let plain = [
+            ("clientPort", self.listen.client.as_ref()),
+            ("admin.serverPort", Some(&self.admin.listen).filter(|_| needs_admin_port)),
+            ("metricsProvider.httpPort", self.metrics.http.as_ref()),
+        ];
+        taken.extend(plain.into_iter().filter_map(|(key, at)| Some((key.to_owned(), at?.clone()))));
+        let mut refusals = Vec::new();
+        for (key, endpoint) in [
+            ("secureClientPort", &self.listen.secure_client),
+            ("metricsProvider.httpsPort", &self.metrics.https),
+        ] {
+            let Some(endpoint) = endpoint else { continue };
+            if let Some((other, _)) = taken.iter().find(|(_, other)| overlap(endpoint, other)) {
+                let text = format!(
+                    "port {} is also used by {other}; change or remove one of the two",
+                    endpoint.port
+                );
+                refusals.push(Refusal { key, text });
+            }
+            taken.push((key.to_owned(), endpoint.clone()));
+        }
+        refusals
+    }
+}
+
+/// Whether two listeners cannot both be bound. Names are not resolved, and port 0 asks for any free port.
+fn overlap(a: &Endpoint, b: &Endpoint) -> bool {
+    a.port == b.port && a.port != 0 && (a.host.is_any() || b.host.is_any() || a.host == b.host)
 }

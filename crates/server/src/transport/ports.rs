@@ -139,7 +139,7 @@ impl PortSecurity {
 fn context(options: TlsOptions) -> Result<Arc<TlsContext>, TlsError> {
     let context = TlsContext::load(options)?;
     context.server_config()?;
-    for notice in context.notices() {
+    for notice in context.notices().iter().chain(context.server_notices().iter()) {
         warn!("{notice}");
     }
     Ok(Arc::new(context))

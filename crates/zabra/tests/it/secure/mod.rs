@@ -2,6 +2,7 @@
 
 mod authority;
 mod certificates;
+mod check;
 mod foreign;
 mod joining;
 mod members;
@@ -240,7 +241,9 @@ fn secrets_stay_secret() {
         "DigestAuthenticationProvider.superDigest=super:{SECRET}\n\
          ssl.keyStore.password={SECRET}\nssl.trustStore.password {SECRET}\n\
          ssl.quorum.keyStore.password=\\\n  {SECRET}\nssl.keystore.password={SECRET}\n\
-         ssl.keyStore.pasword={SECRET}\nSASLAuthenticationProvider.superPassword={SECRET}\n"
+         ssl.keyStore.pasword={SECRET}\nSASLAuthenticationProvider.superPassword={SECRET}\n\
+         ssl.keyStore.location=-----BEGIN PRIVATE KEY----- {SECRET} -----END PRIVATE KEY-----\n\
+         ssl.quorum.keyStore.location=-----BEGIN PRIVATE KEY-----\n{SECRET}\n-----END PRIVATE KEY-----\n"
     );
     ZooCfg::new()
         .with_data_dir(folder.path().join("data"))

@@ -1,0 +1,93 @@
+//! `zabra server --check` with TLS settings that cannot serve.
+
+use std::fs;
+use std::process::Command;
+
+use crate::secure::{fixture, text};
+
+/// Runs `zabra server` on a zoo.cfg with an EC key and these lines, and returns its exit code and output.
+fn server(words: &[&str], lines: &str, flags: &str) -> (Option<i32>, String) {
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("zoo.cfg");
+    let (keys, trusted) = (fixture("stores/plain.pem"), fixture("certificates/ca.pem"));
+    let base = format!(
+        "dataDir={}\ninitLimit=5\nsyncLimit=5\nssl.keyStore.location={}\nssl.trustStore.location={}\n",
+        dir.path().display(),
+        keys.display(),
+        trusted.display()
+    );
+    fs::write(&config, base + lines).unwrap();
+    fs::write(dir.path().join("myid"), "1").unwrap();
+    let mut command = Command::new(crate::zabra_bin());
+    let done = command.arg("server").args(words).arg(config).env("SERVER_JVMFLAGS", flags).output().unwrap();
+    (done.status.code(), format!("{}{}", text(&done.stdout), text(&done.stderr)))
+}
+
+#[test]
+fn settings_that_conflict_are_both_named() {
+    let members =
+        |own| format!("server.1=localhost:{own}\nserver.2=localhost:2889:3889\nsecureClientPort=2281");
+    let metrics =
+        "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+    let rsa_only = "ssl.protocol=TLSv1.2\nssl.ciphersuites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
+    for (lines, first, second) in [
+        (members("2888:3888;2281"), "secureClientPort", "the client port in server.1"),
+        (members("2281:3888"), "secureClientPort", "the quorum port in server.1"),
+        (members("2888:2281"), "secureClientPort", "the election port in server.1"),
+        ("clientPort=2281\nsecureClientPort=2281".to_owned(), "secureClientPort", "by clientPort"),
+        ("secureClientPort=2281\nadmin.serverPort=2281".to_owned(), "secureClientPort", "admin.serverPort"),
+        (format!("clientPort=2281\n{metrics}\nmetricsProvider.httpsPort=2281"), "httpsPort", "by clientPort"),
+        (format!("secureClientPort=2281\n{rsa_only}"), "ssl.ciphersuites", "ssl.keyStore.location"),
+    ] {
+        for words in [&["--check"][..], &[]] {
+            let (code, told) = server(words, &lines, "");
+            assert!(
+                code == Some(2) && told.contains(first) && told.contains(second),
+                "{lines}: {code:?} {told}"
+            );
+        }
+    }
+    let apart = "clientPort=2281\nclientPortAddress=127.0.0.1\nsecureClientPort=2281\nsecureClientPortAddress=127.0.0.2";
+    assert_eq!(server(&["--check"], apart, "").0, Some(0));
+}
+
+#[test]
+fn unusable_entries_of_stores_are_named() {
+    let lines = format!(
+        "secureClientPort=2281\nssl.keyStore.location={}\nssl.keyStore.password=secret\nssl.trustStore.location={}",
+        fixture("keys/dsa-and-good.p12").display(),
+        fixture("keys/ca-ed448.pem").display()
+    );
+    let (code, told) = server(&["--check"], &lines, "");
+    assert_eq!(code, Some(0), "{told}");
+    assert!(
+        told.contains("old of CN=old is a DSA key") && told.contains("CN=ca-ed448 has an Ed448 key"),
+        "{told}"
+    );
+}
+
+#[test]
+fn a_pasted_key_is_not_repeated() {
+    let pem = fs::read_to_string(fixture("stores/plain.pem")).unwrap();
+    let key: Vec<_> = pem.lines().take(5).collect();
+    let body = &key[1..4];
+    let forms =
+        [key.join("\n"), key.join(" "), key.join("\\n"), key.join("\\\n"), body.join("\n"), body.concat()];
+    for name in
+        ["ssl.keyStore.location=", "ssl.keyStore.type=", "ssl.keyStore.key=", "ssl.protocol=", "ssl.crl=", ""]
+    {
+        for form in &forms {
+            let lines = format!("secureClientPort=2281\n{name}{form}\nssl.misspelt=1");
+            let mut outputs = vec![server(&["--check"], &lines, "").1];
+            if !name.is_empty() && form.len() == body.concat().len() {
+                outputs.push(server(&["--check"], "clientPort=2181", &format!("-Dzookeeper.{name}{form}")).1);
+            }
+            for told in outputs {
+                assert!(body.iter().all(|line| !told.contains(&line[20..40])), "{name}: {told}");
+            }
+        }
+    }
+    let (code, told) =
+        server(&["--check"], &format!("clientPort=2181\n{}\nssl.misspelt=1", key.join("\n")), "");
+    assert!(code == Some(0) && told.contains("save it in a file") && told.contains("ssl.misspelt"), "{told}");
+}
