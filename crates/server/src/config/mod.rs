@@ -32,6 +32,7 @@ pub use finish::WORDS as FOUR_LETTER_WORDS;
 pub use flags::Flags;
 pub(crate) use keys::is_secret;
 pub use load::Loaded;
+pub(crate) use pasted::without_pasted_keys;
 pub use read::Counts;
 pub use reference::reference;
 pub use report::{ConfigError, Notice, NoticeKind, Place, Problem, Refusal, Subject};

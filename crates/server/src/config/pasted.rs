@@ -32,3 +32,46 @@ pub(super) fn key_lines(entries: &[Entry], is_setting: impl Fn(&str) -> bool) ->
     }
     lines
 }
+
+/// The text of a file with `#***` in place of each pasted key, also of one that is commented out.
+pub(crate) fn without_pasted_keys(text: &str) -> String {
+    let mut shown = String::new();
+    let mut is_open = false;
+    for line in text.split_inclusive('\n') {
+        // In base64, `=` occurs only at the end.
+        is_open &= !line.trim_end_matches(['\n', '\r', ' ', '\\', '"', '=']).contains('=');
+        if !is_open && line.split(['=', ':', ' ', '\t', '#', '!']).any(is_pasted_key) {
+            shown.push_str("#***\n");
+            is_open = true;
+        } else if !is_open {
+            shown.push_str(line);
+        }
+        is_open &= line.rfind("--END") <= line.rfind("--BEGIN");
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn only_the_key_is_removed(
+            body in prop::collection::vec("[A-Za-z0-9+/]{64}", 1..5),
+            padding in "={0,2}",
+            start in prop::sample::select(vec!["", "# ", "ssl.keyStore.location=", "ssl.keyStore.key "]),
+            line_end in prop::sample::select(vec!["\n", "\r\n", " ", "\\n", "\\\n  ", "\n# "]),
+            has_markers in any::<bool>(),
+        ) {
+            let mut key = format!("MI{}{padding}", body.join(line_end));
+            if has_markers {
+                key = ["-----BEGIN PRIVATE KEY-----", &key, "-----END PRIVATE KEY-----"].join(line_end);
+            }
+            let shown = without_pasted_keys(&format!("tickTime=1\n{start}{key}\nclientPort=2\n"));
+            prop_assert_eq!(shown, "tickTime=1\n#***\nclientPort=2\n");
+        }
+    }
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::config::properties::Properties;
-use crate::config::{Mode, PeerAddress, PeerRole, is_secret};
+use crate::config::{Mode, PeerAddress, PeerRole, is_secret, without_pasted_keys};
 use crate::core::Core;
 use crate::stats::millis;
 
@@ -81,7 +81,7 @@ pub(crate) fn read_member(core: &Core) -> Option<MemberView> {
 /// The text of the configuration file as it was at the start; empty without a file. Secrets are left out: the admin
 /// server tells it to whoever asks.
 pub(crate) fn initial(core: &Core) -> String {
-    core.config.source.text().map_or_else(String::new, without_secrets)
+    core.config.source.text().map_or_else(String::new, |text| without_pasted_keys(&without_secrets(text)))
 }
 
 fn without_secrets(text: &str) -> String {
