@@ -2,7 +2,6 @@
 //! `-client-configuration`, which counts for more (`ZKClientConfig`).
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,16 +34,21 @@ pub(crate) struct ConnectArguments {
 impl ConnectArguments {
     /// What makes the connections.
     pub(crate) fn dial(&self) -> Result<Arc<dyn Dial>, Failure> {
-        Ok(dial_of(self.settings()?.tls()?))
+        self.dial_with(&environment())
+    }
+
+    /// The same with other flags than those of a client.
+    pub(crate) fn dial_with(&self, flags: &Flags) -> Result<Arc<dyn Dial>, Failure> {
+        Ok(dial_of(self.settings(flags)?.tls()?))
     }
 
     /// How clients are set up that connect so.
     pub(crate) fn configuration(&self) -> Result<ClientConfiguration, Failure> {
-        ClientConfiguration::of(&self.settings()?)
+        ClientConfiguration::of(&self.settings(&environment())?)
     }
 
-    fn settings(&self) -> Result<Settings, Failure> {
-        let mut settings = Settings::read(self.client_configuration.as_deref(), &environment())?;
+    fn settings(&self, flags: &Flags) -> Result<Settings, Failure> {
+        let mut settings = Settings::read(self.client_configuration.as_deref(), flags)?;
         if let Some(secure) = self.secure {
             settings.set(SECURE, secure.to_string());
         }
@@ -148,9 +152,7 @@ impl ClientConfiguration {
 
 /// The flags that `zkCli.sh` gives to Java.
 pub(crate) fn environment() -> Flags {
-    Flags::from_variables(|name| -> Option<OsString> {
-        std::env::var_os(if name == "SERVER_JVMFLAGS" { "CLIENT_JVMFLAGS" } else { name })
-    })
+    Flags::of_client(|name| std::env::var_os(name))
 }
 
 /// Java's properties, by name.
@@ -172,6 +174,9 @@ impl Setting {
 
 impl Settings {
     fn read(file: Option<&Path>, flags: &Flags) -> Result<Self, Failure> {
+        if let Some(problem) = flags.problems().first() {
+            return Err(wrong(format!("{}: {}", problem.variable, problem.text)));
+        }
         let mut settings = Self::default();
         for flag in flags.iter() {
             settings.set(&flag.name, flag.value.clone());

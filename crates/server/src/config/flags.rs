@@ -1,5 +1,6 @@
 //! The `-D` flags that operators give to the Java server through its start scripts.
 
+mod files;
 mod split;
 
 use std::ffi::OsString;
@@ -13,6 +14,15 @@ pub struct Flag {
     pub name: String,
     /// Its value; empty for a bare `-Dname`.
     pub value: String,
+}
+
+/// A variable whose flags cannot be read. They may include security settings, so the program must not continue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FlagProblem {
+    /// The environment variable.
+    pub variable: &'static str,
+    /// What is wrong with it.
+    pub text: String,
 }
 
 /// Something that only Java could do, and that people would miss.
@@ -51,12 +61,8 @@ impl Missed {
 pub struct Flags {
     flags: Vec<Flag>,
     missed: Vec<Missed>,
+    problems: Vec<FlagProblem>,
 }
-
-/// The variables with flags, in the order in which Java hears them: two of its own, those that `zkServer.sh` puts on the
-/// command line, and one more of its own.
-const VARIABLES: [&str; 5] =
-    ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SERVER_JVMFLAGS", "JVMFLAGS", "_JAVA_OPTIONS"];
 
 /// Where `zkServer.sh` makes Java listen for JMX.
 const JMX_PORT: &str = "JMXPORT";
@@ -73,9 +79,24 @@ impl Flags {
         Self::from_variables(|name| std::env::var_os(name))
     }
 
-    /// From variables given by a function.
+    /// The flags of a server, from variables given by a function. Files that the variables name are read.
     pub fn from_variables(variable: impl Fn(&str) -> Option<OsString>) -> Self {
-        let (mut flags, mut missed) = (Vec::new(), Vec::new());
+        Self::read(&["SERVER_JVMFLAGS", "JVMFLAGS"], variable)
+    }
+
+    /// The flags that `zkCli.sh` gives to Java.
+    pub fn of_client(variable: impl Fn(&str) -> Option<OsString>) -> Self {
+        Self::read(&["CLIENT_JVMFLAGS", "JVMFLAGS"], variable)
+    }
+
+    /// The flags that `zkServer.sh status` gives to Java.
+    pub fn of_status(variable: impl Fn(&str) -> Option<OsString>) -> Self {
+        Self::read(&["CLIENT_JVMFLAGS", "SERVER_JVMFLAGS", "JVMFLAGS"], variable)
+    }
+
+    /// `command_line` has the variables that a script expands. Java reads two of its own before them, and one after them.
+    fn read(command_line: &[&'static str], variable: impl Fn(&str) -> Option<OsString>) -> Self {
+        let (mut flags, mut missed, mut problems) = (Vec::new(), Vec::new(), Vec::new());
         if let Some(port) = variable(JMX_PORT).filter(|port| !port.is_empty()) {
             missed.push(Missed { variable: JMX_PORT, word: port.to_string_lossy().into_owned() });
         }
@@ -86,11 +107,23 @@ impl Flags {
                 value: "false".to_owned(),
             });
         }
-        for name in VARIABLES {
+        for name in
+            [&["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"][..], command_line, &["_JAVA_OPTIONS"]].concat()
+        {
             let Some(value) = variable(name) else { continue };
-            let split =
-                if name.ends_with("JVMFLAGS") { split::script_variable } else { split::java_variable };
-            for word in split(&value.to_string_lossy()) {
+            let text = value.to_string_lossy();
+            let words = if command_line.contains(&name) {
+                Ok(split::script_variable(&text))
+            } else {
+                split::java_variable(&text)
+            };
+            let words =
+                words.and_then(|words| words.into_iter().map(files::expand).collect::<Result<Vec<_>, _>>());
+            let words = words.unwrap_or_else(|text| {
+                problems.push(FlagProblem { variable: name, text });
+                Vec::new()
+            });
+            for word in words.into_iter().flatten() {
                 if ["-javaagent:", "-agentlib:", "-agentpath:"].iter().any(|agent| word.starts_with(agent)) {
                     missed.push(Missed { variable: name, word });
                 } else if let Some(property) = word.strip_prefix("-D") {
@@ -103,7 +136,12 @@ impl Flags {
                 }
             }
         }
-        Self { flags, missed }
+        Self { flags, missed, problems }
+    }
+
+    /// The variables that could not be read. Their flags are missing.
+    pub fn problems(&self) -> &[FlagProblem] {
+        &self.problems
     }
 
     /// What the environment asks for besides, and only Java could do.
@@ -134,6 +172,9 @@ fn unquoted_switch(value: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const VARIABLES: [&str; 5] =
+        ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SERVER_JVMFLAGS", "JVMFLAGS", "_JAVA_OPTIONS"];
 
     fn flags(variables: &[(&str, &str)]) -> Vec<(String, String)> {
         let flags = Flags::from_variables(|name| {

@@ -66,6 +66,11 @@ pub(super) struct Settings {
 impl Settings {
     /// Takes the flags in. They count less than a file.
     pub(super) fn add_flags(&mut self, flags: &Flags, report: &mut Report) {
+        for problem in flags.problems() {
+            let subject =
+                Subject { place: Place::Variable(problem.variable), key: "flags".to_owned(), value: None };
+            report.problem(subject, &problem.text);
+        }
         for missed in flags.missed() {
             let subject =
                 Subject { place: Place::Variable(missed.variable), key: missed.word.clone(), value: None };

@@ -32,7 +32,9 @@ the logs that follow them.
 - `SERVER_JVMFLAGS`, `CLIENT_JVMFLAGS` and `JVMFLAGS` are split at blanks, as by ZooKeeper's scripts. Quotes and
   backslashes are part of the value. There are two exceptions: a value that contains blanks may be quoted
   (`-Dname='a b'`), and quotes around `true` or `false` are removed. In Java's own variables, quotes group words and
-  backslashes are literal.
+  backslashes are literal; an unclosed quote is an error.
+- `@FILE` and `-XX:VMOptionsFile=FILE` stand for the flags in that file, with Java's syntax. A file that cannot be read is
+  an error. So is an unquoted `#` inside a flag of an `@FILE`, where Java would silently drop the flag.
 - The file is a Java properties file in ISO-8859-1. The last of two lines with the same key counts, and a key in the
   file overrides the same flag. A `#` behind a value is part of the value: a comment needs a line of its own.
   So are quotation marks, `~` and `$`.

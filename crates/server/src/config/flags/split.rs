@@ -31,9 +31,11 @@ pub(super) fn script_variable(text: &str) -> Vec<String> {
 
 /// Splits a variable that Java reads itself, such as `JAVA_TOOL_OPTIONS`: quotes group words, and a backslash is literal.
 ///
-/// Java does not start if a quote is not closed. Here the flags behind such a quote still apply.
-pub(super) fn java_variable(text: &str) -> Vec<String> {
-    unquote(text, false).unwrap_or_else(|| script_variable(text))
+/// An unclosed quote is an error, as in Java. The error does not show the text, which may contain a password.
+pub(super) fn java_variable(text: &str) -> Result<Vec<String>, String> {
+    unquote(text, false).ok_or_else(|| {
+        "a quote is not closed; close it, or enclose a literal quote in quotes of the other kind".to_owned()
+    })
 }
 
 fn is_blank(c: char) -> bool {
@@ -74,7 +76,7 @@ fn unquote(text: &str, escapes: bool) -> Option<Vec<String>> {
                 quote = Some(c);
                 word.get_or_insert_default();
             }
-            (c, None) if is_blank(c) => words.extend(word.take()),
+            (c, None) if is_blank(c) || (c == '\x0b' && !escapes) => words.extend(word.take()),
             (c, _) => word.get_or_insert_default().push(c),
         }
     }
@@ -112,9 +114,9 @@ mod tests {
         for (text, expected) in [
             ("-Da=b\\c -Dd=\"e\" -Df=g'h -i'j", &["-Da=b\\c", "-Dd=e", "-Df=gh -ij"][..]),
             ("-Da=\"b\\\" -Dc=d", &["-Da=b\\", "-Dc=d"]),
-            ("-Da=it's -Db=c", &["-Da=it's", "-Db=c"]),
+            ("-Da=\"it's\"\x0b-Db=c", &["-Da=it's", "-Db=c"]),
         ] {
-            assert_eq!(java_variable(text), expected, "{text:?}");
+            assert_eq!(java_variable(text).unwrap(), expected, "{text:?}");
         }
     }
 
@@ -128,7 +130,9 @@ mod tests {
         fn no_text_hides_a_later_flag(text in "[aD ='\"\\\\é@-]{0,20}") {
             let text = format!("{text} -Dlast=1");
             prop_assert_eq!(script_variable(&text).pop(), Some("-Dlast=1".to_owned()));
-            prop_assert_eq!(java_variable(&text).pop(), Some("-Dlast=1".to_owned()));
+            if let Ok(mut words) = java_variable(&text) {
+                prop_assert_eq!(words.pop(), Some("-Dlast=1".to_owned()));
+            }
         }
     }
 }

@@ -1,0 +1,137 @@
+//! Files with further JVM flags: `@FILE` and `-XX:VMOptionsFile=FILE`.
+
+use std::fs;
+
+use zabra_types::text::TextFile;
+
+use super::split;
+
+/// The flags that `word` stands for: those in the file that it names, or else the word itself.
+pub(super) fn expand(word: String) -> Result<Vec<String>, String> {
+    match word.strip_prefix('@') {
+        Some(path) => {
+            let words = read(path, argument_file)?.into_iter().map(expand_options_file);
+            Ok(words.collect::<Result<Vec<_>, _>>()?.concat())
+        }
+        None => expand_options_file(word),
+    }
+}
+
+fn expand_options_file(word: String) -> Result<Vec<String>, String> {
+    let Some(path) = word.strip_prefix(OPTIONS_FILE) else { return Ok(vec![word]) };
+    read(path, |text| {
+        let words = split::java_variable(text)?;
+        if words.iter().any(|word| word.starts_with(OPTIONS_FILE)) {
+            Err(NESTED.to_owned())
+        } else {
+            Ok(words)
+        }
+    })
+}
+
+const OPTIONS_FILE: &str = "-XX:VMOptionsFile=";
+const NESTED: &str =
+    "it names another file of flags, which Java does not allow; name both files in the variable";
+
+fn read(path: &str, parse: impl Fn(&str) -> Result<Vec<String>, String>) -> Result<Vec<String>, String> {
+    let words = || {
+        // The flags are read more than once, and a pipe would be empty the second time.
+        if !fs::metadata(path).map_err(|error| error.to_string())?.is_file() {
+            return Err("it is not a regular file".to_owned());
+        }
+        let bytes = fs::read(path).map_err(|error| error.to_string())?;
+        let words = parse(&TextFile::new(&bytes).map_err(|error| error.to_string())?.text())?;
+        if words.iter().any(|word| word.starts_with('@')) { Err(NESTED.to_owned()) } else { Ok(words) }
+    };
+    words().map_err(|why| format!("cannot read flags from {path}: {why}"))
+}
+
+/// Splits an argument file as the `java` launcher does.
+///
+/// The launcher silently drops a flag that is directly followed by `#`, or by a backslash at the end of the file. The flag may
+/// be a security setting, so both are errors here.
+fn argument_file(text: &str) -> Result<Vec<String>, String> {
+    let is_line_end = |c: char| matches!(c, '\n' | '\r');
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quote = None;
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        match (c, quote) {
+            // The end of a line also closes a quote.
+            ('\n' | '\r', _) | (' ' | '\t' | '\x0c', None) => {
+                words.extend(word.take());
+                quote = None;
+            }
+            ('#', None) if word.is_some() => {
+                let line = 1 + text[..text.len() - chars.as_str().len()].matches('\n').count();
+                return Err(format!(
+                    "line {line} has a # inside a flag; quote the flag, or put a blank before the comment"
+                ));
+            }
+            ('#', None) => chars = chars.as_str().trim_start_matches(|c| !is_line_end(c)).chars(),
+            ('"' | '\'', None) => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            (c, Some(open)) if c == open => quote = None,
+            ('\\', Some(_)) => {
+                const CUT_OFF: &str = "it ends with a backslash inside quotes; complete the last flag";
+                let escaped = match chars.next().ok_or(CUT_OFF)? {
+                    '\n' | '\r' => {
+                        chars = Some(chars.as_str().trim_ascii_start())
+                            .filter(|rest| !rest.is_empty())
+                            .ok_or(CUT_OFF)?
+                            .chars();
+                        continue;
+                    }
+                    'n' => '\n',
+                    'r' => '\r',
+                    't' => '\t',
+                    'f' => '\x0c',
+                    other => other,
+                };
+                word.get_or_insert_default().push(escaped);
+            }
+            (c, _) => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    Ok(words)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn an_argument_file_has_comments_quotes_and_escapes() {
+        for (text, expected) in [
+            ("# it's a note\r\n-Da=b # more\n-Dc=d\\e", &["-Da=b", "-Dc=d\\e"][..]),
+            ("-Da=\"b #'c\\t\\\"\" '-Dd=e'f", &["-Da=b #'c\t\"", "-Dd=ef"]),
+            ("\"-Da=b\\\r\n    c\"", &["-Da=bc"]),
+            ("-Da=it's\n-Db=c", &["-Da=its", "-Db=c"]),
+        ] {
+            assert_eq!(argument_file(text).unwrap(), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_flag_that_java_would_drop_is_an_error() {
+        assert!(argument_file("\n-Da=true#note").unwrap_err().starts_with("line 2 has a #"));
+        for text in ["-Da=\"b\\", "-Da=\"b\\\n "] {
+            assert!(argument_file(text).unwrap_err().contains("backslash"), "{text:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_line_hides_a_later_flag(text in "[aD =#'\"\\\\é\r\n-]{0,20}") {
+            if let Ok(mut words) = argument_file(&format!("{text}.\n-Dlast=1")) {
+                prop_assert_eq!(words.pop(), Some("-Dlast=1".to_owned()));
+            }
+        }
+    }
+}
