@@ -199,8 +199,8 @@ status() {
   local address=$client_address mode
   # An address of IPv6 needs brackets in front of a port.
   [[ $address == *:* && $address != \[* ]] && address="[$address]"
-  mode="$("$ZABRA" ask --secure=$is_tls --server "$address:$client_port" srvr 2>/dev/null | grep '^Mode: ')"
-  if [[ -z $mode ]]; then
+  # The reason for a failure goes to standard error. Scripts look for the line below.
+  if ! mode="$("$ZABRA" script status --secure=$is_tls "$address:$client_port")"; then
     echo "Error contacting service. It is probably not running."
     local pid
     if [[ -n $pid_file && -f $pid_file ]] && pid="$(cat "$pid_file")" && runs "$pid"; then

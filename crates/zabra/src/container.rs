@@ -287,12 +287,7 @@ impl ClientPort {
 fn status(file: &Path) -> Result<(), Failure> {
     tell(&format!("Using config: {}", file.display()));
     let port = ClientPort::read(file)?;
-    let dial = ConnectArguments { secure: Some(port.is_secure), ..ConnectArguments::default() }.dial()?;
-    let answer = port.ask(&*dial)?;
-    match answer.mode() {
-        Some(mode) => print(&format!("Mode: {mode}")),
-        None => Err(port.failure(&answer)),
-    }
+    crate::script::status::run(&port.address, port.is_secure)
 }
 
 /// What engines go by that replace containers. A server that waits for the others is as it should be, and one that wants

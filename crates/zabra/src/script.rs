@@ -1,5 +1,7 @@
 //! `zabra script`: what the scripts in `bin/` ask, so that they read files and know processes as the server does.
 
+pub(crate) mod status;
+
 use std::fs;
 use std::path::Path;
 
@@ -34,6 +36,14 @@ pub(crate) enum ScriptCommand {
         /// The configuration file
         config: std::path::PathBuf,
     },
+    /// Print the mode of this machine's server; fails if it does not serve clients
+    Status {
+        /// Its client port, as HOST:PORT
+        address: String,
+        /// Whether that port uses TLS
+        #[arg(long, action = clap::ArgAction::Set)]
+        secure: bool,
+    },
     /// Whether nobody uses these data directories: the exit code is 0
     Free {
         /// `dataDir`
@@ -56,6 +66,7 @@ pub(crate) fn run(command: &ScriptCommand) -> Result<(), Failure> {
                 None => Err(no(&format!("process {pid} is no server"))),
             }
         }
+        ScriptCommand::Status { address, secure } => status::run(address, *secure),
         ScriptCommand::Free { data_dir, log_dir } => {
             let dirs = DataDirs::new(data_dir, log_dir.as_ref().unwrap_or(data_dir));
             let guard = zabra_server::guard(&RealDisk, &dirs, false, "a script");

@@ -1,0 +1,65 @@
+//! `zkServer.sh status`, for the script in `bin/` and for the container image.
+
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
+use zabra_server::config::Flags;
+
+use crate::client_configuration::{ConnectArguments, environment};
+use crate::exit::{Code, Failure};
+use crate::probe::{self, Answer};
+use crate::stdio::print;
+
+const HOSTNAME_VERIFICATION: &str = "zookeeper.ssl.hostnameVerification";
+
+/// Prints the mode of this machine's server, which listens at `address`. Scripts look for this line.
+pub(crate) fn run(address: &str, is_secure: bool) -> Result<(), Failure> {
+    let mode = if is_secure {
+        let flags = Flags::of_status(|name| std::env::var_os(name));
+        // The server's flags override the client's, as in ZooKeeper's script. If the server's certificate is not valid
+        // for a client, the client's own flags may still work.
+        let client_flags = environment();
+        ask(address, true, &flags).or_else(|failure| {
+            if client_flags == flags {
+                Err(failure)
+            } else {
+                ask(address, true, &client_flags).map_err(|_| failure)
+            }
+        })
+    } else {
+        ask(address, false, &Flags::default())
+    };
+    print(&format!("Mode: {}", mode?))
+}
+
+fn ask(address: &str, is_secure: bool, flags: &Flags) -> Result<String, Failure> {
+    // A server's certificate rarely names localhost, and ZooKeeper's script does not check the name either. The certificate
+    // must still be trusted, and nothing but `srvr` is sent.
+    let mut flags = flags.clone();
+    if flags.iter().all(|flag| flag.name != HOSTNAME_VERIFICATION) {
+        flags = flags.with(HOSTNAME_VERIFICATION, "false");
+    }
+    let dial =
+        ConnectArguments { secure: Some(is_secure), ..ConnectArguments::default() }.dial_with(&flags)?;
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::new(Code::Unexpected, format!("cannot start: {error}")))?;
+    let text = match runtime.block_on(probe::ask(&*dial, address)) {
+        Answer::Serving(facts) => return Ok(facts.mode),
+        // If the port accepts a plain connection, the server runs and TLS is the cause.
+        Answer::Unreachable(why) if is_secure && is_listening(&runtime, address) => format!(
+            "TLS with {address} failed: {why}. This command takes its key store and trust store from the flags \
+             -Dzookeeper.ssl.* in CLIENT_JVMFLAGS, SERVER_JVMFLAGS and JVMFLAGS, not from zoo.cfg"
+        ),
+        answer => format!("{address}: {answer}"),
+    };
+    Err(Failure::new(Code::Unexpected, text))
+}
+
+fn is_listening(runtime: &Runtime, address: &str) -> bool {
+    let connect = async { timeout(Duration::from_secs(1), TcpStream::connect(address)).await };
+    matches!(runtime.block_on(connect), Ok(Ok(_)))
+}
