@@ -1,5 +1,9 @@
 //! The scripts in `bin/`, with a real server behind them.
 
+mod inputs;
+mod java;
+mod status;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
