@@ -12,10 +12,14 @@ use super::keys::{self, Bound, Class, Key, Parse, Reach, Spelt, Wrong};
 use super::pasted;
 use super::properties::{Entry, Properties};
 use super::report::{NoticeKind, Place, Report, Subject};
+use super::settings::Requests;
 use super::{java, suggest};
 
 /// The prefix that turns a key into a system property.
 const PREFIX: &str = "zookeeper.";
+
+/// The limit for the size of a request.
+const MAX_BUFFER: &str = "jute.maxbuffer";
 
 /// One setting that the table knows.
 struct Given {
@@ -61,6 +65,8 @@ pub(super) struct Settings {
     misspelt: BTreeMap<String, Subject>,
     /// The settings that flags give, whatever the file says.
     flagged: BTreeSet<String>,
+    /// The values of `jute.maxbuffer` above the default that were given in a form that ZooKeeper ignores.
+    larger_buffers: Vec<(i64, Given)>,
 }
 
 impl Settings {
@@ -126,7 +132,7 @@ impl Settings {
     /// Tells of a setting that is given in vain.
     fn add_without_effect(
         &mut self,
-        key: &Key,
+        key: &'static Key,
         name: String,
         subject: Subject,
         proper: &str,
@@ -134,6 +140,13 @@ impl Settings {
     ) {
         if let Class::JavaOnly(why) = key.class {
             report.notice(NoticeKind::NoEffect, subject, java_only(why));
+            return;
+        }
+        if name == MAX_BUFFER
+            && let Some(value) = subject.value.as_deref().map(|value| value.trim().to_owned())
+            && let Some(len) = buffer_len(&value).filter(|&len| len > i64::from(Requests::PACKET_MAX_DEFAULT))
+        {
+            self.larger_buffers.push((len, Given { key, name, value, subject, rank: Rank::Key }));
             return;
         }
         let text = format!("has no effect, as in ZooKeeper; {proper}");
@@ -222,8 +235,35 @@ impl Settings {
         }
     }
 
+    /// Lets `jute.maxbuffer` count in a form that ZooKeeper ignores, if it raises the limit. Such a value only admits requests that
+    /// ZooKeeper would refuse, whereas a lower one would break clients that work with ZooKeeper.
+    fn raise_max_buffer(&mut self, report: &mut Report) {
+        let mut candidates = std::mem::take(&mut self.larger_buffers);
+        candidates.sort_by_key(|(len, _)| std::cmp::Reverse(*len));
+        for (len, given) in candidates {
+            let current = self.index.get(MAX_BUFFER).map(|&at| &self.given[at]);
+            match current.filter(|current| buffer_len(&current.value).is_some_and(|current| current >= len)) {
+                Some(current) if current.value == given.value => {}
+                Some(current) => {
+                    let text = format!("{} gives it too, and that counts", current.subject.place);
+                    report.notice(NoticeKind::Overridden, given.subject, text);
+                }
+                None => {
+                    let text = format!(
+                        "raises the limit, but ZooKeeper ignores it and could not load the larger data; to be able to go back \
+                         to ZooKeeper, give the flag -D{MAX_BUFFER}={} in SERVER_JVMFLAGS",
+                        given.value
+                    );
+                    report.notice(NoticeKind::Risk, given.subject.clone(), text);
+                    self.add(given, report);
+                }
+            }
+        }
+    }
+
     /// Reads all values into the draft.
-    pub(super) fn apply(self, draft: &mut Draft) {
+    pub(super) fn apply(mut self, draft: &mut Draft) {
+        self.raise_max_buffer(&mut draft.report);
         let Self { given, mut system_properties, secret_flags, misspelt, flagged, .. } = self;
         draft.config.secret_flags = secret_flags;
         draft.misspelt = misspelt;
@@ -251,6 +291,11 @@ impl Settings {
 const HIDDEN: &str = "***";
 const METRICS_CLASS: &str = "metricsProvider.className";
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+
+/// Parses a value of `jute.maxbuffer`.
+fn buffer_len(value: &str) -> Option<i64> {
+    java::decode_integer(value).filter(|&len| len <= i64::from(i32::MAX))
+}
 
 fn file_subject(entry: &Entry, home: &Place) -> Subject {
     let value = match find_key(&entry.key) {

@@ -85,3 +85,25 @@ fn all_settings_amount_to_system_properties() {
         ]
     );
 }
+
+#[test]
+fn jute_maxbuffer_in_the_file_counts_only_if_it_raises_the_limit() {
+    for (lines, limit) in [
+        ("jute.maxbuffer=8388608", 8 << 20),
+        ("jute.maxbuffer=0x800000", 8 << 20),
+        ("zookeeper.jute.maxbuffer=8388608", 8 << 20),
+        ("-Dzookeeper.jute.maxbuffer=8388608", 8 << 20),
+        ("jute.maxbuffer=8388608\n-Djute.maxbuffer=4194304", 8 << 20),
+        ("jute.maxbuffer=4194304\n-Djute.maxbuffer=8388608", 8 << 20),
+        ("jute.maxbuffer=5000", 0xf_ffff),
+        ("jute.maxbuffer=5000\n-Djute.maxbuffer=4000", 4000),
+        ("jute.maxbuffer=3000000000", 0xf_ffff),
+    ] {
+        let requests = super::config(lines).requests;
+        assert_eq!((requests.packet_max, requests.extra_size), (limit, limit), "{lines}");
+    }
+    let warning = "zoo.cfg:3: jute.maxbuffer=8388608: raises the limit, but ZooKeeper ignores it and could not load the larger \
+                   data; to be able to go back to ZooKeeper, give the flag -Djute.maxbuffer=8388608 in SERVER_JVMFLAGS";
+    assert_eq!(super::notices("jute.maxbuffer=8388608"), [(NoticeKind::Risk, warning.to_owned())]);
+    assert_eq!(super::notices("jute.maxbuffer=8388608\n-Djute.maxbuffer=8388608"), []);
+}

@@ -56,6 +56,12 @@ fn jute_maxbuffer_can_be_larger_than_the_default() {
 }
 
 #[test]
+fn jute_maxbuffer_can_be_raised_in_the_file() {
+    let server = Running::start("jute.maxbuffer=8388608\n");
+    assert_eq!(create(&mut server.client(), "/big", &vec![7; 3_000_000]).err, 0);
+}
+
+#[test]
 fn jute_maxbuffer_can_be_lowered_when_there_is_longer_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = Running::start_in(dir.path(), "");
