@@ -41,6 +41,11 @@ impl Manner {
         self == Self::People
     }
 
+    /// Whether `ls -R` goes on past nodes that it may not read. zkCli stops at the first.
+    pub(crate) fn skips_unreadable(self) -> bool {
+        self == Self::People
+    }
+
     /// What a command that fails ends with. zkCli does not tell wrong words from other failures.
     pub(crate) fn exit_code(self, fault: &Fault) -> u8 {
         match self {

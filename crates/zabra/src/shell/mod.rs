@@ -15,6 +15,7 @@ mod options;
 pub(crate) mod output;
 pub(crate) mod parse;
 pub(crate) mod path;
+mod question;
 pub(crate) mod session;
 pub(crate) mod styled;
 pub(crate) mod walk;

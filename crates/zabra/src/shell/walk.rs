@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use zabra_client::{Client, Pending};
+use zabra_client::{Client, Error, Pending};
 
 use super::fault::Fault;
 use super::path;
@@ -25,6 +25,8 @@ pub(crate) struct Walk {
     ready: VecDeque<String>,
     /// To be asked for their children, the last one first.
     parents: Vec<Parent>,
+    /// How many unreadable nodes were skipped; `None` if such a node ends the walk.
+    skipped: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -44,7 +46,17 @@ impl Walk {
             client.get(root).await.map_err(failed)?;
         }
         let parents = vec![Parent { path: root.to_owned(), asked: None }];
-        Ok(Self { client, watches, ready: VecDeque::from([root.to_owned()]), parents })
+        Ok(Self { client, watches, ready: VecDeque::from([root.to_owned()]), parents, skipped: None })
+    }
+
+    /// Goes on past nodes whose children may not be listed.
+    pub(crate) fn skip_unreadable(&mut self) {
+        self.skipped = Some(0);
+    }
+
+    /// How many such nodes there were so far.
+    pub(crate) fn skipped(&self) -> usize {
+        self.skipped.unwrap_or(0)
     }
 
     /// The next node.
@@ -57,7 +69,15 @@ impl Walk {
                 return Ok(None);
             };
             let path = parent.path.clone();
-            for name in children(&self.client, self.watches.as_ref(), parent).await? {
+            let names = match (children(&self.client, self.watches.as_ref(), parent).await, &mut self.skipped)
+            {
+                (Err(error), Some(skipped)) if error.is_no_auth() => {
+                    *skipped += 1;
+                    Vec::new()
+                }
+                (names, _) => names.map_err(|error| fault_of(&error, Some(&path)))?,
+            };
+            for name in names {
                 self.ready.push_back(path::child(&path, &name));
             }
             self.parents
@@ -76,7 +96,7 @@ impl Walk {
     }
 }
 
-async fn children(client: &Client, watches: Option<&Watches>, parent: Parent) -> Result<Vec<String>, Fault> {
+async fn children(client: &Client, watches: Option<&Watches>, parent: Parent) -> Result<Vec<String>, Error> {
     let path = &parent.path;
     let answer = match (watches, parent.asked) {
         (_, Some(asked)) => asked.await,
@@ -89,6 +109,6 @@ async fn children(client: &Client, watches: Option<&Watches>, parent: Parent) ->
     match answer {
         // Gone since its parent was listed.
         Err(error) if error.is_no_node() => Ok(Vec::new()),
-        answer => answer.map_err(|error| fault_of(&error, Some(path))),
+        answer => answer,
     }
 }

@@ -139,6 +139,8 @@ on_both! {
     an_edit_does_not_overwrite_somebody_elses,
     locks_are_explained,
     sessions_are_listed_with_their_nodes,
+    unreadable_nodes_are_skipped_and_counted,
+    ls_prints_lines_and_stops_at_a_limit,
 }
 
 fn trees_are_drawn(world: &World) {
@@ -550,4 +552,70 @@ fn sessions_are_listed_with_their_nodes(world: &World) {
     let all = world.json(&["sessions"]);
     assert_eq!(all.iter().filter(|line| line["own"] == true).count(), 1);
     assert!(world.refused(&["sessions", "0x17"]).contains("Nothing is known"));
+}
+
+fn unreadable_nodes_are_skipped_and_counted(world: &World) {
+    let closed = [Acl::new(Perms::ALL, "ip", "192.0.2.1")];
+    world.client.create("/app/closed", "green").acl(closed).wait().unwrap();
+    world.client.create("/app/members/lock-", "").mode(CreateMode::EphemeralSequential).wait().unwrap();
+    for (words, code, expected) in [
+        (&["locks"][..], 0, "/app/members"),
+        (&["sessions"], 0, "/app/members/a"),
+        (&["grep", "green", "/app"], 0, "/app/config:"),
+        (&["tree", "/app"], 0, "closed  (not allowed)"),
+        (&["find", "/", "db|closed"], 1, "/app/closed\n/app/config/db\n"),
+        (&["ls", "-R", "/app"], 1, "/app/members/a"),
+    ] {
+        let output = world.run(words);
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{words:?}: {output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("skipped 1 node "), "{words:?}: {output:?}");
+        assert_eq!(output.status.code(), Some(code), "{words:?}");
+    }
+    let empty = String::from_utf8(world.run(&["find", "/app", "--empty"]).stdout).unwrap();
+    assert!(empty.contains("/app/empty") && !empty.contains("closed"), "its size is unknown: {empty}");
+    // An incomplete copy or deletion would be worse than none.
+    for words in
+        [&["export", "/app"][..], &["cp", "/app", "/copy"], &["deleteall", "/app"], &["find", "/app/closed"]]
+    {
+        assert!(world.refused(words).contains("Insufficient permission"), "{words:?}");
+    }
+}
+
+fn ls_prints_lines_and_stops_at_a_limit(world: &World) {
+    assert_eq!(world.told(&["ls", "/app"]), "[config, empty, members]\n");
+    assert_eq!(world.told(&["ls", "-1", "/app"]), "config\nempty\nmembers\n");
+    assert_eq!(world.told(&["ls", "-1", "/app/empty"]), "");
+    let limited = world.run(&["ls", "--limit", "2", "/app"]);
+    assert_eq!(limited.stdout, b"[config, empty]\n");
+    assert!(String::from_utf8_lossy(&limited.stderr).contains("2 of 3"), "{limited:?}");
+    assert_eq!(world.told(&["ls", "-R", "/app", "--limit", "2"]), "/app\n/app/config\n");
+    assert_eq!(
+        world.json(&["ls", "-1", "--limit", "1", "/app"])[0]["children"],
+        serde_json::json!(["config"])
+    );
+    assert!(world.refused(&["ls", "--limit", "many", "/app"]).contains("--limit is a number"));
+}
+
+#[test]
+#[ignore = "needs script, of util-linux"]
+fn ls_asks_before_it_fills_a_terminal() {
+    let world = World::new();
+    for number in 0..1001 {
+        world.client.create(format!("/app/empty/n{number:04}"), "").wait().unwrap();
+    }
+    assert!(world.told(&["ls", "/app/empty"]).contains("n1000"), "a pipe gets everything");
+    for (answer, last) in [("y\n", "n1000]"), ("\n", "n0099]")] {
+        let line = format!("'{}' shell -server {} ls /app/empty", crate::zabra_bin(), world.connect);
+        let mut script = Command::new("script");
+        script.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut script = script.spawn().unwrap();
+        let (mut screen, mut question) = (BufReader::new(script.stdout.take().unwrap()), Vec::new());
+        screen.read_until(b']', &mut question).unwrap();
+        assert!(String::from_utf8_lossy(&question).contains("has 1001 children"));
+        let mut keyboard = script.stdin.take().unwrap();
+        keyboard.write_all(answer.as_bytes()).unwrap();
+        let listed = std::io::read_to_string(screen).unwrap();
+        assert!(listed.contains(last), "{listed}");
+        assert!(script.wait().unwrap().success());
+    }
 }

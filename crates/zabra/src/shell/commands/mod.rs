@@ -230,6 +230,31 @@ impl Call {
         Err(Fault::new(text))
     }
 
+    /// Reports on standard error how many nodes were skipped for lack of permission, if any.
+    pub(crate) fn note_skipped(&self, nodes: usize) {
+        if nodes > 0 {
+            let nodes = format::counted(nodes, "node");
+            self.out.note(format!(
+                "(skipped {nodes} and everything below: no read permission; use addauth to log in)"
+            ));
+        }
+    }
+
+    /// Like [`Self::note_skipped`], and fails if the output is incomplete, as `find` and `ls -R` of Unix do.
+    pub(crate) fn fail_if_skipped(&self, nodes: usize) -> Result<(), Fault> {
+        self.note_skipped(nodes);
+        if nodes > 0 { Err(Fault::new("")) } else { Ok(()) }
+    }
+
+    /// The value of a long option that counts something.
+    pub(crate) fn count(&self, name: &str) -> Result<Option<usize>, Fault> {
+        let Some(value) = self.parsed.value(name) else { return Ok(None) };
+        value
+            .parse()
+            .map(Some)
+            .map_err(|_| self.bad_value(name, format!("--{name} is a number, not {value}")))
+    }
+
     /// A failure that points at the value of an option.
     pub(crate) fn bad_value(&self, name: &str, text: impl Into<String>) -> Fault {
         let fault = Fault::misuse(text);

@@ -10,6 +10,7 @@ use crate::shell::fault::Fault;
 use crate::shell::format;
 use crate::shell::parse::{Grammar, Opt};
 use crate::shell::path;
+use crate::shell::question::confirmed;
 use crate::shell::session::fault_of;
 use crate::shell::walk::Walk;
 use crate::shell::watches::Kind;
@@ -109,9 +110,18 @@ const LS: Grammar = Grammar {
         Opt::flag("s", "stat"),
         Opt::flag("w", "watch"),
         Opt::flag("R", "recurse"),
+        Opt::flag("1", "One name on each line"),
+        Opt::long_valued("limit", "N", "Stop after N names"),
     ],
     ..Grammar::NONE
 };
+
+/// How many of the options of `ls` zkCli has. They come first.
+const LS_OPTIONS_OF_ZKCLI: usize = 4;
+/// On a terminal, `ls` asks before it prints more names than this.
+const UNASKED_MAX: usize = 1000;
+/// How many names it prints if the answer is no.
+const SAMPLE_LEN: usize = 100;
 
 /// Says that a word stood where an option belongs.
 fn tell_legacy(call: &Call, old: &str, new: &str) {
@@ -161,7 +171,9 @@ fn get<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
 fn ls<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
     Box::pin(async move {
         if call.has("?") {
-            call.out.text(format!("usage: ls [options] path\n{}", options_text(LS.options)))?;
+            let options =
+                if call.manner().frames_answers() { &LS.options[..LS_OPTIONS_OF_ZKCLI] } else { LS.options };
+            call.out.text(format!("usage: ls [options] path\n{}", options_text(options)))?;
             if !call.manner().overlooks_mistakes() {
                 return Ok(());
             }
@@ -190,28 +202,55 @@ async fn ls_one(shell: &mut Shell, call: &Call, path: &str) -> Result<(), Fault>
     let client = shell.client()?;
     let failed = |error| fault_of(&error, Some(path));
     let (old_form, watching) = (call.command.name == "ls2", call.has("w"));
-    let (children, stat) = if watching || (old_form && call.optional(2).is_some()) {
+    let mut limit = call.count("limit")?;
+    let (mut children, stat) = if watching || (old_form && call.optional(2).is_some()) {
         let (read, watch) = client.children_stat(path).watch().await.map_err(failed)?;
         shell.watches.once(path, Kind::Child, watch);
         read
     } else {
         client.children_stat(path).await.map_err(failed)?
     };
-    call.out.either(
-        format!("[{}]", children.join(", ")),
-        || json!({ "path": path, "children": children, "stat": format::stat_json(&stat) }),
-    )?;
+    let total = children.len();
+    let is_watched = call.out.screen().shows_answers() && !call.out.is_json() && shell.can_ask();
+    if limit.is_none() && total > UNASKED_MAX && is_watched && call.manner().looks_first() {
+        let question = format!("{path} has {total} children. List all of them?");
+        if !confirmed(&call.out, &question, "--limit lists without a question").await? {
+            limit = Some(SAMPLE_LEN);
+        }
+    }
+    children.truncate(limit.unwrap_or(total));
+    if call.has("1") && !call.out.is_json() {
+        children.iter().try_for_each(|name| call.out.text(name))?;
+    } else {
+        call.out.either(
+            format!("[{}]", children.join(", ")),
+            || json!({ "path": path, "children": children, "stat": format::stat_json(&stat) }),
+        )?;
+    }
+    if children.len() < total {
+        call.out.note(format!("(stopped after {} of {total})", children.len()));
+    }
     if call.has("s") || old_form { call.out.text(format::stat(&stat)) } else { Ok(()) }
 }
 
 async fn ls_recursive(shell: &mut Shell, call: &Call, path: &str) -> Result<(), Fault> {
     let client = shell.client()?;
     let watches = call.has("w").then(|| shell.watches.clone());
+    let limit = call.count("limit")?;
     let mut walk = Walk::new(client, path, watches).await?;
+    if call.manner().skips_unreadable() {
+        walk.skip_unreadable();
+    }
+    let mut listed = 0_usize;
     while let Some(node) = walk.next().await? {
+        if limit == Some(listed) {
+            call.out.note(format!("(stopped after {listed})"));
+            break;
+        }
+        listed += 1;
         call.out.either(&node, || json!({ "path": node }))?;
     }
-    Ok(())
+    call.fail_if_skipped(walk.skipped())
 }
 
 fn stat<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {

@@ -1,13 +1,7 @@
 //! `deleteall` for people: looks at everything first, asks, and tells how much went.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::File;
-use std::io::{self, Read as _};
-use std::os::fd::AsFd as _;
-use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::termios::{QueueSelector, tcflush};
 use serde_json::json;
 use zabra_client::{Client, Error, MultiResult, Pending};
 use zabra_types::{KeeperError, Perms};
@@ -20,6 +14,7 @@ use crate::shell::commands::change::{NEVER, allowed};
 use crate::shell::fault::Fault;
 use crate::shell::format::counted;
 use crate::shell::path;
+use crate::shell::question::confirmed;
 use crate::shell::session::fault_of;
 use crate::target::chroot;
 
@@ -31,8 +26,6 @@ const BATCHES_PENDING: usize = 10;
 const AHEAD: usize = 256;
 /// How often nodes may come into being below what is being deleted.
 const ROUNDS: usize = 5;
-/// How often to look for an answer.
-const LOOK: Duration = Duration::from_millis(50);
 /// The nodes that servers keep.
 const KEPT: [&str; 4] = ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
 
@@ -53,7 +46,7 @@ pub(crate) async fn delete_all(shell: &mut Shell, call: &Call, batch: usize) -> 
     if nodes.len() > UNASKED_MAX && !call.has("yes") && !call.out.is_json() && shell.can_ask() {
         let question =
             format!("Delete {path} and {} below it on {}?", counted(nodes.len() - 1, "node"), shell.server());
-        if !confirmed(call, &question).await? {
+        if !confirmed(&call.out, &question, "--yes deletes without a question").await? {
             return Err(Fault::new("nothing was deleted"));
         }
     }
@@ -159,30 +152,6 @@ fn parent_of(path: &str) -> &str {
         Some(0) | None => "/",
         Some(at) => &path[..at],
     }
-}
-
-/// Asks a person, who has to say yes.
-async fn confirmed(call: &Call, question: &str) -> Result<bool, Fault> {
-    let failed =
-        |error: io::Error| Fault::new(format!("cannot ask: {error}; --yes deletes without a question"));
-    call.out.screen().say(&format!("{question} [y/N] "));
-    let mut terminal = File::from(io::stdin().as_fd().try_clone_to_owned().map_err(failed)?);
-    // What was typed before the question is no answer to it.
-    tcflush(&terminal, QueueSelector::IFlush).map_err(|error| failed(error.into()))?;
-    // A thread that waits would outlive Ctrl-C, and take the next line.
-    while !is_readable(&terminal).map_err(failed)? {
-        tokio::time::sleep(LOOK).await;
-    }
-    // A terminal gives a line at a time.
-    let mut line = [0; 64];
-    let len = terminal.read(&mut line).map_err(failed)?;
-    let answer = String::from_utf8_lossy(&line[..len]).trim().to_lowercase();
-    Ok(matches!(answer.as_str(), "y" | "yes"))
-}
-
-fn is_readable(terminal: &File) -> io::Result<bool> {
-    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-    Ok(poll(&mut [PollFd::new(terminal, PollFlags::IN)], Some(&now))? > 0)
 }
 
 /// A deletion under way.

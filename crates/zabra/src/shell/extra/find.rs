@@ -6,7 +6,6 @@ use zabra_types::Stat;
 
 use super::show;
 use super::subtree::{Step, Subtree, Want};
-use super::tree::number;
 use crate::shell::Shell;
 use crate::shell::commands::{Argument, Call, Command, Origin, Running, Session};
 use crate::shell::fault::Fault;
@@ -65,9 +64,8 @@ impl Wanted {
                 );
             }
         };
-        let bytes = |name| {
-            number(call, name).map(|value| value.map(|value| i64::try_from(value).unwrap_or(i64::MAX)))
-        };
+        let bytes =
+            |name| call.count(name).map(|value| value.map(|value| i64::try_from(value).unwrap_or(i64::MAX)));
         Ok(Self {
             pattern: call.optional(2).map(|text| pattern(text, call.has("i"))).transpose()?,
             full: call.has("full"),
@@ -78,10 +76,19 @@ impl Wanted {
         })
     }
 
-    fn fits(&self, path: &str, stat: &Stat) -> bool {
+    /// A node whose Stat is hidden can match only by its name.
+    fn fits(&self, path: &str, stat: Option<&Stat>) -> bool {
         let name = if self.full { path } else { path.rsplit('/').next().unwrap_or_default() };
         self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(name))
-            && self.ephemeral.is_none_or(|wanted| wanted == (stat.ephemeral_owner != 0))
+            && stat.map_or_else(|| !self.needs_stat(), |stat| self.fits_stat(stat))
+    }
+
+    fn needs_stat(&self) -> bool {
+        self.ephemeral.is_some() || self.owner.is_some() || self.size != (0..=i64::MAX) || self.empty
+    }
+
+    fn fits_stat(&self, stat: &Stat) -> bool {
+        self.ephemeral.is_none_or(|wanted| wanted == (stat.ephemeral_owner != 0))
             && self.owner.is_none_or(|owner| owner == stat.ephemeral_owner)
             && self.size.contains(&stat.data_length.into())
             && (!self.empty || (stat.data_length == 0 && stat.num_children == 0))
@@ -93,13 +100,13 @@ fn find<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
         let root = call.argument(1);
         path::check(root)?;
         let wanted = Wanted::of(call)?;
-        let limit = number(call, "limit")?.unwrap_or(usize::MAX);
-        let want = Want { depth_max: number(call, "depth")?, ..Want::default() };
+        let limit = call.count("limit")?.unwrap_or(usize::MAX);
+        let want = Want { depth_max: call.count("depth")?, ..Want::default() };
         let mut subtree = Subtree::new(shell.client()?, root, want);
         let mut found = 0;
         while let Some(step) = subtree.next().await? {
             let Step::Node(node) = step else { continue };
-            if !wanted.fits(&node.path, &node.stat) {
+            if !wanted.fits(&node.path, node.known_stat()) {
                 continue;
             }
             if found == limit {
@@ -107,7 +114,7 @@ fn find<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
                 break;
             }
             found += 1;
-            call.out.json(&json!({ "path": node.path, "stat": format::stat_json(&node.stat) }))?;
+            call.out.json(&json!({ "path": node.path, "stat": node.known_stat().map(format::stat_json) }))?;
             let line = call.out.line().plain(&node.path);
             // Programs take the line for a path.
             let details = if line.has_colours() { show::details(&node.stat) } else { Vec::new() };
@@ -117,7 +124,7 @@ fn find<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
                 line.dim(&format!("  ({})", details.join(", ")))
             })?;
         }
-        Ok(())
+        call.fail_if_skipped(subtree.refused())
     })
 }
 

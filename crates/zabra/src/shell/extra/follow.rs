@@ -8,7 +8,6 @@ use zabra_client::{AddWatchMode, Client, EventType, SessionState, WatchEvent};
 use zabra_types::KeeperError;
 
 use super::show;
-use super::tree::number;
 use crate::java_time;
 use crate::shell::Shell;
 use crate::shell::commands::{Argument, Call, Command, Origin, Running, Session};
@@ -45,8 +44,8 @@ fn watch<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
     Box::pin(async move {
         let path = call.optional(1).unwrap_or("/");
         path::check(path)?;
-        let count = number(call, "count")?.unwrap_or(usize::MAX);
-        let seconds = number(call, "seconds")?.map(|seconds| Duration::from_secs(seconds as u64));
+        let count = call.count("count")?.unwrap_or(usize::MAX);
+        let seconds = call.count("seconds")?.map(|seconds| Duration::from_secs(seconds as u64));
         let end = seconds.and_then(|seconds| Instant::now().checked_add(seconds));
         let client = shell.client()?;
         let mut states = client.states();

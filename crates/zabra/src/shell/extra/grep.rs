@@ -5,11 +5,9 @@ use serde_json::{Value, json};
 
 use super::find::bad_pattern;
 use super::subtree::{Node, Step, Subtree, Want};
-use super::tree::number;
 use crate::shell::Shell;
 use crate::shell::commands::{Argument, Call, Command, Origin, Running, Session};
 use crate::shell::fault::Fault;
-use crate::shell::format::counted;
 use crate::shell::parse::{Grammar, Opt};
 use crate::shell::path;
 use crate::shell::styled::Styled;
@@ -44,13 +42,12 @@ fn grep<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
         let pattern = pattern.map_err(|error| bad_pattern(&error).at(1))?;
         let root = call.optional(2).unwrap_or("/");
         path::check(root)?;
-        let limit = number(call, "limit")?.unwrap_or(usize::MAX);
-        let want = Want { data: true, depth_max: number(call, "depth")?, ..Want::default() };
+        let limit = call.count("limit")?.unwrap_or(usize::MAX);
+        let want = Want { data: true, depth_max: call.count("depth")?, ..Want::default() };
         let mut subtree = Subtree::new(shell.client()?, root, want);
-        let (mut found, mut refused) = (0, 0_usize);
+        let mut found = 0;
         while let Some(step) = subtree.next().await? {
             let Step::Node(node) = step else { continue };
-            refused += usize::from(node.refused.is_some());
             let matches = Matches::of(&pattern, &node, call.has("names"));
             if matches.is_empty() {
                 continue;
@@ -62,9 +59,7 @@ fn grep<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
             found += 1;
             matches.print(call, &pattern, &node)?;
         }
-        if refused > 0 {
-            call.out.note(format!("({} may not be read)", counted(refused, "node")));
-        }
+        call.note_skipped(subtree.refused());
         // As the program of this name does.
         if found == 0 { Err(Fault::new("")) } else { Ok(()) }
     })

@@ -74,6 +74,7 @@ fn locks<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
             }
             print(call, &path, &line)?;
         }
+        call.note_skipped(subtree.refused());
         Ok(())
     })
 }

@@ -78,6 +78,7 @@ fn sessions<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
         for line in &silent {
             call.out.note(format!("({line}; sessions without ephemeral nodes are missing)"));
         }
+        call.note_skipped(subtree.refused());
         Ok(())
     })
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use zabra_client::{Client, Error, Pending};
-use zabra_types::{Acl, Stat};
+use zabra_types::{Acl, KeeperError, Stat};
 
 use super::progress::Progress;
 use crate::shell::fault::Fault;
@@ -35,14 +35,23 @@ pub(super) struct Node {
     pub(super) depth: usize,
     /// Whether no sibling follows.
     pub(super) is_last: bool,
-    /// The Stat.
+    /// The Stat; all zeros if it is hidden.
     pub(super) stat: Stat,
+    /// Whether the server refuses the Stat too, as recent ZooKeeper releases do.
+    pub(super) is_stat_hidden: bool,
     /// The data, if it was wanted; null is not the same as empty.
     pub(super) data: Option<Bytes>,
     /// The access control list, if it was wanted.
     pub(super) acl: Vec<Acl>,
     /// Why some of this is missing.
     pub(super) refused: Option<Error>,
+}
+
+impl Node {
+    /// The Stat, unless it is hidden.
+    pub(super) fn known_stat(&self) -> Option<&Stat> {
+        (!self.is_stat_hidden).then_some(&self.stat)
+    }
 }
 
 /// What a reading gives.
@@ -71,6 +80,8 @@ pub(super) struct Subtree {
     begun: bool,
     /// So many nodes may be taken before more are asked for.
     credit: usize,
+    /// How many of the nodes so far could not be read.
+    refused: usize,
 }
 
 #[derive(Debug)]
@@ -90,7 +101,12 @@ impl Subtree {
     /// Begins at a node.
     pub(super) fn new(client: Client, root: &str, want: Want) -> Self {
         let root = Entry::Node { path: root.to_owned(), depth: 0, is_last: true, asked: None };
-        Self { client, want, stack: vec![root], begun: false, credit: 0 }
+        Self { client, want, stack: vec![root], begun: false, credit: 0, refused: 0 }
+    }
+
+    /// How many of the nodes so far could not be read. The nodes below them are missing.
+    pub(super) fn refused(&self) -> usize {
+        self.refused
     }
 
     /// The next node.
@@ -104,7 +120,13 @@ impl Subtree {
                     let asked = asked.unwrap_or_else(|| self.ask(&path));
                     let first = !std::mem::replace(&mut self.begun, true);
                     match self.take(path, depth, is_last, asked).await {
-                        Ok(node) => return Ok(Some(Step::Node(Box::new(node)))),
+                        Ok(node) if first && node.is_stat_hidden => {
+                            return Err(Fault::keeper(KeeperError::NoAuth, Some(&node.path)));
+                        }
+                        Ok(node) => {
+                            self.refused += usize::from(node.refused.is_some());
+                            return Ok(Some(Step::Node(Box::new(node))));
+                        }
                         // Gone since its parent was listed.
                         Err((_, error)) if error.is_no_node() && !first => {}
                         Err((path, error)) => return Err(fault_of(&error, Some(&path))),
@@ -130,8 +152,16 @@ impl Subtree {
         is_last: bool,
         asked: Box<Asked>,
     ) -> Result<Node, (String, Error)> {
-        let mut node =
-            Node { path, depth, is_last, stat: Stat::default(), data: None, acl: Vec::new(), refused: None };
+        let mut node = Node {
+            path,
+            depth,
+            is_last,
+            stat: Stat::default(),
+            is_stat_hidden: false,
+            data: None,
+            acl: Vec::new(),
+            refused: None,
+        };
         match asked.children.await {
             Ok((names, stat)) => {
                 node.stat = stat;
@@ -140,10 +170,11 @@ impl Subtree {
                 }
             }
             Err(error) if error.is_no_auth() => {
-                // Everybody may see the Stat.
+                // Older servers show the Stat to everybody.
                 match self.client.exists(&node.path).await {
                     Ok(Some(stat)) => node.stat = stat,
                     Ok(None) => return Err((node.path, gone(error))),
+                    Err(error) if error.is_no_auth() => node.is_stat_hidden = true,
                     Err(error) => return Err((node.path, error)),
                 }
                 node.refused = Some(error);
@@ -208,7 +239,7 @@ impl Subtree {
 /// A refusal for a node that went away while it was asked about: the walk passes over it.
 fn gone(error: Error) -> Error {
     match error {
-        Error::Keeper { op, path, .. } => Error::Keeper { error: zabra_types::KeeperError::NoNode, op, path },
+        Error::Keeper { op, path, .. } => Error::Keeper { error: KeeperError::NoNode, op, path },
         other => other,
     }
 }

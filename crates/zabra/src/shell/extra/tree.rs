@@ -7,7 +7,6 @@ use super::subtree::{Step, Subtree, Want};
 use super::view;
 use crate::shell::Shell;
 use crate::shell::commands::{Argument, Call, Command, Origin, Running, Session};
-use crate::shell::fault::Fault;
 use crate::shell::format::{self, counted};
 use crate::shell::parse::{Grammar, Opt};
 use crate::shell::path;
@@ -56,8 +55,8 @@ fn tree<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
         path::check(root)?;
         let want = Want {
             data: call.has("data"),
-            depth_max: number(call, "depth")?,
-            children_max: Some(number(call, "width")?.unwrap_or(WIDTH)),
+            depth_max: call.count("depth")?,
+            children_max: Some(call.count("width")?.unwrap_or(WIDTH)),
             ..Want::default()
         };
         let client = shell.client()?;
@@ -79,8 +78,7 @@ fn tree<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
             bytes += u64::try_from(node.stat.data_length).unwrap_or(0);
             ephemerals += u64::from(node.stat.ephemeral_owner != 0);
             if call.out.is_json() {
-                let mut value =
-                    json!({ "path": node.path, "depth": node.depth, "stat": format::stat_json(&node.stat) });
+                let mut value = json!({ "path": node.path, "depth": node.depth, "stat": node.known_stat().map(format::stat_json) });
                 if want.data {
                     format::put_data(&mut value, node.data.as_deref());
                 }
@@ -125,7 +123,9 @@ fn tree<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
             None => counted(nodes, "node"),
         };
         let total = format!("{shown}, {} of data, {ephemerals} ephemeral", show::size(bytes));
-        call.out.styled(call.out.line().dim(&total))
+        call.out.styled(call.out.line().dim(&total))?;
+        call.note_skipped(subtree.refused());
+        Ok(())
     })
 }
 
@@ -133,12 +133,4 @@ fn tree<'a>(shell: &'a mut Shell, call: &'a Call) -> Running<'a> {
 fn indent(lasts: &[bool], depth: usize) -> String {
     let above = lasts.get(1..depth).unwrap_or_default();
     above.iter().map(|last| if *last { "    " } else { "│   " }).collect()
-}
-
-/// The value of an option that counts something.
-pub(super) fn number(call: &Call, name: &str) -> Result<Option<usize>, Fault> {
-    let Some(value) = call.parsed.value(name) else { return Ok(None) };
-    let number =
-        value.parse().map_err(|_| call.bad_value(name, format!("--{name} is a number, not {value}")));
-    number.map(Some)
 }

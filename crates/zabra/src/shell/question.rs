@@ -1,0 +1,38 @@
+//! Questions to the user at the terminal.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::fd::AsFd as _;
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::termios::{QueueSelector, tcflush};
+
+use super::fault::Fault;
+use super::output::Out;
+
+/// How often to look for an answer.
+const LOOK: Duration = Duration::from_millis(50);
+
+/// Asks a question that needs a yes. `advice` says how to do without it, in case the terminal fails.
+pub(crate) async fn confirmed(out: &Out, question: &str, advice: &str) -> Result<bool, Fault> {
+    let failed = |error: io::Error| Fault::new(format!("cannot ask: {error}; {advice}"));
+    let mut terminal = File::from(io::stdin().as_fd().try_clone_to_owned().map_err(failed)?);
+    // What was typed before the question is no answer to it.
+    tcflush(&terminal, QueueSelector::IFlush).map_err(|error| failed(error.into()))?;
+    out.screen().say(&format!("{question} [y/N] "));
+    // A thread that waits would outlive Ctrl-C, and take the next line.
+    while !is_readable(&terminal).map_err(failed)? {
+        tokio::time::sleep(LOOK).await;
+    }
+    // A terminal gives a line at a time.
+    let mut line = [0; 64];
+    let len = terminal.read(&mut line).map_err(failed)?;
+    let answer = String::from_utf8_lossy(&line[..len]).trim().to_lowercase();
+    Ok(matches!(answer.as_str(), "y" | "yes"))
+}
+
+fn is_readable(terminal: &File) -> io::Result<bool> {
+    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+    Ok(poll(&mut [PollFd::new(terminal, PollFlags::IN)], Some(&now))? > 0)
+}
