@@ -153,6 +153,7 @@ async function edit(page, ensemble, server) {
   await page.getByLabel("User").fill("ann");
   await page.getByLabel("Password").fill("secret");
   await page.keyboard.press("Enter");
+  await page.getByRole("button", { name: "ann (unverified)" }).waitFor();
   await page.getByRole("button", { name: "Edit" }).click();
   const area = page.getByRole("textbox", { name: "Data" });
   await page.getByRole("button", { name: "Review" }).click();
@@ -184,7 +185,17 @@ async function edit(page, ensemble, server) {
   assert.equal((await server.get("node?path=/shell/readme")).data, "The first line\nthe 2nd\nthe third\n");
   await page.getByRole("button", { name: "Import" }).click();
   await page.getByLabel("File of an export").setInputFiles(file);
-  await page.getByLabel("To this place").fill("/copy");
+  await until("the path in the file is suggested", async () => await page.getByLabel("Import as").inputValue() === "/app");
+  await page.getByRole("button", { name: "Review" }).click();
+  await sees(page, "This will create 0 nodes, replace 0 and keep 9 unchanged.");
+  await page.getByLabel("Import as").fill("/missing/copy");
+  await page.getByRole("button", { name: "Review" }).click();
+  await sees(page, "The parent /missing does not exist.");
+  await page.getByLabel("Import as").fill("/copy");
+  await page.getByRole("button", { name: "Review" }).click();
+  await sees(page, "This will create 9 nodes");
+  await shot(page, "import");
+  assert.equal((await server.ask("GET", "node?path=/copy")).status, 404, "the preview writes nothing");
   await page.getByRole("dialog").getByRole("button", { name: "Import" }).click();
   await sees(page, "9 nodes created");
   await page.keyboard.press("Escape");
@@ -214,12 +225,12 @@ async function files(page, server) {
 
   await press(page, "Import");
   await choose("null");
-  await press(dialog, "Import");
   await sees(page, "chosen is no export");
   // An export of the root, with two nodes that do not fit into one transaction.
   const nodes = [{ path: "/" }, { path: "/a", data: "a".repeat(250_000) }, { path: "/b", data: "b".repeat(900_000) }];
   await choose(JSON.stringify({ format: "zabra-export", version: 1, path: "/", nodes }));
-  await page.getByLabel("To this place").fill("/whole");
+  await page.getByLabel("Import as").fill("/whole");
+  await press(dialog, "Review");
   await press(dialog, "Import");
   await sees(page, "3 nodes created");
   await page.keyboard.press("Escape");

@@ -11,6 +11,10 @@ pub struct Login {
     pub identities: Vec<String>,
     /// Whether there is a login, beyond the address that the request comes from.
     pub is_logged_in: bool,
+    /// Whether the server has checked the password. Other logins are accepted with any password, and only get what the
+    /// ACLs of nodes grant them.
+    #[serde(default)]
+    pub is_verified: bool,
     /// Whether changes are let through. Whether a node may be changed, its access control list decides.
     pub may_change: bool,
     /// Why not, when they are not.

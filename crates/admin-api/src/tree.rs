@@ -310,6 +310,9 @@ pub struct Import {
     /// Whether nodes that are there already get the data and the list of the file. They stay as they are otherwise.
     #[serde(default)]
     pub replace: bool,
+    /// Only count the nodes and check the permissions. Missing parents are accepted, as an earlier request may create them.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 /// What an import did.

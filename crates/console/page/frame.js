@@ -50,7 +50,7 @@ export async function startFrame({ product, pages, identify, openLogin }) {
     try {
       state = await identify();
     } catch (error) {
-      state = { isLoggedIn: false, mayChange: false, whyNot: error.message };
+      state = { isLoggedIn: false, mayChange: false, whyNot: error.message, refusal: error.status === 401 ? error.message : null };
       if (error.status === 401) openLogin(restart, state);
     }
     button.textContent = state.isLoggedIn ? state.user ?? "Logged in" : "Log in";

@@ -3,6 +3,9 @@
 import { get, login } from "./api.js";
 import { h, openDialog } from "./dom.js";
 
+const HINT = "The server checks the password of admin (if a console password is set), of the super user, and of users with every permission on /. "
+  + "Any other login is unverified: as with addauth digest in the shell, it only gets what the ACLs of nodes grant to that user and password.";
+
 /** Asks for a login. `done` is called when there is one, or none any more. */
 export function openLogin(done, state) {
   const note = h("p", { class: "error", role: "alert" });
@@ -31,7 +34,7 @@ export function openLogin(done, state) {
   };
   const close = openDialog("Log in",
     h("form", { onsubmit: enter },
-      h("p", { class: "hint" }, "As with addauth digest in the shell. ZooKeeper keeps no list of users: what you may do is in the access control list of each node."),
+      h("p", { class: "hint" }, state?.refusal ?? HINT),
       h("label", null, "User", user),
       h("label", null, "Password", password),
       note,

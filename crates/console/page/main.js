@@ -23,7 +23,8 @@ await startFrame({
   ],
   identify: async () => {
     const state = await get("login");
-    return { ...state, user: state.identities.find((identity) => !identity.startsWith("ip:"))?.replace(/^digest:/, "") };
+    const name = state.identities.find((identity) => identity.startsWith("digest:"))?.slice("digest:".length);
+    return { ...state, user: name && (state.isVerified ? name : `${name} (unverified)`) };
   },
   openLogin,
 });

@@ -76,7 +76,7 @@ export function nodeView(place, state, changed) {
         mayChange && path !== "/" ? action("Delete", () => deleteNode(node, after)) : null,
         node.stat.dataLength > 0 && node.may.read ? action("Download", () => download(node)) : null,
         action("Export", () => exportTree(path)),
-        mayChange && node.may.create ? action("Import", () => importTree(path, after)) : null),
+        mayChange && node.may.create ? action("Import", () => importTree(after)) : null),
       whyNot && !mayChange ? h("p", { class: "hint", key: "why" }, whyNot) : null,
       access(node, mayChange, after),
       stat(node));

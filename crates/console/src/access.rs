@@ -2,8 +2,11 @@
 //!
 //! | From | Look | Change |
 //! |---|---|---|
-//! | this machine | everybody | who has logged in; the lists of the nodes decide |
-//! | elsewhere | who has every permission on `/` by name, or is the super user | the same |
+//! | this machine | everybody | any login, or only a verified one if there is a console password; the ACLs decide |
+//! | elsewhere | a verified login, or an address that has every permission on `/` | the same |
+//!
+//! ZooKeeper accepts every digest login. A login is *verified* if the server knows its password: it is the console's user
+//! `admin`, the super user, or a user who has every permission in the ACL of `/`.
 //!
 //! If no client gets in without a certificate, znodes and sessions are shown only to an administrator who has logged in.
 //!
@@ -14,6 +17,7 @@
 use std::net::IpAddr;
 
 use axum::http::{HeaderMap, StatusCode, header};
+use zabra_auth::DigestAlgorithm;
 use zabra_server::Peer;
 use zabra_server::config::ClientAuth;
 use zabra_server::inspect::Inspector;
@@ -25,6 +29,9 @@ use crate::files::is_cross_site;
 /// What proxies add to tell whom they ask for.
 const FORWARDING: [&str; 4] = ["x-forwarded-for", "x-forwarded-host", "x-real-ip", "forwarded"];
 
+/// The user whose password is `admin.consolePassword`.
+const CONSOLE_USER: &str = "admin";
+
 /// Who asks, and may look.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
@@ -32,6 +39,10 @@ pub(crate) struct Caller {
     pub(crate) identities: Vec<Identity>,
     /// The login, as clients show it to servers: a scheme and its proof.
     pub(crate) login: Option<(String, Vec<u8>)>,
+    /// Whether the server has checked the login's password.
+    pub(crate) is_verified: bool,
+    /// The address for the audit log.
+    pub(crate) address: IpAddr,
 }
 
 /// How much a route reveals.
@@ -70,8 +81,22 @@ pub(crate) fn admit(
         // The address belongs to a proxy, or to a browser that runs another site's script.
         identities.retain(|identity| !is_loopback_identity(identity));
     }
-    if reveals == Reveals::Data && clients_need_certificates(inspector) {
-        require_administrator_login(inspector, &identities, is_logged_in)?;
+    let login = headers.get(header::AUTHORIZATION).filter(|_| is_logged_in);
+    let login = login.and_then(|login| str::from_utf8(login.as_bytes()).ok());
+    let login = login.map(|login| login.split_once(' ').unwrap_or((login, "")));
+    let login = login.map(|(scheme, proof)| (scheme, proof.trim_end()));
+    let is_verified = match login {
+        Some((_, proof)) => verify(inspector, &identities, proof)?,
+        None => false,
+    };
+    let refuse = |problem: &str| {
+        let status = if is_logged_in { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
+        Err(Refusal::new(status, format!("{problem} {}", how_to_log_in(inspector))))
+    };
+    if reveals == Reveals::Data && !is_verified && clients_need_certificates(inspector) {
+        return refuse(
+            "This server accepts no client without a certificate, so its console shows data only after a verified login.",
+        );
     }
     if !inspector.serves(&identities) {
         return Err(Refusal::new(
@@ -79,24 +104,50 @@ pub(crate) fn admit(
             "This server serves only who has proved who he is (enforce.auth.schemes), and so does its console: log in.",
         ));
     }
-    if !is_local && !inspector.is_administrator(&identities) {
-        return Err(if is_logged_in {
-            Refusal::new(
-                StatusCode::FORBIDDEN,
-                "From another machine, only who has every permission on / by name may look. What everybody may do there does not count: \
-                 give this user an entry of his own in the access control list of /, or log in as the super user.",
-            )
+    if !is_local && !is_verified && !inspector.is_administrator(&identities) {
+        return refuse(if is_logged_in {
+            "The server does not know this user and password."
         } else {
-            Refusal::new(StatusCode::UNAUTHORIZED, "From another machine, the console needs a login.")
+            "From another machine, the console needs a login."
         });
     }
-    let login = headers.get(header::AUTHORIZATION).filter(|_| is_logged_in);
-    let login = login.and_then(|login| str::from_utf8(login.as_bytes()).ok());
-    let login = login.map(|login| {
-        let (scheme, proof) = login.split_once(' ').unwrap_or((login, ""));
-        (scheme.to_owned(), proof.trim_end().as_bytes().to_vec())
-    });
-    Ok(Caller { identities, login })
+    let login = login.map(|(scheme, proof)| (scheme.to_owned(), proof.as_bytes().to_vec()));
+    Ok(Caller { identities, login, is_verified, address: inspector.caller_address(headers, peer) })
+}
+
+/// Whether the server knows the password in `proof`, which is `user:password`.
+///
+/// # Errors
+/// It is the console's user with a wrong password.
+fn verify(inspector: &Inspector, identities: &[Identity], proof: &str) -> Result<bool, Refusal> {
+    let logins: Vec<_> = identities.iter().filter(|identity| identity.scheme != "ip").cloned().collect();
+    if inspector.is_administrator(&logins) {
+        return Ok(true);
+    }
+    let is_console_user = proof.split(':').next() == Some(CONSOLE_USER);
+    let Some(password) = inspector.config().admin.console_password.as_ref().filter(|_| is_console_user)
+    else {
+        return Ok(false);
+    };
+    // Hashes are compared, so that the time of the comparison reveals nothing about the password.
+    let hash = |proof: &str| DigestAlgorithm::Sha256.identity(proof);
+    if hash(proof) == hash(&format!("{CONSOLE_USER}:{}", password.expose())) {
+        Ok(true)
+    } else {
+        Err(Refusal::new(StatusCode::UNAUTHORIZED, format!("The password of {CONSOLE_USER} is wrong.")))
+    }
+}
+
+fn how_to_log_in(inspector: &Inspector) -> String {
+    let others = "The super user and users with every permission in the ACL of / can log in too.";
+    if inspector.config().admin.console_password.is_some() {
+        format!("Log in as {CONSOLE_USER} with the console password. {others}")
+    } else {
+        format!(
+            "Set admin.consolePassword in zoo.cfg, or the environment variable ZABRA_CONSOLE_PASSWORD, restart the server, \
+             and log in as {CONSOLE_USER} with that password. {others}"
+        )
+    }
 }
 
 /// Why a caller may not change anything; none when he may.
@@ -105,6 +156,9 @@ pub(crate) fn why_not_change(inspector: &Inspector, caller: &Caller) -> Option<R
         Some(Refusal::new(StatusCode::FORBIDDEN, "This console only shows (admin.console=read-only)."))
     } else if caller.login.is_none() {
         Some(Refusal::new(StatusCode::UNAUTHORIZED, "Changes need a login."))
+    } else if !caller.is_verified && inspector.config().admin.console_password.is_some() {
+        let text = format!("Changes need a verified login. {}", how_to_log_in(inspector));
+        Some(Refusal::new(StatusCode::FORBIDDEN, text))
     } else {
         None
     }
@@ -116,23 +170,6 @@ fn clients_need_certificates(inspector: &Inspector) -> bool {
     let tls_port_is_open =
         config.listen.secure_client.is_some() && config.client_tls.client_auth != ClientAuth::Need;
     inspector.client_address().is_none() && !tls_port_is_open
-}
-
-/// Every digest login is accepted, so a login replaces a certificate only if the server knows its password.
-fn require_administrator_login(
-    inspector: &Inspector,
-    identities: &[Identity],
-    is_logged_in: bool,
-) -> Result<(), Refusal> {
-    let logins: Vec<_> = identities.iter().filter(|identity| identity.scheme != "ip").cloned().collect();
-    if inspector.is_administrator(&logins) {
-        return Ok(());
-    }
-    Err(Refusal::new(
-        if is_logged_in { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED },
-        "This server accepts no client without a certificate, so its console shows data only to administrators. \
-         Log in as the super user, or as a user who has every permission in the ACL of /.",
-    ))
 }
 
 fn is_loopback_identity(identity: &Identity) -> bool {

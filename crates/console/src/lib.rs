@@ -15,14 +15,15 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{StatusCode, header};
 use axum::response::Response;
-use axum::routing::any;
+use axum::routing::{any, get};
+pub use zabra_server::budget::{Exhausted, Pool, Reservation};
 use zabra_server::config::{Admin, ConsoleMode};
 use zabra_server::inspect::Inspector;
 use zabra_server::{Pages, Peer};
 
 use api::Budget;
-pub use api::{Exhausted, Pool, Reservation};
 use ensemble::Watched;
 
 /// Where the page is.
@@ -49,9 +50,14 @@ pub fn is_on(admin: &Admin) -> bool {
 }
 
 fn router(inspector: Inspector) -> Router {
+    let mut router = Router::new();
+    // With `admin.commandURL=/`, the root is the list of commands.
+    if !inspector.config().admin.command_url.is_empty() {
+        router = router.route("/", get(async || (StatusCode::FOUND, [(header::LOCATION, PAGE)])));
+    }
     let console = Arc::new(Console { inspector, watched: Watched::default(), budget: Budget::default() });
     let page = any(async |request: Request| files::answer(PAGE, &[files::OWN, files::SHARED], &request));
-    Router::new()
+    router
         .route("/console", page.clone())
         .route("/console/{*file}", page.clone())
         .route(PAGE, page)

@@ -9,6 +9,8 @@
 //!
 //! While auditing is off, a request pays for one branch when it is admitted and one when it is answered.
 
+mod callers;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -22,6 +24,8 @@ use zabra_tree::{Outcome, Tree};
 use zabra_types::{AuthSchemes, CreateMode, Identity, SessionId};
 
 use crate::observe::environment::user_name;
+pub use callers::Attribution;
+pub(crate) use callers::Callers;
 
 /// The target of audit lines in the log.
 const TARGET: &str = "audit";

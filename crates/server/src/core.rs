@@ -28,6 +28,7 @@ use zabra_storage::Disk;
 use zabra_tree::Tree;
 use zabra_types::{Identity, Zxid};
 
+use crate::audit::Callers;
 use crate::clock::Clock;
 use crate::commit::Waiter;
 use crate::config::{Config, Endpoint, Mode};
@@ -113,6 +114,8 @@ pub(crate) struct Core {
     pub(crate) watches: Mutex<WatchTable>,
     /// The clients.
     pub(crate) conns: Connections,
+    /// The HTTP callers for which the console's sessions act.
+    pub(crate) callers: Callers,
     /// How many more there may be.
     pub(crate) places: Places,
     /// The same for connections whose TLS handshake is under way.
@@ -183,6 +186,7 @@ impl Core {
             tree: RwLock::new(tree),
             watches: Mutex::new(WatchTable::new(options::hash_key())),
             conns: Connections::default(),
+            callers: Callers::default(),
             places: Places::default(),
             handshakes: Places::default(),
             read_ahead: SharedRoom::default(),

@@ -156,7 +156,7 @@ fn server_arguments(words: &[PathBuf]) -> Option<(bool, Vec<PathBuf>)> {
     if !program.file_name()?.to_str()?.starts_with("zabra") || command.as_os_str() != "server" {
         return None;
     }
-    const VALUED: [&str; 6] = ["--log-format", "--port", "--data", "--join", "--address", "--auth"];
+    const VALUED: [&str; 7] = ["--log-format", "--port", "--data", "--join", "--address", "--auth", "--id"];
     let mut plain = Vec::new();
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use tokio::task::spawn_blocking;
 
 use crate::core::Core;
+use crate::http::Peer;
+use crate::http::budget::{RenderError, Renderer};
 use crate::observe::metrics::{self, Metric, Value};
 use crate::observe::{self, process, version};
 use crate::stats::{DistributionReading, Percentiles, Span};
@@ -37,20 +38,25 @@ const SETS: [(&str, &str); 10] = [
 
 /// The handler of requests.
 pub(crate) fn router(core: Arc<Core>) -> Router {
-    Router::new().fallback(handle).with_state(core)
+    Router::new().fallback(handle).with_state((core, Arc::new(Renderer::new(2))))
 }
 
-async fn handle(State(core): State<Arc<Core>>, request: Request) -> Response {
+async fn handle(
+    State((core, renderer)): State<(Arc<Core>, Arc<Renderer>)>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: Request,
+) -> Response {
+    let _working = peer.working();
     match *request.method() {
         Method::TRACE => StatusCode::FORBIDDEN.into_response(),
         _ if request.uri().path() != "/metrics" => StatusCode::NOT_FOUND.into_response(),
-        Method::GET | Method::HEAD | Method::POST => {
-            // Reads locks and /proc.
-            match spawn_blocking(move || render(&core)).await {
-                Ok(text) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
-                Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        Method::GET | Method::HEAD | Method::POST => match renderer.render(move || render(&core)).await {
+            Ok(text) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
+            Err(RenderError::Exhausted(why)) => {
+                (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response()
             }
-        }
+            Err(RenderError::Panicked(_)) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        },
         _ => StatusCode::METHOD_NOT_ALLOWED.into_response(),
     }
 }

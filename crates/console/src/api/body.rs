@@ -7,9 +7,9 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use tokio::time::{Instant, timeout};
+use zabra_server::budget::{MIB, Pool, Reservation, SMALL, WAIT_MAX};
 
 use super::Refusal;
-use super::budget::{MIB, Pool, Reservation, SMALL, WAIT_MAX};
 
 /// The longest body: the data of the longest nodes, escaped as JSON.
 const LEN_MAX: usize = 32 * MIB;
@@ -17,6 +17,8 @@ const LEN_MAX: usize = 32 * MIB;
 const TIME_MAX: Duration = Duration::from_secs(120);
 /// The most keys and values in a body. An import of 500 nodes with 50 ACL entries each has fewer.
 const ITEMS_MAX: usize = 200_000;
+/// The deepest nesting of arrays and objects. An import has five levels.
+const DEPTH_MAX: usize = 32;
 /// The most memory that the parser needs for a key or value, apart from its text. It buffers even unknown fields.
 const ITEM_COST: usize = 160;
 
@@ -60,11 +62,14 @@ async fn collect(mut body: Body, pool: &Pool) -> Result<Received, Refusal> {
 /// Estimates the memory for parsing `json` and sending it on as a change. `packet_max` is `jute.maxbuffer`.
 ///
 /// # Errors
-/// The body has too many items, or a string that fits into no packet.
+/// The body has too many items, too deep a nesting, or a string that fits into no packet.
 pub(super) fn cost(json: &[u8], packet_max: usize) -> Result<usize, Refusal> {
-    let Shape { items, longest_string } = Shape::of(json);
+    let Shape { items, depth, longest_string } = Shape::of(json);
     if items > ITEMS_MAX {
         return Err(too_large(&format!("has more than {ITEMS_MAX} keys and values")));
+    }
+    if depth > DEPTH_MAX {
+        return Err(too_large(&format!("is nested more than {DEPTH_MAX} levels deep")));
     }
     // Twice the limit leaves room for base64.
     if longest_string > packet_max.saturating_mul(2).max(SMALL) {
@@ -81,11 +86,13 @@ fn too_large(problem: &str) -> Refusal {
     )
 }
 
-/// What a JSON text holds, found without allocating. The parser checks the syntax later.
+/// The size of a JSON text, measured without allocating. The parser checks the syntax later.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Shape {
     /// At least the number of keys and values below the top level.
     items: usize,
+    /// The deepest nesting of arrays and objects.
+    depth: usize,
     /// In bytes; an escape counts as one.
     longest_string: usize,
 }
@@ -93,9 +100,16 @@ struct Shape {
 impl Shape {
     fn of(json: &[u8]) -> Self {
         let (mut shape, mut bytes) = (Self::default(), json.iter());
+        let mut open = 0_usize;
         while let Some(byte) = bytes.next() {
             match byte {
-                b'[' | b'{' | b',' | b':' => shape.items += 1,
+                b'[' | b'{' => {
+                    open += 1;
+                    shape.items += 1;
+                    shape.depth = shape.depth.max(open);
+                }
+                b']' | b'}' => open = open.saturating_sub(1),
+                b',' | b':' => shape.items += 1,
                 b'"' => shape.longest_string = shape.longest_string.max(skip_string(&mut bytes)),
                 _ => {}
             }
@@ -122,13 +136,14 @@ mod tests {
 
     #[test]
     fn punctuation_counts_only_outside_strings() {
-        for (json, items, longest_string) in [
-            (r#"{"a":[0,0]}"#, 4, 1),
-            (r#"["\",[{:\u0001"]"#, 1, 6),
-            (r#"["\\",0]"#, 2, 1),
-            (r#""open\"#, 0, 5),
+        for (json, items, depth, longest_string) in [
+            (r#"{"a":[0,0]}"#, 4, 2, 1),
+            (r#"["\",[{:\u0001"]"#, 1, 1, 6),
+            (r#"["\\",0]"#, 2, 1, 1),
+            (r#""open\"#, 0, 0, 5),
+            ("]][[],[]]", 4, 2, 0),
         ] {
-            assert_eq!(Shape::of(json.as_bytes()), Shape { items, longest_string }, "{json}");
+            assert_eq!(Shape::of(json.as_bytes()), Shape { items, depth, longest_string }, "{json}");
         }
     }
 }

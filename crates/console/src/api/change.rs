@@ -9,11 +9,12 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use tokio::time::timeout;
 use zabra_admin_api::{
     AclEntry, Create, Data, Deleted, Import, Imported, SavedNode, SetAcl, SetData, Written,
 };
 use zabra_client::{Client, CreateMode, Error, Outcome, Transaction};
-use zabra_server::inspect::stat_of;
+use zabra_server::inspect::{Attribution, stat_of};
 use zabra_types::{Acl, KeeperError, Perms, parent_of};
 
 use super::{Answer, Call, Refusal, tell};
@@ -40,7 +41,7 @@ pub(super) async fn create(console: &Console, call: &Call) -> Answer {
         None => console.inspector.acl(parent).map_err(|error| Refusal::of_node(error, parent))?,
     };
     let bytes = bytes_of(&data)?;
-    let client = connect(console, call).await?;
+    let (client, _attribution) = connect(console, call).await?;
     let mut create = client.create(&path, bytes.as_deref().unwrap_or_default()).acl(acl);
     if bytes.is_none() {
         create = create.null();
@@ -71,7 +72,7 @@ pub(super) async fn set_data(console: &Console, call: &Call) -> Answer {
     }
     allow(console, call, &path, Perms::WRITE)?;
     let bytes = bytes_of(&data)?;
-    let client = connect(console, call).await?;
+    let (client, _attribution) = connect(console, call).await?;
     let set = client.set(&path, bytes.as_deref().unwrap_or_default()).version(version);
     let set = if bytes.is_none() { set.null() } else { set };
     let stat = finish(&client, set.await).await?;
@@ -82,7 +83,7 @@ pub(super) async fn set_acl(console: &Console, call: &Call) -> Answer {
     let SetAcl { path, acl, version } = call.body()?;
     allow(console, call, &path, Perms::ADMIN)?;
     let acl = acl_of(&acl)?;
-    let client = connect(console, call).await?;
+    let (client, _attribution) = connect(console, call).await?;
     let stat = finish(&client, client.set_acl(&path, acl).version(version).await).await?;
     tell(&Written { path, stat: stat_of(&stat) })
 }
@@ -93,7 +94,7 @@ pub(super) async fn delete(console: &Console, call: &Call) -> Answer {
     let version = call.number("version", -1)?;
     if !call.is_set("recursive") {
         allow(console, call, parent, Perms::DELETE)?;
-        let client = connect(console, call).await?;
+        let (client, _attribution) = connect(console, call).await?;
         finish(&client, client.delete(path).version(version).await).await?;
         return tell(&Deleted { nodes: 1 });
     }
@@ -119,7 +120,7 @@ pub(super) async fn delete(console: &Console, call: &Call) -> Answer {
         );
         return Err(Refusal::bad(text));
     }
-    let client = connect(console, call).await?;
+    let (client, _attribution) = connect(console, call).await?;
     let mut gone = 0;
     let delete = async {
         // Children before their parents, with the versions that were seen.
@@ -142,7 +143,7 @@ pub(super) async fn delete(console: &Console, call: &Call) -> Answer {
 
 /// Creates nodes in one transaction, so that none is there without the others; then sets those that are to be replaced.
 pub(super) async fn import(console: &Console, call: &Call) -> Answer {
-    let Import { nodes, replace } = call.body()?;
+    let Import { nodes, replace, dry_run } = call.body()?;
     if nodes.len() > BATCH_MAX {
         return Err(Refusal::bad(format!("At most {BATCH_MAX} nodes can be imported by one request.")));
     }
@@ -168,7 +169,10 @@ pub(super) async fn import(console: &Console, call: &Call) -> Answer {
                 let parent = parent_of(&node.path).unwrap_or("/");
                 // A parent that comes with the same request has its list from there.
                 if !new.iter().any(|(have, _, _): &(&SavedNode, _, _)| have.path == parent) {
-                    allow(console, call, parent, Perms::CREATE)?;
+                    match console.inspector.check(parent, Perms::CREATE, &call.caller.identities) {
+                        Err(KeeperError::NoNode) if dry_run => {}
+                        checked => checked.map_err(|error| Refusal::of_node(error, parent))?,
+                    }
                 }
                 let bytes = bytes_of(&node.data)?;
                 // The server would refuse it too, but only after it was copied several times.
@@ -184,10 +188,10 @@ pub(super) async fn import(console: &Console, call: &Call) -> Answer {
         }
     }
     (done.created, done.replaced) = (new.len() as u64, old.len() as u64);
-    if new.is_empty() && old.is_empty() {
+    if dry_run || new.is_empty() && old.is_empty() {
         return tell(&done);
     }
-    let client = connect(console, call).await?;
+    let (client, _attribution) = connect(console, call).await?;
     let write = async {
         let create = |transaction: Transaction,
                       (node, bytes, acl): (&SavedNode, Option<Vec<u8>>, Vec<Acl>)| {
@@ -227,7 +231,7 @@ fn allow(console: &Console, call: &Call, path: &str, want: Perms) -> Result<(), 
 }
 
 /// A session of its own for one request, with the login that came with it.
-async fn connect(console: &Console, call: &Call) -> Result<Client, Refusal> {
+async fn connect(console: &Console, call: &Call) -> Result<(Client, Attribution), Refusal> {
     let unavailable = |text: String| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text);
     let address = console.inspector.client_address().ok_or_else(|| {
         unavailable(
@@ -235,15 +239,19 @@ async fn connect(console: &Console, call: &Call) -> Result<Client, Refusal> {
                 .to_owned(),
         )
     })?;
-    let mut builder =
+    let failed = |error: Error| unavailable(format!("This server gives the console no session: {error}."));
+    let builder =
         Client::builder().session_timeout(SESSION_TIMEOUT).connect_within(CONNECT_MAX).renew_expired(false);
+    let client = builder.connect(&reachable(address).to_string()).await.map_err(failed)?;
+    // Before the login, which the audit log may record too.
+    let attribution = console.inspector.attribute(client.session_id(), call.caller.address);
     if let Some((scheme, proof)) = call.caller.login.as_ref().filter(|(_, proof)| !proof.is_empty()) {
-        builder = builder.auth(scheme, proof.clone());
+        let accepted = timeout(CONNECT_MAX, client.add_auth(scheme, proof)).await;
+        accepted
+            .map_err(|_| unavailable("This server did not accept the login in time.".to_owned()))?
+            .map_err(failed)?;
     }
-    builder
-        .connect(&reachable(address).to_string())
-        .await
-        .map_err(|error| unavailable(format!("This server gives the console no session: {error}.")))
+    Ok((client, attribution))
 }
 
 /// Where a port is reached from its own machine.

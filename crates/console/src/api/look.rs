@@ -31,6 +31,7 @@ pub(super) fn login(console: &Console, call: &Call) -> Answer {
     tell(&Login {
         identities: caller.identities.iter().map(|identity| inspector.name_of(identity)).collect(),
         is_logged_in: caller.login.is_some(),
+        is_verified: caller.is_verified,
         may_change: why_not.is_none(),
         why_not: why_not.map(|refusal| refusal.failure.error),
     })

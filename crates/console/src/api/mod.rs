@@ -20,14 +20,13 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 use zabra_admin_api::Failure;
 use zabra_server::Peer;
+use zabra_server::budget::{MIB, WAIT_MAX};
 use zabra_types::KeeperError;
 
 use crate::Console;
 use crate::access::{self, Caller, Reveals};
 use body::Received;
 pub(crate) use budget::Budget;
-pub use budget::{Exhausted, Pool, Reservation};
-use budget::{MIB, WAIT_MAX};
 
 /// The most parameters in a query. No route has more than a few.
 const PARAMETERS_MAX: usize = 64;
@@ -170,6 +169,7 @@ async fn answer_to(console: Arc<Console>, peer: &Peer, request: Request) -> Answ
     let call = Call { caller, parameters, body };
     // Only from here on: waiting for the body is idle time.
     let _working = peer.working();
+    let deadline = Instant::now() + WAIT_MAX;
     match route.run {
         // All callers share one cached response.
         Run::Ask(run) => run(&console).await,
@@ -177,7 +177,7 @@ async fn answer_to(console: Arc<Console>, peer: &Peer, request: Request) -> Answ
             let packet_max = console.inspector.config().requests.packet_max as usize;
             let listing = if call.is_set("recursive") { READ_COST } else { 0 };
             let cost = SESSION_COST + listing + body::cost(&call.body.bytes, packet_max)?;
-            let _work = budget.work.reserve(cost).await?;
+            let _work = budget.work.reserve_by(cost, deadline).await?;
             let answer = run(&console, &call).await;
             let who: Vec<_> =
                 call.caller.identities.iter().map(|identity| console.inspector.name_of(identity)).collect();
@@ -188,9 +188,8 @@ async fn answer_to(console: Arc<Console>, peer: &Peer, request: Request) -> Answ
             answer
         }
         Run::Look(run) => {
-            let deadline = Instant::now() + WAIT_MAX;
-            let work =
-                budget.work.reserve(if path == "/api/v1/export" { EXPORT_COST } else { READ_COST }).await?;
+            let cost = if path == "/api/v1/export" { EXPORT_COST } else { READ_COST };
+            let work = budget.work.reserve_by(cost, deadline).await?;
             let console = Arc::clone(&console);
             // The thread takes the reservation along, because it goes on when the client disconnects.
             let looked = tokio::task::spawn_blocking(move || (run(&console, &call), work)).await;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use zabra_storage::DiskFile;
 
 /// Pieces on their way between the connection and the blocking side.
-const PIECES_AHEAD: usize = 8;
+const PIECES_AHEAD: usize = 2;
 /// Bytes of a piece that is read from a file.
 const PIECE_LEN: usize = 64 << 10;
 

@@ -32,6 +32,13 @@ pub(super) struct Command {
     pub(super) action: Action,
 }
 
+impl Command {
+    /// Whether its response grows with the number of clients, watches or ephemeral nodes.
+    pub(super) fn is_listing(&self) -> bool {
+        ["connections", "dump", "stats", "watches", "watches_by_path"].contains(&self.names[0])
+    }
+}
+
 /// What a command does.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {

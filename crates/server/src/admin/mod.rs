@@ -19,11 +19,11 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use tracing::{error, warn};
 
 use crate::core::Core;
 use crate::http::Peer;
+use crate::http::budget::{RenderError, Renderer};
 use crate::observe::NOT_SERVING;
 use access::RateLimit;
 use commands::{Action, COMMANDS, Command};
@@ -36,6 +36,10 @@ struct Admin {
     core: Arc<Core>,
     snapshots: Mutex<RateLimit>,
     restores: Mutex<RateLimit>,
+    /// For the commands that list clients, watches or ephemeral nodes, so that health checks never wait for those.
+    listings: Renderer,
+    /// For all other commands.
+    summaries: Renderer,
 }
 
 /// The admin server's handler of requests.
@@ -46,6 +50,8 @@ pub(crate) fn router(core: Arc<Core>) -> Router {
         core,
         snapshots: Mutex::new(RateLimit::new(snapshots)),
         restores: Mutex::new(RateLimit::new(restores)),
+        listings: Renderer::new(1),
+        summaries: Renderer::new(8),
     };
     Router::new().fallback(handle).with_state(Arc::new(admin))
 }
@@ -107,7 +113,7 @@ async fn run(admin: &Arc<Admin>, peer: &Peer, name: &str, is_post: bool, request
     let parameters = request::parameters(request.uri().query().unwrap_or_default());
     let primary = command.names[0];
     match (command.action, is_post) {
-        (Action::Tell(run), false) => tell(admin, command, run, parameters).await.into_response(),
+        (Action::Tell(run), false) => tell(admin, command, run, parameters).await,
         (Action::Snapshot, false) => backup::snapshot(admin, primary, &parameters).await,
         (Action::Restore, true) => backup::restore(admin, primary, request.into_body()).await.into_response(),
         (Action::Restore, false) => wrong_method(primary, "POST").into_response(),
@@ -120,14 +126,18 @@ async fn tell(
     command: &'static Command,
     run: fn(&Core, &Parameters) -> Fields,
     parameters: Parameters,
-) -> Answer {
-    let core = Arc::clone(&admin.core);
-    // Commands look at directories and hold locks while they list millions of things.
-    match spawn_blocking(move || run(&core, &parameters)).await {
-        Ok(fields) => Answer { fields, ..Answer::of(command.names[0]) },
-        Err(failure) => {
-            error!(command = command.names[0], %failure, "an admin command failed");
-            Answer::refusal(command.names[0], StatusCode::INTERNAL_SERVER_ERROR, "the command failed")
+) -> Response {
+    let (core, name) = (Arc::clone(&admin.core), command.names[0]);
+    let renderer = if command.is_listing() { &admin.listings } else { &admin.summaries };
+    let render = move || Answer { fields: run(&core, &parameters), ..Answer::of(name) }.take_json();
+    match renderer.render(render).await {
+        Ok(json) => Answer::of(name).with_body("application/json", json.into()),
+        Err(RenderError::Exhausted(why)) => {
+            Answer::refusal(name, StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response()
+        }
+        Err(RenderError::Panicked(failure)) => {
+            error!(command = name, %failure, "an admin command failed");
+            Answer::refusal(name, StatusCode::INTERNAL_SERVER_ERROR, "the command failed").into_response()
         }
     }
 }
@@ -164,6 +174,15 @@ impl Answer {
         Self { status, error: Some(why.into()), ..Self::of(name) }
     }
 
+    /// Moves the fields and the error into a JSON text.
+    fn take_json(&mut self) -> String {
+        let mut fields = std::mem::take(&mut self.fields);
+        fields.insert("command".to_owned(), self.name.as_str().into());
+        // A command's own error comes first.
+        fields.entry("error").or_insert(self.error.take().into());
+        json::print(&fields)
+    }
+
     /// The same answer with another body.
     fn with_body(self, content_type: &'static str, body: Body) -> Response {
         let mut response = (self.status, [(header::CONTENT_TYPE, content_type)], body).into_response();
@@ -179,11 +198,7 @@ impl Answer {
 
 impl IntoResponse for Answer {
     fn into_response(mut self) -> Response {
-        let mut fields = std::mem::take(&mut self.fields);
-        fields.insert("command".to_owned(), self.name.as_str().into());
-        // A command's own word about its failure comes first.
-        fields.entry("error").or_insert(self.error.take().into());
-        let body = json::print(&fields).into();
+        let body = self.take_json().into();
         self.with_body("application/json", body)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tracing::debug;
-use zabra_auth::Refused;
+use zabra_auth::{Refused, ip_identity};
 use zabra_node::{ClientRequest, GateToken, Proposal, QueuedRead};
 use zabra_proto::{
     FrameError, OpClass, OpCode, Reader, Request, RequestHeader, Txn, TxnType, begin_frame, decode_txn,
@@ -340,6 +340,7 @@ impl Batch<'_> {
                 let outcome = providers.authenticate(&scheme, auth.auth, remote, &mut identities);
                 if core.config.audit.enabled {
                     let session = Some(conn.session());
+                    let remote = core.callers.of(conn.session()).unwrap_or(remote);
                     // Any password makes some identity of the scheme digest; only the super user's is checked against anything.
                     let is_super =
                         identities[self.identities.len()..].iter().any(|identity| identity.is_super());
@@ -398,7 +399,14 @@ pub(super) fn audited(core: &Core, conn: &Conn, request: &ClientRequest<'_>) -> 
     if !core.config.audit.enabled {
         return None;
     }
-    Audited::new(request, conn.remote().ip(), &core.schemes, core.field_limit())
+    let Some(caller) = core.callers.of(request.session) else {
+        return Audited::new(request, conn.remote().ip(), &core.schemes, core.field_limit());
+    };
+    // The field `user` lists the address too.
+    let logins = request.identities.iter().filter(|identity| identity.scheme != "ip").cloned();
+    let identities: Vec<_> = std::iter::once(ip_identity(caller)).chain(logins).collect();
+    let request = ClientRequest { identities: &identities, ..*request };
+    Audited::new(&request, caller, &core.schemes, core.field_limit())
 }
 
 /// Counts how clients that name an ensemble fare.

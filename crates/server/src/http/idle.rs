@@ -26,13 +26,17 @@ struct State {
     working: usize,
     last_active: Instant,
     is_closed: bool,
+    /// Notified when the connection has to end after its current request.
+    eviction: Arc<Notify>,
     /// The task that waits for the socket.
     waker: Option<Waker>,
 }
 
 impl Activity {
     pub(super) fn new(now: Instant) -> Self {
-        Self(Arc::new(Mutex::new(State { working: 0, last_active: now, is_closed: false, waker: None })))
+        let state =
+            State { working: 0, last_active: now, is_closed: false, eviction: Arc::default(), waker: None };
+        Self(Arc::new(Mutex::new(state)))
     }
 
     /// Counts as busy until the result is dropped.
@@ -49,6 +53,17 @@ impl Activity {
 
     pub(super) fn is_closed(&self) -> bool {
         self.0.lock().is_closed
+    }
+
+    /// Tells the connection to end once its current request, if any, is answered.
+    pub(super) fn evict(&self) {
+        self.0.lock().eviction.notify_one();
+    }
+
+    /// Waits for [`Self::evict`].
+    pub(super) async fn evicted(&self) {
+        let eviction = Arc::clone(&self.0.lock().eviction);
+        eviction.notified().await;
     }
 
     /// Makes all further reads and writes fail.

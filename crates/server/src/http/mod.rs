@@ -1,35 +1,30 @@
-//! What the two HTTP ports share, the admin server's and that of the metrics: listening with a limit on connections,
-//! and closing those where nothing moves.
+//! The parts that the admin port and the metrics ports share: listening, and the limits on connections, time and memory.
 
+pub mod budget;
 mod idle;
+mod serve;
 mod slots;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::connect_info::Connected;
-use axum::serve::{IncomingStream, Listener};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
 use tracing::warn;
 
 use crate::config::{Admin, BusyPort, Endpoint, Metrics};
 use crate::listener::{self, ListeningPort};
 use crate::processes;
 use crate::server::StartError;
-use crate::transport::{Acceptor, Security, Stream};
+use crate::transport::{Acceptor, Security};
+use idle::Activity;
 pub use idle::Working;
-use idle::{Activity, Idle};
-use slots::{IDLE_MIN, Slots};
+use serve::Limits;
 
-/// Connections that one port serves at once. As many more may wait for a slot.
-const CONNECTIONS_MAX: usize = 200;
-/// How long to wait when the system refuses to accept, as it does when file descriptors run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+/// The longest request line with its headers on the server's own ports.
+const HEAD_LEN_MAX: usize = 64 << 10;
 
 /// Who asks, as handlers see it.
 #[derive(Clone, Debug)]
@@ -142,8 +137,11 @@ pub(crate) struct HttpService {
 /// Begins to serve requests, until told to stop; returns the address.
 pub(crate) fn start(bound: BoundListener, service: HttpService, stop: &watch::Receiver<bool>) -> SocketAddr {
     let BoundListener { listener, address } = bound;
+    let HttpService { name, router, security, idle_timeout } = service;
+    let acceptor = Acceptor::new(name, listener, security, idle_timeout);
     let mut stop = stop.clone();
-    tokio::spawn(serve(listener, service, async move {
+    let limits = Limits { idle_timeout, head_len_max: HEAD_LEN_MAX };
+    tokio::spawn(serve::run(acceptor, router, limits, async move {
         let _ = stop.wait_for(|&stop| stop).await;
     }));
     address
@@ -158,71 +156,9 @@ impl Peer {
         idle_timeout: Duration,
         stop: impl Future<Output = ()> + Send + 'static,
     ) {
-        let service = HttpService { name: "HTTP", router, security: Security::Plain, idle_timeout };
-        serve(listener.into(), service, stop).await;
-    }
-}
-
-async fn serve(
-    listener: ListeningPort,
-    service: HttpService,
-    stop: impl Future<Output = ()> + Send + 'static,
-) {
-    let HttpService { name, router, security, idle_timeout } = service;
-    let acceptor = Acceptor::new(name, listener, security, idle_timeout);
-    let listener =
-        Limited { acceptor, idle_timeout, slots: Slots::new(CONNECTIONS_MAX), on_drop: Arc::default() };
-    let service = router.into_make_service_with_connect_info::<Peer>();
-    // Serving ends when it is told to; no error reaches this place.
-    let _ = axum::serve(listener, service).with_graceful_shutdown(stop).await;
-}
-
-/// A listener that hands out so many connections and no more.
-#[derive(Debug)]
-struct Limited {
-    acceptor: Acceptor,
-    idle_timeout: Duration,
-    slots: Slots<(Stream, SocketAddr)>,
-    /// Notified when a connection ends.
-    on_drop: Arc<Notify>,
-}
-
-impl Listener for Limited {
-    type Io = Idle;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Self::Io, SocketAddr) {
-        loop {
-            if let Some(((stream, address), activity)) = self.slots.admit(Instant::now()) {
-                return (Idle::new(stream, self.idle_timeout, activity, Arc::clone(&self.on_drop)), address);
-            }
-            // Accepting goes on while all slots are taken: in the system's backlog, one host could queue ahead of all others.
-            tokio::select! {
-                accepted = self.acceptor.accept() => match accepted {
-                    Ok((stream, address)) => self.slots.push(address.ip().to_canonical(), (stream, address)),
-                    Err(error) => {
-                        warn!(%error, "cannot accept an HTTP connection");
-                        sleep(ACCEPT_PAUSE).await;
-                    }
-                },
-                () = self.on_drop.notified(), if self.slots.has_waiting() => {}
-                () = sleep(IDLE_MIN / 4), if self.slots.has_waiting() => {}
-            }
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.acceptor.port().local_addr()
-    }
-}
-
-impl Connected<IncomingStream<'_, Limited>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Limited>) -> Self {
-        Self {
-            address: *stream.remote_addr(),
-            local_address: stream.io().stream().socket().local_addr().ok(),
-            busy: stream.io().activity(),
-            certificate: stream.io().stream().peer(),
-        }
+        let acceptor = Acceptor::new("HTTP", listener.into(), Security::Plain, idle_timeout);
+        // Generous, so that the router can refuse long headers in the format of its own API.
+        let limits = Limits { idle_timeout, head_len_max: 400 << 10 };
+        serve::run(acceptor, router, limits, stop).await;
     }
 }

@@ -7,40 +7,55 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::budget::WAIT_MAX;
 use super::idle::Activity;
 
 /// How long a connection must have been idle before it gives way to a host that has no fewer connections. This spares a
 /// burst of ordinary requests.
 pub(super) const IDLE_MIN: Duration = Duration::from_secs(1);
 
-/// The connections of a port: those that are served, and those that wait for a slot. Both lists are oldest first.
+/// How long an evicted connection may go on sending or receiving when others need its place.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The connections of a port. All lists are oldest first.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     served: Vec<(IpAddr, Activity)>,
-    waiting: Vec<(IpAddr, T)>,
-    /// The limit of each list.
+    /// Connections that have lost their slot and are finishing a request, with the time of their eviction.
+    evicted: Vec<(Instant, Activity)>,
+    /// Connections without a slot, with the time of their arrival.
+    waiting: Vec<(IpAddr, (Instant, T))>,
+    /// The limit of `served` and of `waiting`. That of `evicted` is a quarter of it.
     capacity: usize,
 }
 
 impl<T> Slots<T> {
     pub(super) fn new(capacity: usize) -> Self {
-        Self { served: Vec::new(), waiting: Vec::new(), capacity }
+        Self { served: Vec::new(), evicted: Vec::new(), waiting: Vec::new(), capacity }
     }
 
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Queues a connection. If the queue is full, drops the oldest one of the host that has most in it.
-    pub(super) fn push(&mut self, host: IpAddr, connection: T) {
-        self.waiting.push((host, connection));
-        if self.waiting.len() > self.capacity {
+    /// Queues a connection. Call [`Self::reject`] afterwards to keep the queue within its limit.
+    pub(super) fn push(&mut self, host: IpAddr, connection: T, now: Instant) {
+        self.waiting.push((host, (now, connection)));
+    }
+
+    /// Removes a connection that has waited too long or, from an overfull queue, the oldest of the host that has most.
+    pub(super) fn reject(&mut self, now: Instant) -> Option<T> {
+        let (_, (arrived, _)) = self.waiting.first()?;
+        let place = if now.saturating_duration_since(*arrived) >= WAIT_MAX {
+            0
+        } else if self.waiting.len() > self.capacity {
             let counts = count_by_host(&self.waiting);
-            let places = 0..self.waiting.len();
-            if let Some(place) = places.min_by_key(|&place| Reverse(counts[&self.waiting[place].0])) {
-                self.waiting.remove(place);
-            }
-        }
+            (0..self.waiting.len()).min_by_key(|&place| Reverse(counts[&self.waiting[place].0]))?
+        } else {
+            return None;
+        };
+        let (_, (_, connection)) = self.waiting.remove(place);
+        Some(connection)
     }
 
     /// Gives a slot to a waiting connection of the host that has fewest, if one is free or can be freed.
@@ -56,12 +71,32 @@ impl<T> Slots<T> {
                 .map(|(place, (host, activity))| (count(host), activity.idle_time(now), place))
                 .filter(|&(count, idle, _)| count > own + 1 || (count >= own && idle >= Some(IDLE_MIN)))
                 .max()?;
-            self.served.remove(victim).1.close();
+            if !self.make_room_to_evict(now) {
+                return None;
+            }
+            let (_, victim) = self.served.remove(victim);
+            victim.evict();
+            self.evicted.push((now, victim));
         }
-        let (host, connection) = self.waiting.remove(next);
+        let (host, (_, connection)) = self.waiting.remove(next);
         let activity = Activity::new(now);
         self.served.push((host, activity.clone()));
         Some((connection, activity))
+    }
+
+    /// If too many evicted connections are still open, closes one whose client has stalled or is too slow.
+    fn make_room_to_evict(&mut self, now: Instant) -> bool {
+        self.evicted.retain(|(_, activity)| !activity.is_closed());
+        if self.evicted.len() < self.capacity.div_ceil(4) {
+            return true;
+        }
+        let is_slow = |(since, activity): &(Instant, Activity)| {
+            let is_late = now.saturating_duration_since(*since) >= GRACE;
+            activity.idle_time(now).is_some_and(|idle| idle >= IDLE_MIN || is_late)
+        };
+        let Some(place) = self.evicted.iter().position(is_slow) else { return false };
+        self.evicted.remove(place).1.close();
+        true
     }
 }
 
@@ -81,12 +116,13 @@ mod tests {
 
     const GREEDY: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1));
     const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+    const THIRD: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3));
 
     /// Three slots that one host has taken.
     fn full(now: Instant) -> (Slots<u32>, [Activity; 3]) {
         let mut slots = Slots::new(3);
         let served = [0, 1, 2].map(|number| {
-            slots.push(GREEDY, number);
+            slots.push(GREEDY, number, now);
             slots.admit(now).unwrap().1
         });
         (slots, served)
@@ -96,14 +132,17 @@ mod tests {
     fn a_host_waits_until_one_of_its_connections_is_closed_or_idle() {
         let now = Instant::now();
         let (mut slots, served) = full(now);
-        slots.push(GREEDY, 3);
-        slots.push(GREEDY, 4);
+        for number in 3..6 {
+            slots.push(GREEDY, number, now);
+        }
         assert!(slots.admit(now).is_none());
         served[2].close();
         let (number, newest) = slots.admit(now).unwrap();
         assert_eq!(number, 3);
         let _working = [served[1].begin(), newest.begin()];
         assert_eq!(slots.admit(now + IDLE_MIN).unwrap().0, 4);
+        assert!(!served[0].is_closed(), "it may finish its request");
+        assert_eq!(slots.admit(now + IDLE_MIN * 2).unwrap().0, 5);
         assert_eq!([&served[0], &served[1], &newest].map(Activity::is_closed), [true, false, false]);
     }
 
@@ -113,11 +152,25 @@ mod tests {
         let (mut slots, served) = full(now);
         let _working = served.each_ref().map(Activity::begin);
         for number in 3..20 {
-            slots.push(if number == 9 { OTHER } else { GREEDY }, number);
+            slots.push(if number == 9 { OTHER } else { GREEDY }, number, now);
+            assert_eq!(slots.reject(now).is_some(), number > 5);
         }
-        assert_eq!(slots.waiting.len(), 3);
         assert_eq!(slots.admit(now).unwrap().0, 9);
-        assert_eq!(served.iter().filter(|activity| activity.is_closed()).count(), 1);
-        assert!(slots.admit(now + IDLE_MIN * 10).is_none(), "the other host keeps its only connection");
+        assert!(slots.admit(now + IDLE_MIN * 9).is_none(), "the other host keeps its only connection");
+        assert_eq!([18, 19].map(|_| slots.reject(now + WAIT_MAX)), [Some(18), Some(19)]);
+    }
+
+    #[test]
+    fn a_connection_is_not_closed_while_the_server_works_on_its_request() {
+        let now = Instant::now();
+        let (mut slots, served) = full(now);
+        let working = served.each_ref().map(Activity::begin);
+        slots.push(OTHER, 3, now);
+        let _other = slots.admit(now).unwrap().1.begin();
+        slots.push(THIRD, 4, now);
+        assert!(slots.admit(now + GRACE).is_none());
+        assert!(!served.iter().any(Activity::is_closed));
+        drop(working);
+        assert_eq!(slots.admit(now + GRACE).unwrap().0, 4);
     }
 }

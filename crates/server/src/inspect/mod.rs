@@ -28,6 +28,7 @@ use zabra_node::acl;
 use zabra_types::{AuthSchemes, Identity, KeeperError, Perms, SessionId};
 
 use crate::admin::access;
+pub use crate::audit::Attribution;
 use crate::config::{Config, ConsoleMode};
 use crate::core::Core;
 use crate::http::Peer;
@@ -113,6 +114,16 @@ impl Inspector {
             }
         }
         Ok((identities, is_login))
+    }
+
+    /// The caller's address: that of the connection, or the one that a trusted `X-Forwarded-For` header names.
+    pub fn caller_address(&self, headers: &HeaderMap, peer: &Peer) -> IpAddr {
+        access::client(&self.core, headers, peer).unwrap_or_else(|| peer.address().ip().to_canonical())
+    }
+
+    /// Makes the audit log show `caller` as the address of a session. The session's permissions do not change.
+    pub fn attribute(&self, session: SessionId, caller: IpAddr) -> Attribution {
+        self.core.callers.attribute(session, caller)
     }
 
     /// Whether clients with these identities are served (`enforce.auth.*`): who is not, learns nothing here either.

@@ -45,11 +45,6 @@ impl Acceptor {
         Self { name, port, security, handshake_timeout, tasks: JoinSet::new(), handshakes: Vec::new() }
     }
 
-    /// The port.
-    pub(crate) fn port(&self) -> &ListeningPort {
-        &self.port
-    }
-
     /// The next connection. Dropping the future loses none.
     ///
     /// # Errors

@@ -4,6 +4,7 @@
 
 mod data;
 mod ensemble;
+mod http;
 mod log;
 mod members;
 mod released;

@@ -18,6 +18,10 @@ fn server_address(draft: &mut Draft, host: &str) -> Result<(), Wrong> {
     Ok(())
 }
 
+fn console_password(draft: &mut Draft, password: &str) -> Result<(), Wrong> {
+    draft.config.admin.set_console_password(password).map_err(Wrong::expected)
+}
+
 pub(super) static KEYS: &[Key] = &[
     Key::new("admin.enableServer", Unless("true", "false", |d, on| d.config.admin.enabled = on))
         .default("true")
@@ -52,6 +56,12 @@ pub(super) static KEYS: &[Key] = &[
     .default("true")
     .unit("true, read-only, false")
     .about("The admin server has a [console](console.md), which changes nodes only for those who log in, or never. Zabra's own key."),
+    Key::new("admin.consolePassword", Special(console_password))
+        .strict()
+        .secret()
+        .default("none")
+        .unit("text")
+        .about("The password of the [console's](console.md#logins) user `admin`. `ZABRA_CONSOLE_PASSWORD` overrides it. Zabra's own key."),
     java("admin.httpVersion", "HTTP/1.1 is spoken"),
     Key::new("admin.portUnification", Bool(|d, on| d.config.admin.port_unification = on))
         .default("false")

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Endpoint;
+use super::{Endpoint, Secret};
 
 /// The admin HTTP server. Mirrors `JettyAdminServer`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub struct Admin {
     pub need_client_auth: bool,
     /// What the console does (`admin.console`).
     pub console: ConsoleMode,
+    /// The password of the console's user `admin` (`admin.consolePassword`).
+    pub console_password: Option<Secret>,
     /// Whether the snapshot command works (`admin.snapshot.enabled`).
     pub snapshot_enabled: bool,
     /// Whether the restore command works (`admin.restore.enabled`).
@@ -36,6 +38,18 @@ pub struct Admin {
 }
 
 impl Admin {
+    /// Sets [`Self::console_password`].
+    ///
+    /// # Errors
+    /// The password is empty, or the `Authorization` header could not carry it. The text says what is expected.
+    pub fn set_console_password(&mut self, password: &str) -> Result<(), &'static str> {
+        if password.is_empty() || !password.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("expected a password of printable ASCII characters, without spaces");
+        }
+        self.console_password = Some(Secret::new(password.to_owned()));
+        Ok(())
+    }
+
     /// The least time between two snapshots, the unit slip of the original included.
     pub fn snapshot_interval(&self) -> Duration {
         self.rate_limiter_interval / 1000
@@ -54,6 +68,7 @@ impl Default for Admin {
             force_https: false,
             need_client_auth: false,
             console: ConsoleMode::Full,
+            console_password: None,
             snapshot_enabled: true,
             restore_enabled: true,
             rate_limiter_interval: Duration::from_secs(300),

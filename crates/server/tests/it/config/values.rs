@@ -262,6 +262,7 @@ const ADMIN: &[Case] = &[
     ("admin.idleTimeout=5", |c| c.admin.idle_timeout == ms(5)),
     ("admin.commandURL=/c/", |c| c.admin.command_url == "/c"),
     ("admin.console=read-only", |c| c.admin.console == ConsoleMode::ReadOnly),
+    ("admin.consolePassword=x", |c| c.admin.console_password.as_ref().is_some_and(|set| set.expose() == "x")),
     ("admin.portUnification=true", |c| c.admin.port_unification),
     ("admin.forceHttps=true", |c| c.admin.force_https),
     ("admin.needClientAuth=true", |c| c.admin.need_client_auth),

@@ -1,0 +1,139 @@
+//! Bounds the memory that HTTP requests use together.
+//!
+//! Clients decide how long a body or a response stays in memory, so waiting for memory has a deadline. Small bodies and
+//! responses need no reservation, because the limit on connections bounds them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use thiserror::Error;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::{JoinError, spawn_blocking};
+use tokio::time::{Instant, timeout_at};
+
+/// One mebibyte.
+pub const MIB: usize = 1 << 20;
+/// The longest body or response that needs no reservation.
+pub const SMALL: usize = 64 << 10;
+/// How long a request waits for a connection slot or for memory before it is refused.
+pub const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The size of the pool for the responses of one kind of request.
+pub const RESPONSES_MAX: usize = 32 * MIB;
+
+/// Memory that is returned to its pool when this is dropped.
+pub type Reservation = OwnedSemaphorePermit;
+
+/// The deadline passed while other requests held the memory.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[error("Other large requests are using all of the memory for HTTP requests. Try again later.")]
+pub struct Exhausted;
+
+/// A number of bytes that requests share, first come first served.
+#[derive(Debug)]
+pub struct Pool {
+    free: Arc<Semaphore>,
+    size: usize,
+}
+
+impl Pool {
+    /// A pool of `size` bytes.
+    pub fn new(size: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(size)), size }
+    }
+
+    /// Waits for `len` bytes. A request for more than the pool has takes all of it, and so runs alone.
+    ///
+    /// # Errors
+    /// The memory is not free by the deadline.
+    pub async fn reserve_by(&self, len: usize, deadline: Instant) -> Result<Reservation, Exhausted> {
+        let len = u32::try_from(len.min(self.size)).unwrap_or(u32::MAX);
+        let reserved = timeout_at(deadline, Arc::clone(&self.free).acquire_many_owned(len)).await;
+        reserved.ok().and_then(Result::ok).ok_or(Exhausted)
+    }
+
+    /// Counts a response against the pool until it has been sent or its connection is closed.
+    ///
+    /// # Errors
+    /// The memory is not free by the deadline.
+    pub async fn hold(&self, bytes: Bytes, deadline: Instant) -> Result<Bytes, Exhausted> {
+        if bytes.len() <= SMALL {
+            return Ok(bytes);
+        }
+        let reservation = self.reserve_by(bytes.len(), deadline).await?;
+        Ok(Bytes::from_owner(Held { bytes, _reservation: reservation }))
+    }
+}
+
+struct Held {
+    bytes: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Builds responses whose size is not known in advance, a few at a time.
+#[derive(Debug)]
+pub(crate) struct Renderer {
+    /// One unit for each response that may be built at once.
+    turns: Pool,
+    responses: Pool,
+}
+
+/// Why a [`Renderer`] produced no response.
+#[derive(Debug, Error)]
+pub(crate) enum RenderError {
+    #[error(transparent)]
+    Exhausted(#[from] Exhausted),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+}
+
+impl Renderer {
+    pub(crate) fn new(at_once: usize) -> Self {
+        Self { turns: Pool::new(at_once), responses: Pool::new(RESPONSES_MAX) }
+    }
+
+    /// Runs `render` on a thread that may block.
+    pub(crate) async fn render(
+        &self,
+        render: impl FnOnce() -> String + Send + 'static,
+    ) -> Result<Bytes, RenderError> {
+        let deadline = Instant::now() + WAIT_MAX;
+        let turn = self.turns.reserve_by(1, deadline).await?;
+        // The thread takes the turn along, because it keeps running when the client disconnects. Boxing drops the spare
+        // capacity, which the pool would not count.
+        let (text, _turn) = spawn_blocking(move || (render().into_bytes().into_boxed_slice(), turn)).await?;
+        Ok(self.responses.hold(text.into(), deadline).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn unsent_responses_keep_out_large_ones_only() {
+        let pool = Pool::new(MIB);
+        let hold = |len| pool.hold(vec![0; len].into(), Instant::now());
+        let unsent = hold(2 * MIB).await.unwrap().slice(1..);
+        assert_eq!(hold(SMALL + 1).await, Err(Exhausted));
+        hold(SMALL).await.unwrap();
+        drop(unsent);
+        hold(MIB).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rendered_response_counts_until_it_is_dropped() {
+        let renderer = Renderer { turns: Pool::new(1), responses: Pool::new(MIB) };
+        let render = || renderer.render(|| "x".repeat(MIB));
+        let unsent = render().await.unwrap();
+        assert!(matches!(render().await, Err(RenderError::Exhausted(_))));
+        drop(unsent);
+        assert_eq!(render().await.unwrap().len(), MIB);
+    }
+}

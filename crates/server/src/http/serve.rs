@@ -1,0 +1,144 @@
+//! Accepts connections and speaks HTTP/1 on them.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::ConnectInfo;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, warn};
+
+use super::Peer;
+use super::idle::Idle;
+use super::slots::{IDLE_MIN, Slots};
+use crate::transport::{Acceptor, Stream};
+
+/// Connections that one port serves at once. As many more may wait for a slot.
+const CONNECTIONS_MAX: usize = 200;
+/// How long to wait when the system refuses to accept, as it does when file descriptors run out.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+/// How long a refused client has to read the refusal.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Refusals that are sent at once. Further connections are closed without one.
+const REFUSALS_MAX: usize = 100;
+
+/// The limits of each connection of a port.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub(super) idle_timeout: Duration,
+    /// The longest request line with its headers. It also bounds the read buffer.
+    pub(super) head_len_max: usize,
+}
+
+/// Serves a port until `stop` completes, then waits for the requests in progress.
+pub(super) async fn run(
+    mut acceptor: Acceptor,
+    router: Router,
+    limits: Limits,
+    stop: impl Future<Output = ()>,
+) {
+    let mut slots = Slots::<(Stream, SocketAddr)>::new(CONNECTIONS_MAX);
+    let on_drop = Arc::new(Notify::new());
+    let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
+    // Each connection holds a receiver until it ends.
+    let ending = watch::Sender::new(());
+    let mut stop = pin!(stop);
+    loop {
+        while let Some(((stream, address), activity)) = slots.admit(Instant::now()) {
+            let socket = Idle::new(stream, limits.idle_timeout, activity, Arc::clone(&on_drop));
+            tokio::spawn(serve(socket, address, router.clone(), limits, ending.subscribe()));
+        }
+        while let Some((stream, address)) = slots.reject(Instant::now()) {
+            debug!(client = %address, "refusing an HTTP connection: all slots are in use");
+            if let Ok(permit) = Arc::clone(&refusals).try_acquire_owned() {
+                tokio::spawn(async move {
+                    // The client is turned away whether or not it reads the reason.
+                    let _ = timeout(REFUSAL_TIMEOUT, refuse(stream)).await;
+                    drop(permit);
+                });
+            }
+        }
+        // Accepting goes on while all slots are taken: in the system's backlog, one host could queue ahead of all others.
+        tokio::select! {
+            accepted = acceptor.accept() => match accepted {
+                Ok((stream, address)) => slots.push(address.ip().to_canonical(), (stream, address), Instant::now()),
+                Err(error) => {
+                    warn!(%error, "cannot accept an HTTP connection");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            },
+            () = on_drop.notified(), if slots.has_waiting() => {}
+            () = sleep(IDLE_MIN / 4), if slots.has_waiting() => {}
+            () = &mut stop => break,
+        }
+    }
+    drop((acceptor, slots));
+    ending.send_replace(());
+    ending.closed().await;
+}
+
+async fn serve(
+    socket: Idle,
+    address: SocketAddr,
+    router: Router,
+    limits: Limits,
+    mut ending: watch::Receiver<()>,
+) {
+    let activity = socket.activity();
+    let peer = Peer {
+        address,
+        local_address: socket.stream().socket().local_addr().ok(),
+        busy: activity.clone(),
+        certificate: socket.stream().peer(),
+    };
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(ConnectInfo(peer.clone()));
+        router.call(request)
+    });
+    let connection = http1::Builder::new()
+        .max_buf_size(limits.head_len_max)
+        .max_header_size(limits.head_len_max)
+        // A client that sends one byte at a time is never idle.
+        .timer(TokioTimer::new())
+        .header_read_timeout(limits.idle_timeout)
+        .serve_connection(TokioIo::new(socket), service);
+    let mut connection = pin!(connection);
+    // Errors concern only this client, which sees its connection close.
+    tokio::select! {
+        // A request that has already arrived is started before the connection is told to end.
+        biased;
+        _ = connection.as_mut() => return,
+        () = activity.evicted() => {}
+        _ = ending.changed() => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    let _ = connection.await;
+}
+
+/// Answers 503 without parsing the request.
+async fn refuse(mut stream: Stream) -> io::Result<()> {
+    let body = format!(
+        "{{\"error\":\"All {CONNECTIONS_MAX} connections of this port are in use. Close unused ones, or try again later.\"}}"
+    );
+    let response = format!(
+        "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/json\r\nretry-after: 1\r\nconnection: close\r\n\
+         content-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(response.as_bytes()).await?;
+    stream.shutdown().await?;
+    // Closing with unread input would reset the connection, and the client could lose the response.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+}

@@ -1,0 +1,134 @@
+//! The limits that docs/console.md lists.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use zabra_proto::OpCode;
+use zabra_testkit::{RawClient, RawRequest};
+
+use super::{Response, Server, head, send};
+
+const LOGIN: &str = "Authorization: digest ann:secret\r\n";
+
+#[test]
+fn long_headers_are_refused_on_every_port() {
+    let server = Server::start("", "");
+    for (port, line) in [
+        (server.admin, "GET /commands/ruok"),
+        (server.admin, "GET /api/v1/server"),
+        (server.metrics, "GET /metrics"),
+    ] {
+        for (len, expected) in [(60 << 10, 200), (65 << 10, 431)] {
+            let request = head(line, &format!("Padding: {}\r\n", "x".repeat(len)));
+            assert_eq!(Response::read(send(port, &request)).status, expected, "{line}");
+        }
+    }
+}
+
+#[test]
+fn deep_nesting_is_refused() {
+    let body = format!(r#"{{"path":"/a","unused":{}{}}}"#, "[".repeat(40), "]".repeat(40));
+    let refused = Server::start("", "").request("POST /api/v1/node", LOGIN, &body);
+    assert!(refused.status == 413 && refused.text.contains("nested"), "{refused:?}");
+}
+
+#[test]
+fn headers_that_trickle_in_time_out() {
+    let server = Server::start("", "admin.idleTimeout=500");
+    let mut stream = send(server.admin, "GET /commands/ruok HTTP/1.1\r\nPadding: ");
+    let begun = Instant::now();
+    while stream.write_all(b"x").is_ok() {
+        assert!(begun.elapsed() < Duration::from_secs(30), "the connection stays open");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn a_request_in_progress_survives_the_eviction_of_its_connection() {
+    let server = Server::start("", "admin.idleTimeout=600000");
+    let body = r#"{"path":"/a"}"#;
+    let headers = format!("{LOGIN}Expect: 100-continue\r\nContent-Length: {}\r\n", body.len());
+    let mut slow = send(server.admin, &head("POST /api/v1/node", &headers));
+    slow.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
+    // The slow connection has been idle longest, so it is the first to lose its slot.
+    let _idle: Vec<_> = (0..200).map(|_| send(server.admin, "")).collect();
+    assert_eq!(server.request("GET /commands/ruok", "", "").status, 200);
+    let _ = slow.write_all(body.as_bytes());
+    assert_eq!(Response::read(slow).status, 200);
+}
+
+#[test]
+fn connections_beyond_the_queue_are_told_why_they_are_refused() {
+    let server = Server::start("", "admin.idleTimeout=600000");
+    // Requests that wait for their bodies, so that few slots can be freed.
+    let stalled = head("POST /api/v1/node", &format!("{LOGIN}Content-Length: 10\r\n"));
+    let streams: Vec<_> = (0..460).map(|_| send(server.admin, &stalled)).collect();
+    let has_response = |stream: &TcpStream| {
+        stream.set_nonblocking(true).unwrap();
+        let has_response = stream.peek(&mut [0]).is_ok_and(|len| len > 0);
+        stream.set_nonblocking(false).unwrap();
+        has_response
+    };
+    let begun = Instant::now();
+    let refused = loop {
+        if let Some(stream) = streams.iter().find(|stream| has_response(stream)) {
+            break Response::read(stream.try_clone().unwrap());
+        }
+        assert!(begun.elapsed() < Duration::from_secs(30), "no connection got a refusal");
+        thread::sleep(Duration::from_millis(10));
+    };
+    assert!(refused.status == 503 && refused.text.contains("connections"), "{refused:?}");
+}
+
+#[test]
+#[ignore = "slow: waits for the memory deadline twice"]
+fn a_server_with_capped_memory_survives_floods_on_every_endpoint() {
+    // The kernel refuses more than 400 MiB of writable memory, stacks included. Fixing the number of threads and of
+    // malloc's arenas makes the need independent of the machine.
+    let cap = "ulimit -d 409600; export TOKIO_WORKER_THREADS=2 MALLOC_ARENA_MAX=2";
+    let mut server = Server::start(cap, "admin.idleTimeout=600000");
+    let (mut client, _) = RawClient::connect(server.clients, 600_000).unwrap();
+    for number in 0..100 {
+        let path = format!("/{number}{}", "x".repeat(100_000));
+        client.call(&RawRequest::read(OpCode::Exists, &path, true)).unwrap();
+    }
+    let status_of = |stream: &TcpStream| {
+        let mut start = [0; 12];
+        stream
+            .peek(&mut start)
+            .map_or_else(|error| error.to_string(), |_| String::from_utf8_lossy(&start).into_owned())
+    };
+
+    // 1 GB of responses that nobody reads, and 60 MB of headers that never end.
+    let unread: Vec<_> = (0..100).map(|_| send(server.admin, &head("GET /commands/wchp", ""))).collect();
+    let endless = format!("GET /metrics HTTP/1.1\r\nPadding: {}", "x".repeat(400_000));
+    let _headers: Vec<_> = (0..150).map(|_| send(server.metrics, &endless)).collect();
+    let statuses: Vec<_> = unread.iter().map(status_of).collect();
+    let count = |status: &str| statuses.iter().filter(|found| found.ends_with(status)).count();
+    assert!(
+        count("503") > 0 && count("200") + count("503") == unread.len(),
+        "{statuses:?}\n{}",
+        server.log()
+    );
+
+    // 600 MB of bodies that lack their last byte.
+    let len = 30 << 20;
+    let upload =
+        head("POST /api/v1/node", &format!("{LOGIN}Content-Length: {len}\r\n")) + &" ".repeat(len - 1);
+    let admin = server.admin;
+    let _uploads: Vec<_> = thread::scope(|scope| {
+        let senders: Vec<_> = (0..20).map(|_| scope.spawn(|| send(admin, &upload))).collect();
+        senders.into_iter().map(|sender| sender.join().unwrap()).collect()
+    });
+
+    assert_eq!(server.child.try_wait().unwrap(), None, "{}", server.log());
+    for line in ["GET /commands/ruok", "GET /commands/monitor", "GET /api/v1/server"] {
+        assert_eq!(server.request(line, "", "").status, 200, "{line}");
+    }
+    assert_eq!(Response::read(send(server.metrics, &head("GET /metrics", ""))).status, 200);
+    assert_eq!(client.call(&RawRequest::create("/a", b"", 0)).unwrap().err, 0);
+    drop(unread);
+    assert_eq!(server.request("GET /commands/wchp", "", "").status, 200, "the memory is returned");
+}

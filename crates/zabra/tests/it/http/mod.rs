@@ -1,0 +1,121 @@
+//! The HTTP ports of a server process.
+
+mod console;
+mod limits;
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tempfile::TempDir;
+use zabra_testkit::{ZooCfg, free_port};
+
+/// Longer than anything takes, however busy the machine is.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A standalone server with an admin port and a metrics port.
+struct Server {
+    child: Child,
+    clients: SocketAddr,
+    admin: SocketAddr,
+    metrics: SocketAddr,
+    dir: TempDir,
+}
+
+impl Server {
+    /// Starts it with further lines of `zoo.cfg`. `setup` is a shell command that runs first.
+    fn start(setup: &str, lines: &str) -> Self {
+        let dir = TempDir::new().unwrap();
+        let [clients, admin, metrics] =
+            [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port().unwrap())));
+        let lines = format!(
+            "clientPortAddress=127.0.0.1\nclientPort={}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={}\n\
+             metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
+             metricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpPort={}\nmaxSessionTimeout=600000\n{lines}",
+            clients.port(),
+            admin.port(),
+            metrics.port()
+        );
+        let config = dir.path().join("zoo.cfg");
+        ZooCfg::new().with_data_dir(dir.path()).with_lines(&lines).write(&config).unwrap();
+        let child = Command::new("sh")
+            .args(["-ec", &format!("{setup}\nexec \"$@\""), "sh", crate::zabra_bin(), "server"])
+            .arg(config)
+            .env_remove("ZABRA_LOG")
+            .stdin(Stdio::null())
+            .stderr(File::create(dir.path().join("log")).unwrap())
+            .spawn()
+            .unwrap();
+        let server = Self { child, clients, admin, metrics, dir };
+        server.logged("  found ");
+        server
+    }
+
+    /// Waits for a line of the log that contains `text`.
+    fn logged(&self, text: &str) -> String {
+        let begun = Instant::now();
+        loop {
+            let log = self.log();
+            if let Some(line) =
+                log.split_inclusive('\n').find(|line| line.contains(text) && line.ends_with('\n'))
+            {
+                return line.to_owned();
+            }
+            assert!(begun.elapsed() < PATIENCE, "{text:?} is not in the log:\n{log}");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.dir.path().join("log")).unwrap()
+    }
+
+    /// Sends a request to the admin port. `headers` are whole lines.
+    fn request(&self, line: &str, headers: &str, body: &str) -> Response {
+        let headers = format!("{headers}Content-Length: {}\r\n", body.len());
+        Response::read(send(self.admin, &(head(line, &headers) + body)))
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+pub(crate) fn head(line: &str, headers: &str) -> String {
+    format!("{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\r\n")
+}
+
+pub(crate) fn send(address: SocketAddr, text: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    // The server may refuse and close before it has read everything.
+    let _ = stream.write_all(text.as_bytes());
+    stream
+}
+
+#[derive(Debug)]
+pub(crate) struct Response {
+    /// 0 if the connection ended without a response.
+    pub(crate) status: u16,
+    text: String,
+}
+
+impl Response {
+    pub(crate) fn read(mut stream: TcpStream) -> Self {
+        let mut bytes = Vec::new();
+        // A reset may follow a complete response.
+        let _ = stream.read_to_end(&mut bytes);
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        Self { status: text.split(' ').nth(1).map_or(0, |status| status.parse().unwrap()), text }
+    }
+
+    fn json(&self) -> Value {
+        serde_json::from_str(self.text.split_once("\r\n\r\n").unwrap().1).unwrap()
+    }
+}
