@@ -94,7 +94,7 @@ pub(crate) enum Command {
     Script(ScriptCommand),
     /// Print which release of Apache ZooKeeper this speaks for, as zkServer.sh version does
     Version,
-    /// Print what makes a command line complete zabra's words at Tab
+    /// Print a shell completion script
     Completions(CompletionsArguments),
 }
 
@@ -198,6 +198,7 @@ pub(crate) struct DigestArguments {
 #[command(after_help = "\
 Every server is a process of its own and listens on 127.0.0.1 only. Its configuration, data and log are in
 DIR/server.N. A later `up` with the same directory goes on with the same servers and data.
+Each server has a console. DIR/zabra-auth holds the super user's login, for adding and removing servers.
 
 The table goes to standard output, again each time something in it changes; everything else goes to standard error.")]
 pub(crate) struct UpArguments {
@@ -210,7 +211,7 @@ pub(crate) struct UpArguments {
     /// Where the ensemble is, or is to be
     #[arg(long, default_value = ENSEMBLE_DIR)]
     pub(crate) dir: PathBuf,
-    /// Clients' ports from this one on, the other ports a hundred and two hundred further; 0 is any that are free
+    /// Clients' ports from this one on, the other ports 100, 200 and 300 further; 0 is any that are free
     /// [default: 2181 if all are free, else any]
     #[arg(long, value_name = "PORT")]
     pub(crate) port_base: Option<u16>,
@@ -266,6 +267,7 @@ pub(crate) enum LogFormat {
 #[command(after_help = "\
 Without a file: standalone on 127.0.0.1:2181, data under ./zabra-data; --port and --data change that.
 With --join: a new member of a running ensemble. The file is a zoo.cfg without the members then, or left out.
+ZABRA_CONSOLE_PASSWORD sets the password of the console's user admin.
 ZABRA_LOG sets what is logged (error, warn, info, debug, or per module).
 -D flags in SERVER_JVMFLAGS, JVMFLAGS, JAVA_TOOL_OPTIONS and JDK_JAVA_OPTIONS count as they do for the Java server.")]
 pub(crate) struct ServerArguments {

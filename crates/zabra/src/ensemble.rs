@@ -4,8 +4,10 @@ mod children;
 mod join;
 mod layout;
 mod members;
+mod private_file;
 mod recover;
 mod report;
+mod super_user;
 mod up;
 
 pub(crate) use join::{

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use tokio::time::sleep;
 use zabra_server::is_same_place;
-use zabra_types::{Members, PeerRole, ServerSpec};
+use zabra_types::{Members, PeerRole, ServerId, ServerSpec};
 
 pub(super) use self::address::{free_id, is_this_machine};
 use self::entry::{Entered, Entry};
@@ -23,7 +23,7 @@ use self::listing::Listing;
 use self::place::Place;
 pub(crate) use self::place::{JoinPlace, came_by_joining, choose_line, is_joining};
 use super::members::{
-    CredentialArguments, Credentials, Ending, Ensemble, Goal, Step, carry_out, client_address,
+    CredentialArguments, Credentials, Ending, Ensemble, Goal, Removal, Step, carry_out, client_address,
 };
 use crate::client_configuration::{ClientConfiguration, ConnectArguments};
 use crate::exit::{Code, Failure};
@@ -47,6 +47,9 @@ pub(crate) struct JoinArguments {
     /// With --join: where the others reach this server [default: this machine's address, 2888 and 3888 or the next free ports]
     #[arg(long, value_name = "HOST[:PORT:PORT]", requires = "join")]
     pub(crate) address: Option<String>,
+    /// With --join: the id of this server [default: the one in myid, or the next one that no server has had]
+    #[arg(long, value_name = "ID", requires = "join", value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) id: Option<i64>,
     /// With --join: never vote
     #[arg(long, requires = "join")]
     pub(crate) observer: bool,
@@ -69,12 +72,15 @@ pub(crate) struct Joining {
     own: ServerSpec,
     /// Whether the ensemble had the line of this server before it ran.
     listing: Listing,
+    /// Unknown if no member could be asked before the server ran.
+    removal: Option<Removal>,
     place: Place,
 }
 
 /// How far a running server has come with asking for its place.
 struct Progress {
     listing: Listing,
+    removal: Option<Removal>,
     /// When its last request failed.
     refused: Option<Instant>,
     /// How long it waits from then on.
@@ -89,7 +95,16 @@ pub(crate) async fn prepare(
     place: JoinPlace<'_>,
     say: &(dyn Fn(&str) + Sync),
 ) -> Result<(PathBuf, Option<Joining>), Failure> {
-    let place = Place::read(place)?;
+    let mut place = Place::read(place)?;
+    if let Some(wanted) = arguments.id.map(ServerId::new)
+        && let Some(own) = place.begun()?.map(|own| own.id).or_else(|| place.given_id())
+        && wanted != own
+    {
+        let text = format!(
+            "--id {wanted}: the data directory belongs to server {own}. Leave out --id, or use a new directory"
+        );
+        return Err(Failure::new(Code::Invocation, text));
+    }
     if place.is_settled() {
         return Ok((place.file, None));
     }
@@ -104,18 +119,22 @@ pub(crate) async fn prepare(
     let known = place.members();
     let ensemble =
         Ensemble::connect(&with_members(&servers, &known), &configuration, credentials.clone()).await;
-    let mut listing = Listing::Awaited;
+    let (mut listing, mut removal) = (Listing::Awaited, None);
     let (own, members) = match (ensemble, begun) {
         (Ok(ensemble), begun) => {
-            let entry =
-                Entry { ensemble: &ensemble, arguments, servers: &servers, place: &place, is_newcomer };
-            let entered = match access::check(&ensemble, &configuration, credentials.is_some(), &place).await
-            {
-                Ok(()) => entry.make(begun, say).await,
-                Err(failure) => Err(failure),
+            let entered = async {
+                access::check(&ensemble, &configuration, credentials.is_some(), &place).await?;
+                if is_newcomer && let Some(credentials) = &credentials {
+                    access::keep_super_user(&ensemble, &configuration, credentials, &mut place, say).await;
+                }
+                let entry =
+                    Entry { ensemble: &ensemble, arguments, servers: &servers, place: &place, is_newcomer };
+                entry.make(begun, say).await
             };
+            let entered = entered.await;
             ensemble.leave().await;
-            let Entered { own, members } = entered?;
+            let Entered { own, members, removals } = entered?;
+            removal = Some(Removal { id: own.id, before: removals });
             place.write(&own, &members)?;
             listing.see(own.id, &members);
             (own, members)
@@ -135,7 +154,7 @@ pub(crate) async fn prepare(
         anybody += &format!(",{}:{port}", at.host);
     }
     let file = place.file.clone();
-    Ok((file, Some(Joining { servers, anybody, configuration, credentials, own, listing, place })))
+    Ok((file, Some(Joining { servers, anybody, configuration, credentials, own, listing, removal, place })))
 }
 
 /// Servers as clients take them, and all members that have a port for clients.
@@ -155,7 +174,8 @@ impl Joining {
     /// # Errors
     /// Another server has the id now. This one has to stop at once: the leader would take the word of one for that of the other.
     pub(crate) async fn finish(&self, say: &(dyn Fn(&str) + Sync)) -> Result<(), Failure> {
-        let mut progress = Progress { listing: self.listing, refused: None, pause: Duration::ZERO };
+        let mut progress =
+            Progress { listing: self.listing, removal: self.removal, refused: None, pause: Duration::ZERO };
         loop {
             let connect = Ensemble::connect(&self.anybody, &self.configuration, self.credentials.clone());
             if let Ok(ensemble) = connect.await {
@@ -199,6 +219,16 @@ impl Joining {
             }
             let before = progress.listing;
             progress.listing.see(own.id, &members);
+            match progress.removal {
+                Some(removal) if removal.has_happened(ensemble).await.ok()? => {
+                    progress.listing = Listing::Removed
+                }
+                Some(_) => {}
+                None => {
+                    let removals = ensemble.ids().removals(own.id).await.ok()?;
+                    progress.removal = Some(Removal { id: own.id, before: removals });
+                }
+            }
             if progress.listing != Listing::Removed
                 && progress.refused.is_none_or(|at| at.elapsed() > progress.pause)
             {
@@ -208,8 +238,8 @@ impl Joining {
             }
             if progress.listing == Listing::Removed && before != Listing::Removed {
                 say(&format!(
-                    "somebody has taken server {} out of the members while it joined. Unless that is a step of giving it a \
-                     vote, it stays out until it is started again. Who may make it a member: {}",
+                    "server {} was removed while it joined, and stays out until it is restarted. To add it again, run as the \
+                     super user: {}",
                     own.id,
                     self.command()
                 ));
@@ -221,14 +251,14 @@ impl Joining {
     async fn ask(&self, ensemble: &Ensemble, progress: &mut Progress, say: &(dyn Fn(&str) + Sync)) {
         let goal = Goal { wanted: vec![self.own.clone()], ..Goal::default() };
         let allows = |members: &Members, step: &Step| progress.listing.allows(self.own.id, members, step);
-        match carry_out(ensemble, &goal, CATCH_UP_MAX, say, allows).await {
+        match carry_out(ensemble, &goal, CATCH_UP_MAX, say, progress.removal, allows).await {
             Ok(Ending::Reached(_)) => progress.listing = Listing::Listed,
             Ok(Ending::Forbidden(_)) => {}
             Err(failure) => {
                 progress.pause = (progress.pause * 2).clamp(LOOK, PAUSE_MAX);
                 if progress.refused.replace(Instant::now()).is_none() {
                     say(&format!(
-                        "this server follows the ensemble and is no full member yet: {}\nWho may change that: {}",
+                        "this server follows the ensemble but is not a full member yet: {}\nTo add it, run as the super user: {}",
                         failure.text(),
                         self.command()
                     ));

@@ -3,16 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use zabra_server::chain;
-use zabra_server::config::properties::escape;
-use zabra_server::config::{Config, Flags, Members, Mode, PeerRole};
+use zabra_server::config::properties::{Properties, escape};
+use zabra_server::config::{Members, PeerRole};
+use zabra_types::ServerSpec;
 
+use super::recover::members_of;
+use super::{private_file, super_user};
 use crate::exit::{Code, Failure};
+use crate::server_files::write_whole;
 use crate::stdio::tell;
 
 /// What the folder of a server is called, before its number.
@@ -44,6 +48,8 @@ pub(super) struct Member {
     pub(super) observer: bool,
     /// Its ports, all on 127.0.0.1.
     pub(super) ports: Ports,
+    /// Whether it has joined with its data elsewhere, so that `up` shows it but does not run it.
+    pub(super) is_external: bool,
 }
 
 /// The ports of a server.
@@ -52,6 +58,8 @@ pub(super) struct Ports {
     pub(super) clients: u16,
     pub(super) quorum: u16,
     pub(super) election: u16,
+    /// The admin server's, which has the console; `None` if it is off or unknown.
+    pub(super) admin: Option<u16>,
 }
 
 /// What an ensemble is to be like.
@@ -69,6 +77,11 @@ impl Member {
     /// Where clients reach it.
     pub(super) fn address(&self) -> String {
         format!("{}:{}", Ipv4Addr::LOCALHOST, self.ports.clients)
+    }
+
+    /// The address of its console.
+    pub(super) fn console(&self) -> Option<String> {
+        Some(format!("http://{}:{}{}", Ipv4Addr::LOCALHOST, self.ports.admin?, zabra_console::PAGE))
     }
 
     pub(super) fn config_file(&self) -> PathBuf {
@@ -93,7 +106,7 @@ impl Member {
 impl Layout {
     /// The ensemble in a directory, made there if the directory is empty or missing.
     pub(super) fn open_or_make(dir: &Path, wanted: Wanted) -> Result<Self, Failure> {
-        let layout = match Self::find(dir)? {
+        let mut layout = match Self::find(dir)? {
             Some(found) => {
                 found.refuse_other(wanted)?;
                 found
@@ -142,14 +155,13 @@ impl Layout {
         let homes = names.iter().filter(|name| {
             name.strip_prefix(HOME_PREFIX).is_some_and(|number| number.parse::<i64>().is_ok())
         });
-        // Each file tells of all servers. One is missing when an earlier start was interrupted.
-        for home in homes {
-            let file = dir.join(home).join("zoo.cfg");
-            if file.is_file() {
-                return Self::read(dir, &file).map(Some);
-            }
+        // Each file lists all servers. One is missing when an earlier start was interrupted.
+        let files: Vec<_> =
+            homes.map(|home| dir.join(home).join("zoo.cfg")).filter(|file| file.is_file()).collect();
+        if !files.is_empty() {
+            return Self::read(dir, &files).map(Some);
         }
-        let ours = |name: &String| name.starts_with(HOME_PREFIX);
+        let ours = |name: &String| name.starts_with(HOME_PREFIX) || name.starts_with(super_user::LOGIN_FILE);
         if let Some(other) = names.iter().find(|name| !ours(name)) {
             let text = format!(
                 "{} holds {other} and no ensemble; take an empty directory for a new one (--dir)",
@@ -160,31 +172,34 @@ impl Layout {
         Ok(None)
     }
 
-    fn read(dir: PathBuf, file: &Path) -> Result<Self, Failure> {
-        let bad = |text: String| Failure::new(Code::Invocation, text);
-        let loaded = Config::load(file, &Flags::default()).map_err(|error| bad(chain(&error)))?;
-        let Mode::Ensemble(ensemble) = loaded.config.mode else {
-            return Err(bad(format!("{} is not of an ensemble", file.display())));
-        };
-        Self::of(dir, &ensemble.members)
-            .ok_or_else(|| bad(format!("{} was not made by `zabra ensemble up`", file.display())))
+    /// Takes the members from the file that has the newest list: a server that was removed, or was down, has an old one.
+    fn read(dir: PathBuf, files: &[PathBuf]) -> Result<Self, Failure> {
+        let bad = |problem: &str| Failure::new(Code::Invocation, format!("{} {problem}", files[0].display()));
+        let lists = files.iter().filter_map(|file| {
+            let settings = Properties::read(&fs::read(file).ok()?).ok()?;
+            Some(Members { version: version_of(&settings), ..members_of(&settings)? })
+        });
+        let members = lists.max_by_key(|members| members.version);
+        let members = members.ok_or_else(|| bad("cannot be read, or is not of an ensemble"))?;
+        Self::of(dir, &members).ok_or_else(|| bad("was not made by `zabra ensemble up`"))
     }
 
     fn of(dir: PathBuf, members: &Members) -> Option<Self> {
-        let members = members.servers.values().map(|server| {
-            let [address] = &server.addresses[..] else { return None };
-            let ports = Ports {
-                clients: server.client.as_ref()?.port,
-                quorum: address.quorum_port,
-                election: address.election_port,
-            };
-            Some(member(&dir, server.id.get(), server.role == PeerRole::Observer, ports))
-        });
-        let members = members.collect::<Option<_>>()?;
-        Some(Self { dir, members })
+        let of_server = |server: &ServerSpec| {
+            let address = server.addresses.first()?;
+            let (quorum, election) = (address.quorum_port, address.election_port);
+            let ports = Ports { clients: server.client.as_ref()?.port, quorum, election, admin: None };
+            let mut member = member(&dir, server.id.get(), server.role == PeerRole::Observer, ports);
+            member.ports.admin = admin_port(&member.config_file());
+            // Before the first election, a missing file is due to an interrupted start.
+            member.is_external = members.version != 0 && !member.config_file().exists();
+            Some(member)
+        };
+        let members: Vec<_> = members.servers.values().filter_map(of_server).collect();
+        (!members.is_empty()).then_some(Self { dir, members })
     }
 
-    /// Who is a member is settled when an ensemble is made.
+    /// The arguments describe only a new ensemble.
     fn refuse_other(&self, wanted: Wanted) -> Result<(), Failure> {
         let (voters, observers) = (self.voters(), self.observers());
         let others = wanted.servers.is_some_and(|servers| usize::from(servers) != voters)
@@ -236,34 +251,46 @@ impl Layout {
     }
 
     /// Writes the files that are not there yet: all of them, or those that an interrupted start left out.
-    fn write_missing(&self) -> Result<(), Failure> {
-        for member in &self.members {
-            let data = member.data_dir();
-            fs::create_dir_all(&data).map_err(|error| unusable(&data, &error))?;
-            let id = (data.join("myid"), format!("{}\n", member.id));
-            // The configuration last: its being there says that an ensemble was made.
-            for (path, text) in [id, (member.config_file(), self.config_of(member))] {
-                if !path.exists() {
-                    let new = path.with_extension("new");
-                    fs::write(&new, text)
-                        .and_then(|()| fs::rename(&new, &path))
-                        .map_err(|error| unusable(&path, &error))?;
-                }
+    fn write_missing(&mut self) -> Result<(), Failure> {
+        for at in 0..self.members.len() {
+            let member = &mut self.members[at];
+            if member.is_external || member.config_file().exists() {
+                continue;
             }
+            if member.ports.admin.is_none() {
+                member.ports.admin = any_free(1)?.first().and_then(|ports| ports.admin);
+            }
+            let member = &self.members[at];
+            self.write_files(member).map_err(|error| unusable(&member.home, &error))?;
         }
         Ok(())
     }
 
-    /// The `zoo.cfg` of a server. A genuine server can use it too.
+    fn write_files(&self, member: &Member) -> io::Result<()> {
+        let (data, file) = (member.data_dir(), member.config_file());
+        fs::create_dir_all(&data)?;
+        write_whole(&data.join("myid"), format!("{}\n", member.id).as_bytes())?;
+        let mut text = self.config_of(member);
+        let config = super_user::load_settings(&file, text.as_bytes());
+        let config = config.map_err(|error| io::Error::other(chain(&error)))?;
+        text += &super_user::provide(&config, &self.dir)?.unwrap_or_default();
+        // The configuration comes last, because it marks the server as complete.
+        private_file::write(&file, text.as_bytes())
+    }
+
+    /// The `zoo.cfg` of a server. ZooKeeper can use it too.
     fn config_of(&self, member: &Member) -> String {
         let mut text = format!(
             "# Server {} of a local ensemble, made by `zabra ensemble up`.\n\
-             tickTime=2000\ninitLimit=10\nsyncLimit=5\n\
-             dataDir={}\nadmin.enableServer=false\n",
+             tickTime=2000\ninitLimit=10\nsyncLimit=5\ndataDir={}\nreconfigEnabled=true\nstandaloneEnabled=false\n",
             member.id,
             escape(&member.data_dir().to_string_lossy())
         );
-        for Member { id, observer, ports: Ports { clients, quorum, election }, .. } in &self.members {
+        if let Some(port) = member.ports.admin {
+            // Writing to a string cannot fail.
+            let _ = writeln!(text, "admin.serverAddress={}\nadmin.serverPort={port}", Ipv4Addr::LOCALHOST);
+        }
+        for Member { id, observer, ports: Ports { clients, quorum, election, .. }, .. } in &self.members {
             let (host, role) = (Ipv4Addr::LOCALHOST, if *observer { "observer" } else { "participant" });
             // Writing to a string cannot fail.
             let _ = writeln!(text, "server.{id}={host}:{quorum}:{election}:{role};{host}:{clients}");
@@ -273,7 +300,23 @@ impl Layout {
 }
 
 fn member(dir: &Path, id: i64, observer: bool, ports: Ports) -> Member {
-    Member { id, home: dir.join(format!("{HOME_PREFIX}{id}")), observer, ports }
+    Member { id, home: dir.join(format!("{HOME_PREFIX}{id}")), observer, ports, is_external: false }
+}
+
+/// The version of the members in a `zoo.cfg`, which is the suffix of its dynamic file; 0 without one.
+fn version_of(settings: &Properties) -> i64 {
+    let suffix = settings.get("dynamicConfigFile").and_then(|entry| entry.value.rsplit('.').next());
+    suffix.and_then(|suffix| i64::from_str_radix(suffix, 16).ok()).unwrap_or(0)
+}
+
+/// The port of the admin server in a `zoo.cfg`, unless it is switched off.
+fn admin_port(file: &Path) -> Option<u16> {
+    let settings = Properties::read(&fs::read(file).ok()?).ok()?;
+    let is_off = |key| settings.get(key).is_some_and(|entry| entry.value == "false");
+    if is_off("admin.enableServer") || is_off("admin.console") {
+        return None;
+    }
+    settings.get("admin.serverPort")?.value.parse().ok()
 }
 
 /// Ports counted from a base: those of clients, then, a hundred further each, those between the servers. `advice` is for whoever
@@ -291,7 +334,9 @@ fn from_base(base: u16, count: u16, advice: &str) -> Result<Vec<Ports>, Failure>
                 Failure::new(Code::Unexpected, format!("port {port} cannot be used: {error}{advice}"))
             })?;
         }
-        all.push(Ports { clients, quorum, election });
+        // The console is no reason to refuse a base: it gets another port if this one is taken.
+        let admin = port(3).filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
+        all.push(Ports { clients, quorum, election, admin });
     }
     Ok(all)
 }
@@ -304,16 +349,21 @@ fn any_free(count: u16) -> Result<Vec<Ports>, Failure> {
     // All are held until the last is found, so that nobody else takes one.
     let held: Vec<_> = tried
         .filter_map(|port| Some((port, TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?)))
-        .take(usize::from(count) * 3)
+        .take(usize::from(count) * 4)
         .collect();
-    if held.len() < usize::from(count) * 3 {
+    if held.len() < usize::from(count) * 4 {
         return Err(Failure::new(Code::Unexpected, format!("there are not enough free ports in {PORTS:?}")));
     }
-    let triples = held.chunks_exact(3);
-    Ok(triples.map(|held| Ports { clients: held[0].0, quorum: held[1].0, election: held[2].0 }).collect())
+    let of_server = |held: &[(u16, TcpListener)]| Ports {
+        clients: held[0].0,
+        quorum: held[1].0,
+        election: held[2].0,
+        admin: Some(held[3].0),
+    };
+    Ok(held.chunks_exact(4).map(of_server).collect())
 }
 
-fn unusable(path: &Path, error: &std::io::Error) -> Failure {
+fn unusable(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Code::DataDirectory, format!("cannot use {}: {error}", path.display()))
 }
 
@@ -332,6 +382,8 @@ pub(super) fn running(layout: &Layout) -> BTreeMap<i64, u32> {
 
 #[cfg(test)]
 mod tests {
+    use zabra_server::config::{Config, Flags, Mode};
+
     use super::*;
 
     const NEW: Wanted = Wanted { servers: Some(3), observers: Some(1), port_base: Some(0) };
@@ -375,7 +427,9 @@ mod tests {
         let made = Layout::open_or_make(temp.path(), NEW).unwrap();
         fs::remove_dir_all(&made.members[0].home).unwrap();
         fs::remove_file(made.members[2].config_file()).unwrap();
-        assert_eq!(Layout::open_or_make(temp.path(), ANY).unwrap(), made);
+        let again = Layout::open_or_make(temp.path(), ANY).unwrap();
+        assert_eq!(again.connect_string(), made.connect_string());
+        assert!(again.members.iter().all(|member| member.console().is_some()));
         assert!(made.members.iter().all(|member| member.config_file().is_file()));
         // Not even one configuration was there: made anew.
         for member in &made.members {
@@ -404,7 +458,9 @@ mod tests {
             let text = text_of(Layout::open_or_make(&dir, other));
             assert!(text.contains("holds an ensemble") && text.contains("--dir"), "{text}");
         }
-        fs::write(made.members[0].config_file(), "dataDir=/x\nclientPort=1\n").unwrap();
+        for member in &made.members {
+            fs::write(member.config_file(), "dataDir=/x\nclientPort=1\n").unwrap();
+        }
         assert!(text_of(Layout::open(&dir)).contains("is not of an ensemble"));
     }
 

@@ -3,6 +3,7 @@
 
 mod arguments;
 mod carry_out;
+mod ids;
 mod plan;
 mod rolling;
 mod view;
@@ -10,13 +11,16 @@ mod view;
 use std::io::{self, BufRead, IsTerminal};
 
 use serde_json::{Value, json};
+use zabra_types::Members;
 
 pub(crate) use self::arguments::{CredentialArguments, Credentials, PlanArguments, Wish};
-pub(super) use self::carry_out::{Ending, carry_out, disabled, may_pass, refused};
-use self::plan::Refusal;
+use self::carry_out::forbidden;
+pub(super) use self::carry_out::{Ending, Removal, carry_out, disabled, may_pass, refused};
+pub(super) use self::ids::UsedIds;
+use self::plan::{Change, Refusal};
 pub(super) use self::plan::{Goal, Step, is_at, listed};
-pub(super) use self::view::{Ensemble, client_address, has_no_plain_port};
-use self::view::{Reconfiguration, View};
+use self::view::View;
+pub(super) use self::view::{Ensemble, Reconfiguration, client_address, has_no_plain_port};
 use crate::exit::{Code, Failure};
 use crate::stdio::{print, tell};
 
@@ -26,11 +30,22 @@ pub(super) async fn change(wish: &Wish) -> Result<(), Failure> {
     let ensemble = Ensemble::find(&how.ask).await?;
     let view = ensemble.look(&[]).await?;
     let goal = goal_of(wish, &view)?;
-    let view = ensemble.look(&goal.wanted).await?;
-    if ensemble.reconfiguration().await? == Reconfiguration::Off {
+    let mut view = ensemble.look(&goal.wanted).await?;
+    let reconfiguration = ensemble.reconfiguration().await?;
+    if reconfiguration == Reconfiguration::Off {
         return Err(Failure::new(Code::Unexpected, disabled(&ensemble.servers)));
     }
-    let steps = view.standing.steps(&goal).map_err(unwanted)?;
+    let mut steps = view.standing.steps(&goal).map_err(unwanted)?;
+    let is_allowed = reconfiguration == Reconfiguration::On;
+    if !steps.is_empty() && !is_allowed {
+        return Err(Failure::new(Code::Unexpected, forbidden(&ensemble)));
+    }
+    if steps.is_empty() && !goal.unwanted.is_empty() && is_allowed {
+        // A server that is joining may be missing from the list, and may have returned to it by now.
+        announce(&ensemble, &goal, &view.standing.members).await?;
+        view = ensemble.look(&goal.wanted).await?;
+        steps = view.standing.steps(&goal).map_err(unwanted)?;
+    }
     let view = if steps.is_empty() {
         tell("the members are so already: nothing to do");
         view
@@ -43,9 +58,9 @@ pub(super) async fn change(wish: &Wish) -> Result<(), Failure> {
         }
         let before = &view.standing.members;
         let gone: Vec<_> = goal.unwanted.iter().copied().filter(|id| before.contains(*id)).collect();
-        // Every step is allowed: a server that joins may take itself out of the list for a moment, beside this command.
+        announce(&ensemble, &goal, before).await?;
         let (Ending::Reached(view) | Ending::Forbidden(view)) =
-            carry_out(&ensemble, &goal, how.patience(), &tell, |_, _| true).await?;
+            carry_out(&ensemble, &goal, how.patience(), &tell, None, |_, _| true).await?;
         if view.standing.next(&goal) != Ok(None) {
             let text = format!("the change was made, and somebody has undone it at once:\n{}", view.table());
             return Err(Failure::new(Code::Unexpected, text));
@@ -63,6 +78,36 @@ pub(super) async fn change(wish: &Wish) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Records the ids of a change before it is made, and cancels the joins of the servers that are to leave.
+async fn announce(ensemble: &Ensemble, goal: &Goal, members: &Members) -> Result<(), Failure> {
+    let record = async {
+        let known = ensemble.ids().read(members).await?;
+        let wanted = goal.wanted.iter().map(|server| server.id);
+        ensemble.ids().add(members, &wanted.chain(goal.unwanted.iter().copied()).collect::<Vec<_>>()).await?;
+        for id in &goal.unwanted {
+            ensemble.ids().mark_removed(*id).await?;
+        }
+        Ok::<_, zabra_client::Error>(known)
+    };
+    let known = record.await.unwrap_or_else(|error| {
+        tell(&format!(
+            "warning: cannot update {}: {error}. Stop removed servers, and give new ones an unused id with --id",
+            ids::ROOT
+        ));
+        UsedIds::default()
+    });
+    // A server that is joining from outside of the list may have read the record just before the update. Its request depends
+    // on the version of the list, so a new version makes it read again.
+    let members = ensemble.members().await?;
+    let unlisted = goal.unwanted.iter().copied().filter(|id| known.contains(*id) && !members.contains(*id));
+    let change = Change { joining: Vec::new(), leaving: unlisted.collect() };
+    if !change.leaving.is_empty() {
+        // If this fails, another change has usually made a new version. The caller looks at the members again.
+        let _ = ensemble.reconfigure(&change, &members).await;
+    }
+    Ok(())
+}
+
 /// Shows the members, and what a change would take.
 pub(super) async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
     let ask = arguments.wish.as_ref().map_or(&arguments.ask, |wish| &wish.how().ask);
@@ -75,19 +120,19 @@ pub(super) async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
         view = ensemble.look(&goal.wanted).await?;
     }
     let lines = match reconfiguration {
-        Reconfiguration::On => {
+        Reconfiguration::On | Reconfiguration::Forbidden => {
             view.standing.steps(&goal).map_err(unwanted)?.iter().map(ToString::to_string).collect()
         }
         Reconfiguration::Off => rolling::instructions(&view, &goal).map_err(unwanted)?,
     };
     let mut json = view.json();
-    json["reconfiguration"] = json!(reconfiguration == Reconfiguration::On);
+    json["reconfiguration"] = json!(reconfiguration != Reconfiguration::Off);
     json["steps"] = json!(lines);
     show(&view, ask.json, json)?;
     if !ask.json && arguments.wish.is_some() {
         print(&match reconfiguration {
             _ if lines.is_empty() => "the members are so already: nothing to do".to_owned(),
-            Reconfiguration::On => numbered(&lines),
+            Reconfiguration::On | Reconfiguration::Forbidden => numbered(&lines),
             Reconfiguration::Off => format!(
                 "the members cannot be changed while the ensemble runs (reconfigEnabled=false), but by restarts:\n{}",
                 lines.join("\n")
@@ -102,7 +147,9 @@ pub(super) async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
 fn goal_of(wish: &Wish, view: &View) -> Result<Goal, Failure> {
     let goal = wish.goal(|id| view.member(id), view.client_ports())?;
     for id in goal.unwanted.iter().filter(|id| view.member(**id).is_none()) {
-        tell(&format!("there is no server {id} in the ensemble: it has left already, or the id is wrong"));
+        tell(&format!(
+            "there is no server {id} in the ensemble: it has left already, has not joined yet, or the id is wrong"
+        ));
     }
     Ok(goal)
 }

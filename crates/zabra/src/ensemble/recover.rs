@@ -8,10 +8,12 @@ mod retire;
 mod survey;
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
 
 use serde_json::json;
-use zabra_server::guard;
+use zabra_server::{chain, guard};
 use zabra_storage::RealDisk;
 
 pub(crate) use self::arguments::{RecoverArguments, RetireArguments};
@@ -19,7 +21,8 @@ use self::place::Place;
 pub(super) use self::place::members_of;
 use self::renew::Renewed;
 use self::survey::{Deciding, Survivor};
-use super::listed;
+use super::children::quoted;
+use super::{listed, private_file, super_user};
 use crate::exit::{Code, Failure};
 use crate::stdio::{print, tell};
 
@@ -86,6 +89,12 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
         let renewed = renew::renew(to, line, &survivors, best, arguments.keep_sessions, || {
             retire_all(&survivors, &reason)
         })?;
+        if let Err(error) = add_super_user(&renewed.dir) {
+            tell(&format!(
+                "warning: cannot give the new server a super user: {error}. Others get no vote until its zoo.cfg has \
+                 DigestAuthenticationProvider.superDigest"
+            ));
+        }
         json["server"] = json!({
             "id": renewed.server.id.get(),
             "dir": renewed.dir,
@@ -95,6 +104,7 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
             "epoch": renewed.timeline.epoch.get(),
             "sessions_ended": renewed.timeline.sessions_ended,
             "ephemerals_removed": renewed.timeline.ephemerals_removed,
+            "auth_file": super_user::login_file(&renewed.dir),
         });
         if !arguments.json {
             print(&told(&renewed))?;
@@ -138,6 +148,17 @@ fn retire_all(survivors: &[Survivor], reason: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Makes sure that the new server has a super user, who can give other servers a vote.
+fn add_super_user(dir: &Path) -> io::Result<()> {
+    let file = dir.join("zoo.cfg");
+    let text = fs::read(&file)?;
+    let config = super_user::load_settings(&file, &text).map_err(|error| io::Error::other(chain(&error)))?;
+    match super_user::provide(&config, dir)? {
+        Some(line) => private_file::write(&file, &[&text[..], line.as_bytes()].concat()),
+        None => Ok(()),
+    }
+}
+
 fn told(renewed: &Renewed) -> String {
     let Renewed { dir, server, clients: at, last, has_settings, .. } = renewed;
     let place = if server.client.is_some() {
@@ -150,14 +171,24 @@ fn told(renewed: &Renewed) -> String {
     } else {
         "\nNo old zoo.cfg was named. What was in it, such as TLS, limits and extendedTypesEnabled, belongs into the new one first."
     };
+    let (login, auth) = match super_user::login_file(dir) {
+        Some(file) => (
+            format!("created; copy its login, the file {}, to the new machines", file.display()),
+            format!("$(cat {})", quoted(&file)),
+        ),
+        None => {
+            ("new servers need its password to get a vote".to_owned(), "digest:super:PASSWORD".to_owned())
+        }
+    };
     format!(
         "made: server {} in {}, with everything up to {last}\n\
+         super user:            {login}\n\
          start it:              zabra server {}\n\
-         then, on new machines: zabra server --join {at} {place}\n\
+         then, on new machines: ZABRA_AUTH={auth} zabra server --join {at} {place}\n\
          clients connect to:    {at}, and later to the others, too{settings}",
         server.id,
         dir.display(),
-        dir.join("zoo.cfg").display(),
+        quoted(&dir.join("zoo.cfg")),
     )
 }
 
@@ -168,7 +199,7 @@ fn warn(survivors: &[Survivor]) {
         return;
     }
     tell(
-        "These old servers can still be started, with their own data on their machines. Before anybody does: zabra ensemble retire, there",
+        "These old servers can still be started with their own data. Run `zabra ensemble retire` on their machines first:",
     );
     for server in elsewhere {
         tell(&format!("  server.{}={server}", server.id));

@@ -44,7 +44,10 @@ pub(super) fn table(layout: &Layout, rows: &[Row]) -> String {
         [row.member.id.to_string(), row.member.address(), pid, row.state.clone()]
     });
     let lines = aligned(&[head].into_iter().chain(body).collect::<Vec<_>>());
-    format!("{lines}connect: {}", layout.connect_string())
+    // Any server's console shows the whole ensemble.
+    let consoles = rows.iter().filter_map(|row| Some((row.pid.is_none(), row.member.console()?)));
+    let console = consoles.min_by_key(|(is_down, _)| *is_down).map(|(_, url)| format!("console: {url}\n"));
+    format!("{lines}{}connect: {}", console.unwrap_or_default(), layout.connect_string())
 }
 
 /// Rows of cells as lines, all columns but the last padded.
@@ -68,8 +71,9 @@ pub(super) fn json(layout: &Layout, rows: &[Row]) -> Value {
             "pid": row.pid,
             "mode": row.serves.then_some(&row.state),
             "state": row.state,
-            "config": row.member.config_file(),
-            "log": row.member.log_file(),
+            "console": row.member.console(),
+            "config": (!row.member.is_external).then(|| row.member.config_file()),
+            "log": (!row.member.is_external).then(|| row.member.log_file()),
         })
     });
     json!({
@@ -95,7 +99,13 @@ mod tests {
                 id,
                 home: Path::new("/e").join(format!("server.{id}")),
                 observer: *state == "observer",
-                ports: Ports { clients: 2180 + id as u16, quorum: 1, election: 2 },
+                ports: Ports {
+                    clients: 2180 + id as u16,
+                    quorum: 1,
+                    election: 2,
+                    admin: Some(2480 + id as u16),
+                },
+                is_external: false,
             })
             .collect();
         let rows = members.iter().zip(states).map(|(member, state)| {
@@ -133,6 +143,7 @@ mod tests {
              1       127.0.0.1:2181  70   leader\n\
              2       127.0.0.1:2182  70   not serving\n\
              3       127.0.0.1:2183  -    nobody listens\n\
+             console: http://127.0.0.1:2481/console/\n\
              connect: 127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
         );
         let value = json(&layout, &rows);

@@ -5,12 +5,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 use zabra_client::Tcp;
 
-use super::children::{Server, State, shown};
+use super::children::{Server, State, quoted, shown};
 use super::layout::{Layout, Wanted, running};
 use super::report::{self, Row};
+use super::super_user;
 use crate::cli::UpArguments;
 use crate::exit::{Code, Failure};
-use crate::probe;
+use crate::probe::{self, Answer};
 use crate::signals::Ends;
 use crate::stdio::{print, tell};
 
@@ -29,10 +30,18 @@ pub(super) async fn run(arguments: &UpArguments) -> Result<(), Failure> {
         Wanted { servers: arguments.servers, observers: arguments.observers, port_base: arguments.port_base };
     let layout = Layout::open_or_make(&arguments.dir, wanted)?;
     refuse_second_run(&layout)?;
-    tell(&format!("starting {} servers in {}", layout.members.len(), layout.dir.display()));
+    let own: Vec<_> = layout.members.iter().filter(|member| !member.is_external).collect();
+    tell(&format!("starting {} servers in {}", own.len(), layout.dir.display()));
+    if let Some(file) = super_user::login_file(&layout.dir) {
+        tell(&format!(
+            "to add a server, in another terminal: ZABRA_AUTH=$(cat {}) zabra server --join {} --data NEW_DIR",
+            quoted(&file),
+            layout.connect_string()
+        ));
+    }
     let mut servers = Vec::new();
     let mut outcome = Ok(());
-    for member in &layout.members {
+    for member in own {
         match Server::start(member.clone()) {
             Ok(server) => servers.push(server),
             Err(failure) => outcome = outcome.and(Err(failure)),
@@ -40,7 +49,7 @@ pub(super) async fn run(arguments: &UpArguments) -> Result<(), Failure> {
     }
     if outcome.is_ok() {
         outcome = tokio::select! {
-            outcome = watch(&layout, &mut servers, arguments.json) => outcome,
+            outcome = watch(layout, &mut servers, arguments.json) => outcome,
             () = signals.any() => Ok(()),
         };
     }
@@ -49,22 +58,24 @@ pub(super) async fn run(arguments: &UpArguments) -> Result<(), Failure> {
 }
 
 /// Shows the servers whenever something about them has changed, until none is left.
-async fn watch(layout: &Layout, servers: &mut [Server], json: bool) -> Result<(), Failure> {
+async fn watch(mut layout: Layout, servers: &mut [Server], json: bool) -> Result<(), Failure> {
     let mut shown: Option<Vec<Row>> = None;
     let mut served = false;
     loop {
         for told in servers.iter_mut().filter_map(Server::look) {
             tell(&told);
         }
-        let rows = rows(servers).await;
+        // Servers may have joined or left. A failure to read keeps the last known members.
+        layout = Layout::open(&layout.dir).unwrap_or(layout);
+        let rows = rows(&layout, servers).await;
         if shown.as_ref() != Some(&rows) {
             print(&if json {
-                report::json(layout, &rows).to_string()
+                report::json(&layout, &rows).to_string()
             } else {
-                report::table(layout, &rows)
+                report::table(&layout, &rows)
             })?;
         }
-        let serves = report::serves(layout, &rows);
+        let serves = report::serves(&layout, &rows);
         if serves != served {
             tell(if serves {
                 "the ensemble serves clients; Ctrl-C stops it"
@@ -83,28 +94,26 @@ async fn watch(layout: &Layout, servers: &mut [Server], json: bool) -> Result<()
 }
 
 /// How each server is, all asked at the same time.
-async fn rows(servers: &[Server]) -> Vec<Row> {
-    let asked: Vec<_> = servers
+async fn rows(layout: &Layout, servers: &[Server]) -> Vec<Row> {
+    let asked: Vec<_> = layout
+        .members
         .iter()
-        .map(|server| {
+        .map(|member| {
             // Also one that has ended: somebody may have started it again.
-            let address = server.member.address();
+            let address = member.address();
             tokio::spawn(async move { probe::ask(&Tcp, &address).await })
         })
         .collect();
     let mut rows = Vec::new();
-    for (server, answer) in servers.iter().zip(asked) {
-        let answer = answer.await.ok();
-        let member = server.member.clone();
-        rows.push(match (&server.state, answer) {
-            (State::Running { pid, .. }, Some(answer)) => Row::of(&member, Some(*pid), &answer),
-            (State::Running { pid, .. }, None) => {
-                Row { member, pid: Some(*pid), state: "starting".to_owned(), serves: false }
-            }
-            (State::Ended(_), Some(answer)) if answer.mode().is_some() => Row::of(&member, None, &answer),
-            (State::Ended(status), _) => {
+    for (member, answer) in layout.members.iter().cloned().zip(asked) {
+        let answer = answer.await.unwrap_or_else(|error| Answer::Unreachable(error.to_string()));
+        let server = servers.iter().find(|server| server.member.id == member.id);
+        rows.push(match server.map(|server| &server.state) {
+            Some(State::Running { pid, .. }) => Row::of(&member, Some(*pid), &answer),
+            Some(State::Ended(status)) if answer.mode().is_none() => {
                 Row { member, pid: None, state: format!("ended, {}", shown(*status)), serves: false }
             }
+            Some(State::Ended(_)) | None => Row::of(&member, None, &answer),
         });
     }
     rows

@@ -13,6 +13,8 @@ use tempfile::TempDir;
 use zabra_proto::OpCode;
 use zabra_testkit::{Body, RawClient, RawRequest};
 
+use crate::http;
+
 /// Longer than anything takes, however busy the machine is.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -189,6 +191,39 @@ fn five_servers_bear_the_loss_of_two_and_go_on_later() {
         assert_kept(server, "/between");
     }
     up.stop();
+}
+
+#[test]
+fn the_servers_have_consoles_and_another_can_join() {
+    let temp = TempDir::new().unwrap();
+    let dir = temp.path().join("ensemble");
+    let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);
+    let state = up.wait_for(|state| modes(state).len() == 2);
+    let Some(console) = servers(&state)[0]["console"].as_str() else { panic!("no console: {}", up.stop()) };
+    let address = console.strip_prefix("http://").unwrap().strip_suffix("/console/").unwrap();
+    let page = http::send(address.parse().unwrap(), &http::head("GET /console/", ""));
+    assert_eq!(http::Response::read(page).status, 200);
+    let table = stdout(&zabra(&["ensemble", "status", "--dir"]).arg(&dir).output().unwrap());
+    assert!(table.contains(&format!("console: {console}\n")), "{table}");
+
+    let auth = std::fs::read_to_string(dir.join("zabra-auth")).unwrap();
+    let [clients, quorum, election] = [(); 3].map(|()| zabra_testkit::free_port().unwrap().to_string());
+    let mut join = zabra(&["server", "--join", state["connect"].as_str().unwrap(), "--port", &clients]);
+    join.args(["--address", &format!("127.0.0.1:{quorum}:{election}"), "--data"])
+        .arg(temp.path().join("third"));
+    let mut third = join.env("ZABRA_AUTH", auth.trim()).stderr(Stdio::null()).spawn().unwrap();
+    let grown = up.wait_for(|state| count(state, "follower") == 2 && servers(state)[2]["observer"] == false);
+    assert_eq!((&servers(&grown)[2]["id"], &grown["serves"]), (&Value::from(3), &Value::Bool(true)));
+    assert!(up.stop().contains("zabra server --join"));
+    third.kill().unwrap();
+    third.wait().unwrap();
+
+    // The next run shows the third server, and does not start an empty one in its place.
+    let up = Up::start(&dir, &[]);
+    let again = up.wait_for(|state| state["serves"] == true);
+    assert_eq!((servers(&again).len(), pids(&again).len()), (3, 2));
+    up.stop();
+    assert!(!dir.join("server.3").exists());
 }
 
 #[test]

@@ -1,16 +1,16 @@
-//! Keeps a joining server from serving anonymous clients when the members refuse them.
+//! Gives a joining server the access rules of the members, as far as a client can find them out.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
 use zabra_client::Client;
 use zabra_server::chain;
-use zabra_server::config::{Config, Flags};
 use zabra_types::KeeperError;
 
 use super::place::Place;
 use crate::client_configuration::ClientConfiguration;
-use crate::ensemble::members::{Ensemble, client_address};
+use crate::ensemble::members::{Credentials, Ensemble, client_address};
+use crate::ensemble::super_user;
 use crate::exit::{Code, Failure};
 
 /// How long to wait for the answer to an anonymous request.
@@ -25,8 +25,8 @@ pub(super) async fn check(
     has_credentials: bool,
     place: &Place,
 ) -> Result<(), Failure> {
-    let own = Config::from_bytes(&place.file, &place.as_standalone(), &Flags::from_env());
-    let enforced = own.as_ref().ok().and_then(|loaded| loaded.config.access.enforced.as_ref());
+    let own = place.settings();
+    let enforced = own.as_ref().ok().and_then(|config| config.access.enforced.as_ref());
     // Every client has an `ip` identity, and every `digest` login is accepted.
     let accepts =
         |scheme: &str| enforced.is_none_or(|enforced| enforced.schemes.iter().any(|own| own == scheme));
@@ -60,6 +60,35 @@ pub(super) async fn check(
          in SERVER_JVMFLAGS"
     );
     Err(Failure::new(Code::Invocation, text))
+}
+
+/// Makes the user of `credentials` the super user of the joining server, if the members accept it as theirs and the server
+/// has none. Otherwise members could not be changed through this server.
+pub(super) async fn keep_super_user(
+    ensemble: &Ensemble,
+    configuration: &ClientConfiguration,
+    credentials: &Credentials,
+    place: &mut Place,
+    say: &(dyn Fn(&str) + Sync),
+) {
+    let Ok(config) = place.settings() else { return };
+    if credentials.scheme != "digest"
+        || !super_user::lacks_digest(&config)
+        || ensemble.is_super_user().await != Some(true)
+    {
+        return;
+    }
+    // The session may owe its rights to a SASL login or a certificate, and not to the password.
+    if configuration.logs_in() || configuration.tls_options().is_some() {
+        let Ok(without) = Ensemble::connect(&ensemble.servers, configuration, None).await else { return };
+        let is_super_user = without.is_super_user().await;
+        without.leave().await;
+        if is_super_user != Some(false) {
+            return;
+        }
+    }
+    place.add_line(&super_user::line(&config, &credentials.auth));
+    say(&format!("adding the super user's digest to {}", place.file.display()));
 }
 
 /// Whether the servers refuse a client with these settings for lack of authentication.

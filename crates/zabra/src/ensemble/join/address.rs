@@ -6,10 +6,8 @@ use zabra_server::{is_same_host, is_same_place};
 use zabra_types::{Endpoint, Host, Members, PeerRole, ServerId, ServerSpec};
 
 use super::JoinArguments;
+use crate::ensemble::members::UsedIds;
 use crate::exit::{Code, Failure};
-
-/// Ids beyond are those of no server that has TTL nodes.
-const ID_MAX: i64 = 254;
 
 /// The networks that this machine is in itself.
 const ROUTES: &str = "/proc/net/route";
@@ -27,10 +25,11 @@ struct OwnAddress {
 pub(super) fn new_line(
     arguments: &JoinArguments,
     members: &Members,
-    id: Option<ServerId>,
+    id: ServerId,
     client_port: Option<u16>,
+    can_bind: fn(IpAddr, u16) -> bool,
 ) -> Result<ServerSpec, Failure> {
-    let first = line_without(&[], arguments, members, id, client_port)?;
+    let first = line_with(&can_bind, arguments, members, id, client_port)?;
     // Who has lost its data shall hear of that, and not go on beside its own ghost.
     if predecessor(members, &first).is_some() {
         return Ok(first);
@@ -41,41 +40,36 @@ pub(super) fn new_line(
     };
     let listed: Vec<_> =
         members.servers.values().filter(is_here).flat_map(endpoints).map(|at| at.port).collect();
-    line_without(&listed, arguments, members, id, client_port)
+    line_with(&|ip, port| !listed.contains(&port) && can_bind(ip, port), arguments, members, id, client_port)
 }
 
-/// The line of [`new_line`], with none of the `taken` ports unless somebody has named it.
-fn line_without(
-    taken: &[u16],
+/// The line of [`new_line`], with ports that are free or that the arguments name.
+fn line_with(
+    is_free: &dyn Fn(IpAddr, u16) -> bool,
     arguments: &JoinArguments,
     members: &Members,
-    id: Option<ServerId>,
+    id: ServerId,
     client_port: Option<u16>,
 ) -> Result<ServerSpec, Failure> {
     let here = own_address(members);
     let address = arguments.address.clone().unwrap_or_else(|| Host::Ip(here.ip).to_string());
-    let free = |port| free_port_from(here.ip, port, taken).unwrap_or(port);
+    let free = |first: u16| (first..first + 100).find(|port| is_free(here.ip, *port)).unwrap_or(first);
     // An IPv6 address in brackets has colons of its own.
     let has_ports = address.rsplit(']').next().unwrap_or(&address).contains(':');
     let host = if has_ports { address.rsplitn(3, ':').last().unwrap_or(&address) } else { &address };
     let between =
         if has_ports { address.clone() } else { format!("{address}:{}:{}", free(2888), free(3888)) };
     let client = client_port.unwrap_or_else(|| free(2181));
-    let line =
-        ServerSpec::parse(id.unwrap_or_else(|| free_id(members)), &format!("{between};{host}:{client}"));
+    let line = ServerSpec::parse(id, &format!("{between};{host}:{client}"));
     let line =
         line.map_err(|error| Failure::new(Code::Invocation, format!("--address {address}: {error}")))?;
     let votes = !arguments.observer && (arguments.address.is_some() || here.is_near);
     Ok(ServerSpec { role: if votes { PeerRole::Participant } else { PeerRole::Observer }, ..line })
 }
 
-/// Some id that no member has. The next one would often be that of a server that has left and still runs, and the leader would take
-/// the word of one for that of the other.
+/// The next id after those of `members`, for the first server of an ensemble that former members cannot reach.
 pub(in crate::ensemble) fn free_id(members: &Members) -> ServerId {
-    let free: Vec<_> =
-        (1..=ID_MAX).map(ServerId::new).filter(|id| !members.servers.contains_key(id)).collect();
-    let after_all = || ServerId::new(members.servers.keys().map(|id| id.get() + 1).max().unwrap_or(1));
-    fastrand::choice(free).unwrap_or_else(after_all)
+    UsedIds::only(members).next(members)
 }
 
 /// A member whose line leads every other machine to itself.
@@ -176,8 +170,9 @@ fn is_near(own: IpAddr, other: IpAddr, routes: &str) -> bool {
     })
 }
 
-fn free_port_from(address: IpAddr, port: u16, taken: &[u16]) -> Option<u16> {
-    (port..port + 100).find(|port| !taken.contains(port) && TcpListener::bind((address, *port)).is_ok())
+/// Whether no program listens on a port.
+pub(super) fn can_bind(address: IpAddr, port: u16) -> bool {
+    TcpListener::bind((address, port)).is_ok()
 }
 
 #[cfg(test)]
@@ -189,20 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_one_that_nobody_has() {
-        let all: String = (1..=254).filter(|id| *id != 7).map(|id| format!("server.{id}=a:1:2\n")).collect();
-        assert_eq!(free_id(&members(&all)).get(), 7);
-        assert_eq!(free_id(&members(&(all + "server.7=a:1:2"))).get(), 255);
-    }
-
-    #[test]
     fn a_new_server_has_the_usual_ports_and_the_address_that_reaches_the_others() {
         let arguments = JoinArguments { address: Some("zoo4:1:2".to_owned()), ..JoinArguments::default() };
         let others = members("server.1=127.0.0.1:1:2");
-        let own = new_line(&arguments, &others, Some(ServerId::new(2)), Some(5)).unwrap();
+        let own = new_line(&arguments, &others, ServerId::new(2), Some(5), can_bind).unwrap();
         assert_eq!(own.to_string(), "zoo4:1:2:participant;zoo4:5");
         let observer = JoinArguments { observer: true, ..JoinArguments::default() };
-        let own = new_line(&observer, &others, Some(ServerId::new(9)), None).unwrap();
+        let own = new_line(&observer, &others, ServerId::new(9), None, can_bind).unwrap();
         assert_eq!((own.role, own.id.get()), (PeerRole::Observer, 9));
         assert_eq!(own.addresses[0].host.to_string(), "127.0.0.1");
         assert!((2888..2988).contains(&own.addresses[0].quorum_port));
@@ -249,8 +237,9 @@ mod tests {
         let arguments = JoinArguments { address: Some("127.0.0.1".into()), ..JoinArguments::default() };
         for host in ["127.0.0.1", "localhost"] {
             let others = members(&format!("server.1={host}:2888:1"));
-            let own = new_line(&arguments, &others, None, Some(5)).unwrap();
-            assert_ne!(own.addresses[0].quorum_port, 2888, "{host}");
+            // Every port can be bound, whatever else runs on this machine.
+            let own = new_line(&arguments, &others, ServerId::new(2), Some(5), |_, _| true).unwrap();
+            assert_eq!(own.addresses[0].quorum_port, 2889, "{host}");
         }
     }
 }

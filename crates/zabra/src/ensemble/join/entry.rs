@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use zabra_client::Outcome;
-use zabra_types::{Host, KeeperError, Members, PeerRole, ServerSpec};
+use zabra_types::{Host, KeeperError, Members, PeerRole, ServerId, ServerSpec};
 
 use super::place::Place;
 use super::{JoinArguments, address};
-use crate::ensemble::members::{Ensemble, Goal, Step, disabled, has_no_plain_port, is_at, may_pass, refused};
+use crate::ensemble::members::{
+    Ensemble, Goal, Reconfiguration, Step, disabled, has_no_plain_port, is_at, may_pass, refused,
+};
 use crate::exit::{Code, Failure};
 
 /// How long others may keep the ensemble from listing a new server.
@@ -38,6 +40,8 @@ pub(super) struct Entered {
     pub(super) own: ServerSpec,
     /// The members. It is none of them if it lacks the right to be listed.
     pub(super) members: Members,
+    /// How often its id had been removed before it was listed.
+    pub(super) removals: i32,
 }
 
 impl Entry<'_> {
@@ -47,8 +51,13 @@ impl Entry<'_> {
         begun: Option<ServerSpec>,
         say: &(dyn Fn(&str) + Sync),
     ) -> Result<Entered, Failure> {
+        // Before the first change, while the record can still be known to be complete.
+        if self.ensemble.reconfiguration().await? != Reconfiguration::Off {
+            self.record(&self.ensemble.members().await?, &[], say).await;
+        }
         let entered = self.ask(begun, say).await?;
         let own = &entered.own;
+        self.record(&entered.members, &[own.id], say).await;
         if self.is_newcomer && own.role == PeerRole::Observer && !self.arguments.observer {
             say(&format!(
                 "server {0} stays an observer: the others may not reach it at {1}, which is in the network of none of them. If they do, \
@@ -58,6 +67,13 @@ impl Entry<'_> {
             ));
         }
         Ok(entered)
+    }
+
+    /// Keeps later servers from choosing these ids. A failure is no reason not to join.
+    async fn record(&self, members: &Members, others: &[ServerId], say: &(dyn Fn(&str) + Sync)) {
+        if let Err(error) = self.ensemble.ids().add(members, others).await {
+            say(&format!("warning: cannot record the server ids that are in use: {error}"));
+        }
     }
 
     /// Asks the leader until the server is listed. It keeps to a line that is `kept`, as the leader may have taken that already, but
@@ -71,12 +87,26 @@ impl Entry<'_> {
         loop {
             let standing = self.ensemble.look(&[]).await?.standing;
             let (members, is_new) = (standing.members.clone(), kept.is_none());
+            let record = self.ensemble.ids();
+            let read = async {
+                let next_id = record.read(&members).await?.next(&members);
+                let id = kept.as_ref().map(|own| own.id).or_else(|| self.wanted_id()).unwrap_or(next_id);
+                Ok::<_, zabra_client::Error>((next_id, id, record.removals(id).await?))
+            };
+            let (next_id, id, mut removals) = match read.await {
+                Ok(read) => read,
+                Err(error) if may_pass(&error) && begun.elapsed() < ENTER_MAX => {
+                    sleep(PAUSE).await;
+                    continue;
+                }
+                Err(error) => return Err(refused(&error, self.ensemble)),
+            };
             let mut own = match kept.take() {
                 Some(own) if members.servers.get(&own.id).is_some_and(|there| is_at(there, &own)) => {
-                    return Ok(Entered { own, members });
+                    return Ok(Entered { own, members, removals });
                 }
                 Some(own) => own,
-                None => self.choose(&members)?,
+                None => self.choose(&members, id)?,
             };
             // It would vote without what it once acknowledged, and might help to elect somebody who lacks that, too.
             let predecessor = address::predecessor(&members, &own).filter(|_| is_new);
@@ -95,23 +125,31 @@ impl Entry<'_> {
                 Some(there) => return Err(self.occupied(there)),
                 None => {}
             }
-            if members.contains(own.id) {
-                own.id = address::free_id(&members);
+            if let Some(there) = members.servers.get(&own.id) {
+                if self.arguments.id.is_some() {
+                    let text = format!(
+                        "--id {0}: the ensemble already has server.{0}={there}. Choose another id",
+                        own.id
+                    );
+                    return Err(Failure::new(Code::Invocation, text));
+                }
+                // An unused id has never been removed.
+                (own.id, removals) = (next_id, 0);
             }
             let observer = ServerSpec { role: PeerRole::Observer, ..own.clone() };
             let step = standing.next(&Goal { wanted: vec![observer], ..Goal::default() });
             let step = step.map_err(|refusal| Failure::new(Code::Unexpected, refusal.to_string()))?;
-            let Some(Step::Change(change)) = step else { return Ok(Entered { own, members }) };
+            let Some(Step::Change(change)) = step else { return Ok(Entered { own, members, removals }) };
             // Else the next start would take the line for that of a member that has lost its data.
             self.place.begin(&own)?;
             let error = match self.ensemble.reconfigure(&change, &members).await {
                 Ok(()) => {
                     say(&change.to_string());
-                    return Ok(Entered { own, members: change.applied_to(&members) });
+                    return Ok(Entered { own, members: change.applied_to(&members), removals });
                 }
                 // It follows all the same, and somebody else may make it a member.
                 Err(error) if error.keeper() == Some(KeeperError::NoAuth) => {
-                    return Ok(Entered { own, members });
+                    return Ok(Entered { own, members, removals });
                 }
                 Err(error) => error,
             };
@@ -130,20 +168,25 @@ impl Entry<'_> {
                 return Err(Failure::new(Code::Unexpected, text));
             }
             if !may_pass(&error) || begun.elapsed() > ENTER_MAX {
-                return Err(refused(&error, &self.ensemble.servers));
+                return Err(refused(&error, self.ensemble));
             }
             sleep(PAUSE).await;
         }
     }
 
+    /// The id that `--id` or the file `myid` names.
+    fn wanted_id(&self) -> Option<ServerId> {
+        self.arguments.id.map(ServerId::new).or_else(|| self.place.given_id())
+    }
+
     /// A line for a server that has none yet.
-    fn choose(&self, members: &Members) -> Result<ServerSpec, Failure> {
+    fn choose(&self, members: &Members, id: ServerId) -> Result<ServerSpec, Failure> {
         if self.ensemble.is_tls_only(members) && self.place.client_port.or(self.place.secure_port).is_none() {
             let text = "the members are reached with TLS, and this server would let clients in without. Name a zoo.cfg \
                         with their settings of TLS and secureClientPort; or open such a port, with clientPort or --port";
             return Err(Failure::new(Code::Invocation, text));
         }
-        newcomer(self.arguments, self.servers, self.place, members)
+        newcomer(self.arguments, self.servers, self.place, members, id)
     }
 
     fn occupied(&self, there: &ServerSpec) -> Failure {
@@ -162,6 +205,7 @@ fn newcomer(
     servers: &str,
     place: &Place,
     members: &Members,
+    id: ServerId,
 ) -> Result<ServerSpec, Failure> {
     let wrong = |text: String| Err(Failure::new(Code::Invocation, text));
     let is_elsewhere = || {
@@ -174,7 +218,7 @@ fn newcomer(
             there.id
         ));
     }
-    let mut own = address::new_line(arguments, members, place.given_id(), place.client_port)?;
+    let mut own = address::new_line(arguments, members, id, place.client_port, address::can_bind)?;
     // Where members have their ports in their lines, their files lack `clientPort`, and so does a copy of one.
     own.client.take_if(|_| place.is_tls_only() && has_no_plain_port(members));
     Ok(own)
@@ -192,7 +236,8 @@ mod tests {
         let place = Place::read(JoinPlace::Directory(dir.path(), None)).unwrap();
         let arguments = JoinArguments { address: Some("127.0.0.1:3:4".into()), ..JoinArguments::default() };
         for (line, has_port) in [("server.1=127.0.0.1:1:2", false), ("server.1=127.0.0.1:1:2;5", true)] {
-            let own = newcomer(&arguments, "127.0.0.1:5", &place, &Members::parse(line).unwrap());
+            let own =
+                newcomer(&arguments, "127.0.0.1:5", &place, &Members::parse(line).unwrap(), ServerId::new(2));
             assert_eq!(own.unwrap().client.is_some(), has_port, "{line}");
         }
     }

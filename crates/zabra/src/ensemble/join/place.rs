@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 
 use zabra_server::JOINING;
 use zabra_server::config::properties::{Properties, escape, plain};
+use zabra_server::config::{Config, ConfigError};
 use zabra_storage::VERSION_DIR;
 use zabra_types::{Members, PeerRole, ServerId, ServerSpec};
 
 use crate::ensemble::recover::members_of;
+use crate::ensemble::{private_file, super_user};
 use crate::exit::{Code, Failure};
 use crate::server_files::{MEMBER_KEYS, sync_dir_of, with_suffix, without, write_whole};
 
@@ -106,9 +108,14 @@ impl Place {
         self.secure_port.is_some() && self.client_port.is_none()
     }
 
-    /// Its settings without the members, as a `zoo.cfg` that can be loaded before the server has an id and a client port.
-    pub(super) fn as_standalone(&self) -> Vec<u8> {
-        [&without(&self.text, &MEMBER_KEYS)[..], b"\nclientPort=1\n"].concat()
+    /// Its settings without the members, which can be loaded before the server has an id and a client port.
+    pub(super) fn settings(&self) -> Result<Config, ConfigError> {
+        super_user::load_settings(&self.file, &self.text)
+    }
+
+    /// Adds a line to the configuration that [`Self::write`] writes.
+    pub(super) fn add_line(&mut self, line: &str) {
+        self.text = [&without(&self.text, &[])[..], line.as_bytes()].concat();
     }
 
     /// Whether the server has joined before, and needs no help any more.
@@ -219,11 +226,11 @@ impl Place {
         for (path, text) in [
             (self.data_dir.join(ID), format!("{}\n", own.id).into_bytes()),
             (dynamic.clone(), lines.concat().into_bytes()),
-            (self.file.clone(), without_members(&self.text, &dynamic)),
         ] {
             write_whole(&path, &text).map_err(|error| unusable(&path, &error))?;
         }
-        Ok(())
+        private_file::write(&self.file, &without_members(&self.text, &dynamic))
+            .map_err(|error| unusable(&self.file, &error))
     }
 }
 

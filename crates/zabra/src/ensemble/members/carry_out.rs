@@ -28,15 +28,32 @@ pub(crate) enum Ending {
     Forbidden(View),
 }
 
+/// The removal of a joining server, which cancels its join.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Removal {
+    pub(crate) id: ServerId,
+    /// How often the id had been removed when the join began.
+    pub(crate) before: i32,
+}
+
+impl Removal {
+    /// Whether it has been announced. Ask after reading the members on which the next request depends.
+    pub(crate) async fn has_happened(self, ensemble: &Ensemble) -> Result<bool, Failure> {
+        let removals = ensemble.ids().removals(self.id).await;
+        Ok(removals.map_err(|error| refused(&error, ensemble))? > self.before)
+    }
+}
+
 /// Changes the members until they are as wanted. A new server may take as long as `patience` to catch up.
 ///
 /// `say` is told what is done. `allows` is asked before each step, with the members for which it is planned; when it says no, the
-/// members stay as they are. The last step is not repeated if somebody undoes it.
+/// members stay as they are, as they do once `removal` has happened. The last step is not repeated if somebody undoes it.
 pub(crate) async fn carry_out(
     ensemble: &Ensemble,
     goal: &Goal,
     patience: Duration,
     say: &(dyn Fn(&str) + Sync),
+    removal: Option<Removal>,
     mut allows: impl FnMut(&Members, &Step) -> bool,
 ) -> Result<Ending, Failure> {
     let mut is_reached = false;
@@ -54,6 +71,11 @@ pub(crate) async fn carry_out(
             Err(failure) => return Err(failure),
         };
         were_there.extend(view.standing.members.voters().filter(|id| view.standing.is_there(*id)));
+        if let Some(removal) = removal.filter(|_| !is_reached)
+            && removal.has_happened(ensemble).await?
+        {
+            return Ok(Ending::Forbidden(view));
+        }
         match if is_reached { Ok(None) } else { view.standing.next(goal) } {
             Ok(None) => return Ok(Ending::Reached(settle(ensemble, goal, &were_there, view, say).await)),
             Ok(Some(step)) if !allows(&view.standing.members, &step) => return Ok(Ending::Forbidden(view)),
@@ -83,7 +105,7 @@ pub(crate) async fn carry_out(
                         is_reached = view.standing.is_last(&step, goal);
                     }
                     Err(error) if may_pass(&error) && calm.elapsed() < SETTLE_MAX => sleep(LOOK).await,
-                    Err(error) => return Err(refused(&error, &ensemble.servers)),
+                    Err(error) => return Err(refused(&error, ensemble)),
                 }
             }
             // Members that got another role, or another leader, are away for a moment.
@@ -134,14 +156,10 @@ pub(crate) fn may_pass(error: &Error) -> bool {
 }
 
 /// What stands in the way, and what helps.
-pub(crate) fn refused(error: &Error, servers: &str) -> Failure {
+pub(crate) fn refused(error: &Error, ensemble: &Ensemble) -> Failure {
     let text = match error.keeper() {
-        Some(KeeperError::ReconfigDisabled) => disabled(servers),
-        Some(KeeperError::NoAuth) => "only who may write /zookeeper/config changes members. That is the super user: \
-             ZABRA_AUTH=digest:super:PASSWORD in the environment, if the servers run with -Dzookeeper.DigestAuthenticationProvider.superDigest=… \
-             (`zabra digest super:PASSWORD` prints it). The super user can let others: `zabra shell`, addauth, then setAcl \
-             /zookeeper/config"
-            .to_owned(),
+        Some(KeeperError::ReconfigDisabled) => disabled(&ensemble.servers),
+        Some(KeeperError::NoAuth) => forbidden(ensemble),
         Some(KeeperError::NewConfigNoQuorum) => {
             "the leader refuses: too few of those who would vote follow it now. `zabra ensemble plan` shows who is away"
                 .to_owned()
@@ -156,12 +174,35 @@ pub(crate) fn refused(error: &Error, servers: &str) -> Failure {
     Failure::new(Code::Unexpected, text)
 }
 
-/// That members are changed by restarts only, and where to read how.
+/// How to set up the super user.
+const SUPER_DIGEST: &str =
+    "DigestAuthenticationProvider.superDigest=super:HASH (`zabra digest super:PASSWORD` prints the value)";
+
+/// Explains why this session may not change the members.
+pub(super) fn forbidden(ensemble: &Ensemble) -> String {
+    let rule = "changing members needs the super user, or write permission on /zookeeper/config";
+    if ensemble.has_credentials {
+        format!(
+            "{rule}, and {} did not accept the credentials as the super user's. Either the password is wrong, or that server \
+             has no superDigest. Every member needs this line in its zoo.cfg, where it takes effect without a restart: \
+             {SUPER_DIGEST}",
+            ensemble.servers
+        )
+    } else {
+        format!(
+            "{rule}. Set ZABRA_AUTH=digest:super:PASSWORD in the environment. If there is no super user yet, add this line to \
+             the zoo.cfg of every member: {SUPER_DIGEST}"
+        )
+    }
+}
+
+/// Names everything that a change of members needs, so that one rolling restart is enough.
 pub(crate) fn disabled(servers: &str) -> String {
     format!(
-        "{servers}: this ensemble does not change its members while it runs. Either write reconfigEnabled=true into the zoo.cfg \
-         of all its servers and restart them one by one; or change the members by such restarts: `zabra ensemble plan` in \
-         front of the same change tells how"
+        "{servers}: this ensemble does not allow changing its members while it runs. Add these lines to the zoo.cfg of every \
+         server, and restart the servers one by one:\n  reconfigEnabled=true\n  {SUPER_DIGEST}\n\
+         Then repeat this command with ZABRA_AUTH=digest:super:PASSWORD in the environment.\n\
+         To change the members by restarts instead, put `zabra ensemble plan` in front of the change"
     )
 }
 

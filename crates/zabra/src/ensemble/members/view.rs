@@ -10,6 +10,7 @@ use zabra_server::is_same_place;
 use zabra_types::{Endpoint, Host, KeeperError, Members, PeerRole, ServerId, ServerSpec};
 
 use super::arguments::{AskArguments, ClientPorts, Credentials};
+use super::ids::IdRecord;
 use super::plan::{Change, Goal, Pulse, Standing, listed};
 use crate::client_configuration::ClientConfiguration;
 use crate::ensemble::aligned;
@@ -31,6 +32,8 @@ pub(crate) struct Ensemble {
     pub(crate) servers: String,
     /// Whether the credentials are of a scheme that has no passwords, or of none that servers know.
     has_unusual_scheme: bool,
+    /// Whether the session has credentials at all.
+    pub(crate) has_credentials: bool,
 }
 
 /// An ensemble at one moment.
@@ -52,6 +55,8 @@ type Answers = BTreeMap<ServerId, (ServerSpec, Option<Answer>)>;
 pub(crate) enum Reconfiguration {
     /// It does (`reconfigEnabled=true`).
     On,
+    /// It does, but not for this session.
+    Forbidden,
     /// It does not.
     Off,
 }
@@ -73,13 +78,14 @@ impl Ensemble {
         let mut builder = configuration.apply(Client::builder()).connect_within(CONNECT_MAX);
         let has_unusual_scheme =
             credentials.as_ref().is_some_and(|credentials| credentials.scheme != "digest");
+        let has_credentials = credentials.is_some();
         if let Some(Credentials { scheme, auth }) = credentials {
             builder = builder.auth(&scheme, auth);
         }
         let error = match builder.connect(servers).await {
             Ok(client) => {
                 let (configuration, servers) = (configuration.clone(), servers.to_owned());
-                return Ok(Self { client, configuration, servers, has_unusual_scheme });
+                return Ok(Self { client, configuration, servers, has_unusual_scheme, has_credentials });
             }
             Err(error) => error,
         };
@@ -101,6 +107,16 @@ impl Ensemble {
     /// Whether all that is known says that the members serve no client without TLS.
     pub(crate) fn is_tls_only(&self, members: &Members) -> bool {
         self.configuration.tls_options().is_some() && has_no_plain_port(members)
+    }
+
+    /// The record of the ids that its servers have had.
+    pub(crate) fn ids(&self) -> IdRecord<'_> {
+        IdRecord(&self.client)
+    }
+
+    /// Whether the connected server takes this session for the super user's; `None` if it cannot say (before 3.7).
+    pub(crate) async fn is_super_user(&self) -> Option<bool> {
+        Some(self.client.whoami().await.ok()?.iter().any(|identity| identity.scheme == "super"))
     }
 
     /// Ends the session.
@@ -205,9 +221,20 @@ impl Ensemble {
             Some(KeeperError::Unimplemented) => {
                 Err(Failure::new(Code::Unexpected, format!("{}: {}", self.servers, standalone())))
             }
+            _ if self.is_forbidden().await => Ok(Reconfiguration::Forbidden),
             // That version is wrong, or something else is first: it would have been done.
             _ => Ok(Reconfiguration::On),
         }
+    }
+
+    /// Whether this session lacks the permission that `reconfig` needs. `reconfig` may check the version before the ACL, so this
+    /// tries `setData`, which does not, with a version that the node never has.
+    async fn is_forbidden(&self) -> bool {
+        self.client
+            .set("/zookeeper/config", "")
+            .version(i32::MAX)
+            .await
+            .is_err_and(|error| error.is_no_auth())
     }
 
     /// Asks the leader for a change, on the condition that the members are still `members`.
@@ -253,7 +280,8 @@ const fn scheme_advice(is_unusual: bool) -> &'static str {
 
 fn standalone() -> String {
     "this server runs alone and has no members to change. To let it grow, give its zoo.cfg the lines reconfigEnabled=true, \
-     standaloneEnabled=false and server.1=HOST:2888:3888;2181, write 1 into myid in its dataDir, and restart it"
+     standaloneEnabled=false, server.1=HOST:2888:3888;2181 and DigestAuthenticationProvider.superDigest=super:HASH (from \
+     `zabra digest super:PASSWORD`), write 1 into myid in its dataDir, and restart it"
         .to_owned()
 }
 

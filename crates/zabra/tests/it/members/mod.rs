@@ -3,6 +3,7 @@
 
 mod addresses;
 mod clients;
+mod growing;
 mod observers;
 mod oracle;
 mod rig;
@@ -209,7 +210,6 @@ fn come_and_go(root: &TempDir, mut one: Server) {
     one.serves();
     one.write("/before");
     let [mut two, mut three, mut four] = ["two", "three", "four"].map(|name| Server::new(root, name));
-    // They would take any ids.
     for (id, server) in (2..).zip([&two, &three, &four]) {
         fs::write(server.dir.join("myid"), id.to_string()).unwrap();
     }
@@ -219,7 +219,7 @@ fn come_and_go(root: &TempDir, mut one: Server) {
     eventually(&three, || voters(&one) == [1, 2, 3]);
     // One without the right to it follows, and tells what those who have it can do.
     four.join(&two, &["--auth", "digest:super:guess"]);
-    eventually(&four, || four.log().contains("Who may change that: zabra ensemble add"));
+    eventually(&four, || four.log().contains("run as the super user: zabra ensemble add"));
     assert!(four.has("/before"));
     assert_eq!(voters(&one), [1, 2, 3]);
     let line = fs::read_to_string(four.dir.join("joining")).unwrap();
@@ -231,7 +231,11 @@ fn come_and_go(root: &TempDir, mut one: Server) {
     let mut stranger =
         zabra(&["ensemble", "remove", "2", "--yes", "--auth", "digest:super:guess", "-s", &four.at()]);
     let refused = stranger.output().unwrap();
-    assert!(said(&refused).contains("only who may write /zookeeper/config"), "{}", said(&refused));
+    assert!(
+        said(&refused).contains("the password is wrong, or that server has no superDigest"),
+        "{}",
+        said(&refused)
+    );
     three.kill();
     let refused = ensemble(&["remove", "2", "--yes", "-s", &four.at()]);
     assert!(
@@ -337,7 +341,7 @@ fn a_server_that_is_removed_while_it_joins_stays_out() {
     eventually(&three, || three.log().contains("waiting until server 3 has caught up"));
     assert!(members().contains("server.3="));
     change(&["remove", "3"], &one);
-    eventually(&three, || three.log().contains("somebody has taken server 3 out of the members"));
+    eventually(&three, || three.log().contains("server 3 was removed while it joined"));
     let members = members();
     assert!(members.contains("server.2=") && !members.contains("server.3="), "{members}");
 }

@@ -1,0 +1,139 @@
+//! The record of server ids, which an ensemble keeps in znodes because ZooKeeper forgets its former members.
+//!
+//! A removed server may still run, or come back. If a new member had its id, the leader would count the acknowledgements of
+//! one for the other, so ids are not reused. The record also tells a joining server that it was removed at a moment when it
+//! was not in the member list.
+
+use std::collections::BTreeSet;
+
+use zabra_client::{Client, Error};
+use zabra_types::{KeeperError, Members, ServerId};
+
+/// Has a child for each id. Every removal of a server sets the data of its child.
+pub(super) const ROOT: &str = "/zookeeper/server-ids";
+
+/// The data of [`ROOT`] if the record began before the first change of members.
+const COMPLETE: &[u8] = b"complete";
+
+/// Servers with higher ids cannot have TTL nodes.
+const ID_MAX: i64 = 254;
+
+/// The record of an ensemble.
+pub(crate) struct IdRecord<'a>(pub(super) &'a Client);
+
+/// The ids that servers of an ensemble have had.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UsedIds {
+    ids: BTreeSet<ServerId>,
+    /// Whether no former member can be missing.
+    is_complete: bool,
+}
+
+impl UsedIds {
+    /// Those of an ensemble that has had no other members.
+    pub(crate) fn only(members: &Members) -> Self {
+        Self { ids: members.servers.keys().copied().collect(), is_complete: true }
+    }
+
+    pub(super) fn contains(&self, id: ServerId) -> bool {
+        self.ids.contains(&id)
+    }
+
+    /// The first unused id above those of the members. If former members are unknown, a random id is less likely to be
+    /// one of theirs.
+    pub(crate) fn next(&self, members: &Members) -> ServerId {
+        let is_free = |id: &ServerId| !self.ids.contains(id) && !members.contains(*id);
+        let above = members.servers.keys().map(|id| id.get().saturating_add(1)).max().unwrap_or(1).max(1);
+        let next = (above..=ID_MAX).map(ServerId::new).find(is_free).filter(|_| self.is_complete);
+        let any = || fastrand::choice((1..=ID_MAX).map(ServerId::new).filter(is_free).collect::<Vec<_>>());
+        let beyond = || (ID_MAX + 1..).map(ServerId::new).find(is_free);
+        next.or_else(any).or_else(beyond).unwrap_or(ServerId::new(ID_MAX))
+    }
+}
+
+impl IdRecord<'_> {
+    /// Reads the record. One that the ACL hides counts as incomplete.
+    pub(crate) async fn read(&self, members: &Members) -> Result<UsedIds, Error> {
+        let read = async { Ok::<_, Error>((self.0.get(ROOT).await?.0, self.0.children(ROOT).await?)) };
+        let (is_complete, names) = match read.await {
+            Ok((data, names)) => (data == COMPLETE, names),
+            Err(error) if error.is_no_node() || error.is_no_auth() => (false, Vec::new()),
+            Err(error) => return Err(error),
+        };
+        let ids = names.iter().filter_map(|name| name.parse().ok()).map(ServerId::new).collect();
+        Ok(UsedIds { ids, is_complete: is_complete || is_unchanged(members) })
+    }
+
+    /// Records the members, and further ids.
+    pub(crate) async fn add(&self, members: &Members, others: &[ServerId]) -> Result<(), Error> {
+        let data = if is_unchanged(members) { COMPLETE } else { b"".as_slice() };
+        self.create(ROOT.to_owned(), data).await?;
+        let known = self.read(members).await?.ids;
+        for id in members.servers.keys().chain(others).filter(|id| !known.contains(id)) {
+            self.create(path_of(*id), b"").await?;
+        }
+        Ok(())
+    }
+
+    /// Records that a server, whose id was [added](Self::add), is being removed.
+    pub(super) async fn mark_removed(&self, id: ServerId) -> Result<(), Error> {
+        self.0.set(path_of(id), "removed").await.map(drop)
+    }
+
+    /// How often a server with this id was removed; 0 if the ACL hides that.
+    pub(crate) async fn removals(&self, id: ServerId) -> Result<i32, Error> {
+        match self.0.exists(path_of(id)).await {
+            Err(error) if error.is_no_auth() => Ok(0),
+            stat => Ok(stat?.map_or(0, |stat| stat.version)),
+        }
+    }
+
+    async fn create(&self, path: String, data: &[u8]) -> Result<(), Error> {
+        match self.0.create(path, data).await {
+            Err(error) if error.keeper() == Some(KeeperError::NodeExists) => Ok(()),
+            created => created.map(drop),
+        }
+    }
+}
+
+fn path_of(id: ServerId) -> String {
+    format!("{ROOT}/{id}")
+}
+
+/// Whether the members were never reconfigured. The version of the first list is the start of an epoch, and that of every
+/// later one is the zxid of a transaction.
+fn is_unchanged(members: &Members) -> bool {
+    members.version & 0xffff_ffff == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(ids: impl IntoIterator<Item = i64>) -> Members {
+        Members::parse(&ids.into_iter().map(|id| format!("server.{id}=a:1:2\n")).collect::<String>()).unwrap()
+    }
+
+    #[test]
+    fn the_next_id_is_above_the_members_and_was_never_used() {
+        for (now, former, expected) in
+            [(&[1, 2, 3][..], &[][..], 4), (&[1, 3], &[], 4), (&[1, 2], &[3, 4, 200], 5)]
+        {
+            let used = UsedIds::only(&members(former.iter().chain(now).copied()));
+            assert_eq!(used.next(&members(now.iter().copied())).get(), expected, "{now:?} {former:?}");
+        }
+    }
+
+    #[test]
+    fn ids_stay_in_the_range_for_ttl_nodes_while_one_is_free() {
+        let all_but_one = members((1..=254).filter(|id| *id != 7));
+        assert_eq!(UsedIds::only(&all_but_one).next(&all_but_one).get(), 7);
+        assert_eq!(UsedIds::default().next(&members(1..=255)).get(), 256);
+    }
+
+    #[test]
+    fn an_incomplete_record_does_not_simply_count_up() {
+        let chosen: BTreeSet<_> = (0..20).map(|_| UsedIds::default().next(&members([1, 2]))).collect();
+        assert!(chosen.len() > 1 && chosen.iter().all(|id| id.get() > 2), "{chosen:?}");
+    }
+}

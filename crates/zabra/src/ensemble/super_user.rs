@@ -1,0 +1,80 @@
+//! The super user of an ensemble that this program creates. Without one, nobody could add a server to it.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use uuid::Uuid;
+use zabra_auth::DigestAlgorithm;
+use zabra_server::config::properties::escape;
+use zabra_server::config::{self, Config, Flags};
+
+use super::members::CredentialArguments;
+use super::private_file;
+use crate::server_files::{MEMBER_KEYS, without};
+
+/// The file with a generated login, in the form that `ZABRA_AUTH` takes.
+pub(super) const LOGIN_FILE: &str = "zabra-auth";
+
+/// How such a login begins.
+const PREFIX: &str = "digest:super:";
+
+/// Loads the settings of a member as those of a standalone server, which needs no id.
+pub(super) fn load_settings(file: &Path, text: &[u8]) -> Result<Config, config::ConfigError> {
+    let text = [&without(text, &MEMBER_KEYS)[..], b"\nclientPort=1\n"].concat();
+    Config::from_bytes(file, &text, &Flags::from_env()).map(|loaded| loaded.config)
+}
+
+/// Whether the server accepts digest logins and has no `superDigest`.
+pub(super) fn lacks_digest(config: &Config) -> bool {
+    config.access.digest.enabled && config.access.digest.super_digest.is_none()
+}
+
+/// The line of `zoo.cfg` that makes `user:password` the super user.
+pub(super) fn line(config: &Config, user_and_password: &str) -> String {
+    let algorithm = match config.access.digest.algorithm {
+        config::DigestAlgorithm::Sha1 => DigestAlgorithm::Sha1,
+        config::DigestAlgorithm::Sha256 => DigestAlgorithm::Sha256,
+        config::DigestAlgorithm::Sha384 => DigestAlgorithm::Sha384,
+        config::DigestAlgorithm::Sha512 => DigestAlgorithm::Sha512,
+    };
+    format!("DigestAuthenticationProvider.superDigest={}\n", escape(&algorithm.identity(user_and_password)))
+}
+
+/// Returns the line that gives a server a super user, or `None` if its settings or flags already name one.
+///
+/// The login is that of `ZABRA_AUTH` if its user is `super`. Otherwise it is the one in `dir`, generated on first use.
+pub(super) fn provide(config: &Config, dir: &Path) -> io::Result<Option<String>> {
+    let others = &config.access.super_users;
+    if !lacks_digest(config) || others.x509.is_some() || !others.sasl.is_empty() {
+        return Ok(None);
+    }
+    let given = CredentialArguments::default().read().ok().flatten();
+    let given = given.map(|given| format!("{}:{}", given.scheme, given.auth));
+    let login = match given.filter(|login| login.starts_with(PREFIX)) {
+        Some(login) => login,
+        None => stored_login(&dir.join(LOGIN_FILE))?,
+    };
+    Ok(Some(line(config, login.trim_start_matches("digest:"))))
+}
+
+fn stored_login(file: &Path) -> io::Result<String> {
+    match fs::read_to_string(file) {
+        Ok(login) if login.trim_end().len() > PREFIX.len() && login.starts_with(PREFIX) => {
+            Ok(login.trim_end().to_owned())
+        }
+        Ok(_) => Err(io::Error::other(format!("{LOGIN_FILE} should contain {PREFIX}PASSWORD"))),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            // 122 bits from the system's random number generator.
+            let login = format!("{PREFIX}{}", Uuid::new_v4().simple());
+            private_file::write(file, format!("{login}\n").as_bytes())?;
+            Ok(login)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// The file with the generated login in `dir`, if there is one.
+pub(super) fn login_file(dir: &Path) -> Option<PathBuf> {
+    Some(dir.join(LOGIN_FILE)).filter(|file| file.exists())
+}

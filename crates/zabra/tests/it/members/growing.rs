@@ -1,0 +1,191 @@
+//! Adding servers with nothing but the documented steps: no JVM flags and no `myid` files.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use tempfile::TempDir;
+use zabra_client::blocking::Client;
+use zabra_client::{Acl, Perms};
+use zabra_testkit::free_port;
+
+use super::{SUPER_AUTH, Server, change, ensemble, eventually, first, said, start_fixed, voters, zabra};
+
+/// Starts the first server of an ensemble.
+fn start_first(root: &TempDir) -> Server {
+    let mut one = first(root);
+    one.run_zabra(&one.config());
+    one.serves();
+    one
+}
+
+fn without_flags(mut command: Command) -> Command {
+    command.env_remove("SERVER_JVMFLAGS");
+    command
+}
+
+/// Starts a server that has no settings of its own, and waits until it is a member.
+fn join(root: &TempDir, name: &str, member: &Server, auth: &str, options: &[&str]) -> Server {
+    let mut server = Server::new(root, name);
+    let mut command = without_flags(server.joining(member));
+    command.env("ZABRA_AUTH", auth).args(options);
+    server.run(command);
+    eventually(&server, || {
+        assert!(!server.log().contains("full member yet"), "{}", server.log());
+        server.dir.join("joined").exists()
+    });
+    server
+}
+
+#[test]
+fn new_servers_get_the_next_id_that_none_has_had() {
+    let root = TempDir::new().unwrap();
+    let one = start_first(&root);
+    let _two = join(&root, "two", &one, SUPER_AUTH, &[]);
+    assert_eq!(voters(&one), [1, 2]);
+    // It keeps running, so its id must not be given to another server.
+    change(&["remove", "2"], &one);
+    let _three = join(&root, "three", &one, SUPER_AUTH, &[]);
+    assert_eq!(voters(&one), [1, 3]);
+    let mut nine = join(&root, "nine", &one, SUPER_AUTH, &["--id", "9"]);
+    assert_eq!(voters(&one), [1, 3, 9]);
+
+    let taken = said(&Server::new(&root, "taken").joining(&one).args(["--id", "3"]).output().unwrap());
+    assert!(taken.contains("--id 3: the ensemble already has server.3="), "{taken}");
+    nine.kill();
+    let other = said(&nine.joining(&one).args(["--id", "8"]).output().unwrap());
+    assert!(other.contains("belongs to server 9"), "{other}");
+}
+
+#[test]
+fn a_joined_server_keeps_the_super_user_only_if_the_password_is_right() {
+    let root = TempDir::new().unwrap();
+    let one = start_first(&root);
+    let two = join(&root, "two", &one, SUPER_AUTH, &[]);
+    let three = join(&root, "three", &two, SUPER_AUTH, &[]);
+    assert_eq!(fs::metadata(three.config()).unwrap().permissions().mode() & 0o777, 0o600);
+
+    let mut guessing = Server::new(&root, "guessing");
+    let mut command = without_flags(guessing.joining(&one));
+    command.env("ZABRA_AUTH", "digest:super:guess");
+    guessing.run(command);
+    guessing.serves();
+    assert!(!fs::read_to_string(guessing.config()).unwrap().contains("superDigest"));
+    let refused = said(&ensemble(&["remove", "1", "--yes", "-s", &guessing.at()]));
+    assert!(refused.contains("that server has no superDigest"), "{refused}");
+    let record =
+        said(&zabra(&["shell", "-s", &one.at(), "stat", "/zookeeper/server-ids/1"]).output().unwrap());
+    assert!(record.contains("dataVersion = 0"), "a refused removal must not cancel a join: {record}");
+}
+
+#[test]
+fn the_first_refusal_names_both_conditions() {
+    let root = TempDir::new().unwrap();
+    let [mut one, mut two] = ["one", "two"].map(|name| Server::new(&root, name));
+    start_fixed(&mut [&mut one, &mut two]);
+    let refused = said(&Server::new(&root, "three").joining(&one).output().unwrap());
+    for condition in ["reconfigEnabled=true", "superDigest=", "ZABRA_AUTH="] {
+        assert!(refused.contains(condition), "{refused}");
+    }
+}
+
+#[test]
+fn the_documented_example_accepts_a_new_voter() {
+    let page = include_str!("../../../../../docs/ensembles.md");
+    let example = page.split("```properties\n").nth(1).unwrap().split("```").next().unwrap();
+    let is_local = |line: &&str| ["dataDir", "clientPort", "server."].iter().any(|key| line.starts_with(key));
+    let settings = example.lines().filter(|line| !is_local(line)).collect::<Vec<_>>().join("\n");
+    let digest = said(&zabra(&["digest", "super:secret"]).output().unwrap());
+    let settings = settings.replace("super:HASH", digest.split_once("->").unwrap().1.trim());
+    let root = TempDir::new().unwrap();
+    let mut servers = ["one", "two"].map(|name| Server::new(&root, name));
+    let line = |id| format!("server.{id}=127.0.0.1:{}:{}\n", free_port().unwrap(), free_port().unwrap());
+    let members = line(1) + &line(2);
+    for (id, server) in (1..).zip(&mut servers) {
+        server.configure(id, &format!("{settings}\nclientPort={}\n{members}", server.clients));
+        let mut command = without_flags(zabra(&["server"]));
+        command.arg(server.config());
+        server.run(command);
+    }
+    servers.iter().for_each(Server::serves);
+    // The servers share a host, so their client ports cannot be guessed.
+    let both = format!("{},{}", servers[0].at(), servers[1].at());
+    let mut three = Server::new(&root, "three");
+    let address = format!("127.0.0.1:{}:{}", free_port().unwrap(), free_port().unwrap());
+    let port = three.clients.to_string();
+    three.run(without_flags(zabra(&[
+        "server",
+        "--join",
+        &both,
+        "--address",
+        &address,
+        "--port",
+        &port,
+        "--data",
+        ".",
+    ])));
+    eventually(&three, || {
+        assert!(!three.log().contains("reconfigEnabled"), "{}", three.log());
+        three.log().contains("server 3 is a member of the ensemble and votes")
+    });
+}
+
+#[test]
+fn the_steps_that_recover_prints_lead_to_three_voters() {
+    let root = TempDir::new().unwrap();
+    let [mut one, mut two] = ["one", "two"].map(|name| Server::new(&root, name));
+    start_fixed(&mut [&mut one, &mut two]);
+    one.write("/old");
+    one.kill();
+    two.kill();
+    let new = root.path().join("new");
+    let address = format!("127.0.0.1:{}:{}", free_port().unwrap(), free_port().unwrap());
+    let mut recover = without_flags(zabra(&["ensemble", "recover", "--address", &address, "--to"]));
+    let steps = said(&recover.arg(&new).arg(one.config()).env_remove("ZABRA_AUTH").output().unwrap());
+    let file = steps.split_once("ZABRA_AUTH=$(cat ").unwrap_or_else(|| panic!("{steps}")).1;
+    let file = file.split_once(") zabra server --join").unwrap().0;
+    assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
+    let auth = fs::read_to_string(file).unwrap();
+
+    let mut start = without_flags(zabra(&["server"]));
+    start.arg(new.join("zoo.cfg"));
+    one.run(start);
+    one.serves();
+    let joined = ["four", "five"].map(|name| join(&root, name, &one, auth.trim(), &[]));
+    assert_eq!(voters(&one), [3, 4, 5]);
+    assert!(joined[1].has("/old"));
+}
+
+#[test]
+fn a_server_that_is_removed_while_it_is_unlisted_stays_out() {
+    let root = TempDir::new().unwrap();
+    let one = start_first(&root);
+    // Without the right to change members, it stays outside of the list and keeps asking.
+    let mut two = Server::new(&root, "two");
+    fs::write(two.dir.join("myid"), "2").unwrap();
+    two.join(&one, &["--auth", "digest:ann:secret"]);
+    eventually(&two, || two.log().contains("full member yet"));
+    change(&["remove", "2"], &one);
+    let client = Client::builder().auth("digest", "super:secret").connect_blocking(&one.at()).unwrap();
+    client.set_acl("/zookeeper/config", [Acl::world(Perms::ALL)]).wait().unwrap();
+    assert_stays_out(&one, &two);
+}
+
+/// The second voter has to leave the member list for a moment before it can get its vote.
+#[test]
+fn the_second_voter_cannot_miss_its_removal() {
+    let root = TempDir::new().unwrap();
+    let one = start_first(&root);
+    let mut two = Server::new(&root, "two");
+    fs::write(two.dir.join("myid"), "2").unwrap();
+    two.join(&one, &[]);
+    eventually(&two, || two.log().contains("if this is interrupted"));
+    change(&["remove", "2"], &one);
+    assert_stays_out(&one, &two);
+}
+
+fn assert_stays_out(member: &Server, joiner: &Server) {
+    eventually(joiner, || joiner.log().contains("was removed") || joiner.dir.join("joined").exists());
+    eventually(member, || !voters(member).is_empty());
+    assert_eq!(voters(member), [1], "{}", joiner.log());
+}
