@@ -27,6 +27,9 @@ pub(crate) struct RecoverArguments {
     /// Where other servers will reach it [default: the old host, on ports that no old server has]
     #[arg(long, value_name = "HOST:PORT:PORT", requires = "to")]
     pub(crate) address: Option<String>,
+    /// Its id [default: the next one after those of the old servers]
+    #[arg(long, value_name = "ID", requires = "to", value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) id: Option<i64>,
     /// Where clients will reach it [default: where they reached the old server]
     #[arg(long, requires = "to")]
     pub(crate) port: Option<u16>,

@@ -21,7 +21,7 @@ use zabra_storage::{
     write_accepted_epoch, write_current_epoch,
 };
 use zabra_tree::Tree;
-use zabra_types::{Endpoint, Members, PeerRole, ServerSpec, WallTime, Zxid};
+use zabra_types::{Endpoint, Members, PeerRole, ServerId, ServerSpec, WallTime, Zxid};
 
 use super::arguments::RecoverArguments;
 use super::survey::{self, Holding, Survivor};
@@ -87,7 +87,10 @@ pub(super) fn line(
             ));
         }
     };
-    let id = free_id(&known);
+    let id = arguments.id.map_or_else(|| free_id(&known), ServerId::new);
+    if known.contains(id) {
+        return Err(wrong(format!("--id {id}: an old server has this id. Choose one that none of them has")));
+    }
     let server =
         ServerSpec::parse(id, &address).map_err(|error| wrong(format!("--address {address}: {error}")))?;
     // Hosts have several names, so only the ports tell.

@@ -140,6 +140,9 @@ fn the_steps_that_recover_prints_lead_to_three_voters() {
     two.kill();
     let new = root.path().join("new");
     let address = format!("127.0.0.1:{}:{}", free_port().unwrap(), free_port().unwrap());
+    let config = one.config();
+    let taken = ensemble(&["recover", config.to_str().unwrap(), "--id", "2", "--to", new.to_str().unwrap()]);
+    assert!(said(&taken).contains("--id 2: an old server has this id"), "{}", said(&taken));
     let mut recover = without_flags(zabra(&["ensemble", "recover", "--address", &address, "--to"]));
     let steps = said(&recover.arg(&new).arg(one.config()).env_remove("ZABRA_AUTH").output().unwrap());
     let file = steps.split_once("ZABRA_AUTH=$(cat ").unwrap_or_else(|| panic!("{steps}")).1;
