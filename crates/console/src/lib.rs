@@ -18,9 +18,9 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use axum::routing::{any, get};
-pub use zabra_server::budget::{Exhausted, Pool, Reservation};
 use zabra_server::config::{Admin, ConsoleMode};
 use zabra_server::inspect::Inspector;
+pub use zabra_server::inspect::budget::{Exhausted, Pool, Reservation};
 use zabra_server::{Pages, Peer};
 
 use api::Budget;

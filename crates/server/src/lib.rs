@@ -42,7 +42,7 @@ mod transport;
 pub use ensemble::files::{JOINING, is_same_host, is_same_place};
 pub use failure::chain;
 pub use guard::guard;
-pub use http::{Peer, Working, budget};
+pub use http::{Peer, Working};
 pub use intervene::Standing;
 pub use observe::version::{full as full_version, release};
 pub use sasl::{SaslError, check_logins};

@@ -24,9 +24,6 @@ use crate::voice::Voice;
 /// How long the end waits for threads that wait for others.
 const LEFTOVERS_MAX: Duration = Duration::from_secs(1);
 
-/// The variable that overrides `admin.consolePassword`.
-const CONSOLE_PASSWORD: &str = "ZABRA_CONSOLE_PASSWORD";
-
 /// Runs a server until it is told to stop.
 pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     let voice = Voice::of(arguments.log_format);
@@ -53,10 +50,6 @@ fn run_with(arguments: &ServerArguments, voice: Voice) -> Result<(), Failure> {
     if let Some(dir) = arguments.data.as_ref().filter(|_| is_without_file) {
         config.storage.data_dir.clone_from(dir);
         config.storage.data_log_dir.clone_from(dir);
-    }
-    if let Some(password) = std::env::var_os(CONSOLE_PASSWORD).filter(|password| !password.is_empty()) {
-        let set = config.admin.set_console_password(&password.to_string_lossy());
-        set.map_err(|expected| Failure::new(Code::Invocation, format!("{CONSOLE_PASSWORD}: {expected}")))?;
     }
     for notice in &notices {
         voice.notice(notice);

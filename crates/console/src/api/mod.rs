@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 use zabra_admin_api::Failure;
 use zabra_server::Peer;
-use zabra_server::budget::{MIB, WAIT_MAX};
+use zabra_server::inspect::budget::{MIB, WAIT_MAX};
 use zabra_types::KeeperError;
 
 use crate::Console;

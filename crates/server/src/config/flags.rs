@@ -73,6 +73,9 @@ const JMX_PORT_PROPERTY: &str = "com.sun.management.jmxremote.port";
 /// Set to anything, it makes `zkServer.sh` forbid the making of data directories.
 const AUTOCREATE_DISABLE: &str = "ZOO_DATADIR_AUTOCREATE_DISABLE";
 
+/// Sets `admin.consolePassword`, like a flag. Unlike one, it may contain quotes.
+const CONSOLE_PASSWORD: &str = "ZABRA_CONSOLE_PASSWORD";
+
 impl Flags {
     /// From the environment of this process.
     pub fn from_env() -> Self {
@@ -81,7 +84,15 @@ impl Flags {
 
     /// The flags of a server, from variables given by a function. Files that the variables name are read.
     pub fn from_variables(variable: impl Fn(&str) -> Option<OsString>) -> Self {
-        Self::read(&["SERVER_JVMFLAGS", "JVMFLAGS"], variable)
+        let mut all = Self::read(&["SERVER_JVMFLAGS", "JVMFLAGS"], &variable);
+        if let Some(password) = variable(CONSOLE_PASSWORD).filter(|password| !password.is_empty()) {
+            all.flags.push(Flag {
+                variable: CONSOLE_PASSWORD,
+                name: "zookeeper.admin.consolePassword".to_owned(),
+                value: password.to_string_lossy().into_owned(),
+            });
+        }
+        all
     }
 
     /// The flags that `zkCli.sh` gives to Java.

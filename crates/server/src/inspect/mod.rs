@@ -32,6 +32,7 @@ pub use crate::audit::Attribution;
 use crate::config::{Config, ConsoleMode};
 use crate::core::Core;
 use crate::http::Peer;
+pub use crate::http::budget;
 use ephemerals::Shared;
 use history::Recorder;
 pub use members::KnownMember;

@@ -1,10 +1,9 @@
 //! The super user of an ensemble that this program creates. Without one, nobody could add a server to it.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use uuid::Uuid;
 use zabra_auth::DigestAlgorithm;
 use zabra_server::config::properties::escape;
 use zabra_server::config::{self, Config, Flags};
@@ -65,8 +64,9 @@ fn stored_login(file: &Path) -> io::Result<String> {
         }
         Ok(_) => Err(io::Error::other(format!("{LOGIN_FILE} should contain {PREFIX}PASSWORD"))),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            // 122 bits from the system's random number generator.
-            let login = format!("{PREFIX}{}", Uuid::new_v4().simple());
+            let mut random = [0; 16];
+            fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
+            let login = format!("{PREFIX}{:032x}", u128::from_ne_bytes(random));
             private_file::write(file, format!("{login}\n").as_bytes())?;
             Ok(login)
         }

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use zabra_proto::OpCode;
 use zabra_testkit::{Body, RawClient, RawRequest};
 
-use crate::http;
+use crate::server::http;
 
 /// Longer than anything takes, however busy the machine is.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -4,7 +4,6 @@
 
 mod data;
 mod ensemble;
-mod http;
 mod log;
 mod members;
 mod released;

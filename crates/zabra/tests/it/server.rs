@@ -1,5 +1,7 @@
 //! `zabra server` as a process: its arguments, signals, and others on the same machine.
 
+pub(crate) mod http;
+
 use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};

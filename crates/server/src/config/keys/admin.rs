@@ -61,7 +61,7 @@ pub(super) static KEYS: &[Key] = &[
         .secret()
         .default("none")
         .unit("text")
-        .about("The password of the [console's](console.md#logins) user `admin`. `ZABRA_CONSOLE_PASSWORD` overrides it. Zabra's own key."),
+        .about("The password of the [console's](console.md#logins) user `admin`. Without this line, `ZABRA_CONSOLE_PASSWORD` sets it. Zabra's own key."),
     java("admin.httpVersion", "HTTP/1.1 is spoken"),
     Key::new("admin.portUnification", Bool(|d, on| d.config.admin.port_unification = on))
         .default("false")

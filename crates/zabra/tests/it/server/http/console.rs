@@ -39,10 +39,8 @@ fn a_refusal_explains_how_to_set_a_password_and_an_invented_login_is_not_verifie
 
 #[test]
 fn the_console_password_comes_from_a_key_or_a_variable() {
-    for (setup, lines) in [
-        ("", "admin.consolePassword=s3cret"),
-        ("export ZABRA_CONSOLE_PASSWORD=s3cret", "admin.consolePassword=guess"),
-    ] {
+    for (setup, lines) in [("", "admin.consolePassword=s3cret"), ("export ZABRA_CONSOLE_PASSWORD=s3cret", "")]
+    {
         let server = Server::start(setup, lines);
         let create = |headers: &str| server.request("POST /api/v1/node", headers, r#"{"path":"/a"}"#).status;
         let admin = login("admin:s3cret") + REMOTE;
