@@ -18,7 +18,10 @@ pub(super) static KEYS: &[Key] = &[
         .bound(Bound::Min(0))
         .default("1048575")
         .unit("bytes")
-        .about("The longest packet; it also bounds what servers send each other."),
+        .about(
+            "The longest packet; it also bounds what servers send each other. \
+             Unlike in ZooKeeper, a line in the file counts too if it raises the limit, with a warning.",
+        ),
     Key::new("jute.maxbuffer.extrasize", Int(|d, n| d.extra_size = Some(count(n))))
         .bound(Bound::Raised(1024))
         .default("`jute.maxbuffer`")
