@@ -138,6 +138,23 @@ def test_threads_end_with_the_client(zabra_server):
     assert started and not any(thread.is_alive() for thread in started)
 
 
+def test_stop_at_interpreter_exit(zabra_server):
+    """It ends the session without waiting for threads that no longer run."""
+    program = f"""
+import zabra, zabra._dispatch
+zabra._dispatch.STALL_TIMEOUT = 3600
+class Owner:
+    def __del__(self):
+        self.client.stop()
+owner = Owner()
+owner.client = zabra.Client({zabra_server.connect_string!r}, timeout=100)
+owner.client.start(60)
+owner.client.create("/mine", ephemeral=True)
+"""
+    run = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60)
+    assert (run.returncode, run.stderr, zabra_server.client.exists("/mine")) == (0, "", None)
+
+
 def test_package_works_without_kazoo(tmp_path):
     """The names that kazoo programs use come from the package itself."""
     program = """

@@ -20,7 +20,7 @@ from kazoo.recipe.watchers import ChildrenWatch, DataWatch
 
 import zabra
 from zabra.exceptions import CancelledError, ConnectionClosedError, LockTimeout, LostError
-from zabra.security import make_digest_acl
+from zabra.security import CREATOR_ALL_ACL, make_digest_acl
 
 
 @pytest.fixture(params=["kazoo", "Client", "KazooClient"])
@@ -148,6 +148,18 @@ def test_chroot_can_be_assigned(connect):
     client.chroot = "/app"
     assert client.create("/a") == "/a" and connect().exists("/app/a")
     assert client.unchroot("/app/a") == "/a"
+
+
+def test_hosts_and_auth_data(connect, zabra_server):
+    """They show the current settings, and credentials can be assigned before a start."""
+    client = connect()
+    client.stop()
+    assert client.hosts == [("127.0.0.1", zabra_server.port)]
+    client.set_hosts(f"localhost:{zabra_server.port}")
+    client.auth_data = {("digest", "ann:secret")}
+    client.start(60)
+    assert client.hosts == [("localhost", zabra_server.port)]
+    assert client.get_acls(client.create("/own", acl=CREATOR_ALL_ACL))[0][0].id.scheme == "digest"
 
 
 def test_kazoos_recipe_classes(connect, zabra_server):

@@ -6,6 +6,7 @@ import inspect
 import os
 import weakref
 from collections.abc import Callable, Iterable
+from functools import cached_property
 from typing import Any, Generic, Protocol, TypeVar
 
 from zabra import _native
@@ -93,15 +94,19 @@ class BaseClient:
         is_inside = f"{path}/".startswith(f"{self.chroot}/")
         return path[len(self.chroot) :] or "/" if is_inside else path
 
-    @property
+    @cached_property
     def hosts(self) -> list[tuple[str, int]]:
         """The names and ports of the servers."""
         return _native.parse_hosts(self._connection.servers)
 
     @property
-    def auth_data(self) -> set[tuple[str, str]]:
-        """The schemes and credentials that the client sends to each server."""
-        return set(self._connection.auth)
+    def auth_data(self) -> frozenset[tuple[str, str]]:
+        """The schemes and credentials that the client sends to each server. Assigning adds to them for the next `start`."""
+        return frozenset(self._connection.auth)
+
+    @auth_data.setter
+    def auth_data(self, entries: Iterable[tuple[str, str]] | None) -> None:
+        self._connection.add_auth_data(entries)
 
     @property
     def connected(self) -> bool:

@@ -73,16 +73,20 @@ class Connection:
         self.options = _native.Options(timeout, read_only, shuffle)
         self.auth: set[tuple[str, str]] = set()
         self.servers, self.chroot = split_chroot(hosts)
+        self.add_auth_data(auth_data)
+        if sasl := security.get("sasl_options"):
+            self._use_sasl(sasl)
+        if security.get("use_ssl"):
+            self._use_tls(security)
+
+    def add_auth_data(self, auth_data: Iterable[tuple[str, str]] | None) -> None:
+        """Adds credentials for later sessions. The scheme `sasl` stands for DIGEST-MD5."""
         for scheme, credential in auth_data or []:
             if scheme == "sasl":
                 user, _, password = credential.partition(":")
                 self.options.digest_md5(user, password)
             else:
                 self.add_auth(scheme, credential)
-        if sasl := security.get("sasl_options"):
-            self._use_sasl(sasl)
-        if security.get("use_ssl"):
-            self._use_tls(security)
 
     def add_auth(self, scheme: str, credential: str) -> None:
         """Adds to what later sessions prove."""

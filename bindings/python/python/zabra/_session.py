@@ -6,6 +6,7 @@ import contextlib
 import inspect
 import logging
 import re
+import sys
 import threading
 import time
 import warnings
@@ -209,8 +210,10 @@ class Session(BaseClient):
         run = self._current
         if run is None:
             return
+        # When a `__del__` method calls this at exit, Python has frozen the client's threads.
+        has_threads = not sys.is_finalizing()
         # While the session lasts, so that the callbacks can use it.
-        are_callbacks_running = not self.connected or run.dispatcher.flush()
+        are_callbacks_running = not (has_threads and self.connected) or run.dispatcher.flush()
         with self._lifecycle:
             native = self._native
             if self._current is not run or native is None:
@@ -224,10 +227,11 @@ class Session(BaseClient):
                 with contextlib.suppress(TimeoutError, ConnectionLoss):
                     native.close().wait(None if is_connected else 0)
         finally:
-            run.dispatcher.close(wait=are_callbacks_running)
-            # A listener may have started the client again.
-            if self._current is None:
-                self.handler.stop()
+            if has_threads:
+                run.dispatcher.close(wait=are_callbacks_running)
+                # A listener may have started the client again.
+                if self._current is None:
+                    self.handler.stop()
 
     def restart(self) -> None:
         """Ends the session and begins another."""
@@ -358,6 +362,7 @@ class Session(BaseClient):
         if (native := self._native) is not None:
             native.update_servers(servers)
         self._connection.servers = servers
+        vars(self).pop("hosts", None)
         if randomize_hosts is not None:
             self.randomize_hosts = randomize_hosts
             self._connection.options.shuffle(bool(randomize_hosts))
