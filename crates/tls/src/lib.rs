@@ -10,6 +10,8 @@
 mod certificate;
 mod context;
 mod error;
+#[doc(hidden)]
+pub mod fuzz;
 mod hints;
 mod inspect;
 mod keys;

@@ -15,7 +15,7 @@ const END_OF_CONTENTS: [u8; 2] = [0, 0];
 const DEPTH_MAX: usize = 32;
 
 /// Returns the first element of `bytes` with definite lengths and unsegmented strings.
-pub(super) fn to_der(bytes: &[u8]) -> Result<Vec<u8>, StoreFault> {
+pub(crate) fn to_der(bytes: &[u8]) -> Result<Vec<u8>, StoreFault> {
     convert(&mut Der(bytes), 0)
 }
 

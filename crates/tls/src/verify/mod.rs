@@ -9,7 +9,7 @@ mod constraints;
 mod fallback;
 mod judge;
 mod key;
-mod revocation;
+pub(crate) mod revocation;
 
 use std::collections::BTreeSet;
 

@@ -14,7 +14,7 @@ use crate::verify::PublicKey;
 
 /// What an authority has taken back.
 #[derive(Debug)]
-pub(super) struct List {
+pub(crate) struct List {
     serials: HashSet<Vec<u8>>,
     /// When there has to be a newer one.
     until: Option<i64>,
@@ -31,12 +31,12 @@ struct Scope {
 }
 
 impl List {
-    pub(super) fn holds_at(&self, now: i64) -> bool {
+    pub(crate) fn holds_at(&self, now: i64) -> bool {
         self.until.is_none_or(|until| now <= until + CLOCK_SKEW)
     }
 
     /// Whether this list would have the certificate if that were revoked.
-    pub(super) fn covers(&self, certificate: &X509Certificate<'_>) -> bool {
+    pub(crate) fn covers(&self, certificate: &X509Certificate<'_>) -> bool {
         let scope = &self.scope;
         let is_of_other_kind = if certificate.is_ca() { scope.only_holders } else { scope.only_authorities };
         !is_of_other_kind
@@ -44,13 +44,13 @@ impl List {
                 || places(certificate).iter().any(|place| scope.places.contains(place)))
     }
 
-    pub(super) fn has(&self, certificate: &X509Certificate<'_>) -> bool {
+    pub(crate) fn has(&self, certificate: &X509Certificate<'_>) -> bool {
         self.serials.contains(serial(certificate.raw_serial()))
     }
 }
 
 /// Where the issuer of a certificate publishes what it has taken back.
-pub(super) fn places(certificate: &X509Certificate<'_>) -> Vec<String> {
+pub(crate) fn places(certificate: &X509Certificate<'_>) -> Vec<String> {
     let mut places = Vec::new();
     for extension in certificate.extensions() {
         let ParsedExtension::CRLDistributionPoints(points) = extension.parsed_extension() else { continue };
@@ -78,7 +78,7 @@ pub(super) fn serial(bytes: &[u8]) -> &[u8] {
 }
 
 /// Reads a list, in DER or PEM, that `issuer` has to have signed.
-pub(super) fn read(bytes: &[u8], issuer: &PublicKey) -> Result<List, String> {
+pub(crate) fn read(bytes: &[u8], issuer: &PublicKey) -> Result<List, String> {
     let of_pem = CertificateRevocationListDer::from_pem_slice(bytes).ok();
     let (_, list) = CertificateRevocationList::from_der(of_pem.as_deref().unwrap_or(bytes))
         .map_err(|_| "it is no revocation list")?;

@@ -5,8 +5,8 @@
 
 mod fetch;
 mod kept;
-mod list;
-mod ocsp;
+pub(crate) mod list;
+pub(crate) mod ocsp;
 mod policy;
 
 use std::fmt;

@@ -26,7 +26,7 @@ const BASIC: &str = "1.3.6.1.5.5.7.48.1.1";
 
 /// The certificate that is asked about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Question {
+pub(crate) struct Question {
     issuer_name: Vec<u8>,
     issuer: PublicKey,
     serial: Vec<u8>,
@@ -42,7 +42,7 @@ pub(super) enum Status {
 
 /// An answer whose signature was checked.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     pub(super) status: Status,
     /// The answer as it came, to be stapled.
     pub(super) bytes: Vec<u8>,
@@ -52,7 +52,7 @@ pub(super) struct Answer {
 
 /// Why an answer does not count.
 #[derive(Debug, PartialEq, Eq, Error)]
-pub(super) enum BadAnswer {
+pub(crate) enum BadAnswer {
     #[error("what it sent is no answer of OCSP")]
     Malformed,
     #[error("it declines to answer ({0})")]
@@ -79,13 +79,13 @@ impl Answer {
         self.status == Status::Revoked && other.status != Status::Revoked && other.from <= self.from
     }
 
-    pub(super) fn holds_at(&self, now: i64) -> bool {
+    pub(crate) fn holds_at(&self, now: i64) -> bool {
         (self.from - CLOCK_SKEW..=self.until + CLOCK_SKEW).contains(&now)
     }
 }
 
 impl Question {
-    pub(super) fn about(certificate: &X509Certificate<'_>, issuer: &PublicKey) -> Self {
+    pub(crate) fn about(certificate: &X509Certificate<'_>, issuer: &PublicKey) -> Self {
         Self {
             issuer_name: certificate.issuer().as_raw().to_vec(),
             issuer: issuer.clone(),
@@ -94,7 +94,7 @@ impl Question {
     }
 
     /// The `OCSPRequest`.
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let hash =
             |bytes| encode(OCTET_STRING, digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref());
         let id = [SHA1, &hash(&self.issuer_name), &hash(self.issuer.bits()), &encode(INTEGER, &self.serial)]
@@ -104,7 +104,7 @@ impl Question {
     }
 
     /// Reads an `OCSPResponse` to this question.
-    pub(super) fn read(&self, bytes: &[u8], now: i64) -> Result<Answer, BadAnswer> {
+    pub(crate) fn read(&self, bytes: &[u8], now: i64) -> Result<Answer, BadAnswer> {
         let mut data = self.signed_data(basic_response(bytes)?, now)?;
         if data.is_next(CONTEXT_0) {
             let _version = data.any()?;
@@ -177,7 +177,7 @@ impl Question {
 }
 
 /// The responder that a certificate names; of several the first, as in Java.
-pub(super) fn responder(certificate: &X509Certificate<'_>) -> Option<String> {
+pub(crate) fn responder(certificate: &X509Certificate<'_>) -> Option<String> {
     certificate.extensions().iter().find_map(|extension| {
         let ParsedExtension::AuthorityInfoAccess(access) = extension.parsed_extension() else { return None };
         access.iter().find_map(|way| match way.access_location {

@@ -1,0 +1,114 @@
+//! Entry points of the fuzz targets. None of them may panic.
+
+use rustls::pki_types::CertificateDer;
+
+use crate::certificate::{CertificateSummary, Holder, chain_of, parse};
+use crate::keys::Key;
+use crate::name::host_names;
+use crate::store::der::Der;
+use crate::store::{self, Role, StoreFormat};
+use crate::verify::{Anchors, PublicKey, Purpose, check_host, revocation};
+
+/// The password with which stores are opened: that of the fixtures.
+pub const PASSWORD: &str = "secret";
+
+/// A day in 2030, on which the fixtures are valid.
+const NOW: i64 = 1_900_000_000;
+
+/// Converts BER to DER, and reads both.
+pub fn der(bytes: &[u8]) {
+    walk(Der(bytes), 0);
+    if let Ok(converted) = store::ber::to_der(bytes) {
+        assert!(Der(&converted).any().is_ok(), "the conversion is not DER");
+    }
+}
+
+fn walk(mut der: Der<'_>, depth: usize) {
+    loop {
+        let _ = ({ der }.number(), { der }.oid());
+        let Ok((_, content)) = der.any() else { return };
+        if depth < 16 {
+            walk(Der(content), depth + 1);
+        }
+    }
+}
+
+/// Opens a store in both roles, and loads its keys and certificates.
+pub fn store(bytes: &[u8], format: StoreFormat) {
+    for (role, password) in [(Role::Key, Some(PASSWORD)), (Role::Trust, None)] {
+        let Ok(store) = store::read(bytes, format, password, role) else { continue };
+        store.keys.into_iter().for_each(|entry| drop(Key::new(entry)));
+        Anchors::new(store.trusted.into_iter().map(|entry| entry.certificate));
+    }
+}
+
+/// Validates the first certificate of a chain whose last certificate is trusted.
+pub fn certificate_path(chain: &[Vec<u8>]) {
+    let chain: Vec<_> = chain.iter().cloned().map(CertificateDer::from).collect();
+    let [leaf, others @ .., root] = &chain[..] else { return };
+    let (anchors, _) = Anchors::new([root.clone()]);
+    for purpose in [Purpose::Client, Purpose::Server] {
+        let _ = anchors.check(leaf, others, purpose, None, &[], NOW);
+    }
+    let _ = (check_host(leaf, "localhost"), check_host(leaf, "127.0.0.1"));
+    CertificateSummary::of(Holder::Own, "leaf", leaf);
+    if let Some(parsed) = parse(leaf) {
+        host_names(&parsed);
+        chain_of(&PublicKey::of(parsed.public_key()), None, &chain);
+    }
+}
+
+/// Reads a CRL of `issuer` and looks `subject` up in it.
+pub fn crl(issuer: &[u8], subject: &[u8], bytes: &[u8]) {
+    let (issuer, subject) = (issuer.into(), subject.into());
+    let Some((issuer, subject)) = parse(&issuer).zip(parse(&subject)) else { return };
+    revocation::list::places(&subject);
+    if let Ok(list) = revocation::list::read(bytes, &PublicKey::of(issuer.public_key())) {
+        let _ = (list.holds_at(NOW), list.covers(&subject), list.has(&subject));
+    }
+}
+
+/// Reads an OCSP response of `issuer` about `subject`.
+pub fn ocsp(issuer: &[u8], subject: &[u8], bytes: &[u8]) {
+    let (issuer, subject) = (issuer.into(), subject.into());
+    let Some((issuer, subject)) = parse(&issuer).zip(parse(&subject)) else { return };
+    revocation::ocsp::responder(&subject);
+    let request = revocation::ocsp::Question::about(&subject, &PublicKey::of(issuer.public_key()));
+    request.encode();
+    if let Ok(response) = request.read(bytes, NOW) {
+        response.holds_at(NOW);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use proptest::prelude::*;
+    use proptest::sample::Index;
+
+    use super::*;
+
+    /// Reads a fixture and overwrites some of its bytes.
+    fn damaged(name: &str, changes: &[(Index, u8)]) -> Vec<u8> {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/withdrawn").join(name);
+        let mut bytes = std::fs::read(path).unwrap();
+        for (index, byte) in changes {
+            *index.get_mut(&mut bytes) = *byte;
+        }
+        bytes
+    }
+
+    proptest! {
+        #[test]
+        fn damaged_certificates_crls_and_ocsp_responses_cause_no_panic(
+            changes in prop::collection::vec(any::<(Index, u8)>(), 1..4),
+        ) {
+            let (ca, leaf) = (damaged("ca.der", &[]), damaged("holder.der", &[]));
+            certificate_path(&[damaged("holder.der", &changes), damaged("ca.der", &changes), ca.clone()]);
+            crl(&ca, &leaf, &damaged("list.der", &changes));
+            ocsp(&ca, &leaf, &damaged("revoked.der", &changes));
+            der(&damaged("revoked.der", &changes));
+        }
+    }
+}
