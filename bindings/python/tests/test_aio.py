@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 
 import pytest
 
@@ -176,3 +178,21 @@ def test_election(zabra_server) -> None:
         assert await (await first.run(lead)) == ["second"]
 
     _run(zabra_server, program)
+
+
+def test_exit_waits_for_a_native_thread_that_is_inside_python(zabra_server) -> None:
+    """The thread that wakes the loop can still be in that call when the program ends, which would crash the interpreter."""
+    program = f"""
+import asyncio, time
+from zabra.aio import Client
+class Loop(asyncio.SelectorEventLoop):
+    def call_soon_threadsafe(self, *args):
+        super().call_soon_threadsafe(*args)
+        time.sleep(0.5)
+        print("returned", flush=True)
+async def main():
+    await Client({zabra_server.connect_string!r}).start(60)
+Loop().run_until_complete(main())
+"""
+    run = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120)
+    assert (run.returncode, run.stdout, run.stderr) == (0, "returned\n", "")
