@@ -39,6 +39,25 @@ pub(crate) fn newer_in_vote(notification: &Notification, version: i64) -> Option
     (members.version > version).then_some(members)
 }
 
+/// `members` with the wildcard hosts of `own` replaced by what another server's vote calls it. None if there is nothing to replace.
+pub(crate) fn with_own_name(
+    members: &Members,
+    own: ServerId,
+    notification: &Notification,
+) -> Option<Arc<Members>> {
+    if members.version != 0 || !members.servers.get(&own)?.addresses.iter().any(|at| at.host.is_any()) {
+        return None;
+    }
+    let theirs = parse(notification.config.as_ref()?.as_bytes())?;
+    let named: Vec<_> = theirs.servers.get(&own)?.addresses.iter().filter(|at| !at.host.is_any()).collect();
+    let mut members = members.clone();
+    for address in members.servers.get_mut(&own)?.addresses.iter_mut().filter(|at| at.host.is_any()) {
+        let same_port = named.iter().find(|at| at.quorum_port == address.quorum_port);
+        address.host = same_port.or(named.first())?.host.clone();
+    }
+    Some(Arc::new(members))
+}
+
 /// The members as a vote tells them: those in force, and behind a mark those of a change under way. Genuine servers take the
 /// latter for remarks.
 pub(crate) fn in_vote(membership: &Membership) -> String {

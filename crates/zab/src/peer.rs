@@ -397,6 +397,11 @@ impl Peer {
             ctx.activate_members(members);
             return true;
         }
+        // A leader hands its list to all others, and they cannot reach it at a wildcard address.
+        if let Some(members) = change::with_own_name(ctx.membership.committed(), own, notification) {
+            ctx.activate_members(members);
+            return true;
+        }
         // A vote, or with a weight the right to be elected.
         let gives_more = |members: &Members, server| {
             members.is_voter(server) && !ctx.membership.is_voter(server)

@@ -33,14 +33,16 @@ pub(super) fn check(
     report: &mut Report,
     subject: &impl Fn(&str) -> Subject,
 ) {
-    let mut taken: BTreeMap<(String, u16), (ServerId, Use)> = BTreeMap::new();
+    let mut taken: BTreeMap<(String, String, u16), (ServerId, Use)> = BTreeMap::new();
     for server in servers.values() {
         for (host, port, what) in places(server) {
             // Each machine has an address of that name for itself.
             if host.is_any() || port == 0 {
                 continue;
             }
-            match taken.entry((host.to_string().to_ascii_lowercase(), port)) {
+            let machine =
+                if what == Use::Clients && is_loopback(host) { machine(server) } else { String::new() };
+            match taken.entry((machine, host.to_string().to_ascii_lowercase(), port)) {
                 Entry::Vacant(place) => {
                     place.insert((server.id, what));
                 }
@@ -51,7 +53,7 @@ pub(super) fn check(
                     let text = format!(
                         "the {} {}:{port} is {whose} {} too; every server needs ports of its own",
                         what.shown(),
-                        place.key().0,
+                        place.key().1,
                         other_use.shown()
                     );
                     report.problem(subject(&format!("server.{}", server.id)), text);
@@ -60,6 +62,12 @@ pub(super) fn check(
         }
     }
     check_reach(servers, report, subject);
+}
+
+/// The machine that a loopback client address of this server is on; empty for the machine that reads the line.
+fn machine(server: &ServerSpec) -> String {
+    let host = server.addresses.iter().map(|address| &address.host).find(|host| !is_loopback(host));
+    host.filter(|host| !host.is_any()).map(|host| host.to_string().to_ascii_lowercase()).unwrap_or_default()
 }
 
 fn places(server: &ServerSpec) -> Vec<(&Host, u16, Use)> {
@@ -96,8 +104,16 @@ fn check_reach(
 pub(super) fn is_loopback(host: &Host) -> bool {
     match host {
         Host::Any => false,
-        Host::Ip(ip) => ip.is_loopback(),
-        Host::Name(name) => name.eq_ignore_ascii_case("localhost"),
+        Host::Ip(ip) => ip.to_canonical().is_loopback(),
+        Host::Name(name) => {
+            let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+            let first = name.split('.').next().unwrap_or_default();
+            let is_local_domain = name == first || name[first.len()..].starts_with(".localdomain");
+            name.ends_with(".localhost")
+                || is_local_domain
+                    && ["localhost", "localhost4", "localhost6", "ip6-localhost", "ip6-loopback"]
+                        .contains(&first)
+        }
     }
 }
 

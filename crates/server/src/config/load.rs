@@ -11,7 +11,7 @@ use super::clashes;
 use super::draft::Draft;
 use super::flags::Flags;
 use super::membership::{MemberLines, Rules};
-use super::own_address::{LoopbackName, loopback_names, only_member_here};
+use super::own_address::{LoopbackName, loopback_names, machine_name, only_member_here};
 use super::properties::{MalformedEscape, Properties};
 use super::read::Settings;
 use super::report::{ConfigError, Notice, NoticeKind, Place, Problem, Report, Subject};
@@ -433,20 +433,35 @@ impl Draft {
         }
     }
 
-    /// Where members may change, all of them take over the leader's list, and the own line with it.
-    fn check_own_known(&mut self, id: ServerId, membership: &Members) {
-        let own = membership.servers.get(&id).into_iter().flat_map(|server| &server.addresses);
-        if let Some(address) = own.into_iter().find(|address| address.host.is_any())
-            && self.config.reconfig_enabled
-            && membership.version == 0
-        {
-            let text = format!(
-                "with reconfigEnabled=true the other servers take over this line, and cannot reach {}; write the name by which \
-                 they reach this server, and set quorumListenOnAllIPs=true if it is to listen at every address",
-                address.host
-            );
-            let subject = self.subject(&format!("server.{id}"));
-            self.report.problem(subject, text);
+    /// Where members may change, all of them take over the leader's list, so a wildcard in the own line has to be replaced. A server
+    /// learns its name from the votes that elect it. One that needs no votes uses the name of its machine.
+    fn replace_own_wildcard(&mut self, id: ServerId, membership: &mut Members) {
+        if !self.config.reconfig_enabled || membership.version != 0 {
+            return;
+        }
+        let needs_no_votes =
+            self.config.quorum.oracle.is_some() || membership.is_quorum_of(|server| server == id);
+        let own = membership.servers.get_mut(&id).into_iter().flat_map(|server| &mut server.addresses);
+        for address in own.filter(|address| address.host.is_any()) {
+            let (subject, wildcard) = (self.subject(&format!("server.{id}")), address.host.clone());
+            let mut name = "its name in the other servers' lines".to_owned();
+            if needs_no_votes {
+                let Some(host) = machine_name() else {
+                    let text = format!(
+                        "other servers cannot reach {wildcard}; write this server's name in its place"
+                    );
+                    return self.report.problem(subject, text);
+                };
+                name = format!("this machine's name, {host}");
+                address.host = host;
+            }
+            if !std::mem::replace(&mut self.config.quorum.listen_on_all_ips, true) || needs_no_votes {
+                let text = format!(
+                    "with reconfigEnabled=true all servers share one list of members, in which this server replaces {wildcard} \
+                     with {name}; set quorumListenOnAllIPs=true to keep listening on all addresses after a restart with that list"
+                );
+                self.report.notice(NoticeKind::Adjusted, subject, text);
+            }
         }
     }
 
@@ -454,7 +469,7 @@ impl Draft {
     fn finish_ensemble(
         &mut self,
         id: Option<ServerId>,
-        membership: Members,
+        mut membership: Members,
         next_membership: Option<Members>,
         dynamic_file: Option<PathBuf>,
     ) -> Mode {
@@ -475,7 +490,7 @@ impl Draft {
             // A list that was in force stops nobody.
             self.report.add(if membership.version > 0 { found.without_problems() } else { found });
             self.check_own_name(id, &membership);
-            self.check_own_known(id, &membership);
+            self.replace_own_wildcard(id, &mut membership);
         }
         let path = self.config.storage.data_dir.join(ID_FILE);
         let noted = next_membership.as_ref().filter(|_| self.config.reconfig_enabled);

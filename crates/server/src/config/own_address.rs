@@ -31,7 +31,7 @@ pub(super) struct LoopbackName {
 }
 
 /// The only member with an address of this machine; `None` if there are several, or none.
-pub(super) fn only_member_here(membership: &Members) -> Option<ServerId> {
+pub fn only_member_here(membership: &Members) -> Option<ServerId> {
     let mut here = None;
     for found in look_up(membership.servers.values()) {
         let is_here = found.addresses.into_iter().any(is_own);
@@ -61,6 +61,12 @@ pub(super) fn loopback_names(own: ServerId, membership: &Members) -> Vec<Loopbac
         return Vec::new();
     }
     names
+}
+
+/// The host name of this machine.
+pub(super) fn machine_name() -> Option<Host> {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
+    Some(Host::new(name.trim())).filter(|host| !name.trim().is_empty() && !host.is_any())
 }
 
 /// Looks up all hosts of some members at once. Those that take too long are left out.

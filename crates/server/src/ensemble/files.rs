@@ -17,7 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tracing::warn;
-use zabra_types::{Host, Members, PeerRole, ServerId, ServerSpec};
+use zabra_types::{Host, Members, PeerAddress, PeerRole, ServerId, ServerSpec};
 use zabra_zab::Membership;
 
 use crate::config::properties::{Properties, escape, plain};
@@ -95,10 +95,21 @@ pub(super) fn store(config: &Config, own: ServerId, membership: &Membership) -> 
 
 /// Whether two lists name the same servers with the same votes.
 fn is_same_ensemble(one: &Members, other: &Members) -> bool {
-    let servers = |members: &Members| -> Vec<_> {
-        members.servers.values().map(|server| (server.id, server.role, server.addresses.clone())).collect()
+    let is_same = |(one, other): (&ServerSpec, &ServerSpec)| {
+        (one.id, one.role) == (other.id, other.role) && is_same_listener(&one.addresses, &other.addresses)
     };
-    servers(one) == servers(other) && (&one.groups, &one.weights) == (&other.groups, &other.weights)
+    one.servers.len() == other.servers.len()
+        && one.servers.values().zip(other.servers.values()).all(is_same)
+        && (&one.groups, &one.weights) == (&other.groups, &other.weights)
+}
+
+/// Whether a server that listens at `before` also listens at `after`, which may have a name in place of a wildcard.
+pub(super) fn is_same_listener(before: &[PeerAddress], after: &[PeerAddress]) -> bool {
+    before.len() == after.len()
+        && before.iter().zip(after).all(|(before, after)| {
+            (before.quorum_port, before.election_port) == (after.quorum_port, after.election_port)
+                && (before.host.is_any() || before.host == after.host)
+        })
 }
 
 /// Sees whether the id of a server that is about to join was given to another one. The leader would take what this one acknowledges

@@ -6,6 +6,7 @@ use tracing::info;
 use zabra_types::{Members, PeerRole};
 use zabra_zab::{Membership, Role};
 
+use super::files::is_same_listener;
 use super::{Ensemble, options};
 use crate::config::Mode;
 use crate::core::Core;
@@ -41,7 +42,7 @@ impl Core {
             return;
         };
         let was = ensemble.own.lock().replace(own.clone());
-        if was.as_ref().is_none_or(|was| was.addresses != own.addresses)
+        if was.as_ref().is_none_or(|was| !is_same_listener(&was.addresses, &own.addresses))
             && let (Some(ports), Mode::Ensemble(settings)) = (ensemble.ports.get(), &self.config.mode)
         {
             let membership = ensemble.membership.subscribe();

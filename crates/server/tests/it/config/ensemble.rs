@@ -465,12 +465,40 @@ fn a_server_starts_with_whatever_members_were_in_force() {
 }
 
 #[test]
-fn the_own_line_is_for_others_where_members_change() {
+fn a_wildcard_in_the_own_line_is_accepted_where_members_change() {
     let home = Home::new(Some("1"));
-    let lines = format!("{LIMITS}{}", THREE.replace("zoo1", "0.0.0.0"));
-    home.load(&lines).unwrap();
-    let told = home.problems(&format!("{lines}reconfigEnabled=true\n"));
-    assert!(told.contains("the other servers take over this line, and cannot reach 0.0.0.0"), "{told}");
+    let lines = format!("{LIMITS}{}reconfigEnabled=true\n", THREE.replace("zoo1", "0.0.0.0"));
+    assert!(home.load(&lines).unwrap().config.quorum.listen_on_all_ips);
+    // No other server can tell a single voter its name.
+    let lines =
+        format!("{LIMITS}server.1=0.0.0.0:2888:3888\nreconfigEnabled=true\nstandaloneEnabled=false\n");
+    let loaded = home.load(&lines).unwrap();
+    assert!(!ensemble(&loaded).members.servers[&ServerId::new(1)].addresses[0].host.is_any());
+    assert!(loaded.config.quorum.listen_on_all_ips);
+}
+
+#[test]
+fn loopback_client_ports_collide_only_on_one_host() {
+    let home = Home::new(Some("1"));
+    for loopback in
+        ["127.0.0.1", "LocalHost", "[::1]", "[::ffff:127.0.0.1]", "localhost.localdomain", "ip6-localhost"]
+    {
+        let lines = |first: &str, second: &str| {
+            format!(
+                "initLimit=10\nsyncLimit=5\nserver.1={first}:2888:3888;{loopback}:12181\n\
+                 server.2={second}:2889:3889;{loopback}:12181\n"
+            )
+        };
+        for (first, second) in [("192.0.2.1", "192.0.2.2"), ("0.0.0.0", "192.0.2.2")] {
+            home.load(&lines(first, second)).unwrap();
+        }
+        for (first, second) in
+            [("192.0.2.1", "192.0.2.1"), ("127.0.0.1", "localhost"), ("0.0.0.0", "localhost")]
+        {
+            let problems = home.problems(&lines(first, second));
+            assert!(problems.contains("is server 1's client port too"), "{problems}");
+        }
+    }
 }
 
 #[test]
