@@ -40,6 +40,7 @@ mod throttler;
 mod transport;
 
 pub use ensemble::files::{JOINING, is_same_host, is_same_place};
+pub use ensemble::founding::Founding;
 pub use failure::chain;
 pub use guard::guard;
 pub use http::{Peer, Working};

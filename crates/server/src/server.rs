@@ -339,6 +339,12 @@ impl Server {
         self.secure_metrics_address
     }
 
+    /// None unless the server is a member of an ensemble and `guards_founding` is set.
+    pub fn founding(&self) -> Option<crate::Founding> {
+        let is_guarded = self.core.is_member() && self.core.config.quorum.guards_founding;
+        is_guarded.then(|| crate::Founding(Arc::clone(&self.core)))
+    }
+
     pub(crate) fn core(&self) -> &Core {
         &self.core
     }

@@ -15,7 +15,7 @@ use crate::bench::BenchCommand;
 use crate::client_configuration::ConnectArguments;
 use zabra_auth::DigestAlgorithm;
 
-use crate::container::ContainerCommand;
+use crate::container::ContainerArguments;
 use crate::data::DataCommand;
 use crate::ensemble::{JoinArguments, PlanArguments, RecoverArguments, RetireArguments, Wish};
 use crate::script::ScriptCommand;
@@ -63,8 +63,8 @@ pub(crate) enum Command {
     /// Run a server: standalone on 127.0.0.1:2181 with no argument, or as a zoo.cfg says
     Server(ServerArguments),
     /// Do what zkServer.sh does, in a container of our image
-    #[command(subcommand, hide = true)]
-    Container(ContainerCommand),
+    #[command(hide = true)]
+    Container(ContainerArguments),
     /// Talk to a server: interactively, with one command, or with commands from standard input
     Shell(ShellArguments),
     /// Do what zkCli does, word for word: for bin/zkCli.sh
@@ -89,6 +89,12 @@ pub(crate) enum Command {
     Bench(BenchCommand),
     /// Print the identity of a user for ACLs and superDigest, as DigestAuthenticationProvider does
     Digest(DigestArguments),
+    /// Write the manual pages into a directory, for packages
+    #[command(hide = true)]
+    ManPages {
+        /// An existing directory
+        dir: PathBuf,
+    },
     /// Answer the scripts in bin/
     #[command(subcommand, hide = true)]
     Script(ScriptCommand),

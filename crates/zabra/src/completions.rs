@@ -17,7 +17,7 @@ pub(crate) fn run(shell: Shell) -> Result<(), Failure> {
 }
 
 /// The command line with the shell's own commands, which the shell otherwise reads by itself.
-fn described() -> Command {
+pub(crate) fn described() -> Command {
     let commands = all().into_iter().map(|command| {
         let dry_run = command.grammar.destructive.then_some(&DRY_RUN);
         let options = command.grammar.options.iter().chain([&JSON]).chain(dry_run).map(|option| {

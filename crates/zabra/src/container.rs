@@ -2,106 +2,123 @@
 //! run there: `zkServer.sh` is `zabra container`, `zkCli.sh` is `zabra zkcli`.
 
 mod configuration;
+mod directories;
 mod env_files;
+mod other_images;
 mod others;
 mod owner;
+mod superseded;
+mod supervisor;
 
 use std::env;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use rustix::process::geteuid;
 use tokio::runtime::{Builder, Runtime};
 use zabra_client::{Dial, Tcp};
 use zabra_server::chain;
-use zabra_server::config::{Config, Endpoint, Flags};
+use zabra_server::config::{Config, Endpoint, Flags, Members};
 
 use self::configuration::{Seat, Variables};
+use self::directories::Directories;
+use self::supervisor::ContainerSupervisor;
 use crate::cli::{LogFormat, ServerArguments};
 use crate::client_configuration::ConnectArguments;
 use crate::ensemble::{self, JoinArguments};
 use crate::exit::{Code, Failure};
 use crate::probe::{self, Answer, NEEDS_TLS};
-use crate::server;
+use crate::server::{self, Ended};
 use crate::server_files::{without, write_whole};
 use crate::signals;
 use crate::stdio::{print, tell};
 
+/// The arguments of `zkServer.sh`.
+#[derive(Args, Debug)]
+pub(crate) struct ContainerArguments {
+    /// The directory of the configuration
+    #[arg(long, value_name = "DIR")]
+    config: Option<PathBuf>,
+    #[command(subcommand)]
+    command: ContainerCommand,
+}
+
+#[derive(Args, Debug)]
+struct FileArgument {
+    /// The configuration file: a path, or a name in the directory of the configuration
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
 /// What `zkServer.sh` does in a container. Starting and stopping is the engine's part.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ContainerCommand {
+enum ContainerCommand {
     /// Make zoo.cfg and myid of the ZOO_ variables unless they are there, and run the server
     StartForeground {
+        #[command(flatten)]
+        file: FileArgument,
         /// How the log looks
         #[arg(long, value_enum, default_value_t)]
         log_format: LogFormat,
     },
     /// Tell the part that this container's server has in its ensemble; fails when it serves nobody
-    Status,
+    Status(FileArgument),
     /// Fail when this container's server does not answer; without a quorum it does
-    Health,
+    Health(FileArgument),
 }
 
 /// For a server that joins: it may have been a member on another volume, and must not vote before it has the data again.
 const NO_VOTE_WITHOUT_DATA: &str = "db.autocreate=false";
 
-/// The directories of the official image, unless variables name others.
-struct Directories {
-    conf: PathBuf,
-    data: PathBuf,
-    log: PathBuf,
-}
-
-impl Directories {
-    fn of(variables: &Variables) -> Self {
-        let dir = |name, usual: &str| PathBuf::from(variables.get(name).unwrap_or(usual));
-        Self {
-            conf: dir("ZOO_CONF_DIR", "/conf"),
-            data: dir("ZOO_DATA_DIR", "/data"),
-            log: dir("ZOO_DATA_LOG_DIR", "/datalog"),
-        }
-    }
-
-    fn configuration(&self) -> PathBuf {
-        self.conf.join("zoo.cfg")
-    }
-}
-
 /// Does what `zkServer.sh` is told to.
-pub(crate) fn run(command: &ContainerCommand) -> Result<(), Failure> {
+pub(crate) fn run(arguments: &ContainerArguments) -> Result<(), Failure> {
     let variables = Variables::new(env::vars_os());
-    let directories = Directories::of(&variables);
-    match command {
-        ContainerCommand::StartForeground { log_format } => start(&variables, &directories, *log_format),
-        ContainerCommand::Status => status(&directories.configuration()),
-        ContainerCommand::Health => health(&directories.configuration()),
+    let directories =
+        |name: &FileArgument| Directories::of(&variables, arguments.config.as_deref(), name.file.as_deref());
+    match &arguments.command {
+        ContainerCommand::StartForeground { file, log_format } => {
+            start(&variables, directories(file), *log_format)
+        }
+        ContainerCommand::Status(file) => status(&directories(file).running_file()),
+        ContainerCommand::Health(file) => health(&directories(file).running_file()),
     }
 }
 
-fn start(variables: &Variables, directories: &Directories, log_format: LogFormat) -> Result<(), Failure> {
-    for dir in [&directories.data, &directories.log, &directories.conf] {
+fn start(variables: &Variables, mut directories: Directories, log_format: LogFormat) -> Result<(), Failure> {
+    if directories.is_named && !directories.file.exists() {
+        let text = format!(
+            "{} does not exist. Mount it, or name no configuration to have one generated from the ZOO_ variables",
+            directories.file.display()
+        );
+        return Err(Failure::new(Code::Invocation, text));
+    }
+    let conf = (!directories.is_named).then_some(directories.conf.as_path());
+    for dir in [directories.data.as_path(), directories.log.as_path()].into_iter().chain(conf) {
         fs::create_dir_all(dir).map_err(|error| not_writable(dir, &error))?;
     }
-    owner::leave_root(&[&directories.data, &directories.log], &directories.conf)?;
+    owner::leave_root(&[&directories.data, &directories.log], conf)?;
     // Else a server that is told to end while it looks for the others would still join them.
     signals::end_at_once_until_caught().map_err(|error| cannot_start(&error))?;
-    env_files::check(&directories.conf)?;
-    if !directories.configuration().exists() {
-        configuration::check(variables).map_err(|text| Failure::new(Code::Invocation, text))?;
-    }
+    check(variables, &directories)?;
+    directories.remember_file();
+    directories.follow_configuration(variables);
+    let directories = &directories;
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = host.trim();
-    let joins = match configuration::seat(variables, host) {
-        Some(seat) if joins(variables, directories, &seat)? => Some(seat),
+    let seat = configuration::seat(variables, host);
+    let joins = match &seat {
+        Some(seat) if joins(variables, directories, seat)? => Some(seat),
         _ => None,
     };
-    let file = write_configuration(variables, directories, host, joins.as_ref())?;
+    let file = write_configuration(variables, directories, host, joins)?;
+    superseded::give_way(directories)?;
     // The other founders may have lost their volumes, too.
-    let others =
-        joins.map(|seat| if seat.is_founder { [seat.founders, seat.later].concat() } else { seat.founders });
-    server::run(&ServerArguments {
+    let others = joins.map(|seat| {
+        if seat.is_founder { [&seat.founders[..], &seat.later[..]].concat() } else { seat.founders.clone() }
+    });
+    let arguments = ServerArguments {
         config: vec![file.into()],
         port: None,
         data: None,
@@ -113,7 +130,32 @@ fn start(variables: &Variables, directories: &Directories, log_format: LogFormat
         },
         log_format,
         known_as: None,
-    })
+    };
+    let later = seat.map(|seat| seat.later).unwrap_or_default();
+    let supervisor = ContainerSupervisor::new(variables.super_user(), later, &directories.data);
+    match server::run_supervised(&arguments, Some(&supervisor))? {
+        Ended::Stopped => Ok(()),
+        Ended::ForRestart => Err(owner::restart()),
+    }
+}
+
+/// Refuses or reports the settings that this image cannot follow.
+fn check(variables: &Variables, directories: &Directories) -> Result<(), Failure> {
+    let refused = |text: String| Failure::new(Code::Invocation, text);
+    env_files::check(&directories.conf)?;
+    other_images::check(variables, directories.is_generated(variables)).map_err(refused)?;
+    if !directories.file.exists() {
+        configuration::check(variables).map_err(refused)?;
+    }
+    let ignored = other_images::ignored(variables);
+    if !ignored.is_empty() {
+        tell(&format!(
+            "these variables have no effect in this image: {}. Put lines of zoo.cfg into ZOO_CFG_EXTRA, and -D flags into \
+             SERVER_JVMFLAGS",
+            ignored.join(", ")
+        ));
+    }
+    Ok(())
 }
 
 /// Whether a server joins an ensemble that is there already. One that the ensemble began with does so when it left since, or when its
@@ -137,17 +179,24 @@ fn write_configuration(
     host: &str,
     joins: Option<&Seat>,
 ) -> Result<PathBuf, Failure> {
-    let file = directories.configuration();
+    let file = directories.file.clone();
     let founders = match joins {
         Some(seat) => {
             ensemble::choose_line(&directories.data, &seat.line)?;
+            Vec::new()
+        }
+        // A standalone server with a configuration of its own needs no id.
+        None if !directories.is_generated(variables)
+            && directories.server_lines().is_empty()
+            && variables.get("ZOO_MY_ID").is_none() =>
+        {
             Vec::new()
         }
         None => configuration::founders(variables, &id(variables, directories, host)?),
     };
     let mut members = if !file.exists() {
         founders
-    } else if variables.get("ZOO_CFG_RENEW") == Some("true") {
+    } else if directories.is_generated(variables) {
         let text =
             fs::read_to_string(&file).map_err(|error| Failure::new(Code::Invocation, error.to_string()))?;
         let members = configuration::members_in(variables, &text);
@@ -189,7 +238,7 @@ fn forget_if_left(directories: &Directories) -> Result<bool, Failure> {
     let Ok(id) = fs::read_to_string(&id_file) else { return Ok(false) };
     let own = format!("server.{}=", id.trim());
     let text_of = |file: &Path| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned();
-    let main = text_of(&directories.configuration());
+    let main = text_of(&directories.file);
     let dynamic = main.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="));
     let members = dynamic.map(|file| text_of(Path::new(file))).unwrap_or(main);
     let mut servers = members.lines().filter(|line| line.starts_with("server.")).peekable();
@@ -209,9 +258,9 @@ fn id(variables: &Variables, directories: &Directories, host: &str) -> Result<St
             Failure::new(Code::DataDirectory, format!("cannot read {}: {error}", id_file.display()))
         });
     }
-    let written = fs::read(directories.configuration()).unwrap_or_default();
-    let written = String::from_utf8_lossy(&written);
-    let Some(id) = configuration::own_id(variables, &written, host) else {
+    let written = directories.server_lines();
+    let by_name = configuration::own_id(variables, &written, host).map(str::to_owned);
+    let Some(id) = by_name.or_else(|| only_member_here(&written)) else {
         let text = format!(
             "which of the servers is this one? Set ZOO_MY_ID to the N of its line server.N, or give the container the host name that \
              is in this line; now it has the name {host}"
@@ -225,8 +274,15 @@ fn id(variables: &Variables, directories: &Directories, host: &str) -> Result<St
             format!("ZOO_MY_ID is {id:?}; set it to the number N of this server's line server.N"),
         ));
     }
+    fs::create_dir_all(&directories.data).map_err(|error| not_writable(&directories.data, &error))?;
     write(id_file, &format!("{id}\n"))?;
-    Ok(id.to_owned())
+    Ok(id)
+}
+
+/// The id in the only one of these `server.N` lines that has an address of this container.
+fn only_member_here(lines: &str) -> Option<String> {
+    let members = Members::parse(lines).ok()?;
+    ensemble::only_member_here(&members).map(|id| id.to_string())
 }
 
 /// Replaces a file, so that a crash leaves the old or the new one.
@@ -307,19 +363,27 @@ mod tests {
     #[test]
     fn a_wrong_id_is_not_kept() {
         let data = tempfile::tempdir().unwrap();
-        let directories =
-            Directories { conf: data.path().into(), data: data.path().into(), log: data.path().into() };
+        let directories = Directories::all_in(data.path());
         let with =
             |value: &str| id(&Variables::new([("ZOO_MY_ID".into(), value.into())]), &directories, "zoo").ok();
         assert_eq!([with("abc"), with("2"), with("3")], [None, Some("2".into()), Some("2".into())]);
     }
 
     #[test]
+    fn a_server_is_recognized_by_its_address() {
+        let here = |second: &str| only_member_here(&format!("server.1=192.0.2.1:1:2\nserver.2={second}:1:2"));
+        assert_eq!(
+            [here("127.0.0.1"), here("0.0.0.0"), here("192.0.2.2")],
+            [Some("2".into()), Some("2".into()), None]
+        );
+        assert_eq!(only_member_here("server.1=127.0.0.1:1:2\nserver.2=127.0.0.1:3:4"), None);
+    }
+
+    #[test]
     fn a_founder_that_has_kept_only_its_configuration_does_not_vote_without_data() {
         let data = tempfile::tempdir().unwrap();
-        let directories =
-            Directories { conf: data.path().into(), data: data.path().into(), log: data.path().into() };
-        fs::write(directories.configuration(), b"dataDir=/d\xe4ta").unwrap();
+        let directories = Directories::all_in(data.path());
+        fs::write(&directories.file, b"dataDir=/d\xe4ta").unwrap();
         let variables = Variables::new([("ZOO_SERVERS".into(), "server.1=zoo-0.zoo:2888:3888;2181".into())]);
         let seat = configuration::seat(&variables, "zoo-0").unwrap();
         for _ in 0..2 {

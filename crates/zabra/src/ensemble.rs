@@ -1,6 +1,7 @@
 //! `zabra ensemble`: ensembles on this machine, for trying things out, and the members of any running one.
 
 mod children;
+mod discover;
 mod join;
 mod layout;
 mod members;
@@ -10,6 +11,7 @@ mod report;
 mod super_user;
 mod up;
 
+pub(crate) use discover::{members_at, only_member_here};
 pub(crate) use join::{
     JoinArguments, JoinPlace, Joining, came_by_joining, choose_line, is_joining, prepare as prepare_to_join,
 };

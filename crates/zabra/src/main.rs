@@ -18,6 +18,7 @@ mod java_time;
 mod jps;
 mod krb5_conf;
 mod logging;
+mod man_pages;
 mod ports;
 mod quorum;
 mod script;
@@ -77,6 +78,7 @@ fn run(command: cli::Command) -> Result<(), Failure> {
         cli::Command::Ask(arguments) => ask::run(&arguments),
         cli::Command::Digest(arguments) => digest::run(&arguments),
         cli::Command::Data(command) => data::run(&command),
+        cli::Command::ManPages { dir } => man_pages::run(&dir),
         cli::Command::Script(command) => script::run(&command),
         cli::Command::Completions(arguments) => completions::run(arguments.shell),
         cli::Command::Version => {

@@ -1,7 +1,9 @@
 //! `zabra server`.
 
+use std::future::pending;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
@@ -24,14 +26,48 @@ use crate::voice::Voice;
 /// How long the end waits for threads that wait for others.
 const LEFTOVERS_MAX: Duration = Duration::from_secs(1);
 
-/// Runs a server until it is told to stop.
-pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
-    let voice = Voice::of(arguments.log_format);
-    logging::start(arguments.log_format);
-    run_with(arguments, voice).map_err(|failure| voice.failure(failure))
+/// Code that configures and watches a server on behalf of its environment.
+pub(crate) trait Supervisor {
+    /// Changes the loaded configuration.
+    fn adjust(&self, config: &mut Config, voice: Voice);
+
+    /// Completes when the server has to be restarted.
+    fn watch<'a>(
+        &'a self,
+        server: &Server,
+        voice: Voice,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 }
 
-fn run_with(arguments: &ServerArguments, voice: Voice) -> Result<(), Failure> {
+/// How a server ended without a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    /// It was told to stop.
+    Stopped,
+    /// Its supervisor asked for a restart.
+    ForRestart,
+}
+
+/// Runs a server until it is told to stop.
+pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
+    run_supervised(arguments, None).map(|_| ())
+}
+
+/// Runs a server until it is told to stop, or its supervisor asks for a restart.
+pub(crate) fn run_supervised(
+    arguments: &ServerArguments,
+    supervisor: Option<&dyn Supervisor>,
+) -> Result<Ended, Failure> {
+    let voice = Voice::of(arguments.log_format);
+    logging::start(arguments.log_format);
+    run_with(arguments, supervisor, voice).map_err(|failure| voice.failure(failure))
+}
+
+fn run_with(
+    arguments: &ServerArguments,
+    supervisor: Option<&dyn Supervisor>,
+    voice: Voice,
+) -> Result<Ended, Failure> {
     let words = arguments.config.iter().map(|word| word.to_str().map(str::to_owned));
     let not_text = || Failure::new(Code::Invocation, "an argument is not valid UTF-8");
     let mut words = words.collect::<Option<Vec<_>>>().ok_or_else(not_text)?;
@@ -54,6 +90,9 @@ fn run_with(arguments: &ServerArguments, voice: Voice) -> Result<(), Failure> {
     for notice in &notices {
         voice.notice(notice);
     }
+    if let Some(supervisor) = supervisor {
+        supervisor.adjust(&mut config, voice);
+    }
     if arguments.check {
         let refusals = config.refusals();
         if !refusals.is_empty() {
@@ -68,7 +107,7 @@ fn run_with(arguments: &ServerArguments, voice: Voice) -> Result<(), Failure> {
         } else {
             "the configuration can be used"
         });
-        return Ok(());
+        return Ok(Ended::Stopped);
     }
     files::raise_limit();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -83,7 +122,7 @@ fn run_with(arguments: &ServerArguments, voice: Voice) -> Result<(), Failure> {
     // Scripts may miss it; the server does not.
     let _listing =
         Listing::publish(&words).inspect_err(|error| debug!(%error, "jps will not show this server"));
-    let served = runtime.block_on(serve(config, voice, joining));
+    let served = runtime.block_on(serve(config, voice, joining, supervisor));
     // What is on the disk is on the disk. Only a question to a server that does not answer, such as a KDC, may still be open.
     runtime.shutdown_timeout(LEFTOVERS_MAX);
     served
@@ -163,7 +202,12 @@ fn workers() -> Option<usize> {
     Some(processors.saturating_sub(1).max(1))
 }
 
-async fn serve(config: Config, voice: Voice, joining: Option<Joining>) -> Result<(), Failure> {
+async fn serve(
+    config: Config,
+    voice: Voice,
+    joining: Option<Joining>,
+    supervisor: Option<&dyn Supervisor>,
+) -> Result<Ended, Failure> {
     // Signals are caught before anything starts, so that none is lost.
     let mut ends = Ends::catch().map_err(unexpected)?;
     let mut quit = signal(SignalKind::quit()).map_err(unexpected)?;
@@ -183,12 +227,17 @@ async fn serve(config: Config, voice: Voice, joining: Option<Joining>) -> Result
     let server = started.map_err(failure_of)?;
     voice.greet(&server);
     systemd::notify(systemd::READY);
-    let mut conflict = None;
+    let mut outcome = Ok(Ended::Stopped);
+    let restart = match supervisor {
+        Some(supervisor) => supervisor.watch(&server, voice),
+        None => Box::pin(pending()),
+    };
     server
         .run_until(async {
             tokio::select! {
                 () = ends.any() => {}
-                failure = joined(joining, voice) => conflict = Some(failure),
+                failure = joined(joining, voice) => outcome = Err(failure),
+                prepared = restart => outcome = prepared.map(|()| Ended::ForRestart),
             }
             voice.say("stopping");
             systemd::notify(systemd::STOPPING);
@@ -203,7 +252,12 @@ async fn serve(config: Config, voice: Voice, joining: Option<Joining>) -> Result
         })?;
     reports.abort();
     voice.say("stopped; everything acknowledged is on disk");
-    conflict.map_or(Ok(()), Err)
+    // A signal that came during the shutdown would be lost in a restart.
+    tokio::select! {
+        biased;
+        () = ends.any() => outcome.map(|_| Ended::Stopped),
+        () = std::future::ready(()) => outcome,
+    }
 }
 
 /// Makes the server the member that it shall be. Only comes to an end when it must not run on.
@@ -213,7 +267,7 @@ async fn joined(joining: Option<Joining>, voice: Voice) -> Failure {
     {
         return failure;
     }
-    std::future::pending().await
+    pending().await
 }
 
 fn failure_of(error: StartError) -> Failure {

@@ -31,7 +31,7 @@ pub(super) struct LoopbackName {
 }
 
 /// The only member with an address of this machine; `None` if there are several, or none.
-pub fn only_member_here(membership: &Members) -> Option<ServerId> {
+pub(super) fn only_member_here(membership: &Members) -> Option<ServerId> {
     let mut here = None;
     for found in look_up(membership.servers.values()) {
         let is_here = found.addresses.into_iter().any(is_own);

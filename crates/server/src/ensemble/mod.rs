@@ -8,6 +8,7 @@ mod directory;
 mod disk;
 mod driver;
 pub(crate) mod files;
+pub(crate) mod founding;
 mod history;
 mod members;
 pub(crate) mod net;
@@ -59,6 +60,7 @@ pub(crate) struct Ensemble {
     adopted: Mutex<Option<Suspension>>,
     /// The snapshot that the database began with; what the log has from before proves little.
     base: Mutex<Zxid>,
+    evidence: founding::Evidence,
 }
 
 /// The role a server has, for those who watch.
@@ -101,6 +103,7 @@ impl Ensemble {
             oracle_question: watch::Sender::new(None),
             adopted: Mutex::default(),
             base: Mutex::new(base),
+            evidence: founding::Evidence::default(),
         }
     }
 

@@ -12,7 +12,7 @@ use super::net::election::ElectionPort;
 use super::net::links::{HistoryStore, Links};
 use super::net::listen::Opening;
 use super::net::{Fail, HandleInputs};
-use super::{Member, Ports, driver, files, options, oracle};
+use super::{Member, Ports, driver, files, founding, options, oracle};
 use crate::config::{Config, Ensemble, Mode};
 use crate::core::Core;
 use crate::options::hash_key;
@@ -52,6 +52,13 @@ pub(crate) fn begin(core: &Arc<Core>, stop: &watch::Receiver<bool>) {
         }
     });
     let myself = Arc::downgrade(core);
+    let handle_votes: HandleInputs = Arc::new(move |mut inputs| {
+        if let Some(core) = Weak::upgrade(&myself) {
+            founding::screen(&core, &mut inputs);
+            core.handle_inputs(inputs);
+        }
+    });
+    let myself = Arc::downgrade(core);
     let fail: Fail = Arc::new(move |why| {
         if let Some(core) = Weak::upgrade(&myself) {
             core.fail(why);
@@ -69,7 +76,7 @@ pub(crate) fn begin(core: &Arc<Core>, stop: &watch::Receiver<bool>) {
     election.port.opening = Some(opening.clone());
     links.port.opening = Some(opening.clone());
     let ports = Ports {
-        election: ElectionPort::start(election, Arc::clone(&handle_inputs), &fail),
+        election: ElectionPort::start(election, handle_votes, &fail),
         links: Links::start(links, history, handle_inputs, &fail),
         data,
     };

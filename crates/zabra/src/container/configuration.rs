@@ -6,6 +6,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use zabra_auth::DigestAlgorithm;
+use zabra_server::config::Flags;
 
 /// Variables that are lines of `zoo.cfg`, and what they are unless set.
 const LINES: [(&str, &str, &str); 9] = [
@@ -20,6 +21,24 @@ const LINES: [(&str, &str, &str); 9] = [
     ("ZOO_4LW_COMMANDS_WHITELIST", "4lw.commands.whitelist", ""),
 ];
 
+/// The other `ZOO_` variables of this image and of the official one.
+const OTHERS: [&str; 12] = [
+    "ZOO_CFG_EXTRA",
+    "ZOO_CFG_RENEW",
+    "ZOO_CONF_DIR",
+    "ZOO_DATADIR_AUTOCREATE_DISABLE",
+    "ZOO_DATA_DIR",
+    "ZOO_DATA_LOG_DIR",
+    "ZOO_LOG4J_PROP",
+    "ZOO_LOG_DIR",
+    "ZOO_MY_ID",
+    "ZOO_PORT",
+    "ZOO_SERVERS",
+    "ZOO_USER",
+];
+
+const QUOTES: [char; 2] = ['"', '\''];
+
 /// The variables of the container that are set to something.
 pub(super) struct Variables(BTreeMap<String, String>);
 
@@ -27,7 +46,34 @@ impl Variables {
     pub(super) fn new(all: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
         let text =
             |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
-        Self(all.into_iter().filter_map(text).filter(|(_, value)| !value.is_empty()).collect())
+        let bare = |(name, value): (String, String)| {
+            let value = if name.starts_with("ZOO") { unquoted(&value).to_owned() } else { value };
+            (name, value)
+        };
+        Self(all.into_iter().filter_map(text).map(bare).filter(|(_, value)| !value.is_empty()).collect())
+    }
+
+    pub(super) fn is_known(name: &str) -> bool {
+        OTHERS.contains(&name) || LINES.iter().any(|(known, ..)| *known == name)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// `super:PASSWORD`, if `ZABRA_AUTH` is the login of the super user.
+    pub(super) fn super_user(&self) -> Option<&str> {
+        self.get("ZABRA_AUTH")?.strip_prefix("digest:").filter(|user| user.starts_with("super:"))
+    }
+
+    /// The hash of digest ids in a generated configuration.
+    fn digest_algorithm(&self) -> DigestAlgorithm {
+        const KEY: &str = "DigestAuthenticationProvider.digestAlg";
+        let flags = Flags::from_variables(|name| self.get(name).map(OsString::from));
+        let flagged = flags.iter().rev().find(|flag| flag.name.strip_prefix("zookeeper.") == Some(KEY));
+        let line = self.more().filter_map(|line| line.strip_prefix(KEY)?.strip_prefix('=')).last();
+        let name = line.or(flagged.map(|flag| flag.value.as_str()));
+        name.and_then(|name| name.parse().ok()).unwrap_or_default()
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -36,7 +82,8 @@ impl Variables {
 
     /// The lines of the ensemble's members; none unless somebody names them.
     fn servers(&self) -> impl Iterator<Item = &str> {
-        self.get("ZOO_SERVERS").unwrap_or_default().split_whitespace()
+        let words = self.get("ZOO_SERVERS").unwrap_or_default().split_whitespace();
+        words.map(|word| word.trim_matches(QUOTES)).filter(|word| !word.is_empty())
     }
 
     /// A variable that is a port. Kubernetes sets `ZOO_PORT=tcp://...` where there is a service `zoo`.
@@ -50,9 +97,17 @@ impl Variables {
     }
 
     /// Further lines of `zoo.cfg`.
-    fn more(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn more(&self) -> impl Iterator<Item = &str> {
         self.get("ZOO_CFG_EXTRA").unwrap_or_default().split_whitespace()
     }
+}
+
+/// Compose's lists and Docker's `--env-file` keep the quotes around a value.
+fn unquoted(value: &str) -> &str {
+    let inside = |quote: &char| {
+        value.strip_prefix(*quote)?.strip_suffix(*quote).filter(|inside| !inside.contains(*quote))
+    };
+    QUOTES.iter().find_map(inside).unwrap_or(value)
 }
 
 /// Refuses what other images understand and this one does not: a member of an ensemble would serve alone, and without its data.
@@ -85,7 +140,7 @@ pub(super) fn check(variables: &Variables) -> Result<(), String> {
 
 /// The lines for a list of servers such as `zoo1:2888:3888,zoo2:2888:3888::7`, where 7 is a number.
 fn lines_of(list: &str) -> String {
-    let servers = list.split([',', ';', ' ']).filter(|server| server.contains(':'));
+    let servers = list.split([',', ';', ' ', '"', '\'']).filter(|server| server.contains(':'));
     let line = |(place, server): (usize, &str)| {
         let (id, address) = match server.strip_prefix("server.").and_then(|line| line.split_once('=')) {
             Some((id, address)) => (id.to_owned(), address),
@@ -109,12 +164,8 @@ pub(super) fn text(variables: &Variables, members: &[String], data: &Path, log: 
             let _ = writeln!(text, "{key}={value}");
         }
     }
-    if let Some(super_user) = variables
-        .get("ZABRA_AUTH")
-        .and_then(|auth| auth.strip_prefix("digest:"))
-        .filter(|user| user.starts_with("super:"))
-    {
-        let identity = DigestAlgorithm::default().identity(super_user);
+    if let Some(super_user) = variables.super_user() {
+        let identity = variables.digest_algorithm().identity(super_user);
         let _ = writeln!(text, "DigestAuthenticationProvider.superDigest={identity}");
     }
     let more = variables.more().map(str::to_owned);

@@ -21,12 +21,14 @@ const ADVICE: &str =
 
 /// Makes the directories of the data the user's, with all that is in them, and starts this program again as that user. Returns at
 /// once unless this is root.
-pub(super) fn leave_root(data: &[&Path], configuration: &Path) -> Result<(), Failure> {
+pub(super) fn leave_root(data: &[&Path], configuration: Option<&Path>) -> Result<(), Failure> {
     if !geteuid().is_root() {
         return Ok(());
     }
     // Engines make a directory of the host that was not there, and it is root's. One with somebody's files is his.
-    if fs::metadata(configuration).is_ok_and(|about| about.uid() == 0) {
+    if let Some(configuration) = configuration
+        && fs::metadata(configuration).is_ok_and(|about| about.uid() == 0)
+    {
         // It may be closed to all, with a configuration that needs no changes.
         let _ = lchown(configuration, Some(USER), Some(USER));
     }
@@ -36,11 +38,26 @@ pub(super) fn leave_root(data: &[&Path], configuration: &Path) -> Result<(), Fai
             Failure::new(Code::Invocation, text)
         })?;
     }
-    let mut words = env::args_os();
-    let name = words.next().unwrap_or_default();
-    let program = env::current_exe().map_err(|error| Failure::new(Code::Unexpected, error.to_string()))?;
-    let error = Command::new(program).arg0(name).args(words).uid(USER).gid(USER).exec();
+    let error = this_program()?.uid(USER).gid(USER).exec();
     Err(Failure::new(Code::Unexpected, format!("cannot go on as the user {USER}: {error}. {ADVICE}")))
+}
+
+/// Starts this program again in the same process, which keeps the container alive. Returns only if that fails.
+pub(super) fn restart() -> Failure {
+    match this_program() {
+        Ok(mut command) => {
+            Failure::new(Code::Unexpected, format!("cannot restart the server: {}", command.exec()))
+        }
+        Err(failure) => failure,
+    }
+}
+
+fn this_program() -> Result<Command, Failure> {
+    let mut words = env::args_os();
+    let program = env::current_exe().map_err(|error| Failure::new(Code::Unexpected, error.to_string()))?;
+    let mut command = Command::new(program);
+    command.arg0(words.next().unwrap_or_default()).args(words);
+    Ok(command)
 }
 
 fn give(dir: &Path) -> io::Result<()> {

@@ -10,6 +10,9 @@ pub struct QuorumSettings {
     pub standalone_enabled: bool,
     /// Whether quorum and election ports take every address (`quorumListenOnAllIPs`).
     pub listen_on_all_ips: bool,
+    /// Whether the server takes its decisions about an empty volume through [`crate::Founding`]. No key sets it, because the program
+    /// that runs the server has to carry them out.
+    pub guards_founding: bool,
     /// Whether observers write log and snapshots (`syncEnabled`).
     pub observer_sync: bool,
     /// The port on which followers serve observers (`observerMasterPort`); `None` is off.
@@ -62,6 +65,7 @@ impl Default for QuorumSettings {
         Self {
             standalone_enabled: true,
             listen_on_all_ips: false,
+            guards_founding: false,
             observer_sync: true,
             observer_master_port: None,
             observer_master_bytes_max: 32 << 20,

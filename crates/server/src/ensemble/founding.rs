@@ -1,0 +1,207 @@
+//! Protects an ensemble from a member that restarts on an empty volume. [`rules`] has the decisions and the safety argument; this
+//! module collects their inputs from the votes on the election port.
+
+mod rules;
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+use tracing::warn;
+use zabra_types::{Members, ServerId, Zxid};
+use zabra_zab::{Input, Membership, Role};
+
+use self::rules::{Obstacle, Report};
+use crate::config::Mode;
+use crate::core::Core;
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// How long a founder listens for members that joined later, and so are missing from its configuration.
+const LISTEN_MIN: Duration = Duration::from_secs(2);
+
+/// How long a follower gets to hear of a change from its own leader, after another server has reported it.
+const LAG_MAX: Duration = Duration::from_secs(2);
+
+/// How long a server waits before it logs why.
+const QUIET: Duration = Duration::from_secs(3);
+
+/// What other servers have reported. Its lock is taken before the brain's.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    heard: Mutex<Heard>,
+    superseded: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Heard {
+    reports: BTreeMap<ServerId, Report>,
+    later: Option<Members>,
+    /// Once the server has decided to create a database, it must not adopt a list of members that would contradict that.
+    is_closed: bool,
+}
+
+/// Reports kept for servers that are not members, whose number is otherwise unlimited.
+const REPORTS_MAX: usize = 1024;
+
+/// The part of the peer's state that the rules depend on.
+struct Own {
+    id: ServerId,
+    membership: Membership,
+    last_zxid: Zxid,
+    role: Role,
+}
+
+impl Own {
+    fn of(core: &Core) -> Option<Self> {
+        let id = core.ensemble.as_ref()?.id();
+        let brain = core.brain.lock();
+        let peer = &brain.member.as_ref()?.peer;
+        Some(Self {
+            id,
+            membership: peer.membership().clone(),
+            last_zxid: peer.last_zxid(),
+            role: peer.role(),
+        })
+    }
+
+    fn is_superseded_by(&self, other: &Members) -> bool {
+        rules::is_superseded(self.id, &self.membership, self.last_zxid, other)
+    }
+}
+
+/// Records the votes among `inputs`, and removes those that the peer must not see.
+pub(super) fn screen(core: &Core, inputs: &mut Vec<Input>) {
+    let Some(ensemble) = core.ensemble.as_ref().filter(|_| core.config.quorum.guards_founding) else {
+        return;
+    };
+    let mut heard = ensemble.evidence.heard.lock();
+    let Some(own) = Own::of(core) else { return };
+    inputs.retain(|input| {
+        let Input::Notified { from, notification } = input else { return true };
+        let members = notification.config.as_deref().and_then(|text| Members::parse(text).ok());
+        let members = members.filter(|_| core.config.reconfig_enabled);
+        if let Some(report) = Report::of(notification.zxid, notification.peer_epoch, members.as_ref())
+            && (heard.reports.len() < REPORTS_MAX || own.membership.contains(*from))
+        {
+            heard.reports.insert(*from, report);
+        }
+        let Some(later) = members.filter(|members| own.is_superseded_by(members)) else {
+            return !heard.is_closed;
+        };
+        heard.later = Some(later);
+        ensemble.evidence.superseded.notify_one();
+        false
+    });
+}
+
+/// Tells the owner of a server with [`guards_founding`](crate::config::QuorumSettings::guards_founding) when to restart it.
+#[derive(Clone)]
+pub struct Founding(pub(crate) Arc<Core>);
+
+impl std::fmt::Debug for Founding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Founding").finish_non_exhaustive()
+    }
+}
+
+impl Founding {
+    /// Completes when the server has no database and may create an empty one. It then ignores all votes, and has to be restarted
+    /// with the permission to create the database.
+    pub async fn may_found(&self) {
+        let (core, config) = (&*self.0, &self.0.config);
+        let (Some(ensemble), Mode::Ensemble(settings)) = (&core.ensemble, &config.mode) else {
+            return pending().await;
+        };
+        let init_limit = config.sessions.tick_time * settings.init_limit_ticks;
+        let (begun, mut logged) = (Instant::now(), None);
+        if config.reconfig_enabled {
+            sleep(LISTEN_MIN).await;
+        }
+        loop {
+            let obstacle = {
+                let mut heard = ensemble.evidence.heard.lock();
+                let Some(own) = Own::of(core).filter(|own| own.last_zxid == Zxid::NONE) else { break };
+                let has_waited = begun.elapsed() >= init_limit;
+                match rules::may_found(own.id, own.membership.committed(), &heard.reports, has_waited) {
+                    Ok(()) => {
+                        heard.is_closed = true;
+                        return;
+                    }
+                    Err(obstacle) => obstacle,
+                }
+            };
+            if begun.elapsed() >= QUIET && logged.as_ref() != Some(&obstacle) {
+                log(&obstacle);
+                logged = Some(obstacle);
+            }
+            sleep(POLL).await;
+        }
+        pending().await
+    }
+
+    /// Whether [`Self::superseded`] can still complete, now or once the server has a database.
+    pub fn may_be_superseded(&self) -> bool {
+        let is_open = |own: Own| {
+            own.last_zxid == Zxid::NONE || rules::has_first_members(&own.membership, own.last_zxid)
+        };
+        self.0.config.reconfig_enabled && Own::of(&self.0).is_some_and(is_open)
+    }
+
+    /// Takes note of the members in force at another server.
+    pub fn report(&self, members: Members) {
+        if let Some(ensemble) = &self.0.ensemble
+            && Own::of(&self.0).is_some_and(|own| own.is_superseded_by(&members))
+        {
+            ensemble.evidence.heard.lock().later = Some(members);
+            ensemble.evidence.superseded.notify_one();
+        }
+    }
+
+    /// Completes when the server's data may belong to a second ensemble. The server has to be restarted without that data, and
+    /// with the returned members.
+    pub async fn superseded(&self) -> Members {
+        let Some(ensemble) = &self.0.ensemble else { return pending().await };
+        loop {
+            ensemble.evidence.superseded.notified().await;
+            let begun = Instant::now();
+            loop {
+                let later = ensemble.evidence.heard.lock().later.clone();
+                let Some((own, later)) = Own::of(&self.0).zip(later) else { break };
+                if !own.is_superseded_by(&later) {
+                    break;
+                }
+                let has_leader =
+                    !matches!(own.role, Role::Looking | Role::PreparingToLead | Role::Leading(_));
+                if !has_leader || begun.elapsed() >= LAG_MAX {
+                    return later;
+                }
+                sleep(POLL).await;
+            }
+        }
+    }
+}
+
+fn log(obstacle: &Obstacle) {
+    match obstacle {
+        Obstacle::NotVoter => {}
+        Obstacle::MembersChanged => warn!(
+            "this server has no data, but its list of members comes from an existing ensemble. It does not vote until it has \
+             copied the data from a leader. To start a new, empty ensemble instead, create the file `initialize` in dataDir on \
+             each server and restart it"
+        ),
+        Obstacle::HistoryAt(server) => warn!(
+            "this server has no data, but server {server} knows an existing ensemble. This server does not vote until it has \
+             copied the data from a leader. Start the other members; if most of them have lost their data, use `zabra ensemble \
+             recover`"
+        ),
+        Obstacle::Silent(servers) => warn!(
+            servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+            "this server has no data, and waits to hear whether these servers have any before it votes"
+        ),
+    }
+}

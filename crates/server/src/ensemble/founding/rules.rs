@@ -1,0 +1,203 @@
+//! The two decisions of a server whose volume may have been lost. Both are pure functions.
+//!
+//! Zab is safe as long as a voter remembers what it acknowledged. An empty volume looks the same on the first start and after a
+//! loss, so a server that finds one starts without a database. Such a server is not counted in elections or in discovery, and can
+//! only copy the data from a leader that a quorum of others has elected.
+//!
+//! # Creating an empty database
+//!
+//! [`may_found`] lets the server vote with an empty database when a quorum of voters, itself included, has reported that it has
+//! no history, and no server has reported one. Suppose a write was acknowledged before this server started. A quorum logged it,
+//! and any two quorums share a server, so that server would have reported a history unless it lost its volume too. The server
+//! therefore waits for *all* voters, and only settles for a quorum after `initLimit`. An acknowledged write can then be missed only
+//! if a whole quorum of volumes is empty and every server that has the write stays silent for that long. Reports may be out of
+//! date without harm: this server has acknowledged nothing since it started, so it is an ordinary lagging voter with respect to
+//! anything that the others have begun since.
+//!
+//! # Giving way
+//!
+//! The voters above are those of the configuration. If the ensemble has grown since, they can be a minority of it, and a single
+//! founder is a quorum by itself. It cannot wait for servers that may not exist, so it founds a second ensemble.
+//! [`is_superseded`] detects that: the server has never seen a change of members, and another one reports a later list that was
+//! committed by such a change and names this server. The server must neither adopt that list nor vote in it, because zxids of two
+//! histories cannot be compared. It sets its data aside and starts again without a database.
+//!
+//! A member of the same ensemble that missed the first change looks the same. Giving way is safe for it too: everything that it
+//! acknowledged precedes the change, and a quorum of the later list has logged the change. It only copies more than it had to.
+
+use std::collections::BTreeMap;
+
+use zabra_types::{Members, ServerId, Zxid};
+use zabra_zab::Membership;
+
+/// What the last vote of another server shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Report {
+    /// Neither it nor the server that it votes for has been in an epoch.
+    Empty,
+    /// An ensemble exists.
+    History,
+}
+
+impl Report {
+    /// None for the vote of a looking observer, which shows nothing.
+    pub(super) fn of(zxid: Zxid, peer_epoch: i64, members: Option<&Members>) -> Option<Self> {
+        if zxid.raw() > 0 || peer_epoch > 0 || members.is_some_and(has_changed) {
+            Some(Self::History)
+        } else {
+            (peer_epoch == 0).then_some(Self::Empty)
+        }
+    }
+}
+
+/// Why a server without a database does not create one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// Only voters found an ensemble.
+    NotVoter,
+    /// Its own list of members comes from a running ensemble.
+    MembersChanged,
+    /// This server reported a history.
+    HistoryAt(ServerId),
+    /// These voters have not reported yet.
+    Silent(Vec<ServerId>),
+}
+
+/// Whether the server `own`, which has no database, may vote with an empty one.
+pub(super) fn may_found(
+    own: ServerId,
+    members: &Members,
+    reports: &BTreeMap<ServerId, Report>,
+    has_waited_init_limit: bool,
+) -> Result<(), Obstacle> {
+    if !members.is_voter(own) {
+        return Err(Obstacle::NotVoter);
+    }
+    if let Some((server, _)) = reports.iter().find(|(_, report)| **report == Report::History) {
+        return Err(Obstacle::HistoryAt(*server));
+    }
+    if has_changed(members) {
+        return Err(Obstacle::MembersChanged);
+    }
+    let is_empty = |server| server == own || reports.contains_key(&server);
+    let silent: Vec<_> = members.voters().filter(|voter| !is_empty(*voter)).collect();
+    if silent.is_empty() || has_waited_init_limit && members.is_quorum_of(is_empty) {
+        Ok(())
+    } else {
+        Err(Obstacle::Silent(silent))
+    }
+}
+
+/// Whether a server has a database, and has never seen a change of members.
+pub(super) fn has_first_members(membership: &Membership, last_zxid: Zxid) -> bool {
+    // A list without a version beside existing transactions was generated again, and says nothing about earlier changes.
+    let is_known = membership.latest().version > 0 || last_zxid == Zxid::ZERO;
+    is_known
+        && last_zxid != Zxid::NONE
+        && !has_changed(membership.committed())
+        && !has_changed(membership.latest())
+}
+
+/// Whether the server `own` has to give up its database because `other` is in force at another server.
+pub(super) fn is_superseded(
+    own: ServerId,
+    membership: &Membership,
+    last_zxid: Zxid,
+    other: &Members,
+) -> bool {
+    has_first_members(membership, last_zxid)
+        && has_changed(other)
+        && other.version > membership.latest().version
+        && other.contains(own)
+        && other.voters().next().is_some()
+}
+
+/// Whether a `reconfig` transaction made the list. The first leader gives the initial list the start of its epoch as version.
+fn has_changed(members: &Members) -> bool {
+    Zxid::from_raw(members.version).counter() > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::Report::{Empty, History};
+    use super::*;
+
+    const OWN: ServerId = ServerId::new(1);
+    const FIRST: i64 = 0x1_0000_0000;
+    const CHANGED: i64 = 0x1_0000_0007;
+
+    fn members(voters: &[i64], version: i64) -> Members {
+        let lines: Vec<_> = voters.iter().map(|id| format!("server.{id}=zoo{id}:2888:3888")).collect();
+        Members { version, ..Members::parse(&lines.join("\n")).unwrap() }
+    }
+
+    #[test]
+    fn votes_show_whether_there_is_a_history() {
+        for (zxid, epoch, version, expected) in [
+            (-1, 0, 0, Some(Empty)),
+            (0, 0, 0, Some(Empty)),
+            (-1, 0, FIRST, Some(Empty)),
+            (0, 1, 0, Some(History)),
+            // A standalone server has transactions, but no epoch.
+            (9, 0, 0, Some(History)),
+            (-1, 0, CHANGED, Some(History)),
+            (i64::MIN, i64::MIN, 0, None),
+        ] {
+            let report = Report::of(Zxid::from_raw(zxid), epoch, Some(&members(&[1], version)));
+            assert_eq!(report, expected, "{zxid} {epoch} {version:x}");
+        }
+    }
+
+    #[test]
+    fn an_empty_database_is_created_only_among_empty_servers() {
+        let silent = |ids: &[i64]| Err(Obstacle::Silent(ids.iter().copied().map(ServerId::new).collect()));
+        let history = |id| Err(Obstacle::HistoryAt(ServerId::new(id)));
+        let three = || members(&[1, 2, 3], 0);
+        for (members, reports, has_waited, expected) in [
+            (members(&[1], 0), vec![], false, Ok(())),
+            (members(&[1], 0), vec![(2, History)], true, history(2)),
+            (three(), vec![(2, Empty), (3, Empty)], false, Ok(())),
+            (three(), vec![(2, Empty)], false, silent(&[3])),
+            (three(), vec![(2, Empty)], true, Ok(())),
+            (three(), vec![], true, silent(&[2, 3])),
+            (three(), vec![(4, Empty)], true, silent(&[2, 3])),
+            (three(), vec![(2, History)], true, history(2)),
+            (three(), vec![(2, Empty), (3, History)], true, history(3)),
+            (three(), vec![(2, Empty), (3, Empty), (4, History)], true, history(4)),
+            (members(&[1, 2], 0), vec![], true, silent(&[2])),
+            (members(&[1, 2], CHANGED), vec![(2, Empty)], true, Err(Obstacle::MembersChanged)),
+            (members(&[2, 3], 0), vec![(2, Empty), (3, Empty)], true, Err(Obstacle::NotVoter)),
+        ] {
+            let reports = reports.into_iter().map(|(id, report)| (ServerId::new(id), report)).collect();
+            assert_eq!(may_found(OWN, &members, &reports, has_waited), expected, "{members} {reports:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_server_that_never_saw_a_change_gives_way() {
+        let grown = || members(&[1, 2, 3], CHANGED);
+        for (case, committed, proposed, last_zxid, other, expected) in [
+            ("a second ensemble", FIRST, None, FIRST + 2, grown(), true),
+            ("more elections than the other ensemble", FIRST, None, 9 * FIRST, grown(), true),
+            ("no leader yet", 0, None, 0, grown(), true),
+            ("about to lead", 0, Some(FIRST), 0, grown(), true),
+            ("no database", 0, None, -1, grown(), false),
+            ("a lost configuration", 0, None, FIRST + 2, grown(), false),
+            ("knows of the change", FIRST, Some(CHANGED), CHANGED, grown(), false),
+            ("missed a later change", FIRST + 3, None, FIRST + 4, grown(), false),
+            ("an older list", 2 * FIRST, None, 2 * FIRST, grown(), false),
+            ("a later first leader", FIRST, None, FIRST, members(&[1, 2, 3], 2 * FIRST), false),
+            ("was removed", FIRST, None, FIRST + 2, members(&[2, 3], CHANGED), false),
+        ] {
+            let list = |version| Arc::new(members(&[1], version));
+            let membership = Membership::new(list(committed), proposed.map(list));
+            assert_eq!(
+                is_superseded(OWN, &membership, Zxid::from_raw(last_zxid), &other),
+                expected,
+                "{case}"
+            );
+        }
+    }
+}

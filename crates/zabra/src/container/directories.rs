@@ -1,0 +1,108 @@
+//! Where the configuration and the data of a container are.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use zabra_server::config::properties::Properties;
+
+use super::configuration::Variables;
+
+/// The file in `ZOO_DATA_DIR` that names the configuration of the running server, for probes that have no arguments.
+const POINTER: &str = "config-path";
+
+/// The directories of the official image, unless variables, arguments or `zoo.cfg` name others.
+pub(super) struct Directories {
+    /// The directory in which `zkServer.sh` looks for its files.
+    pub(super) conf: PathBuf,
+    pub(super) data: PathBuf,
+    pub(super) log: PathBuf,
+    /// The configuration file.
+    pub(super) file: PathBuf,
+    /// Whether that is another file than the one that the image generates.
+    pub(super) is_named: bool,
+}
+
+impl Directories {
+    /// `dir` and `name` are the arguments of `zkServer.sh --config DIR COMMAND NAME`.
+    pub(super) fn of(variables: &Variables, dir: Option<&Path>, name: Option<&Path>) -> Self {
+        let path = |name: &str| variables.get(name).map(Path::new);
+        let image = Path::new("/conf");
+        let generated = path("ZOO_CONF_DIR").unwrap_or(image);
+        // Files written for the official image repeat its default, which must not undo ZOO_CONF_DIR.
+        let conf = dir.or(path("ZOOCFGDIR").filter(|dir| *dir != image)).unwrap_or(generated);
+        let file = match name {
+            Some(name) if name.to_string_lossy().contains('/') => name.to_owned(),
+            _ => conf.join(name.or(path("ZOOCFG")).unwrap_or(Path::new("zoo.cfg"))),
+        };
+        Self {
+            conf: conf.to_owned(),
+            data: path("ZOO_DATA_DIR").unwrap_or(Path::new("/data")).to_owned(),
+            log: path("ZOO_DATA_LOG_DIR").unwrap_or(Path::new("/datalog")).to_owned(),
+            is_named: file != generated.join("zoo.cfg"),
+            file,
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn all_in(dir: &Path) -> Self {
+        Self {
+            conf: dir.into(),
+            data: dir.into(),
+            log: dir.into(),
+            file: dir.join("zoo.cfg"),
+            is_named: false,
+        }
+    }
+
+    /// Whether this start writes the configuration file.
+    pub(super) fn is_generated(&self, variables: &Variables) -> bool {
+        !self.is_named && (!self.file.exists() || variables.get("ZOO_CFG_RENEW") == Some("true"))
+    }
+
+    /// Takes the data directories from the configuration that the server will read. The server reports one that is unreadable.
+    pub(super) fn follow_configuration(&mut self, variables: &Variables) {
+        let is_generated = self.is_generated(variables);
+        let properties = if is_generated {
+            Properties::read(variables.more().collect::<Vec<_>>().join("\n").as_bytes()).ok()
+        } else {
+            read(&self.file)
+        };
+        let dir = |key: &str| Some(PathBuf::from(properties.as_ref()?.get(key)?.value.trim()));
+        if let Some(data) = dir("dataDir") {
+            self.data = data;
+        }
+        if let Some(log) = dir("dataLogDir").or_else(|| (!is_generated).then(|| self.data.clone())) {
+            self.log = log;
+        }
+    }
+
+    /// The `server.N` lines of the configuration file, or of the dynamic file that it names.
+    pub(super) fn server_lines(&self) -> String {
+        let Some(main) = read(&self.file) else { return String::new() };
+        let dynamic = main.get("dynamicConfigFile").and_then(|entry| read(Path::new(entry.value.trim())));
+        let properties = dynamic.unwrap_or(main);
+        let entries = properties.effective().into_iter().map(|(entry, _)| entry);
+        let servers = entries.filter(|entry| entry.key.starts_with("server."));
+        servers.map(|entry| format!("{}={}", entry.key, entry.value)).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Records a named configuration file for [`Self::running_file`]. Call it before [`Self::follow_configuration`].
+    pub(super) fn remember_file(&self) {
+        let pointer = self.data.join(POINTER);
+        // If this fails, probes still work when they name the file.
+        let _ = match std::path::absolute(&self.file) {
+            Ok(file) if self.is_named => fs::write(pointer, file.to_string_lossy().as_bytes()),
+            _ => fs::remove_file(pointer),
+        };
+    }
+
+    /// The configuration file that a probe should read.
+    pub(super) fn running_file(&self) -> PathBuf {
+        let remembered = fs::read_to_string(self.data.join(POINTER)).ok().filter(|_| !self.is_named);
+        remembered.map_or_else(|| self.file.clone(), PathBuf::from)
+    }
+}
+
+fn read(file: &Path) -> Option<Properties> {
+    Properties::read(&fs::read(file).ok()?).ok()
+}

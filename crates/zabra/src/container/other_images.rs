@@ -1,0 +1,172 @@
+//! Variables of Bitnami's and Confluent's images. This image follows the official one, and has to say so instead of ignoring them.
+
+use super::configuration::Variables;
+
+const SASL: &str = "mount a JAAS file, and set SERVER_JVMFLAGS=\"-Djava.security.auth.login.config=FILE \
+                    -Dzookeeper.sessionRequireClientSASLAuth=true\"";
+const QUORUM_SASL: &str =
+    "mount a JAAS file, name it in SERVER_JVMFLAGS, and put the quorum.auth.* settings into ZOO_CFG_EXTRA";
+const TLS: &str = "put secureClientPort and the ssl.* settings into ZOO_CFG_EXTRA";
+const QUORUM_TLS: &str = "put sslQuorum=true and the ssl.quorum.* settings into ZOO_CFG_EXTRA";
+const NO_ADMIN: &str = "set ZOO_ADMINSERVER_ENABLED=false";
+const EXTRA: &str = "put the corresponding line of zoo.cfg into ZOO_CFG_EXTRA";
+
+/// Variables that restrict access unless they are off, and what replaces them. A name that ends in `_` is a prefix.
+const RESTRICT_WHEN_ON: [(&str, &str); 14] = [
+    ("ZOO_ENABLE_AUTH", SASL),
+    ("ZOO_ENABLE_QUORUM_AUTH", QUORUM_SASL),
+    ("ZOO_TLS_CLIENT_ENABLE", TLS),
+    ("ZOO_TLS_QUORUM_ENABLE", QUORUM_TLS),
+    ("ZOOKEEPER_SECURE_CLIENT_PORT", TLS),
+    ("ZOOKEEPER_CLIENT_PORT_UNIFICATION", TLS),
+    ("ZOOKEEPER_SSL_QUORUM", QUORUM_TLS),
+    ("ZOOKEEPER_QUORUM_AUTH_", QUORUM_SASL),
+    ("ZOOKEEPER_AUTH_PROVIDER_", EXTRA),
+    ("ZOOKEEPER_ENFORCE_AUTH_", EXTRA),
+    ("ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME", SASL),
+    ("ZOOKEEPER_SESSION_REQUIRE_CLIENT_SASL_AUTH", SASL),
+    ("ZOOKEEPER_CLIENT_PORT_ADDRESS", EXTRA),
+    ("ZOOKEEPER_ADMIN_SERVER_ADDRESS", EXTRA),
+];
+
+/// Variables that restrict access when they are off.
+const RESTRICT_WHEN_OFF: [(&str, &str); 3] = [
+    ("ALLOW_ANONYMOUS_LOGIN", SASL),
+    ("ZOO_ENABLE_ADMIN_SERVER", NO_ADMIN),
+    ("ZOOKEEPER_ADMIN_ENABLE_SERVER", NO_ADMIN),
+];
+
+/// Refuses variables whose loss would leave the server more open than intended, or make a member of an ensemble serve alone.
+pub(super) fn check(variables: &Variables, is_generated: bool) -> Result<(), String> {
+    for (name, value) in variables.iter() {
+        let is_done =
+            |advice: &&str| *advice == NO_ADMIN && variables.get("ZOO_ADMINSERVER_ENABLED") == Some("false");
+        if let Some(advice) = restriction(name, value).filter(|advice| !(is_generated && is_done(advice))) {
+            return Err(format!(
+                "{name} is a security setting of another image, and has no effect here. Instead, {advice}. Then remove {name}"
+            ));
+        }
+    }
+    // Clients use the same name for their connect string, which has one port for each host.
+    let servers = variables.get("ZOOKEEPER_SERVERS").unwrap_or_default().split(';');
+    let peers: Vec<_> = servers.map(str::trim).filter(|server| is_peer(server)).collect();
+    if is_generated && peers.len() > 1 && variables.get("ZOO_SERVERS").is_none() {
+        let port =
+            variables.get("ZOOKEEPER_CLIENT_PORT").and_then(|port| port.parse().ok()).unwrap_or(2181_u16);
+        let lines: Vec<_> =
+            (1..).zip(peers).map(|(id, peer): (u32, _)| format!("server.{id}={peer};{port}")).collect();
+        return Err(format!(
+            "ZOOKEEPER_SERVERS has no effect here, so each server would serve alone. Set ZOO_SERVERS=\"{}\", and use ZOO_MY_ID in \
+             place of ZOOKEEPER_SERVER_ID",
+            lines.join(" ")
+        ));
+    }
+    Ok(())
+}
+
+/// The names of the variables that look like settings of ZooKeeper and have no effect.
+pub(super) fn ignored(variables: &Variables) -> Vec<&str> {
+    let is_ignored = |&(name, value): &(&str, &str)| {
+        let is_setting = name.starts_with("ZOO_") || name.starts_with("ZOOKEEPER_");
+        is_setting && !Variables::is_known(name) && !is_service_link(name, value)
+            || name == "KAFKA_OPTS" && value.contains("-D")
+    };
+    variables.iter().filter(is_ignored).map(|(name, _)| name).collect()
+}
+
+/// What replaces a variable that restricts access.
+fn restriction(name: &str, value: &str) -> Option<&'static str> {
+    if name == "KAFKA_OPTS" {
+        let names = value.split_whitespace().filter_map(|word| word.strip_prefix("-D")?.split('=').next());
+        let is_security = names.map(str::to_ascii_lowercase).any(|flag| {
+            let is_ours = flag.starts_with("zookeeper.") || flag.starts_with("java.security.");
+            is_ours && ["auth", "ssl", "sasl"].iter().any(|word| flag.contains(word))
+        });
+        return is_security.then_some("put its -D flags into SERVER_JVMFLAGS");
+    }
+    if is_service_link(name, value) {
+        return None;
+    }
+    let is_off = ["no", "false", "0", "0.0.0.0"].iter().any(|off| value.eq_ignore_ascii_case(off));
+    // Bitnami reads the value of NAME from the file in NAME_FILE.
+    let name = name.strip_suffix("_FILE").unwrap_or(name);
+    let table = if is_off { &RESTRICT_WHEN_OFF[..] } else { &RESTRICT_WHEN_ON[..] };
+    let matches = |known: &str| name == known || known.ends_with('_') && name.starts_with(known);
+    table.iter().find(|(known, _)| matches(known)).map(|(_, advice)| *advice)
+}
+
+/// Kubernetes sets variables for each service, and services are often called `zookeeper` or `zookeeper-client`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    value.starts_with("tcp://")
+        || ["_SERVICE_HOST", "_SERVICE_PORT", "_TCP_"].iter().any(|part| name.contains(part))
+}
+
+fn is_peer(server: &str) -> bool {
+    let ports = server.rsplit(']').next().unwrap_or(server).split(':').skip(1);
+    ports.take(2).filter(|port| port.parse::<u16>().is_ok()).count() == 2
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn variables(set: &[(&str, &str)]) -> Variables {
+        Variables::new(set.iter().map(|(name, value)| (name.into(), value.into())))
+    }
+
+    #[test]
+    fn only_variables_that_restrict_access_are_refused() {
+        for (name, value, is_refused) in [
+            ("ZOO_ENABLE_AUTH", "yes", true),
+            ("ZOO_ENABLE_AUTH", "no", false),
+            ("ZOO_ENABLE_AUTH_FILE", "/run/secrets/auth", true),
+            ("ZOO_TLS_QUORUM_ENABLE", "FALSE", false),
+            ("ALLOW_ANONYMOUS_LOGIN", "yes", false),
+            ("ALLOW_ANONYMOUS_LOGIN", "no", true),
+            ("ZOOKEEPER_ADMIN_ENABLE_SERVER", "false", true),
+            ("ZOOKEEPER_AUTH_PROVIDER_SASL", "org.example.Provider", true),
+            ("ZOOKEEPER_CLIENT_PORT_ADDRESS", "127.0.0.1", true),
+            ("ZOOKEEPER_CLIENT_PORT_ADDRESS", "0.0.0.0", false),
+            ("ZOOKEEPER_SECURE_CLIENT_PORT", "2281", true),
+            ("ZOOKEEPER_SECURE_CLIENT_PORT", "tcp://10.0.0.1:2281", false),
+            ("KAFKA_OPTS", "-Dzookeeper.requireClientAuthScheme=sasl", true),
+            ("KAFKA_OPTS", "-Xmx1g -Dzookeeper.4lw.commands.whitelist=*", false),
+        ] {
+            assert_eq!(check(&variables(&[(name, value)]), true).is_err(), is_refused, "{name}={value}");
+        }
+    }
+
+    #[test]
+    fn confluents_members_are_translated_in_the_error() {
+        let servers = ("ZOOKEEPER_SERVERS", "a:2888:3888;b:2888:3888");
+        let text = check(&variables(&[servers, ("ZOOKEEPER_CLIENT_PORT", "22181")]), true).unwrap_err();
+        assert!(text.contains("\"server.1=a:2888:3888;22181 server.2=b:2888:3888;22181\""), "{text}");
+        assert_eq!(check(&variables(&[servers]), false), Ok(()));
+        assert_eq!(check(&variables(&[("ZOOKEEPER_SERVERS", "a:2181;b:2181")]), true), Ok(()));
+    }
+
+    #[test]
+    fn service_links_and_own_variables_are_not_reported() {
+        let all = variables(&[
+            ("ZOO_TICK_TIME", "1"),
+            ("ZOO_LOG_DIR", "/logs"),
+            ("ZOO_SERVICE_HOST", "10.0.0.1"),
+            ("ZOOKEEPER_PORT_2181_TCP_PROTO", "tcp"),
+            ("ZOOKEEPER_SERVER_ID", "1"),
+        ]);
+        assert_eq!(ignored(&all), ["ZOOKEEPER_SERVER_ID"]);
+    }
+
+    proptest! {
+        #[test]
+        fn quotes_around_a_value_change_nothing(value in "[a-z0-9:;=.\\[\\] é-]{0,40}", quote in "[\"']") {
+            for name in ["ZOO_ENABLE_AUTH", "ZOO_SERVERS", "ZOOKEEPER_SERVERS"] {
+                let (bare, quoted) = (variables(&[(name, &value)]), variables(&[(name, &format!("{quote}{value}{quote}"))]));
+                prop_assert_eq!(bare.get(name), quoted.get(name));
+                prop_assert_eq!(check(&bare, true), check(&quoted, true));
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Sets aside data that may belong to a second ensemble, and installs the members of the real one.
+//!
+//! The running server only writes a marker. The next start does the rest and removes the marker last, so a crash at any point
+//! cannot leave the old data together with the new members.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use zabra_server::config::properties::escape;
+use zabra_storage::VERSION_DIR;
+use zabra_types::Members;
+
+use super::directories::Directories;
+use super::{not_writable, write};
+use crate::exit::{Code, Failure};
+use crate::server_files::{sync_dir_of, with_suffix, without, write_whole};
+use crate::stdio::tell;
+
+/// The file in the data directory that holds the later members.
+const MARKER: &str = "superseded";
+
+pub(super) fn mark(data_dir: &Path, members: &Members) -> Result<(), Failure> {
+    write(&data_dir.join(MARKER), &members.to_string())
+}
+
+/// Completes what [`mark`] began, if it did.
+pub(super) fn give_way(directories: &Directories) -> Result<(), Failure> {
+    let marker = directories.data.join(MARKER);
+    let unreadable = |why: String| {
+        Failure::new(Code::DataDirectory, format!("cannot read the members in {}: {why}", marker.display()))
+    };
+    let members = match fs::read_to_string(&marker) {
+        Ok(text) => Members::parse(&text).map_err(|error| unreadable(error.to_string()))?,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(unreadable(error.to_string())),
+    };
+    for dir in [&directories.data, &directories.log] {
+        set_aside(&dir.join(VERSION_DIR))?;
+    }
+    install(directories, &members)?;
+    for file in [with_suffix(&directories.file, ".dynamic.next"), directories.data.join("initialize"), marker]
+    {
+        if file.exists() {
+            let removed = fs::remove_file(&file).and_then(|()| sync_dir_of(&file));
+            removed.map_err(|error| not_writable(&file, &error))?;
+        }
+    }
+    Ok(())
+}
+
+fn set_aside(dir: &Path) -> Result<(), Failure> {
+    let mut names = (1..u32::MAX).map(|number| with_suffix(dir, &format!(".superseded.{number}")));
+    let Some(aside) = names.find(|name| !name.exists()).filter(|_| dir.exists()) else { return Ok(()) };
+    fs::rename(dir, &aside).and_then(|()| sync_dir_of(dir)).map_err(|error| not_writable(dir, &error))?;
+    tell(&format!("moved the superseded data to {}; delete it when you no longer need it", aside.display()));
+    Ok(())
+}
+
+fn install(directories: &Directories, members: &Members) -> Result<(), Failure> {
+    let file = &directories.file;
+    let dynamic = directories.data.join(format!("zoo.cfg.dynamic.{:x}", members.version));
+    let dynamic = std::path::absolute(&dynamic).unwrap_or(dynamic);
+    // The version is in the name of a dynamic file, and must not be a line of it.
+    let lines = without(members.to_string().as_bytes(), &["version="]);
+    write_whole(&dynamic, &lines).map_err(|error| not_writable(&dynamic, &error))?;
+    let before = fs::read(file).map_err(|error| not_writable(file, &error))?;
+    let mut text = without(&before, &["server.", "group.", "weight.", "dynamicConfigFile"]);
+    text.extend(format!("dynamicConfigFile={}\n", escape(&dynamic.to_string_lossy())).bytes());
+    // A file that is a mount point cannot be replaced.
+    let in_place = |_| fs::write(file, &text).and_then(|()| fs::File::open(file)?.sync_all());
+    write_whole(file, &text).or_else(in_place).map_err(|error| not_writable(file, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn giving_way_can_be_repeated_after_a_crash() {
+        let dir = tempfile::tempdir().unwrap();
+        let directories = Directories::all_in(dir.path());
+        fs::write(&directories.file, "tickTime=7\nserver.1=a:1:2\n").unwrap();
+        fs::create_dir(dir.path().join(VERSION_DIR)).unwrap();
+        fs::write(dir.path().join("version-2/log.1"), "").unwrap();
+        let members = Members::parse("server.1=a:1:2\nserver.2=b:1:2\nversion=100000007").unwrap();
+        let dynamic = dir.path().join("zoo.cfg.dynamic.100000007");
+        for _ in 0..2 {
+            mark(dir.path(), &members).unwrap();
+            give_way(&directories).unwrap();
+            let expected = format!("tickTime=7\ndynamicConfigFile={}\n", dynamic.display());
+            assert_eq!(fs::read_to_string(&directories.file).unwrap(), expected);
+            let installed = Members::parse(&fs::read_to_string(&dynamic).unwrap()).unwrap();
+            assert_eq!(installed, Members { version: 0, ..members.clone() });
+            assert!(dir.path().join("version-2.superseded.1/log.1").exists());
+            assert!(!dir.path().join(VERSION_DIR).exists() && !dir.path().join(MARKER).exists());
+        }
+    }
+}

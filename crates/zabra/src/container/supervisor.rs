@@ -1,0 +1,114 @@
+//! Runs beside the server of a container, and restarts it when it may create a database or has to give one up.
+//! [`zabra_server::Founding`] makes these decisions.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use zabra_auth::DigestAlgorithm;
+use zabra_server::config::{self, Config, Mode, Secret};
+use zabra_server::{Founding, Server};
+
+use super::{superseded, write};
+use crate::ensemble;
+use crate::exit::Failure;
+use crate::server::Supervisor;
+use crate::voice::Voice;
+
+/// The first and the longest pause between two searches for members that joined later.
+const SEARCH_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
+
+pub(super) struct ContainerSupervisor<'a> {
+    /// `super:PASSWORD` from `ZABRA_AUTH`.
+    super_user: Option<&'a str>,
+    /// The client addresses of hosts that may have joined the founders.
+    later: Vec<String>,
+    data_dir: PathBuf,
+    /// Whether the configuration allows an empty database at all.
+    may_create: Cell<bool>,
+}
+
+impl<'a> ContainerSupervisor<'a> {
+    pub(super) fn new(super_user: Option<&'a str>, later: Vec<String>, data_dir: &Path) -> Self {
+        Self { super_user, later, data_dir: data_dir.to_owned(), may_create: Cell::new(false) }
+    }
+
+    async fn decide(&self, founding: Founding, voice: Voice) -> Result<(), Failure> {
+        tokio::select! {
+            () = founding.may_found(), if self.may_create.get() => {
+                voice.say("no other server has reported any data; restarting with an empty database to form a new ensemble");
+                write(&self.data_dir.join("initialize"), "")
+            }
+            members = founding.superseded() => {
+                voice.say(&format!(
+                    "other servers have a later list of members (version {:x}), and the data of this server may belong to a second \
+                     ensemble; restarting to copy their data",
+                    members.version
+                ));
+                superseded::mark(&self.data_dir, &members)
+            }
+            never = self.search(&founding) => never,
+        }
+    }
+
+    /// Members that already have a leader do not contact a founder, so it has to ask them.
+    async fn search(&self, founding: &Founding) -> Result<(), Failure> {
+        let (mut pause, longest) = SEARCH_PAUSES;
+        while !self.later.is_empty() && founding.may_be_superseded() {
+            if let Some(members) = ensemble::members_at(&self.later).await {
+                founding.report(members);
+            }
+            sleep(pause).await;
+            pause = longest.min(pause * 2);
+        }
+        pending().await
+    }
+}
+
+impl Supervisor for ContainerSupervisor<'_> {
+    fn adjust(&self, config: &mut Config, voice: Voice) {
+        if let Some(super_user) = self.super_user {
+            add_super_user(config, super_user, voice);
+        }
+        let Mode::Ensemble(ensemble) = &config.mode else { return };
+        // With a single voter that nobody can join, no other server could have the data.
+        if config.reconfig_enabled || ensemble.members.voters().count() > 1 {
+            config.quorum.guards_founding = true;
+            self.may_create.set(std::mem::take(&mut config.storage.db_autocreate));
+        }
+    }
+
+    fn watch<'a>(
+        &'a self,
+        server: &Server,
+        voice: Voice,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>> {
+        match server.founding() {
+            Some(founding) => Box::pin(self.decide(founding, voice)),
+            None => Box::pin(pending()),
+        }
+    }
+}
+
+/// Only the loaded configuration tells the hash algorithm, and a mounted `zoo.cfg` has no generated line.
+fn add_super_user(config: &mut Config, super_user: &str, voice: Voice) {
+    let digest = &mut config.access.digest;
+    if !digest.enabled {
+        voice.say("ZABRA_AUTH gives no rights, because DigestAuthenticationProvider.enabled is false");
+        return;
+    }
+    let algorithm = match digest.algorithm {
+        config::DigestAlgorithm::Sha1 => DigestAlgorithm::Sha1,
+        config::DigestAlgorithm::Sha256 => DigestAlgorithm::Sha256,
+        config::DigestAlgorithm::Sha384 => DigestAlgorithm::Sha384,
+        config::DigestAlgorithm::Sha512 => DigestAlgorithm::Sha512,
+    };
+    let identity = algorithm.identity(super_user);
+    let configured = digest.super_digest.as_ref().map_or("", |digests| digests.expose());
+    let others = configured.split(',').filter(|other| !other.is_empty() && *other != identity);
+    let all = others.chain([identity.as_str()]).collect::<Vec<_>>().join(",");
+    digest.super_digest = Some(Secret::new(all));
+}

@@ -1,0 +1,36 @@
+//! `zabra man-pages`: `zabra.1`, and a page for each command.
+
+use std::path::Path;
+
+use clap::CommandFactory as _;
+
+use crate::cli::Cli;
+use crate::completions::described;
+use crate::exit::{Code, Failure};
+
+/// Writes the pages into `dir`.
+pub(crate) fn run(dir: &Path) -> Result<(), Failure> {
+    let about = Cli::command().get_about().cloned().unwrap_or_default();
+    clap_mangen::generate_to(described().about(about), dir).map_err(|error| {
+        Failure::new(
+            Code::Unexpected,
+            format!("cannot write the manual pages into {}: {error}", dir.display()),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_visible_command_has_a_page() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(run(dir.path()).is_ok());
+        let page = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap_or_default();
+        assert!(page("zabra.1").contains("zabra\\-server(1)"));
+        assert!(page("zabra-server.1").contains("\\-\\-join"));
+        assert!(page("zabra-shell-deleteall.1").contains("deleteall"));
+        assert_eq!(page("zabra-container.1"), "");
+    }
+}

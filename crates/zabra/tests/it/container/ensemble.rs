@@ -1,0 +1,252 @@
+//! Ensembles of containers that start for the first time or lose volumes.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use zabra_testkit::{four_letter, free_port};
+
+use super::{Container, PATIENCE, SUPER, text};
+
+/// With a tick of 500 ms, a majority of new servers waits 5 s for the others.
+fn configure(container: &mut Container, servers: &str) {
+    container.set("ZOO_SERVERS", servers).set("ZOO_TICK_TIME", 500).set("ZOO_INIT_LIMIT", 10);
+    container.set("ZOO_SYNC_LIMIT", 10);
+}
+
+/// Three containers as a Compose file has them.
+fn compose() -> [Container; 3] {
+    let mut all = [(); 3].map(|()| Container::new(SocketAddr::from(([127, 0, 0, 1], free_port().unwrap()))));
+    let line = |(id, container): (u8, &Container)| {
+        format!(
+            "server.{id}=127.0.0.1:{}:{};{}",
+            free_port().unwrap(),
+            free_port().unwrap(),
+            container.client
+        )
+    };
+    let servers = (1..).zip(&all).map(line).collect::<Vec<_>>().join(" ");
+    for (id, container) in (1..).zip(&mut all) {
+        configure(container.set("ZOO_MY_ID", id), &servers);
+    }
+    all
+}
+
+/// The pods of a stateful set. Each has its own host name, and resolves names from a file only.
+fn stateful_set<const PODS: usize>(founders: u8) -> [Container; PODS] {
+    let [quorum, election, client] = [(); 3].map(|()| free_port().unwrap());
+    let line =
+        |pod: u8| format!("server.{}=zoo-{pod}.zoo:{quorum}:{election};zoo-{pod}.zoo:{client}", pod + 1);
+    let servers = (0..founders).map(line).collect::<Vec<_>>().join(" ");
+    let hosts =
+        (0..10).map(|pod| format!("127.0.23.{} zoo-{pod}.zoo", pod + 1)).collect::<Vec<_>>().join("\n");
+    std::array::from_fn(|pod| {
+        let address = SocketAddr::from(([127, 0, 23, u8::try_from(pod).unwrap() + 1], client));
+        let mut container = Container::new(address);
+        configure(&mut container, &servers);
+        container.set("ZOO_CFG_EXTRA", "reconfigEnabled=true standaloneEnabled=false");
+        container.set("ZOO_CFG_RENEW", "true").set("ZABRA_AUTH", SUPER);
+        let script = format!(
+            "hostname zoo-{pod} && mount --bind {} /etc/hosts && mount --bind {} /etc/nsswitch.conf && exec \"$@\"",
+            text(&container.mount("etc/hosts", &(hosts.clone() + "\n"))),
+            text(&container.mount("etc/nsswitch.conf", "hosts: files\n")),
+        );
+        container.wrapper =
+            ["unshare", "--uts", "--mount", "sh", "-c", &script, "sh"].map(str::to_owned).to_vec();
+        container
+    })
+}
+
+fn start_all(all: &mut [Container]) {
+    all.iter_mut().for_each(Container::start);
+    all.iter_mut().for_each(Container::wait_serving);
+}
+
+fn wait_answering(container: &mut Container) {
+    container.wait_until("it answered", |container| four_letter(container.client, "srvr", PATIENCE).is_ok());
+}
+
+/// Starts the founders, adds the other pods one at a time, and writes `/kept`.
+fn grow(pods: &mut [Container], founders: usize) {
+    start_all(&mut pods[..founders]);
+    for (index, pod) in pods.iter_mut().enumerate().skip(founders) {
+        pod.start();
+        pod.wait_until("it voted", |pod| pod.path("data/joined").exists());
+        pod.wait_until("it knew all voters", |pod| {
+            pod.members().matches(":participant").count() == index + 1
+        });
+    }
+    pods[0].create("/kept");
+    pods.iter_mut().for_each(|pod| pod.wait_for_node("/kept"));
+}
+
+fn assert_one_ensemble(all: &mut [Container]) {
+    all.iter_mut().for_each(|container| container.wait_for_node("/kept"));
+    all[0].create("/afterwards");
+    all.iter_mut().for_each(|container| container.wait_for_node("/afterwards"));
+}
+
+fn superseded_copies(container: &Container) -> usize {
+    let names = fs::read_dir(container.path("log")).unwrap().map(|entry| entry.unwrap().file_name());
+    names.filter(|name| name.to_string_lossy().starts_with("version-2.superseded")).count()
+}
+
+fn lose_a_volume_of_the_only_quorum_with_a_write(mut all: [Container; 3]) {
+    start_all(&mut all);
+    all[1].stop();
+    all[0].create("/kept");
+    all[0].stop();
+    all[2].stop();
+    all[2].empty_volumes();
+    all[1].start();
+    wait_answering(&mut all[1]);
+    // The decision must also survive a restart, after which `myid` exists.
+    for _ in 0..2 {
+        all[2].stop();
+        all[2].start();
+        wait_answering(&mut all[2]);
+        // Longer than a majority of new servers waits.
+        let begun = Instant::now();
+        while begun.elapsed() < Duration::from_secs(7) {
+            assert_eq!(all[1].mode(), None, "a leader was elected without the write:\n{}", all[2].output());
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+    all[0].start();
+    assert_one_ensemble(&mut all);
+}
+
+#[test]
+#[ignore = "slow: waits to see that no leader is elected"]
+fn a_container_with_an_empty_volume_does_not_vote() {
+    lose_a_volume_of_the_only_quorum_with_a_write(compose());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_pod_with_an_empty_volume_does_not_vote() {
+    lose_a_volume_of_the_only_quorum_with_a_write(stateful_set(3));
+}
+
+#[test]
+#[ignore = "slow: waits for the third server"]
+fn a_majority_of_new_containers_starts_without_the_rest() {
+    let mut all = compose();
+    start_all(&mut all[..2]);
+    all[0].create("/kept");
+    all[2].start();
+    assert_one_ensemble(&mut all);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn new_pods_form_an_ensemble_in_any_order() {
+    for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0]] {
+        let mut pods = stateful_set::<3>(3);
+        for pod in order {
+            pods[pod].start();
+            wait_answering(&mut pods[pod]);
+        }
+        pods[0].create("/kept");
+        assert_one_ensemble(&mut pods);
+        assert_eq!(pods.iter().map(superseded_copies).sum::<usize>(), 0);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_founder_with_an_empty_volume_gives_way_to_the_members_that_joined() {
+    // The others start while the founder still waits, or after it has accepted a write.
+    for has_served in [false, true] {
+        let mut pods = stateful_set::<3>(1);
+        grow(&mut pods, 1);
+        assert_eq!(superseded_copies(&pods[0]), 0);
+        pods.iter_mut().for_each(Container::stop);
+        pods[0].empty_volumes();
+        pods[0].start();
+        wait_answering(&mut pods[0]);
+        if has_served {
+            pods[0].create("/stray");
+            pods[0].stop();
+            pods[0].start();
+            pods[0].wait_serving();
+        }
+        start_all(&mut pods[1..]);
+        assert_one_ensemble(&mut pods);
+        pods[0].stop();
+        pods[0].start();
+        pods[0].wait_for_node("/kept");
+        assert_eq!(pods[0].has("/stray"), Some(false));
+        assert!(!has_served || superseded_copies(&pods[0]) == 1);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_founder_finds_an_ensemble_that_elected_its_leader_without_it() {
+    let mut pods = stateful_set::<3>(1);
+    grow(&mut pods, 1);
+    pods.iter_mut().for_each(Container::stop);
+    pods[0].empty_volumes();
+    pods[0].start();
+    pods[0].create("/stray");
+    pods[0].stop();
+    // Members that have a leader do not contact the founder.
+    start_all(&mut pods[1..]);
+    pods[0].start();
+    assert_one_ensemble(&mut pods);
+    assert_eq!(pods[0].has("/stray"), Some(false));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn several_founders_with_empty_volumes_give_way() {
+    let mut pods = stateful_set::<5>(2);
+    grow(&mut pods, 2);
+    pods.iter_mut().for_each(Container::stop);
+    pods[..2].iter().for_each(Container::empty_volumes);
+    start_all(&mut pods[..2]);
+    pods[0].create("/stray");
+    start_all(&mut pods[2..]);
+    assert_one_ensemble(&mut pods);
+    assert!(pods.iter().all(|pod| pod.has("/stray") == Some(false)));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_founder_that_missed_the_first_change_of_members_catches_up() {
+    let mut pods = stateful_set::<4>(3);
+    grow(&mut pods[..3], 3);
+    pods[2].stop();
+    pods[3].start();
+    pods[3].wait_for_node("/kept");
+    pods[2].start();
+    assert_one_ensemble(&mut pods);
+}
+
+/// Strimzi writes `0.0.0.0` into each server's own line, and writes the file again before each start.
+#[test]
+#[ignore = "slow: restarts each server"]
+fn a_wildcard_in_the_own_line_is_not_handed_to_the_others() {
+    let mut all = compose();
+    for (id, container) in (1..).zip(&mut all) {
+        let (_, servers) = container.variables.iter().find(|(name, _)| name == "ZOO_SERVERS").unwrap();
+        let servers = servers.replace(&format!("server.{id}=127.0.0.1"), &format!("server.{id}=0.0.0.0"));
+        container.set("ZOO_SERVERS", servers).set("ZABRA_AUTH", SUPER);
+        container.set("ZOO_CFG_EXTRA", "reconfigEnabled=true standaloneEnabled=false");
+    }
+    start_all(&mut all);
+    all[0].create("/kept");
+    for container in &mut all {
+        container.stop();
+        fs::remove_dir_all(container.path("conf")).unwrap();
+        container.start();
+        container.wait_for_node("/kept");
+        container.wait_until("it knew all addresses", |it| it.members().matches("=127.0.0.1:").count() == 3);
+    }
+    let mut remove = Command::new(crate::zabra_bin());
+    remove.args(["ensemble", "remove", "--yes", "3", "--server", &all[0].client.to_string()]);
+    let removed = remove.env("ZABRA_AUTH", SUPER).output().unwrap();
+    assert!(removed.status.success(), "{removed:?}");
+}

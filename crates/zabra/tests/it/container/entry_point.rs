@@ -1,0 +1,135 @@
+//! Arguments, variables and mounted files of a single container.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use zabra_client::{Acl, Perms};
+use zabra_testkit::free_port;
+
+use super::{Container, SUPER, text};
+
+fn container() -> Container {
+    let mut container = Container::new(SocketAddr::from(([127, 0, 0, 1], free_port().unwrap())));
+    let line = format!("server.1=127.0.0.1:1:2;{}", container.client);
+    container.set("ZOO_SERVERS", line).set("ZOO_MY_ID", 1);
+    container
+}
+
+/// A configuration whose data directory is not the image's.
+fn own_configuration(container: &Container) -> String {
+    container.mount("own/placeholder", "");
+    format!(
+        "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n",
+        container.path("own").display(),
+        container.client.port()
+    )
+}
+
+#[test]
+fn a_mounted_configuration_decides_where_myid_is() {
+    for has_myid in [true, false] {
+        let mut container = container();
+        container.set("ZOO_SERVERS", "").set("ZOO_MY_ID", if has_myid { "" } else { "2" });
+        let mut lines = own_configuration(&container) + "initLimit=5\nsyncLimit=2\n";
+        for id in 1..=3 {
+            lines += &format!("server.{id}=127.0.0.1:{}:{}\n", free_port().unwrap(), free_port().unwrap());
+        }
+        container.mount("conf/zoo.cfg", &lines);
+        if has_myid {
+            container.mount("own/myid", "2\n");
+        }
+        container.start();
+        container.wait_until("it was healthy", |container| container.run(&["health"]).status.success());
+        assert_eq!(fs::read_to_string(container.path("own/myid")).unwrap(), "2\n");
+    }
+}
+
+#[test]
+fn zabra_auth_is_the_super_user_with_any_digest_settings() {
+    const SHA256: &str = "DigestAuthenticationProvider.digestAlg=SHA-256";
+    let flag = format!("-Dzookeeper.{SHA256}");
+    for (name, value) in [
+        ("ZOO_CFG_EXTRA", SHA256),
+        ("SERVER_JVMFLAGS", flag.as_str()),
+        ("ZOO_CFG_EXTRA", "DigestAuthenticationProvider.superDigest=super:b3RoZXI="),
+        ("zoo.cfg", SHA256),
+    ] {
+        let mut container = container();
+        if name == "zoo.cfg" {
+            container.mount("conf/zoo.cfg", &(own_configuration(&container) + value));
+        } else {
+            container.set(name, value);
+        }
+        container.set("ZABRA_AUTH", SUPER).start();
+        container.wait_serving();
+        let client = container.connect().unwrap();
+        client.create("/closed", "").acl([Acl::new(Perms::ALL, "ip", "192.0.2.1")]).wait().unwrap();
+        assert!(client.get("/closed").wait().is_ok(), "{name}: {value}");
+    }
+}
+
+#[test]
+fn security_variables_of_other_images_stop_the_start() {
+    for (name, value) in [
+        ("ZOO_ENABLE_AUTH", "yes"),
+        ("ZOO_TLS_CLIENT_ENABLE", "true"),
+        ("ZOOKEEPER_SSL_QUORUM", "true"),
+        ("KAFKA_OPTS", "-Djava.security.auth.login.config=/etc/kafka/jaas.conf"),
+    ] {
+        let mut container = container();
+        container.mount("conf/zoo.cfg", &own_configuration(&container));
+        let output = container.set(name, value).refusal(&["start-foreground"]);
+        assert!(output.contains(name), "{output}");
+    }
+}
+
+#[test]
+fn other_unknown_variables_are_reported_without_their_values() {
+    let mut container = container();
+    container.set("ZOO_SERVER_PASSWORDS", "hunter2").set("ZOOKEEPER_TICK_TIME", 500).start();
+    container.wait_serving();
+    let output = container.output();
+    assert!(output.contains("ZOOKEEPER_TICK_TIME, ZOO_SERVER_PASSWORDS"), "{output}");
+    assert!(!output.contains("hunter2"), "{output}");
+}
+
+#[test]
+fn the_configuration_can_be_named_as_for_the_script() {
+    for way in ["path", "name", "--config", "ZOOCFGDIR", "ZOOCFG"] {
+        let mut container = container();
+        // The generated configuration would serve on another port.
+        container.set("ZOO_SERVERS", format!("server.1=127.0.0.1:1:2;127.0.0.1:{}", free_port().unwrap()));
+        let name = if matches!(way, "name" | "ZOOCFG") { "conf/other.cfg" } else { "etc/zoo.cfg" };
+        let file = container.mount(name, &own_configuration(&container));
+        let dir = text(file.parent().unwrap());
+        match way {
+            "path" => container.start_with(&["start-foreground", text(&file)]),
+            "name" => container.start_with(&["start-foreground", "other.cfg"]),
+            "--config" => container.start_with(&["--config", dir, "start-foreground"]),
+            "ZOOCFGDIR" => container.set(way, dir).start(),
+            _ => container.set(way, "other.cfg").start(),
+        }
+        container.wait_serving();
+        // The health check of the image has no arguments.
+        for arguments in [&["status", text(&file)][..], &["status"], &["health"]] {
+            assert!(container.run(arguments).status.success(), "{way}: {arguments:?}");
+        }
+    }
+}
+
+#[test]
+fn a_named_configuration_that_is_missing_is_not_generated() {
+    let mut container = container();
+    let output = container.refusal(&["start-foreground", "secure.cfg"]);
+    assert!(output.contains("conf/secure.cfg does not exist"), "{output}");
+}
+
+#[test]
+fn quotes_left_by_compose_are_removed() {
+    let mut container = container();
+    let line = format!("\"server.1=127.0.0.1:1:2;{}\"", container.client);
+    container.set("ZOO_SERVERS", line).set("ZOO_MY_ID", "'1'").set("ZOO_CFG_EXTRA", "\"a=1 b=2\"").start();
+    container.wait_serving();
+    let generated = fs::read_to_string(container.path("conf/zoo.cfg")).unwrap();
+    assert!(generated.ends_with("\na=1\nb=2\n"), "{generated}");
+}

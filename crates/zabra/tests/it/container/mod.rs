@@ -1,0 +1,187 @@
+//! The entry point of the container image, run as an ordinary process with temporary directories as its volumes.
+
+mod ensemble;
+mod entry_point;
+
+use std::fs::{self, File, Permissions};
+use std::net::SocketAddr;
+use std::os::unix::fs::{PermissionsExt, lchown};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output};
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+use zabra_client::blocking::Client;
+use zabra_testkit::four_letter;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const SUPER: &str = "digest:super:secret";
+
+/// The user that a container started as root continues as.
+const USER: u32 = 1000;
+
+struct Container {
+    root: TempDir,
+    client: SocketAddr,
+    variables: Vec<(String, String)>,
+    /// The command that runs the program, if it needs namespaces.
+    wrapper: Vec<String>,
+    process: Option<Child>,
+}
+
+impl Container {
+    fn new(client: SocketAddr) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        fs::set_permissions(root.path(), Permissions::from_mode(0o755)).unwrap();
+        // The user of the container may have no access to the build directory.
+        let program = root.path().join("zkServer.sh");
+        if fs::hard_link(crate::zabra_bin(), &program).is_err() {
+            assert!(Command::new("cp").arg(crate::zabra_bin()).arg(&program).status().unwrap().success());
+        }
+        let mut container = Self { root, client, variables: Vec::new(), wrapper: Vec::new(), process: None };
+        for (name, dir) in [("ZOO_CONF_DIR", "conf"), ("ZOO_DATA_DIR", "data"), ("ZOO_DATA_LOG_DIR", "log")] {
+            let dir = container.path(dir).display().to_string();
+            container.set(name, dir);
+        }
+        container.set("ZOO_ADMINSERVER_ENABLED", "false");
+        container
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn set(&mut self, name: &str, value: impl ToString) -> &mut Self {
+        self.variables.push((name.to_owned(), value.to_string()));
+        self
+    }
+
+    /// Provides a file in a directory that the server can write to.
+    fn mount(&self, name: &str, text: &str) -> PathBuf {
+        let file = self.path(name);
+        let dir = file.parent().unwrap();
+        fs::create_dir_all(dir).unwrap();
+        fs::write(&file, text).unwrap();
+        if rustix::process::geteuid().is_root() {
+            for path in [dir, file.as_path()] {
+                lchown(path, Some(USER), Some(USER)).unwrap();
+            }
+        }
+        file
+    }
+
+    fn script(&self, arguments: &[&str]) -> Command {
+        let program = self.path("zkServer.sh").display().to_string();
+        let mut words = self.wrapper.iter().chain([&program]);
+        let mut command = Command::new(words.next().unwrap());
+        command.args(words).args(arguments).env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+        command.envs(self.variables.iter().cloned());
+        command
+    }
+
+    fn run(&self, arguments: &[&str]) -> Output {
+        self.script(arguments).output().unwrap()
+    }
+
+    fn start_with(&mut self, arguments: &[&str]) {
+        let output = File::options().create(true).append(true).open(self.path("output")).unwrap();
+        let mut command = self.script(arguments);
+        self.process = Some(command.stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap());
+    }
+
+    fn start(&mut self) {
+        self.start_with(&["start-foreground"]);
+    }
+
+    fn stop(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            // It may have exited already.
+            let _ = process.kill();
+            process.wait().unwrap();
+        }
+    }
+
+    fn empty_volumes(&self) {
+        for dir in ["conf", "data", "log"] {
+            fs::remove_dir_all(self.path(dir)).unwrap();
+        }
+    }
+
+    fn output(&self) -> String {
+        fs::read_to_string(self.path("output")).unwrap_or_default()
+    }
+
+    fn mode(&self) -> Option<String> {
+        let answer = four_letter(self.client, "srvr", Duration::from_secs(5)).ok()?;
+        answer.lines().find_map(|line| Some(line.strip_prefix("Mode: ")?.to_owned()))
+    }
+
+    fn has_exited(&mut self) -> bool {
+        self.process.as_mut().unwrap().try_wait().unwrap().is_some()
+    }
+
+    fn wait_until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) {
+        let begun = Instant::now();
+        while !is_so(self) {
+            assert!(!self.has_exited(), "exited before {what}:\n{}", self.output());
+            assert!(begun.elapsed() < PATIENCE, "timed out before {what}:\n{}", self.output());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    fn wait_serving(&mut self) {
+        self.wait_until("it served clients", |container| container.mode().is_some());
+    }
+
+    /// Starts the container and returns the output with which it refuses to run.
+    fn refusal(&mut self, arguments: &[&str]) -> String {
+        self.start_with(arguments);
+        let begun = Instant::now();
+        while !self.has_exited() {
+            assert!(self.mode().is_none() && begun.elapsed() < PATIENCE, "it started:\n{}", self.output());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        assert_eq!(self.process.take().unwrap().wait().unwrap().code(), Some(2), "{}", self.output());
+        self.output()
+    }
+
+    /// A session of the super user.
+    fn connect(&self) -> Option<Client> {
+        let builder = Client::builder().auth("digest", "super:secret").connect_within(Duration::from_secs(5));
+        builder.connect_blocking(&self.client.to_string()).ok()
+    }
+
+    /// None if the server does not answer.
+    fn has(&self, path: &str) -> Option<bool> {
+        let client = self.connect()?;
+        client.sync("/").wait().ok()?;
+        Some(client.exists(path).wait().ok()?.is_some())
+    }
+
+    fn create(&mut self, path: &str) {
+        self.wait_until("it accepted a write", |container| {
+            container.connect().is_some_and(|client| client.create(path, "").idempotent().wait().is_ok())
+        });
+    }
+
+    fn wait_for_node(&mut self, path: &str) {
+        self.wait_until(&format!("it had {path}"), |container| container.has(path) == Some(true));
+    }
+
+    /// The contents of `/zookeeper/config`.
+    fn members(&self) -> String {
+        let read = self.connect().and_then(|client| client.get("/zookeeper/config").wait().ok());
+        read.map(|(text, _)| String::from_utf8_lossy(&text).into_owned()).unwrap_or_default()
+    }
+}
+
+impl Drop for Container {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
