@@ -502,6 +502,14 @@ fn loopback_client_ports_collide_only_on_one_host() {
 }
 
 #[test]
+fn an_observer_may_have_a_wildcard_address() {
+    let lines = format!("{LIMITS}{THREE}server.4=0.0.0.0:1234:2345:observer\nreconfigEnabled=true\n");
+    for id in ["1", "4"] {
+        Home::new(Some(id)).load(&lines).unwrap();
+    }
+}
+
+#[test]
 fn a_member_need_not_have_clients() {
     let home = Home::new(Some("2"));
     let loaded = home.load(&format!("initLimit=10\nsyncLimit=5\n{THREE}")).unwrap();
