@@ -144,7 +144,12 @@ fn passwords_of(options: &StoreOptions) -> Result<Vec<String>, (std::path::PathB
     }
 }
 
-pub(crate) fn read(bytes: &[u8], format: StoreFormat, password: Option<&str>, role: Role) -> Result<Store, StoreFault> {
+pub(crate) fn read(
+    bytes: &[u8],
+    format: StoreFormat,
+    password: Option<&str>,
+    role: Role,
+) -> Result<Store, StoreFault> {
     let mut store = match format {
         StoreFormat::Bcfks => Err(StoreFault::Unsupported(
             "stores of the type BCFKS can only be read by Bouncy Castle; convert it to PKCS12 with keytool -importkeystore"
