@@ -99,15 +99,18 @@ impl Connection {
         read_cookie(&mut answer)
     }
 
-    /// On the source: ends the domain if the destination has `finished`, and lets it go on otherwise.
+    /// On the source: ends the domain if the destination has `finished`, however long that takes, and lets it go on otherwise.
     ///
     /// # Errors
     /// The domain does not wait for this, or the connection breaks.
     pub async fn confirm_migration(&self, domain: &Domain, finished: Option<&Cookie>) -> Result<(), Error> {
         let arguments = with(named(domain), &[]).opaque(finished.map_or(&[], |cookie| &cookie.0));
-        self.call(number::MIGRATE_CONFIRM, arguments.uint(FLAGS).int(finished.is_none().into()))
-            .await
-            .map(drop)
+        let arguments = arguments.uint(FLAGS).int(finished.is_none().into());
+        match finished {
+            // libvirt would end the domain after a timeout too, and the caller would discard the only other copy.
+            Some(_) => self.call_without_timeout(number::MIGRATE_CONFIRM, arguments).await.map(drop),
+            None => self.call(number::MIGRATE_CONFIRM, arguments).await.map(drop),
+        }
     }
 }
 
