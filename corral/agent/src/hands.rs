@@ -168,8 +168,8 @@ impl Hands {
         let Self::Libvirt(libvirt) = self else {
             return Box::pin(async move { transfer.pretend_to_receive().await });
         };
-        let options = libvirt.options.clone();
-        Box::pin(async move { transfer.receive(&options.connect().await?, &own, address).await })
+        let (options, is_filtered) = (libvirt.options.clone(), libvirt.is_filtered);
+        Box::pin(async move { transfer.receive(&options.connect().await?, &own, address, is_filtered).await })
     }
 
     /// Follows a transfer that has succeeded. A hypervisor has done so itself.

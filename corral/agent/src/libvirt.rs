@@ -1,5 +1,6 @@
 //! Guests of libvirt.
 
+mod ebtables;
 mod network;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +65,7 @@ pub struct Libvirt {
     /// The epochs of the domains that run, by their numbers, which no later start has; none for those of others.
     epochs: BTreeMap<i32, Option<Epoch>>,
     /// Whether guests get the filter that holds them to their addresses.
-    is_filtered: bool,
+    pub(crate) is_filtered: bool,
     zone_id: ZoneId,
     zone: Zone,
     disks: Disks,

@@ -93,15 +93,18 @@ impl Transfer {
         arrived.map(drop)
     }
 
-    /// Receives a guest, whose memory comes to `address`. It stays paused.
+    /// Receives a guest, whose memory comes to `address`. It stays paused, and loses its packet filter unless this host
+    /// `is_filtered`.
     pub(crate) async fn receive(
         &self,
         libvirt: &Connection,
         own: &Belongings,
         address: SocketAddr,
+        is_filtered: bool,
     ) -> Result<(), Error> {
         let offered: Offered = self.hear("offer", BEGINS).await?;
         let xml = xml::rehouse(&offered.xml, &offered.belongings, own)?;
+        let xml = if is_filtered { xml } else { xml::without_filter(&xml) };
         let cookie =
             libvirt.prepare_migration(&Offer { xml, cookie: Cookie(offered.cookie) }, address).await?;
         let sent = self.ask("ready", &Ready { address, cookie: cookie.0 }, "sent", SENDS).await?;

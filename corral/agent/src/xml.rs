@@ -177,6 +177,14 @@ pub(crate) fn rehouse(description: &str, old: &Belongings, new: &Belongings) -> 
     })
 }
 
+/// libvirt's description of a guest without the reference to Corral's filter, for a host that cannot apply it.
+pub(crate) fn without_filter(description: &str) -> String {
+    let parts = description
+        .split_once(&format!("<filterref filter='{FILTER}'>"))
+        .and_then(|(before, rest)| Some([before, rest.split_once("</filterref>")?.1]));
+    parts.map_or_else(|| description.to_owned(), |parts| parts.concat())
+}
+
 /// Whose a domain is and which start made it, if Corral did.
 pub(crate) fn epoch(description: &str, zone: ZoneId) -> Option<Epoch> {
     let ours =
@@ -295,6 +303,16 @@ mod tests {
             "{xml}"
         );
         assert!(xml.contains("error_policy='stop'") && !xml.contains("/x"), "{xml}");
+    }
+
+    #[test]
+    fn only_the_filter_is_removed_for_an_unfiltered_host() {
+        let filter = "<filterref filter='corral-guest'><parameter name='IP' value='10.77.0.9'/></filterref>";
+        let (filtered, unfiltered) = (described(), described().replace(filter, ""));
+        assert_ne!(filtered, unfiltered);
+        assert_eq!(without_filter(&filtered), unfiltered);
+        assert_eq!(without_filter(&filtered.replace(filter, &filter.replace("><", ">\n  <"))), unfiltered);
+        assert_eq!(without_filter(&unfiltered), unfiltered);
     }
 
     #[test]

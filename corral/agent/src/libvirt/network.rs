@@ -5,6 +5,7 @@
 use corral_libvirt::{Connection, Network, NetworkChange, Refusal};
 use corral_model::{Lease, Zone, ZoneId};
 
+use super::ebtables;
 use crate::error::Error;
 use crate::xml::{self, NETWORK};
 
@@ -73,14 +74,19 @@ impl GuestNetwork<'_> {
             None => String::new(),
         };
         let reason = match self.connection.define_filter(&xml::filter()).await {
-            Ok(()) if !description.contains("<forward mode='open'") => return Ok(true),
+            // libvirt accepts the definition without ebtables, and then fails to start each guest that uses it.
+            Ok(()) if !description.contains("<forward mode='open'") => match ebtables::check().await {
+                Ok(()) => return Ok(true),
+                Err(reason) => reason,
+            },
             Ok(()) => "libvirt uses no packet filter for the network".to_owned(),
             Err(corral_libvirt::Error::Refused(refusal)) => refusal.message,
             Err(error) => return Err(error.into()),
         };
         tracing::warn!(
             reason,
-            "guests can forge each other's addresses; install libvirt's nwfilter driver and iptables"
+            "guests run unfiltered and can forge each other's addresses; install libvirt's nwfilter driver, iptables and \
+             ebtables, then restart Corral"
         );
         Ok(false)
     }

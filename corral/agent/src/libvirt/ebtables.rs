@@ -1,0 +1,82 @@
+//! Checks for `ebtables`, which libvirt runs to apply a guest's packet filter.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::process::Command;
+use tokio::time::timeout;
+
+/// Where libvirt's daemon finds programs. The `PATH` of an ordinary user often lacks some of these.
+const DIRECTORIES: [&str; 6] =
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+
+/// How long `ebtables` may take to list a table.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the reason if `ebtables` is missing or known not to work. In case of doubt it passes, so guests stay filtered.
+pub(super) async fn check() -> Result<(), String> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let program = find(DIRECTORIES.into_iter().map(PathBuf::from).chain(std::env::split_paths(&path)))?;
+    // Only root may read the tables.
+    if rustix::process::geteuid().is_root() { probe(&program).await } else { Ok(()) }
+}
+
+fn find(directories: impl IntoIterator<Item = PathBuf>) -> Result<PathBuf, String> {
+    let found =
+        directories.into_iter().map(|directory| directory.join("ebtables")).find(|file| file.is_file());
+    found.ok_or_else(|| "ebtables is not installed".to_owned())
+}
+
+/// Lists the table that libvirt uses, which fails if the kernel does not support it.
+async fn probe(program: &Path) -> Result<(), String> {
+    let mut command = Command::new(program);
+    command
+        .args(["--concurrent", "-t", "nat", "-L"])
+        .env("LC_ALL", "C")
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
+    match timeout(TIMEOUT, command.output()).await {
+        Ok(Ok(output)) if output.status.code().is_some_and(|code| code != 0) => {
+            let message = String::from_utf8_lossy(&output.stderr);
+            if is_about_privileges(&message) {
+                return Ok(());
+            }
+            Err(format!(
+                "{} does not work: {}",
+                program.display(),
+                message.lines().next().unwrap_or("it failed")
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether an error only shows that Corral is confined, which libvirt's daemon need not be.
+fn is_about_privileges(message: &str) -> bool {
+    let message = message.to_lowercase();
+    ["permission", "not permitted", "lock"].iter().any(|word| message.contains(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_program_is_found_in_any_of_the_directories() {
+        let directory = tempfile::tempdir().unwrap();
+        let directories = || [directory.path().join("missing"), directory.path().to_owned()];
+        assert_eq!(find(directories()), Err("ebtables is not installed".to_owned()));
+        let program = directory.path().join("ebtables");
+        std::fs::write(&program, "").unwrap();
+        assert_eq!(find(directories()), Ok(program));
+    }
+
+    #[tokio::test]
+    async fn a_program_that_fails_is_unusable_unless_it_lacks_privileges() {
+        assert_eq!(probe("true".as_ref()).await, Ok(()));
+        assert_eq!(probe("false".as_ref()).await, Err("false does not work: it failed".to_owned()));
+        assert!(is_about_privileges("Could not fetch rule set generation id: Permission denied"));
+        assert!(!is_about_privileges("The kernel doesn't support the ebtables 'nat' table."));
+    }
+}
