@@ -60,12 +60,19 @@ fn resolve(client: &Client, name: &str, is_trusted: impl Fn(&Value) -> bool) -> 
     Ok(images.into_iter().find(|image| image["id"] == id).unwrap_or_default())
 }
 
+/// Whether an administrator owns an image. Being featured is not enough, because the owner can still rename it.
+fn is_from_admin(image: &Value) -> bool {
+    match &image["accounttype"] {
+        // Older versions show no `accounttype`; only administrators can feature an image.
+        Value::Null => image["isfeatured"] == true,
+        account_type => *account_type == ADMIN,
+    }
+}
+
 /// The ID of the image to make a VM of. Waits for one that is being fetched.
 pub(crate) fn find(client: &Client, name: &str) -> Result<String, Failure> {
     loop {
-        // Older versions show no `accounttype`; only administrators can feature an image.
-        let image =
-            resolve(client, name, |image| image["accounttype"] == ADMIN || image["isfeatured"] == true)?;
+        let image = resolve(client, name, is_from_admin)?;
         if image["status"] != "Downloading" {
             return Ok(image["id"].as_str().unwrap_or_default().to_owned());
         }
@@ -141,4 +148,19 @@ fn with_algorithm(checksum: &str) -> String {
         _ => "",
     };
     format!("{algorithm}{checksum}")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_featured_image_is_trusted_only_if_the_type_of_its_owner_is_unknown() {
+        assert!(!is_from_admin(&json!({"accounttype": 0, "isfeatured": true})));
+        assert!(is_from_admin(&json!({"accounttype": 1, "isfeatured": false})));
+        assert!(is_from_admin(&json!({"isfeatured": true})));
+        assert!(!is_from_admin(&json!({"isfeatured": false})));
+    }
 }
