@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use zabra_tls::Secret;
 
 use super::draft::Draft;
-use super::flags::{Flag, Flags};
+use super::flags::Flags;
 use super::keys::{self, Bound, Class, Key, Parse, Reach, Spelt, Wrong};
 use super::pasted;
 use super::properties::{Entry, Properties};
@@ -83,12 +83,10 @@ impl Settings {
             report.notice(NoticeKind::NoEffect, subject, missed.advice());
         }
         for flag in flags.iter() {
-            let value = without_pasted_key(flag.name.strip_prefix(PREFIX).unwrap_or(&flag.name), &flag.value);
-            if value != flag.value {
+            if has_pasted_key(flag.name.strip_prefix(PREFIX).unwrap_or(&flag.name), &flag.value) {
                 let subject = Subject::missing(Place::Variable(flag.variable), &format!("-D{}", flag.name));
                 report.notice(NoticeKind::Risk, subject, pasted::ADVICE);
             }
-            let flag = &Flag { value, ..flag.clone() };
             let subject = |value: &str| Subject {
                 place: Place::Variable(flag.variable),
                 key: format!("-D{}", flag.name),
@@ -121,7 +119,7 @@ impl Settings {
                         self.system_properties.insert(flag.name.clone(), flag.value.clone());
                     }
                     if let Some(name) = name {
-                        let value = if is_secret { HIDDEN } else { &flag.value };
+                        let value = if is_secret { HIDDEN } else { pasted::hidden(&flag.value) };
                         report.notice(NoticeKind::UnknownKey, subject(value), unknown(name));
                     }
                 }
@@ -158,9 +156,8 @@ impl Settings {
     pub(super) fn add_file(&mut self, properties: &Properties, home: &Place, report: &mut Report) {
         let key_lines =
             pasted::key_lines(properties.entries(), |key| !matches!(find_key(key), Found::Unknown));
-        let cleaned =
-            |entry: &Entry| Entry { value: without_pasted_key(&entry.key, &entry.value), ..entry.clone() };
-        let is_pasted = |entry: &&Entry| key_lines.contains(&entry.line) || cleaned(entry) != **entry;
+        let is_pasted =
+            |entry: &&Entry| key_lines.contains(&entry.line) || has_pasted_key(&entry.key, &entry.value);
         if let Some(first) = properties.entries().iter().find(is_pasted) {
             report.notice(NoticeKind::Risk, Subject::whole(home.line(first.line)), pasted::ADVICE);
         }
@@ -170,9 +167,9 @@ impl Settings {
             }
             for old in overridden.into_iter().filter(|old| !key_lines.contains(&old.line)) {
                 let text = format!("line {} gives it again, and the last one counts", entry.line);
-                report.notice(NoticeKind::Overridden, file_subject(&cleaned(old), home), text);
+                report.notice(NoticeKind::Overridden, file_subject(old, home), text);
             }
-            self.add_entry(&cleaned(entry), home, report);
+            self.add_entry(entry, home, report);
         }
     }
 
@@ -264,8 +261,7 @@ impl Settings {
     /// Reads all values into the draft.
     pub(super) fn apply(mut self, draft: &mut Draft) {
         self.raise_max_buffer(&mut draft.report);
-        let Self { given, mut system_properties, secret_flags, misspelt, flagged, .. } = self;
-        draft.config.secret_flags = secret_flags;
+        let Self { given, mut system_properties, mut secret_flags, misspelt, flagged, .. } = self;
         draft.misspelt = misspelt;
         draft.flagged = flagged;
         let exporter = given.iter().find(|given| given.name == METRICS_CLASS).map(|given| &given.value);
@@ -283,7 +279,15 @@ impl Settings {
             }
             apply(given, draft);
         }
+        // The properties are shown, but `${NAME}` in a JAAS file needs the real value, which may be a password.
+        for (name, value) in &mut system_properties {
+            let shown = pasted::hidden(value).to_owned();
+            if shown != *value {
+                secret_flags.insert(name.clone(), Secret::new(std::mem::replace(value, shown)));
+            }
+        }
         draft.config.system_properties = system_properties;
+        draft.config.secret_flags = secret_flags;
     }
 }
 
@@ -301,19 +305,18 @@ fn file_subject(entry: &Entry, home: &Place) -> Subject {
     let value = match find_key(&entry.key) {
         Found::Taken(key, ..) | Found::WithoutEffect(key, _) => display(key, &entry.value),
         Found::Unknown if keys::is_secret(&entry.key) => HIDDEN,
-        Found::Unknown => &entry.value,
+        Found::Unknown => pasted::hidden(&entry.value),
     };
     Subject { place: home.line(entry.line), key: entry.key.clone(), value: Some(value.to_owned()) }
 }
 
 /// A password may look like anything, and is never shown.
-fn without_pasted_key(name: &str, value: &str) -> String {
-    let hidden = pasted::hidden(value);
-    if hidden == value || keys::is_secret(name) { value } else { hidden }.to_owned()
+fn has_pasted_key(name: &str, value: &str) -> bool {
+    pasted::hidden(value) != value && !keys::is_secret(name)
 }
 
 fn display<'a>(key: &Key, value: &'a str) -> &'a str {
-    if key.secret { HIDDEN } else { value }
+    if key.secret { HIDDEN } else { pasted::hidden(value) }
 }
 
 fn unknown(name: &str) -> String {
@@ -439,6 +442,9 @@ fn property_name(given: &Given) -> Option<String> {
 
 fn apply(given: &Given, draft: &mut Draft) {
     let Given { key, name, value, subject, rank } = given;
+    // No TLS setting accepts a key, and their errors quote the value. The placeholder is just as invalid.
+    let is_misplaced_key = name.contains("ssl.") && has_pasted_key(name, value);
+    let value = if is_misplaced_key { pasted::hidden(value) } else { value.as_str() };
     draft.note_given(name, subject.clone());
     let asks = value != key.default && !(value.is_empty() && key.default == "none");
     match key.class {

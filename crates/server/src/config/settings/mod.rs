@@ -78,7 +78,8 @@ pub struct Config {
     /// Every Java system property that the flags and the file amount to, by full name
     /// (`zookeeper.snapCount`). Keys that the server does not know are here only.
     pub system_properties: BTreeMap<String, String>,
-    /// The `-D` flags that are left out of those, as their names promise a secret. The JAAS file may name them.
+    /// The `-D` flags that are left out of those, as their names promise a secret, and the real values of properties
+    /// that look like a pasted key and are shown as a placeholder. The JAAS file may name them.
     pub secret_flags: BTreeMap<String, Secret>,
 }
 

@@ -87,6 +87,21 @@ fn all_settings_amount_to_system_properties() {
 }
 
 #[test]
+fn a_value_that_looks_like_a_pasted_key_is_used_but_not_shown() {
+    let value = format!("MI{}", "x".repeat(62));
+    let given = flags(&format!("-Dzk.pw={value} -Dzookeeper.superUser={value} -Dzookeeper.other={value}"));
+    let loaded = read_with(&format!("{BASE}other=plain\napp.pw={value}"), &given).unwrap();
+    let config = &loaded.config;
+    for name in ["zk.pw", "zookeeper.app.pw", "zookeeper.superUser"] {
+        assert_eq!(config.secret_flags[name].expose(), value);
+        assert_eq!(config.system_properties[name], "(pasted key)");
+    }
+    assert!(!config.secret_flags.contains_key("zookeeper.other"), "the file overrides the flag");
+    assert_eq!(Vec::from_iter(&config.access.super_users.sasl), [&value]);
+    assert!(loaded.notices.iter().all(|notice| !notice.to_string().contains(&value)));
+}
+
+#[test]
 fn jute_maxbuffer_in_the_file_counts_only_if_it_raises_the_limit() {
     for (lines, limit) in [
         ("jute.maxbuffer=8388608", 8 << 20),
