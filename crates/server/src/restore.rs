@@ -20,7 +20,7 @@ use tracing::{info, warn};
 use zabra_proto::FieldLimit;
 use zabra_storage::{
     DataDirs, Disk, EpochsExhausted, NamedFile, SnapshotOptions, SnapshotProblem, StorageError, Timeline,
-    TimelineOptions, begin_timeline, inspect_epochs, list_logs, list_snapshots, read_packed_snapshot,
+    TimelineOptions, begin_timeline, list_logs, list_snapshots, read_epoch_files, read_packed_snapshot,
     write_accepted_epoch, write_current_epoch, write_snapshot,
 };
 use zabra_tree::Tree;
@@ -84,9 +84,7 @@ pub(crate) fn restore(core: &Core, input: impl Read + 'static) -> Result<Restore
         .map_err(|(offset, problem)| RestoreError::Damaged { offset, problem })?;
     info!(zxid = %loaded.zxid, nodes = loaded.nodes, "a snapshot to be restored is loaded");
     let tree = loaded.tree;
-    // Only a directory that once belonged to an ensemble has epoch files. A standalone server runs even if they are damaged.
-    let filed_epoch =
-        inspect_epochs(&*core.disk, &dirs(core).snapshots, Zxid::ZERO).unwrap_or_default().accepted;
+    let filed_epoch = highest_filed_epoch(core);
 
     // A snapshot being written must not see two databases.
     let no_snapshot = core.snapshotting.lock();
@@ -103,6 +101,21 @@ pub(crate) fn restore(core: &Core, input: impl Read + 'static) -> Result<Restore
     }
     core.stats.restore_time.record(millis(start.elapsed()));
     Ok(restored)
+}
+
+/// Epoch files come from an ensemble. A standalone server runs even if they are damaged.
+fn highest_filed_epoch(core: &Core) -> Epoch {
+    let mut highest = Epoch::default();
+    for file in read_epoch_files(&*core.disk, &dirs(core).snapshots) {
+        match file {
+            Ok(epoch) => highest = highest.max(epoch.unwrap_or_default()),
+            Err(error) => warn!(
+                error = chain(&error),
+                "the restore ignores an unreadable epoch file; if clients have seen a higher zxid than the new one, restart them"
+            ),
+        }
+    }
+    highest
 }
 
 /// Replaces the database, on the log thread.

@@ -176,6 +176,11 @@ pub fn inspect_epochs(disk: &dyn Disk, dir: &Path, last_zxid: Zxid) -> Result<Ep
     Ok(Epochs { accepted, current })
 }
 
+/// Reads `acceptedEpoch` and `currentEpoch` separately, so that damage to one does not hide the other. A missing file is `None`.
+pub fn read_epoch_files(disk: &dyn Disk, dir: &Path) -> [Result<Option<Epoch>, EpochError>; 2] {
+    [ACCEPTED_NAME, CURRENT_NAME].map(|name| read(disk, dir, name))
+}
+
 fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<Epoch>, EpochError> {
     let file = dir.join(name);
     let Some(contents) = small_file::read(disk, &file, CONTENTS_MAX)? else { return Ok(None) };

@@ -30,7 +30,10 @@ mod truncate;
 
 pub use dirs::{DataDirs, DirError, Space, dir_size, space};
 pub use disk::{DirEntry, Disk, DiskFile, RealDisk};
-pub use epoch::{EpochError, Epochs, inspect_epochs, load_epochs, write_accepted_epoch, write_current_epoch};
+pub use epoch::{
+    EpochError, Epochs, inspect_epochs, load_epochs, read_epoch_files, write_accepted_epoch,
+    write_current_epoch,
+};
 pub use error::{Doing, StorageError};
 #[cfg(any(test, feature = "testing"))]
 pub use fault::{Fault, FaultDisk, Loss, SECTOR};

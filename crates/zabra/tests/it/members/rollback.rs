@@ -311,10 +311,18 @@ fn an_ensemble_is_restored_by_way_of_a_standalone_server() {
     for (path, flags) in [("/cfg", 0), ("/ephemeral", EPHEMERAL)] {
         assert_eq!(client.call(&RawRequest::create(path, b"", flags)).unwrap().err, 0);
     }
+    // The epoch of an ensemble that was restored before. A damaged file next to it must not hide it.
+    let accepted: u64 = 1_000_000;
+    fs::write(standalone.dir.join("version-2/acceptedEpoch"), accepted.to_string()).unwrap();
+    fs::write(standalone.dir.join("version-2/currentEpoch"), "damaged").unwrap();
     admin(port, "POST /commands/restore", &admin(port, "GET /commands/snapshot", b""));
     standalone.kill();
+    assert!(standalone.log().contains("ignores an unreadable epoch file"), "{}", standalone.log());
     let mut files = fs::read_dir(standalone.dir.join("version-2")).unwrap().map(Result::unwrap);
     let snapshot = files.find(|file| file.file_name().to_string_lossy().starts_with("snapshot.")).unwrap();
+
+    let zxid = u64::from_str_radix(&snapshot.file_name().to_string_lossy()["snapshot.".len()..], 16).unwrap();
+    assert!(zxid >> 32 > accepted, "{zxid:#x}");
 
     let mut members = start_three(&root);
     members[0].write("/lost");
