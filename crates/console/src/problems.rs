@@ -143,7 +143,7 @@ impl Found {
         if counters.digest_mismatches > 0 {
             let advice = if server.role == Role::Standalone {
                 "Keep a copy of its data directory and report it. It has the only copy of your data, so remove nothing: if something is \
-                 missing, bring back a backup (zabra data restore)."
+                 missing, restore a backup with the admin command restore (POST /commands/restore)."
             } else {
                 "Keep a copy of its data directory and report it. Only while all other servers serve, and at one server at a time: stop it, \
                  move the contents of its data directory but for myid elsewhere, and start it. It gets everything from the leader."
