@@ -197,7 +197,8 @@ fn log(obstacle: &Obstacle) {
         Obstacle::HistoryAt(server) => warn!(
             "this server has no data, but server {server} knows an existing ensemble. This server does not vote until it has \
              copied the data from a leader. Start the other members; if most of them have lost their data, use `zabra ensemble \
-             recover`"
+             recover`. If you placed data on that server to start a new ensemble, create the file `initialize` in dataDir here \
+             and restart this server"
         ),
         Obstacle::Silent(servers) => warn!(
             servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),

@@ -19,11 +19,12 @@
 //! The voters above are those of the configuration. If the ensemble has grown since, they can be a minority of it, and a single
 //! founder is a quorum by itself. It cannot wait for servers that may not exist, so it founds a second ensemble.
 //! [`is_superseded`] detects that: the server has never seen a change of members, and another one reports a later list that was
-//! committed by such a change and names this server. The server must neither adopt that list nor vote in it, because zxids of two
+//! committed by such a change and names this server at its own address. The server must neither adopt that list nor vote in it, because zxids of two
 //! histories cannot be compared. It sets its data aside and starts again without a database.
 //!
 //! A member of the same ensemble that missed the first change looks the same. Giving way is safe for it too: everything that it
-//! acknowledged precedes the change, and a quorum of the later list has logged the change. It only copies more than it had to.
+//! acknowledged precedes the change, and a quorum of the later list has logged the change. But it cannot vote until it has
+//! copied the data, so the others need a quorum without it.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,8 @@ use zabra_zab::Membership;
 /// What the last vote of another server shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Report {
-    /// Neither it nor the server that it votes for has been in an epoch.
+    /// Neither it nor the server that it votes for has been in an epoch. It may have the data of a standalone server: no quorum
+    /// has acknowledged that, and it could never be elected if the empty servers waited for a leader.
     Empty,
     /// An ensemble exists.
     History,
@@ -42,7 +44,7 @@ pub(super) enum Report {
 impl Report {
     /// None for the vote of a looking observer, which shows nothing.
     pub(super) fn of(zxid: Zxid, peer_epoch: i64, members: Option<&Members>) -> Option<Self> {
-        if zxid.raw() > 0 || peer_epoch > 0 || members.is_some_and(has_changed) {
+        if zxid.raw() >> 32 > 0 || peer_epoch > 0 || members.is_some_and(has_changed) {
             Some(Self::History)
         } else {
             (peer_epoch == 0).then_some(Self::Empty)
@@ -108,8 +110,16 @@ pub(super) fn is_superseded(
     has_first_members(membership, last_zxid)
         && has_changed(other)
         && other.version > membership.latest().version
-        && other.contains(own)
+        && is_same_server(own, membership.committed(), other)
         && other.voters().next().is_some()
+}
+
+/// Whether both lists have `id` at one address. Ids alone repeat between ensembles, whose votes can reach a reused IP address.
+fn is_same_server(id: ServerId, first: &Members, second: &Members) -> bool {
+    let both = first.servers.get(&id).zip(second.servers.get(&id));
+    both.is_some_and(|(first, second)| {
+        first.addresses.iter().any(|address| second.addresses.contains(address))
+    })
 }
 
 /// Whether a `reconfig` transaction made the list. The first leader gives the initial list the start of its epoch as version.
@@ -141,7 +151,8 @@ mod tests {
             (-1, 0, FIRST, Some(Empty)),
             (0, 1, 0, Some(History)),
             // A standalone server has transactions, but no epoch.
-            (9, 0, 0, Some(History)),
+            (9, 0, 0, Some(Empty)),
+            (FIRST + 9, 0, 0, Some(History)),
             (-1, 0, CHANGED, Some(History)),
             (i64::MIN, i64::MIN, 0, None),
         ] {
@@ -178,6 +189,7 @@ mod tests {
     #[test]
     fn only_a_server_that_never_saw_a_change_gives_way() {
         let grown = || members(&[1, 2, 3], CHANGED);
+        let foreign = Members::parse(&grown().to_string().replace("zoo", "other")).unwrap();
         for (case, committed, proposed, last_zxid, other, expected) in [
             ("a second ensemble", FIRST, None, FIRST + 2, grown(), true),
             ("more elections than the other ensemble", FIRST, None, 9 * FIRST, grown(), true),
@@ -189,6 +201,7 @@ mod tests {
             ("missed a later change", FIRST + 3, None, FIRST + 4, grown(), false),
             ("an older list", 2 * FIRST, None, 2 * FIRST, grown(), false),
             ("a later first leader", FIRST, None, FIRST, members(&[1, 2, 3], 2 * FIRST), false),
+            ("another ensemble with the same ids", FIRST, None, FIRST + 2, foreign, false),
             ("was removed", FIRST, None, FIRST + 2, members(&[2, 3], CHANGED), false),
         ] {
             let list = |version| Arc::new(members(&[1], version));
