@@ -26,7 +26,7 @@ pub struct LoginModule {
     pub class: String,
     /// Its options.
     pub options: BTreeMap<String, String>,
-    /// The options whose unquoted value ends at a single `/`. Java starts a comment there, which is rarely intended.
+    /// The options whose unquoted value ends at a `/`. Java starts a comment there, which is rarely intended.
     pub truncated: Vec<String>,
 }
 
@@ -185,7 +185,7 @@ impl Parser<'_> {
             self.symbol('=', "= behind the name of an option")?;
             let value = match self.tokens.next()? {
                 Some(Token::Word(value)) => {
-                    if self.tokens.at_single_slash() {
+                    if self.tokens.at_slash() {
                         module.truncated.push(name.clone());
                     }
                     value.to_owned()
@@ -266,10 +266,15 @@ Server { c.D required; };
     }
 
     #[test]
-    fn a_value_that_a_single_slash_cuts_off_is_reported() {
+    fn a_value_that_a_slash_cuts_off_is_reported() {
         let modules =
             find_section("S { a.B required a=b/c\n d=e// f\n g=\"h\"/i\n; };", "S").unwrap().unwrap();
-        assert_eq!(modules[0].truncated, ["a"]);
+        assert_eq!(modules[0].truncated, ["a", "d"]);
+        // The number makes Java reject the second file.
+        for rest in ["", "n=1"] {
+            let file = format!("S {{ a.B required a=b//c\n d=e/*f*/ g=h // i\n {rest}; }};");
+            assert_eq!(find_section(&file, "S").unwrap().unwrap()[0].truncated, ["a", "d"]);
+        }
     }
 
     #[test]

@@ -39,9 +39,9 @@ impl<'a> Tokens<'a> {
         JaasError { line: self.line, expected }
     }
 
-    /// Whether a single `/` follows without a blank. Java starts a comment there, although it looks like part of a word.
-    pub(super) fn at_single_slash(&self) -> bool {
-        self.rest.strip_prefix('/').is_some_and(|rest| !rest.starts_with(['/', '*']))
+    /// Whether a `/` follows without a blank. Java starts a comment there, although it looks like part of a word.
+    pub(super) fn at_slash(&self) -> bool {
+        self.rest.starts_with('/')
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Token<'a>>, JaasError> {
