@@ -100,6 +100,10 @@ mod tests {
             (r"\0101\x42\u0043\cA\uD83D\uDE00", "ABC\x01😀", "ABC"),
             (r"a\Q.*", "a.*", "ab"),
             (".", "a", "\r"),
+            (r"@([A-Z]*\.?)+$", "@EXAMPLE.COM", "@example"),
+            ("(x?){2}", "x", "xxx"),
+            ("(a*)*", "aa", "ab"),
+            (r"^*(a?)\1+b", "b", "ab"),
         ] {
             assert!(matches(pattern, accepted) && !matches(pattern, rejected), "{pattern}");
         }
@@ -114,7 +118,6 @@ mod tests {
             r"\N{DIGIT ONE}",
             r"\p{InGreek}",
             "(?c)a",
-            "(a*)*",
             r"\1(a)",
             "[a&&]",
             "(?<=a*)",

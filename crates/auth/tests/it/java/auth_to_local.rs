@@ -99,6 +99,22 @@ fn case(rng: &mut Rng) -> Vec<String> {
     case
 }
 
+/// Whether a repeated group might match the empty string, where `docs/sasl.md` allows a difference. Errs towards yes.
+fn may_repeat_an_empty_group(rules: &str) -> bool {
+    let rules = rules.replace(r"\Q\E", "").replace(' ', "");
+    rules.match_indices(')').filter(|(end, _)| rules[end + 1..].starts_with(['*', '+', '{'])).any(
+        |(end, _)| {
+            let mut depth = 1;
+            let start = rules[..end].rfind(|c| {
+                depth += i32::from(c == ')') - i32::from(c == '(');
+                depth == 0
+            });
+            let body = &rules[start.map_or(0, |start| start + 1)..end];
+            body.is_empty() || body.contains(['*', '?', '{', '|', '^', '$', '#', '\\'])
+        },
+    )
+}
+
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn rules_give_the_same_names() {
@@ -109,6 +125,7 @@ fn rules_give_the_same_names() {
     for (case, java) in cases.iter().zip(results) {
         let rules = &case[0];
         match (PrincipalNames::new(rules, "HOME", true, true), java) {
+            (Ok(_), Some(_)) if may_repeat_an_empty_group(rules) => {}
             (Ok(names), Some(java)) => {
                 compared += 1;
                 differences.extend(case[1..].iter().zip(java).find_map(|(principal, java)| {

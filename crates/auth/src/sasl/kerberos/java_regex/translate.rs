@@ -27,17 +27,16 @@ pub(super) struct Flags {
 /// A translated part of the pattern.
 struct Fragment {
     text: String,
-    can_be_empty: bool,
     is_always_empty: bool,
 }
 
 impl Fragment {
     fn zero_width(text: impl Into<String>) -> Self {
-        Self { text: text.into(), can_be_empty: true, is_always_empty: true }
+        Self { text: text.into(), is_always_empty: true }
     }
 
     fn consuming(text: impl Into<String>) -> Self {
-        Self { text: text.into(), can_be_empty: false, is_always_empty: false }
+        Self { text: text.into(), is_always_empty: false }
     }
 
     fn set(set: &ClassUnicode) -> Self {
@@ -58,8 +57,8 @@ pub(super) struct Translator<'a> {
     in_lookbehind: bool,
     /// The names of the capturing groups so far.
     groups: Vec<Option<String>>,
-    /// The groups that a backreference may name, with whether each can be empty.
-    closed: Vec<(usize, bool)>,
+    /// The groups that a backreference may name.
+    closed: Vec<usize>,
 }
 
 impl Translator<'_> {
@@ -121,7 +120,6 @@ impl Translator<'_> {
         while self.eat("|") {
             let next = self.sequence()?;
             all.text.extend(["|", &next.text]);
-            all.can_be_empty |= next.can_be_empty;
             all.is_always_empty &= next.is_always_empty;
         }
         Ok(all)
@@ -133,7 +131,6 @@ impl Translator<'_> {
             let Some(atom) = self.atom(first)? else { continue };
             let next = self.repetition(atom)?;
             all.text.push_str(&next.text);
-            all.can_be_empty &= next.can_be_empty;
             all.is_always_empty &= next.is_always_empty;
         }
         Ok(all)
@@ -189,10 +186,6 @@ impl Translator<'_> {
         if self.in_lookbehind && max.is_none() {
             return Err(unsupported("a lookbehind without a maximum length"));
         }
-        // Engines disagree about iterations that consume nothing.
-        if atom.can_be_empty && max != Some(1) && !atom.text.is_empty() {
-            return Err(unsupported("repeating something that can match the empty string"));
-        }
         let operand = &atom.text;
         let text = if atom.is_always_empty {
             // `fancy-regex` does not allow a quantifier here.
@@ -210,7 +203,6 @@ impl Translator<'_> {
         };
         Ok(Fragment {
             text: if is_possessive { format!("(?>{text})") } else { text },
-            can_be_empty: atom.can_be_empty || min == 0,
             is_always_empty: atom.is_always_empty || max == Some(0),
         })
     }
@@ -269,7 +261,7 @@ impl Translator<'_> {
         }
         self.flags = outer_flags;
         if kind.is_empty() {
-            self.closed.push((number, inner.can_be_empty));
+            self.closed.push(number);
         }
         let text = format!("({kind}{})", inner.text);
         Ok(Some(if lookaround.is_some() { Fragment::zero_width(text) } else { Fragment { text, ..inner } }))
@@ -340,15 +332,15 @@ impl Translator<'_> {
     }
 
     fn backreference(&self, number: usize) -> Result<Fragment, String> {
-        let Some(&(_, can_be_empty)) = self.closed.iter().find(|(closed, _)| *closed == number) else {
+        if !self.closed.contains(&number) {
             return Err(unsupported("a backreference to a group that does not end before it"));
-        };
+        }
         let flag = match self.flags {
             Flags { ignore_case: false, .. } => "",
             Flags { unicode_case: false, .. } => "i",
             _ => return Err(unsupported("a backreference with the flags i and u")),
         };
-        Ok(Fragment { text: format!(r"(?{flag}:\{number})"), can_be_empty, is_always_empty: false })
+        Ok(Fragment::consuming(format!(r"(?{flag}:\{number})")))
     }
 
     fn escaped_item(&mut self, letter: Option<char>) -> Result<Item, String> {
