@@ -371,9 +371,10 @@ mod tests {
 
     #[test]
     fn a_server_is_recognized_by_its_address() {
-        let here = |second: &str| only_member_here(&format!("server.1=192.0.2.1:1:2\nserver.2={second}:1:2"));
+        let here =
+            |second: &str| only_member_here(&format!("server.1=203.0.113.1:1:2\nserver.2={second}:1:2"));
         assert_eq!(
-            [here("127.0.0.1"), here("0.0.0.0"), here("192.0.2.2")],
+            [here("127.0.0.1"), here("0.0.0.0"), here("203.0.113.2")],
             [Some("2".into()), Some("2".into()), None]
         );
         assert_eq!(only_member_here("server.1=127.0.0.1:1:2\nserver.2=127.0.0.1:3:4"), None);
