@@ -40,7 +40,7 @@ pub enum Error {
     /// Another agent is already running with the same host id, because one data directory is a copy of the
     /// other.
     #[error(
-        "{other} already runs as this host: {} has the same host.id, so one of them is a copy. Start the copy with an empty \
+        "{other} is already running with this host's id: the data directory {} has the same host.id, so one directory is a copy of the other. Start the copy with an empty \
          --data directory",
         .directory.display()
     )]
@@ -51,7 +51,9 @@ pub enum Error {
         other: String,
     },
     /// Another agent process started managing this host while this agent had no session with the ensemble.
-    #[error("another process took over this host while this one could not reach the ensemble")]
+    #[error(
+        "another Corral process started managing this host while this process was disconnected from the ensemble"
+    )]
     Replaced,
     /// The guest network cannot be used.
     #[error("{0}")]
@@ -68,7 +70,7 @@ impl Error {
     /// Returns the error for a VM, volume or pool record that was deleted from the cluster state while an
     /// action needed it.
     pub(crate) fn records_gone() -> Self {
-        Self::Image("a required record was deleted from the cluster state".into())
+        Self::Image("the action cannot be completed because a record that it needs was deleted from the cluster state".into())
     }
 
     /// Returns a function that wraps an I/O error with the operation and the path.

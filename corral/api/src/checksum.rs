@@ -17,7 +17,7 @@ pub(crate) fn normalize(checksum: &str) -> Result<String, ApiError> {
         |known: &str| name.eq_ignore_ascii_case(known) || name.eq_ignore_ascii_case(&known.replace('-', ""));
     let Some((algorithm, digits)) = ALGORITHMS.into_iter().find(|(known, _)| is_named(known)) else {
         return Err(ApiError::parameter(format_args!(
-            "checksum names the unknown algorithm {name}; use one of {}",
+            "the checksum parameter specifies the unknown algorithm {name}; use one of {}",
             ALGORITHMS.map(|(known, _)| known).join(", ")
         )));
     };

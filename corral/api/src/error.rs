@@ -37,7 +37,7 @@ impl ApiError {
 
     /// A login request did not use POST, which would put the password in the URL.
     pub(crate) fn only_by_post() -> Self {
-        Self { code: 405, text: "login takes POST only".into() }
+        Self { code: 405, text: "the login command must be sent as an HTTP POST request".into() }
     }
 
     /// The command does not exist, or the caller's role does not allow it.

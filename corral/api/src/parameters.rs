@@ -51,7 +51,9 @@ impl Parameters {
         match self.values.get(name).map(|given| given.value.as_str()).filter(|value| !value.is_empty()) {
             Some(value) if value.chars().count() > max => {
                 let len = value.chars().count();
-                Err(ApiError::parameter(format_args!("{name} has {len} characters; {max} are allowed")))
+                Err(ApiError::parameter(format_args!(
+                    "{name} has {len} characters; at most {max} are allowed"
+                )))
             }
             value => Ok(value),
         }

@@ -22,7 +22,9 @@ pub(crate) struct Request<'a> {
 
 impl<'a> Request<'a> {
     pub(crate) fn zone(&self) -> Result<(ZoneId, &'a Zone), ApiError> {
-        self.world.zone().ok_or_else(|| ApiError::internal("the cloud is not set up"))
+        self.world
+            .zone()
+            .ok_or_else(|| ApiError::internal("the cloud is not set up yet: the cluster state has no zone"))
     }
 
     /// Rejects a `zoneid` parameter that is not the ID of the only zone.

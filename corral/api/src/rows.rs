@@ -96,9 +96,9 @@ impl Page {
             (Some(page @ 1..), Some(size @ 1..=PAGE_MAX)) => {
                 Ok(Self { first: (page as usize - 1).saturating_mul(size as usize), size: size as usize })
             }
-            (Some(_), Some(_)) => {
-                Err(ApiError::parameter(format_args!("page begins at 1, and pagesize is at most {PAGE_MAX}")))
-            }
+            (Some(_), Some(_)) => Err(ApiError::parameter(format_args!(
+                "page must be at least 1, and pagesize must be at most {PAGE_MAX}"
+            ))),
             _ => Err(ApiError::parameter("page and pagesize must be passed together")),
         }
     }

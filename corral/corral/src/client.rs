@@ -131,7 +131,12 @@ impl Client {
         let place = format!("{}v1/ticket", console::page_of(&self.endpoint));
         let proof = format!("Basic {}", STANDARD.encode(format!("{}:{}", self.key, self.secret)));
         let answer = self.parse_response(agent().post(place).header("Authorization", proof).send_empty())?;
-        let refusal = || answer["error"].as_str().unwrap_or("this Corral has no console").to_owned();
+        let refusal = || {
+            answer["error"]
+                .as_str()
+                .unwrap_or("cannot log in to the web console: the server did not return a login ticket")
+                .to_owned()
+        };
         let ticket = answer["ticket"].as_str().ok_or_else(|| Failure::Refused(refusal()))?;
         say!("{}", console::address(&self.endpoint, ticket));
         Ok(())
@@ -162,7 +167,8 @@ impl Client {
         if let Some(reason) =
             response.headers().get(corral_api::STALE).and_then(|reason| reason.to_str().ok())
         {
-            WARNED.call_once(|| output::print_notice(format_args!("this may be out of date: {reason}")));
+            WARNED
+                .call_once(|| output::print_notice(format_args!("this output may be out of date: {reason}")));
         }
         let text =
             response.body_mut().with_config().limit(RESPONSE_MAX).read_to_string().map_err(unreachable)?;

@@ -81,7 +81,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             let id = find_machine(client, &machine)?;
             let Some(text) = serial_log::read(data, &id)? else {
                 let text = format!(
-                    "{machine} has no serial log on this host: it never ran here, or it is simulated"
+                    "{machine} has no serial log on this host: the VM has never run here, or it is a simulated VM"
                 );
                 return Err(Failure::Refused(text));
             };

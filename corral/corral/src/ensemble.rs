@@ -158,7 +158,7 @@ impl Ensemble {
 fn connect_failure(error: corral_store::Error) -> Failure {
     if error.is_denied() {
         return Failure::Local(
-            "the cluster state belongs to another key: give --key the same file as on the other hosts".into(),
+            "access to the cluster state was denied because it was created with another key; pass the same --key file as on the other hosts".into(),
         );
     }
     error.into()
@@ -201,7 +201,7 @@ async fn start(directory: &Path, members: &[SocketAddr], number: usize) -> Resul
         if let Err(error) = server.run_until(async { drop(stop_signal.await) }).await {
             tracing::error!(
                 error = zabra_server::chain(&error),
-                "this host's server for the cluster state failed"
+                "the embedded Zabra server that stores the cluster state on this host has failed"
             );
         }
     });
@@ -218,8 +218,13 @@ fn own_number(members: &[SocketAddr], own: Option<SocketAddr>) -> Result<usize, 
     let ours: Vec<_> = (0..members.len()).filter(|number| is_ours(&members[*number])).collect();
     match ours[..] {
         [number] => Ok(number),
-        [] => Err(Failure::Local(format!("none of --hosts {} is this machine", join(members)))),
-        _ => Err(Failure::Local("several of --hosts are this machine: choose one with --address".into())),
+        [] => Err(Failure::Local(format!(
+            "none of the addresses in --hosts {} belongs to this machine; include this machine's address",
+            join(members)
+        ))),
+        _ => Err(Failure::Local(
+            "several addresses in --hosts belong to this machine; choose one with --address".into(),
+        )),
     }
 }
 

@@ -142,7 +142,7 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     }
     host.remove_unused_network().await;
     if let Some(error) = host.announce_shutdown().await.err() {
-        tracing::warn!(%error, "failed to record that this host was stopped on purpose");
+        tracing::warn!(%error, "failed to record this host's orderly shutdown in the cluster state");
     }
     // Close the ensemble session, so that the next start does not have to wait for it to expire.
     let _ = timeout(SHUTDOWN_TIMEOUT, store.close()).await;
@@ -300,7 +300,7 @@ impl<'a> ThisHost<'a> {
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
-                tracing::error!(%error, "images cannot be fetched or shared");
+                tracing::error!(%error, "the task that fetches VM images and shares them with other hosts failed; restarting it");
                 sleep(RESTART_DELAY).await;
             }
         }
@@ -354,7 +354,7 @@ impl<'a> ThisHost<'a> {
         let announce = async {
             // The ensemble may be electing a leader, for example during a rolling restart.
             while let Err(error) = Agent::report_shutdown(&self.store, self.zone_id, self.id).await {
-                tracing::debug!(%error, "retrying the shutdown notice");
+                tracing::debug!(%error, "failed to record this host's shutdown in the cluster state; retrying");
                 sleep(SHUTDOWN_NOTICE_RETRY).await;
             }
         };

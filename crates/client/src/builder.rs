@@ -20,7 +20,7 @@ const PENDING_MAX_DEFAULT: usize = 1 << 16;
 
 /// A builder for configuring and connecting a [`Client`]. See [`Client::builder`].
 #[derive(Clone, Debug)]
-#[must_use = "a builder does nothing until it connects"]
+#[must_use = "a client builder does nothing until you call .connect()"]
 pub struct ClientBuilder {
     options: CoreOptions,
     retry: Option<RetryPolicy>,

@@ -100,7 +100,7 @@ fn check_reachability(
     let Some((_, elsewhere)) = elsewhere else { return };
     for (server, host) in hosts().filter(|(_, host)| is_loopback(host)) {
         let text = format!(
-            "{host} is a loopback address, so the server at {elsewhere} cannot reach this one by it; use a network address"
+            "{host} is a loopback address, so the server at {elsewhere} cannot use it to reach this server; use a network address"
         );
         report.notice(NoticeKind::Ensemble, subject(&format!("server.{}", server.id)), text);
     }

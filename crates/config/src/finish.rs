@@ -143,13 +143,13 @@ impl Draft {
         if global < local {
             self.report_adjustment(
                 "connection_throttle_global_session_weight",
-                format!("raised to {local}, the weight of a local session"),
+                format!("raised to {local}, because it must not be less than the weight of a local session"),
             );
         }
         if renew < local {
             self.report_adjustment(
                 "connection_throttle_renew_session_weight",
-                format!("raised to {local}, the weight of a local session"),
+                format!("raised to {local}, because it must not be less than the weight of a local session"),
             );
         }
         let throttle = &mut self.config.requests.connection_throttle;

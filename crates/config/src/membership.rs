@@ -108,7 +108,7 @@ impl MemberLines {
         let mut member_report = Report::default();
         conflicts::check(&servers, &mut member_report, &subject);
         if rules.oracle && !(groups.is_empty() && weights.is_empty()) {
-            let text = "an oracle uses majority quorums, so groups and weights are ignored";
+            let text = "a quorum oracle works only with majority quorums, so the group.N and weight.N lines are ignored";
             report.notice(NoticeKind::Adjusted, subject("oraclePath"), text);
             groups.clear();
             weights.clear();
@@ -131,7 +131,7 @@ fn check_server(
 ) {
     let line = || subject(&format!("server.{}", server.id));
     if server.addresses.len() > 1 && !rules.multi_address {
-        report.problem(line(), "several addresses need multiAddress.enabled=true");
+        report.problem(line(), "a server with several addresses needs multiAddress.enabled=true");
     } else if server.addresses.len() > 1 && !rules.multi_address_flagged {
         let text = "ZooKeeper would not start with several addresses unless this flag is also set: \
                     -Dzookeeper.multiAddress.enabled=true";
@@ -199,7 +199,7 @@ fn check_roles(
         0 if !rules.standalone_enabled => {
             report.problem(
                 subject("standaloneEnabled"),
-                "when this is false, at least one server.N must be a participant",
+                "when standalone mode is disabled, at least one server.N must be a participant",
             );
         }
         0 if observers > 0 => {
@@ -222,7 +222,10 @@ fn check_roles(
             report.notice(NoticeKind::Ensemble, subject("server.N"), text);
         }
         even if even % 2 == 0 => {
-            let text = format!("{even} participants tolerate no more failures than {}", even - 1);
+            let text = format!(
+                "{even} participants tolerate no more failures than {}; use an odd number of participants",
+                even - 1
+            );
             report.notice(NoticeKind::Ensemble, subject("server.N"), text);
         }
         _ => {}

@@ -188,7 +188,7 @@ impl Settings {
         match find_key(&entry.key) {
             KeyLookup::Effective(key, name, rank) => {
                 if entry.trailing_blanks && trailing_whitespace_matters(&name, &entry.value) {
-                    let text = "ZooKeeper would not start because of the whitespace at the end of this line";
+                    let text = "remove the whitespace at the end of this line: Zabra accepts it, but ZooKeeper would refuse to start";
                     report.notice(NoticeKind::RefusedByZooKeeper, subject.clone(), text);
                 }
                 self.add(SuppliedSetting { key, name, value: entry.value.clone(), subject, rank }, report);
@@ -505,11 +505,15 @@ fn apply(given: &SuppliedSetting, draft: &mut Draft) {
     let rest = match key.parse {
         Parse::Bool(set) => {
             set(draft, false);
-            "anything else counts as false, as in ZooKeeper".to_owned()
+            "any other value is treated as false, as in ZooKeeper".to_owned()
         }
-        Parse::Unless(other, word, _) => format!("anything but {word} counts as {other}, as in ZooKeeper"),
-        Parse::Only(word, other, _) => format!("anything but {word} counts as {other}, as in ZooKeeper"),
-        _ => "it is ignored, as in ZooKeeper, and the default is used".to_owned(),
+        Parse::Unless(other, word, _) => {
+            format!("any value other than {word} is treated as {other}, as in ZooKeeper")
+        }
+        Parse::Only(word, other, _) => {
+            format!("any value other than {word} is treated as {other}, as in ZooKeeper")
+        }
+        _ => "the invalid value is ignored, as in ZooKeeper, and the default is used".to_owned(),
     };
     draft.report.notice(NoticeKind::BadValue, subject.clone(), format!("{}{hint}; {rest}", wrong.expected));
 }

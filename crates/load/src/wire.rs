@@ -109,7 +109,7 @@ pub(crate) fn parse_connect_response(frame: &[u8; CONNECTED_LEN]) -> io::Result<
     if connected.session != SessionId::NONE && connected.timeout_ms > 0 {
         Ok(connected.session)
     } else {
-        Err(io::Error::new(ErrorKind::PermissionDenied, "the server refused a session"))
+        Err(io::Error::new(ErrorKind::PermissionDenied, "the server refused a session request"))
     }
 }
 

@@ -135,7 +135,10 @@ pub async fn send_four_letter_word(dial: &dyn Dial, address: &str, word: &str) -
 pub async fn open(dial: &dyn Dial, address: &str) -> io::Result<Box<dyn Stream>> {
     let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
     let servers: ConnectString = address.parse().map_err(|error| wrong(format!("{error}")))?;
-    let host = servers.hosts.first().ok_or_else(|| wrong("the address names no server".to_owned()))?;
+    let host = servers
+        .hosts
+        .first()
+        .ok_or_else(|| wrong("the address contains no server; expected HOST:PORT".to_owned()))?;
     let connect = timeout(CONNECT_TIMEOUT, connect(dial, host)).await;
     connect.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, CONNECT_TIMED_OUT))?
 }

@@ -55,11 +55,15 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.field)?;
         match self.reason {
-            DecodeReason::Ended { needed, left } => write!(f, "needs {needed} bytes, {left} are left"),
+            DecodeReason::Ended { needed, left } => {
+                write!(f, "the field needs {needed} bytes, but only {left} are left in the input")
+            }
             DecodeReason::UnreasonableLength(len) => write!(f, "unreasonable length {len}"),
             DecodeReason::Null => f.write_str("is null"),
             DecodeReason::Unknown(value) => write!(f, "unknown value {value}"),
-            DecodeReason::Mixed => f.write_str("mixes reads and writes"),
+            DecodeReason::Mixed => {
+                f.write_str("the multi request mixes reads and writes, which is not allowed")
+            }
             DecodeReason::Malformed => f.write_str("is malformed"),
             DecodeReason::Trailing(len) => write!(f, "{len} bytes follow the last field"),
         }

@@ -42,7 +42,11 @@ pub struct FrameError {
 
 impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a frame of {} bytes; 0 to {} are allowed (jute.maxbuffer)", self.len, self.max)
+        write!(
+            f,
+            "invalid length: a frame of {} bytes was announced, but only 0 to {} are allowed (jute.maxbuffer)",
+            self.len, self.max
+        )
     }
 }
 

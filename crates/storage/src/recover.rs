@@ -144,7 +144,7 @@ pub enum RecoverError {
     #[error(transparent)]
     Log(#[from] Box<Damage>),
     /// There are logs but no snapshot.
-    #[error("{} has transaction logs, but {} has no snapshot to begin with", logs.display(), snapshots.display())]
+    #[error("{} has transaction logs, but {} has no snapshot to replay them on", logs.display(), snapshots.display())]
     NoSnapshot {
         /// The log directory.
         logs: PathBuf,
@@ -161,7 +161,7 @@ pub enum RecoverError {
     },
     /// A damaged snapshot is newer than everything that could be recovered without it.
     #[error(
-        "the snapshot {} is damaged, and the older snapshots and the logs end at {reached}, before it",
+        "the snapshot {} is damaged, and the older snapshots and the logs only restore the data up to {reached}, which is older than that snapshot",
         rejected.file.display()
     )]
     Behind {
@@ -490,7 +490,9 @@ impl Recovered {
         let DigestCheck::Mismatch { expected, actual } = check else { return };
         self.report.mismatches += 1;
         if self.report.first_mismatches.len() < MISMATCHES_LISTED_MAX {
-            warn!("the digest after {zxid} should be {expected:#x} and is {actual:#x}");
+            warn!(
+                "digest mismatch after transaction {zxid}: expected {expected:#x}, but the tree has {actual:#x}"
+            );
             self.report.first_mismatches.push(DigestMismatch { zxid, expected, actual });
         }
     }

@@ -38,7 +38,7 @@ pub enum TruncateError {
         zxid: Zxid,
     },
     /// The log contains neither the transaction to truncate to nor the one directly after it.
-    #[error("there is no transaction {zxid}, so the history before it may be incomplete")]
+    #[error("the log does not contain transaction {zxid}, so the history before it may be incomplete")]
     NotHere {
         /// The last transaction to keep.
         zxid: Zxid,

@@ -51,7 +51,7 @@ impl ResolvesServerCert for Stapler {
         if let Err(why) = &response
             && before.as_ref() != Some(why)
         {
-            tracing::warn!(why, "OCSP stapling failed; sending the certificate without a response");
+            tracing::warn!(why, "OCSP stapling failed; sending the certificate without an OCSP response");
         }
         Some(Arc::new(CertifiedKey { ocsp: response.ok(), ..CertifiedKey::clone(&key) }))
     }

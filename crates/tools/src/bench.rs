@@ -242,7 +242,10 @@ fn parse_load(text: &str) -> Result<(usize, usize), String> {
     let parts = text.split_once('x').and_then(|(n, d)| Some((n.parse().ok()?, d.parse().ok()?)));
     match parts {
         Some((n @ 1.., d @ 1..)) => Ok((n, d)),
-        _ => Err("expected connections x requests in flight, such as 16x32".to_owned()),
+        _ => Err(
+            "expected CONNECTIONSxREQUESTS, such as 16x32 for 16 connections with 32 requests in flight each"
+                .to_owned(),
+        ),
     }
 }
 

@@ -43,9 +43,13 @@ pub enum BrokenInvariant {
 impl fmt::Display for BrokenInvariant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::UnreachableChild { path } => write!(f, "{path} is listed but not found"),
+            Self::UnreachableChild { path } => {
+                write!(f, "{path} is in its parent's list of children, but cannot be found by its path")
+            }
             Self::Digest { path } => write!(f, "the digest of {path} is stale"),
-            Self::Owner { path } => write!(f, "{path} is missing from the owner index"),
+            Self::Owner { path } => {
+                write!(f, "{path} is missing from the index of znodes by ephemeral owner")
+            }
             Self::Total { what, kept, found } => write!(f, "{what}: stored {kept}, recomputed {found}"),
         }
     }

@@ -296,7 +296,7 @@ impl Leader {
                 assert!(epoch == state.current_epoch && epoch <= state.accepted_epoch);
                 assert!(
                     last == self.elected.last_zxid || last.epoch() == epoch,
-                    "{last} must belong to this epoch"
+                    "the last logged zxid {last} must belong to the leader's epoch"
                 );
             }
             None => assert!(

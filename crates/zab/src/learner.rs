@@ -235,7 +235,7 @@ impl Learner {
         line.last_received = ctx.now;
         let stepped = match &mut self.phase {
             Phase::Discovery(discovery) => discovery.handle_snapshot_received(line),
-            _ => Err(CloseReason::Malformed("a snapshot without a preceding SNAP")),
+            _ => Err(CloseReason::Malformed("the leader sent a snapshot without a preceding SNAP packet")),
         };
         self.step(ctx, stepped)
     }
@@ -415,14 +415,14 @@ impl Learner {
 
 /// Returns the transaction in a PROPOSAL or INFORM.
 fn body(data: Option<Bytes>) -> Result<Bytes, CloseReason> {
-    data.ok_or(CloseReason::Malformed("a proposal without a transaction"))
+    data.ok_or(CloseReason::Malformed("the leader sent a proposal without a transaction"))
 }
 
 /// Returns the transaction in an INFORMANDACTIVATE, which follows the designated leader's id.
 fn body_after_leader_id(data: Option<Bytes>) -> Result<Bytes, CloseReason> {
     let data = body(data)?;
     if data.len() < size_of::<i64>() {
-        return Err(CloseReason::Malformed("an INFORMANDACTIVATE without a transaction"));
+        return Err(CloseReason::Malformed("the leader's INFORMANDACTIVATE packet contains no transaction"));
     }
     Ok(data.slice(size_of::<i64>()..))
 }

@@ -24,7 +24,7 @@ pub(crate) fn proposed_by(payload: &[u8]) -> Result<Option<Arc<Members>>, CloseR
     if !is_of_type(payload, TxnType::Reconfig) {
         return Ok(None);
     }
-    let unreadable = CloseReason::Malformed("a reconfiguration with an invalid membership");
+    let unreadable = CloseReason::Malformed("a reconfig transaction contains an invalid member list");
     let Ok((header, Txn::SetData { data: Some(text), .. }, _)) = decode_txn(payload) else {
         return Err(unreadable);
     };
@@ -109,7 +109,9 @@ pub(crate) fn committed_in_new_leader(data: Option<&Bytes>, version: i64) -> Opt
 /// Reads the designated leader from the start of a COMMITANDACTIVATE or INFORMANDACTIVATE body.
 pub(crate) fn designated_leader(data: Option<&Bytes>) -> Result<ServerId, CloseReason> {
     let id = data.and_then(|data| data.first_chunk::<8>());
-    let id = id.ok_or(CloseReason::Malformed("an activation that names no leader"))?;
+    let id = id.ok_or(CloseReason::Malformed(
+        "the packet that commits a reconfig does not contain the new leader's id",
+    ))?;
     Ok(ServerId::new(i64::from_be_bytes(*id)))
 }
 

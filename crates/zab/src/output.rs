@@ -270,19 +270,25 @@ impl fmt::Display for CloseReason {
             }
             Self::ConfigAhead => f.write_str("the learner has a newer membership than this leader"),
             Self::PromisedLater(epoch) => {
-                write!(f, "the learner has promised epoch {epoch}, which is later than this leader's")
+                write!(f, "the learner has already accepted epoch {epoch}, which is later than this leader's")
             }
             Self::OldEpoch(epoch) => {
-                write!(f, "the leader offers epoch {epoch}, but a later one has been promised")
+                write!(f, "the leader offers epoch {epoch}, but this server has already accepted a later one")
             }
             Self::Gap { last, next } => write!(f, "transaction {next} does not follow {last}"),
-            Self::UnexpectedCommit(zxid) => write!(f, "commit of {zxid}, which is not the oldest proposal"),
-            Self::Unexpected(kind) => write!(f, "{kind} is unexpected in this phase"),
-            Self::Malformed(what) => write!(f, "malformed: {what}"),
-            Self::Replaced => f.write_str("the same server connected again"),
-            Self::NotTruncatable => {
-                f.write_str("the log cannot be truncated to that zxid; a snapshot is needed")
+            Self::UnexpectedCommit(zxid) => {
+                write!(f, "received a commit for {zxid}, which is not the oldest pending proposal")
             }
+            Self::Unexpected(kind) => {
+                write!(f, "a {kind} packet is unexpected in this phase of the Zab protocol")
+            }
+            Self::Malformed(what) => write!(f, "malformed: {what}"),
+            Self::Replaced => {
+                f.write_str("the same server connected again, and its new connection replaces this one")
+            }
+            Self::NotTruncatable => f.write_str(
+                "the log cannot be truncated to the zxid that the leader requested; a snapshot is needed",
+            ),
             Self::Throttled => f.write_str("too many observers are synchronizing"),
             Self::MembersChanged => f.write_str("a reconfiguration changed the leader or this server's role"),
         }

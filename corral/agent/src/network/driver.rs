@@ -60,7 +60,7 @@ impl NetworkDriver {
         }
         if is_used(&self.connection, &description).await? {
             return Err(Error::Network(format!(
-                "libvirt's network {NETWORK} is in use by VMs of another cloud, and a host has room for one such network. Run \
+                "libvirt's network {NETWORK} is in use by VMs of another cloud, and only one cloud per host can use it. Run \
                  `corral down` for that cloud first; `virsh list` shows its VMs"
             )));
         }

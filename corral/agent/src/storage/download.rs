@@ -83,7 +83,7 @@ async fn allowed_address(url: &Url, allows: AddressFilter<'_>) -> Result<SocketA
     let mut found = found.map_err(|error| Error::Image(format!("cannot resolve {host}: {error}")))?;
     found.find(|address| allows(address.ip())).ok_or_else(|| {
         Error::Image(format!(
-            "{host} has no public address outside this cloud's hosts; use another URL, or ask an administrator to register the template"
+            "{host} has no public address, or resolves to one of this cloud's own hosts; use another URL, or ask an administrator to register the template"
         ))
     })
 }

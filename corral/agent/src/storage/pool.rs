@@ -208,7 +208,7 @@ impl PoolAgent {
             return acted;
         }
         if let Err(error) = self.save_grants(new_grants) {
-            tracing::warn!(%error, "failed to save write grants; their volumes are unchanged");
+            tracing::warn!(%error, "failed to save which VM instances may write to the storage pool's volumes; the affected volumes are unchanged");
             return acted;
         }
         Box::pin(self.carry_out(plan, afterwards)).await;

@@ -88,10 +88,11 @@ fn chosen_role(request: &Request<'_>) -> Result<Role, ApiError> {
     let fits = |role: &&Role| {
         number.is_none_or(|number| number == role_number(**role)) && id.is_none_or(|id| id == role_id(**role))
     };
-    let role = *ROLES
-        .iter()
-        .find(fits)
-        .ok_or_else(|| ApiError::parameter("no role matches accounttype and roleid"))?;
+    let role = *ROLES.iter().find(fits).ok_or_else(|| {
+        ApiError::parameter(
+            "no role matches the given accounttype and roleid; listRoles shows the available roles",
+        )
+    })?;
     if role > request.caller.role {
         return Err(ApiError::denied("you cannot create an account with a higher role than your own"));
     }

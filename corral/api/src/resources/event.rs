@@ -108,7 +108,7 @@ fn pending_period(parameters: &Parameters, now_ms: i64) -> Result<Option<RangeIn
         (None, None) => Ok(None),
         (Some(entry), Some(duration)) if entry > duration => Ok(Some(ago(entry)..=ago(duration))),
         _ => Err(ApiError::parameter(
-            "entrytime and duration must be passed together, and entrytime must be greater",
+            "entrytime and duration must be passed together, and entrytime must be greater than duration",
         )),
     }
 }

@@ -91,7 +91,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
             let no_such = || ApiError::parameter(format_args!("there is no affinity group named {name}"));
             found.map(|(id, group)| (*id, group)).ok_or_else(no_such)?
         }
-        (None, None) => return Err(ApiError::parameter("id or name is required")),
+        (None, None) => return Err(ApiError::parameter("the affinity group's id or name is required")),
     };
     request.check_access(group.account)?;
     let (zone, _) = request.zone()?;

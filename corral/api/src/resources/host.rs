@@ -132,7 +132,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         Transaction::default().check_absent(path::alive(zone, id)).check(path::plan(zone, id), plan);
     for (&template, known) in &request.world.templates {
         if known.host == Some(id) && known.state == TemplateState::Fetching {
-            let state = TemplateState::Failed("the host that was downloading it was removed".into());
+            let state = TemplateState::Failed("the host that was downloading the image was removed".into());
             as_seen =
                 as_seen.set(path::template(template), known, &Template { state, ..known.record.clone() });
         }

@@ -78,7 +78,11 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         tags.retain(|key, value| !goes(key, value));
         customers.retain(|key, _| tags.contains_key(key));
         let found = tags.len() < before;
-        if found { Ok(()) } else { Err(ApiError::parameter("there are no such tags")) }
+        if found {
+            Ok(())
+        } else {
+            Err(ApiError::parameter("cannot delete tags: the resource has no matching tags"))
+        }
     })
 }
 

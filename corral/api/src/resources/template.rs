@@ -256,7 +256,7 @@ fn update_permissions(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), parameters) = (owned_template(request)?, request.parameters);
     let featured = parameters.maybe_flag("isfeatured");
     if featured.is_some() && request.caller.role != Role::Admin {
-        return Err(ApiError::denied("only root administrators can feature templates"));
+        return Err(ApiError::denied("only root administrators can mark a template as featured"));
     }
     let mut template = Template {
         public: parameters.flag("ispublic", known.public),

@@ -17,7 +17,7 @@ use zabra_proto::{
 use zabra_types::KeeperError;
 
 /// A set of writes that is applied atomically. See [`Client::transaction`].
-#[must_use = "nothing is sent before .commit()"]
+#[must_use = "a transaction is not sent until you call .commit()"]
 #[derive(Clone, Debug)]
 pub struct Transaction {
     client: Client,

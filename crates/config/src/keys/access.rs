@@ -107,7 +107,7 @@ pub(super) static KEYS: &[Key] = &[
     )
     .default("none")
     .unit("any")
-    .about("Lets every SASL user pass SASL ACLs. A legacy workaround."),
+    .about("A user name that acts as a wildcard: a `sasl` ACL entry for this name matches every SASL user. A legacy workaround."),
     Key::new("sasl.serverconfig", Text(|d, name| d.config.access.sasl.section = Some(name.to_owned())))
         .default("Server")
         .unit("name")

@@ -71,7 +71,7 @@ pub(super) static KEYS: &[Key] = &[
     .about("The role of this server; the role in its `server.N` line takes precedence."),
     named("standaloneEnabled", Bool(|d, on| d.config.quorum.standalone_enabled = on))
         .default("true")
-        .about("A single `server.N` line means a standalone server, not an ensemble of one."),
+        .about("Runs the server standalone, instead of as a one-server ensemble, if there is only one `server.N` line."),
     named("quorumListenOnAllIPs", Bool(|d, on| d.config.quorum.listen_on_all_ips = on))
         .default("false")
         .about("Binds the quorum and election ports to all local addresses."),

@@ -8,7 +8,7 @@ pub(super) static KEYS: &[Key] = &[
     Key::new("globalOutstandingLimit", Int(|d, n| d.config.requests.outstanding_max = count(n)))
         .default("1000")
         .unit("requests")
-        .about("Above this many outstanding requests, the server stops reading from connections that already have one."),
+        .about("Above this many outstanding requests, the server stops reading from connections that already have a request outstanding."),
     Key::new("maxCnxns", Int(|d, n| d.config.listen.connections_max = limit(n)))
         .default("0, no limit")
         .unit("connections")
@@ -135,7 +135,7 @@ pub(super) static KEYS: &[Key] = &[
         Bool(|d, on| d.config.requests.connection_throttle.weighted = on),
     )
     .default("false")
-    .about("A connection costs its weight instead of one token."),
+    .about("Makes the connection throttler charge each new connection the weight of its session type instead of one token."),
     Key::new(
         "connection_throttle_global_session_weight",
         Int(|d, n| d.config.requests.connection_throttle.global_session_weight = count(n)),

@@ -199,7 +199,7 @@ pub(super) static SWITCHES: &[Key] = &[
         Text(|d, regex| d.config.client_tls.identity.match_regex = regex.to_owned()),
     )
     .default(".*")
-    .about("A regular expression that selects among several alternative names (Zabra only)."),
+    .about("A regular expression that selects which subject alternative name identifies the client, if its certificate has several (Zabra only)."),
     Key::new(
         "ssl.x509.clientCertIdSanExtractRegex",
         Text(|d, regex| d.config.client_tls.identity.extract_regex = regex.to_owned()),

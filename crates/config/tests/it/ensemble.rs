@@ -112,7 +112,7 @@ fn invalid_server_lines_are_reported() {
         ("zoo1:2888:3888;2181;2281", format!("{FORM}; only one ; is allowed")),
         ("zoo1:2888:3888;a:b:c", "expected [clientHost:]clientPort after ;, found a:b:c".to_owned()),
         ("zoo1:2888:3888;x", "x is not a port number from 0 to 65535".to_owned()),
-        ("a:1:2|d:1:2", "several addresses need multiAddress.enabled=true".to_owned()),
+        ("a:1:2|d:1:2", "a server with several addresses needs multiAddress.enabled=true".to_owned()),
         ("a:1:2:observer|d:1:2:participant", "all addresses of a server must have the same role".to_owned()),
     ] {
         let home = ConfigDir::new(Some("2"));
@@ -213,7 +213,7 @@ fn unreachable_member_addresses_are_reported() {
     assert_eq!(
         texts,
         [
-            "localhost is a loopback address, so the server at zoo2 cannot reach this one by it; use a network address"
+            "localhost is a loopback address, so the server at zoo2 cannot use it to reach this server; use a network address"
         ]
     );
     // A server's own line may use the wildcard address.
@@ -298,7 +298,7 @@ fn single_server_line_means_standalone_unless_standalone_enabled_is_false() {
     );
     assert_eq!(
         home.problems("standaloneEnabled=false\n"),
-        "zoo.cfg:2: standaloneEnabled=false: when this is false, at least one server.N must be a participant"
+        "zoo.cfg:2: standaloneEnabled=false: when standalone mode is disabled, at least one server.N must be a participant"
     );
 }
 
@@ -307,7 +307,7 @@ fn two_or_four_participants_give_warning() {
     for (count, text) in [
         (2, Some("no failure is tolerated with fewer than three participants")),
         (3, None),
-        (4, Some("4 participants tolerate no more failures than 3")),
+        (4, Some("4 participants tolerate no more failures than 3; use an odd number of participants")),
     ] {
         let home = ConfigDir::new(Some("1"));
         let lines: String = (1..=count).map(|n| format!("server.{n}=zoo{n}:1:2\n")).collect();

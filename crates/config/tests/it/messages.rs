@@ -159,28 +159,28 @@ fn suspicious_settings_are_accepted_with_notice() {
         (
             "snapCount=lots",
             BadValue,
-            "zoo.cfg:3: snapCount=lots: expected a whole number (transactions); it is ignored, as in ZooKeeper, \
+            "zoo.cfg:3: snapCount=lots: expected a whole number (transactions); the invalid value is ignored, as in ZooKeeper, \
              and the default is used",
         ),
         (
             "enforceQuota=yes",
             BadValue,
-            "zoo.cfg:3: enforceQuota=yes: expected true or false; anything else counts as false, as in ZooKeeper",
+            "zoo.cfg:3: enforceQuota=yes: expected true or false; any other value is treated as false, as in ZooKeeper",
         ),
         (
             "forceSync=NO",
             BadValue,
-            "zoo.cfg:3: forceSync=NO: expected yes or no; did you mean no?; anything but no counts as yes, as in ZooKeeper",
+            "zoo.cfg:3: forceSync=NO: expected yes or no; did you mean no?; any value other than no is treated as yes, as in ZooKeeper",
         ),
         (
             "skipACL=true",
             BadValue,
-            "zoo.cfg:3: skipACL=true: expected yes or no; anything but yes counts as no, as in ZooKeeper",
+            "zoo.cfg:3: skipACL=true: expected yes or no; any value other than yes is treated as no, as in ZooKeeper",
         ),
         (
             "admin.enableServer=no",
             BadValue,
-            "zoo.cfg:3: admin.enableServer=no: expected true or false; anything but false counts as true, as in ZooKeeper",
+            "zoo.cfg:3: admin.enableServer=no: expected true or false; any value other than false is treated as true, as in ZooKeeper",
         ),
         (
             "dataLogDir=/log # the fast disk",
@@ -295,7 +295,7 @@ fn suspicious_settings_are_accepted_with_notice() {
         (
             "connection_throttle_local_session_weight=9\nconnection_throttle_renew_session_weight=9",
             Adjusted,
-            "zoo.cfg: connection_throttle_global_session_weight: raised to 9, the weight of a local session",
+            "zoo.cfg: connection_throttle_global_session_weight: raised to 9, because it must not be less than the weight of a local session",
         ),
     ];
     for (lines, kind, text) in cases {
@@ -375,7 +375,7 @@ fn flag_notices_quote_the_flag_as_written() {
             "-Dzookeeper.DigestAuthenticationProvider.enabled=no",
             BadValue,
             "SERVER_JVMFLAGS: -Dzookeeper.DigestAuthenticationProvider.enabled=no: expected true or false; \
-             anything else counts as false, as in ZooKeeper",
+             any other value is treated as false, as in ZooKeeper",
         ),
     ] {
         let loaded = read_with(BASE, &flags(flag)).unwrap();

@@ -93,8 +93,11 @@ pub(super) async fn set_acl(console: &Console, call: &ApiRequest) -> ApiResult {
 
 pub(super) async fn delete(console: &Console, call: &ApiRequest) -> ApiResult {
     let path = call.path();
-    let parent =
-        parent_of(path).ok_or_else(|| ApiError::bad_request(format!("{path:?} cannot be deleted.")))?;
+    let parent = parent_of(path).ok_or_else(|| {
+        ApiError::bad_request(format!(
+            "{path:?} cannot be deleted, because it is the root or not a valid path."
+        ))
+    })?;
     let version = call.number("version", -1)?;
     if !call.is_set("recursive") {
         check_permission(console, call, parent, Perms::DELETE)?;

@@ -185,7 +185,7 @@ impl Inner {
     fn dial(self: &Arc<Self>, to: ServerId) {
         let endpoints = self.options.members.endpoints(to);
         if endpoints.is_empty() {
-            debug!(server = %to, "cannot dial a server that is not a member");
+            debug!(server = %to, "cannot open an election connection to a server that is not a member of the ensemble");
             return;
         }
         if !self.options.members.is_wildcard_observer(to) && self.slots.lock().begin_attempt(to) {
@@ -336,7 +336,7 @@ impl Inner {
             }
         }
         if endpoints.is_empty() {
-            warn!(server = %to, %remote, "a server that is not a member requested a callback without giving a usable address");
+            warn!(server = %to, %remote, "a server that is not a member of the ensemble asked this server to connect back to it, but sent no usable address");
             return;
         }
         if self.slots.lock().begin_call_back(to, &endpoints) {
@@ -401,7 +401,7 @@ impl Inner {
         if gone {
             (self.handle_inputs)(vec![Input::PeerDown(peer)]);
             if let Some(endpoints) = self.slots.lock().begin_late_call(peer) {
-                debug!(server = %peer, "calling back a server that requested it earlier");
+                debug!(server = %peer, "opening an election connection to a server that earlier asked this server to connect back to it");
                 self.spawn_call(peer, endpoints);
             }
         }

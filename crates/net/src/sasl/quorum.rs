@@ -191,7 +191,10 @@ impl QuorumLogin {
                 (LoginStatus::Success, None) => return Ok(()),
                 (LoginStatus::InProgress, Some(_)) => {}
                 _ => {
-                    return Err(LoginError::Untrusted("the exchange ended too early or too late".to_owned()));
+                    return Err(LoginError::Untrusted(
+                        "the peer and this server disagree on whether the SASL exchange is complete"
+                            .to_owned(),
+                    ));
                 }
             }
         }

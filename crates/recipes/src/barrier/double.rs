@@ -120,7 +120,7 @@ impl DoubleBarrier {
 
 /// A member's handle to a double barrier that it has entered.
 #[derive(Debug)]
-#[must_use = "dropping it leaves without waiting for the others"]
+#[must_use = "dropping this handle leaves the barrier without waiting for the other members"]
 pub struct Entered {
     member: Member,
     /// The `czxid` of the `ready` znode, which signals that all members have arrived. `None` if that znode

@@ -48,7 +48,7 @@ pub enum Error {
     /// The connection was lost while taking a queue item, and it is unknown whether this call or another
     /// consumer took it. If no server could be reached since, it is also unknown whether the item was taken
     /// at all. A queue that records its operations in a receipt znode never returns this error.
-    #[error("unknown whether {path} was taken by this call or by another consumer")]
+    #[error("it is unknown whether the queue item {path} was taken by this call or by another consumer")]
     TakenOrGone {
         /// The path of the item's node.
         path: String,
@@ -73,7 +73,9 @@ pub enum Error {
     NotPut(Vec<NotPut>),
     /// Another process is using the same receipt, the znode that records which changes were applied. It is
     /// therefore unknown whether this change was applied.
-    #[error("the receipt {path} is used by another process")]
+    #[error(
+        "another process is using the receipt znode {path}, which records completed changes, so it is unknown whether this change was applied"
+    )]
     ReceiptTaken {
         /// The path of the receipt.
         path: String,

@@ -104,6 +104,6 @@ impl<L: Layout> Queue<L> {
 
 fn log_finish_error(queue: &str, item: &str, ended: Result<()>) {
     if let Err(error) = ended {
-        tracing::warn!(queue, item, %error, "cannot finish a handled item; another consumer may handle it again");
+        tracing::warn!(queue, item, %error, "cannot update the queue after handling an item; another consumer may handle it again");
     }
 }

@@ -280,7 +280,7 @@ impl Drop for Stash {
             let names: Vec<&str> = taken.iter().map(Taken::name).collect();
             tracing::error!(
                 ?names,
-                "queue items are lost: they were taken for dropped futures, and no later call received them"
+                "queue items are lost: they were removed from the queue by calls that were then cancelled, and no later call received them"
             );
         }
     }

@@ -198,7 +198,7 @@ impl Drop for Handshake {
 fn refuse(stats: &ServerStats, stream: &TcpStream, remote: SocketAddr, limit: LimitReached) {
     stats.connection_rejected.increment();
     let LimitReached { key, max } = limit;
-    warn!(client = %remote, limit = key, max, "too many connections, refusing one");
+    warn!(client = %remote, limit = key, max, "too many connections; refusing a new client connection");
     // Close with a TCP reset, as ZooKeeper does: the client notices at once and no socket lingers in
     // TIME_WAIT.
     let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));

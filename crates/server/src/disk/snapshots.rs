@@ -140,7 +140,7 @@ impl SnapshotScheduler {
         self.last_due = Instant::now();
         log.roll()?;
         if !core.storage.snapshotting.try_begin() {
-            warn!("too busy to snapshot, skipping one: the last is still being written");
+            warn!("skipping a snapshot because the previous one is still being written");
             return Ok(());
         }
         let job = Arc::clone(core);

@@ -394,7 +394,7 @@ impl OutputExecutor<'_> {
             let master = serving_state.member.as_ref().and_then(|member| member.peer.learner_master());
             if matches!(role, Role::Observing { leader, .. } if master == Some(leader)) {
                 warn!(
-                    "no follower has served this observer on observerMasterPort; it is connected to the leader instead"
+                    "this observer could not sync from any follower on observerMasterPort, so it is connected to the leader instead"
                 );
             }
         }

@@ -143,7 +143,7 @@ fn check_id(
         .find(|there| !is_same_server_address(there, &line))
     {
         Some(there) => Err(format!(
-            "another server became server {own} meanwhile: server.{own}={there}. Restart this server to join with another id"
+            "another server took the id {own} while this one was joining: server.{own}={there}. Restart this server to join with another id"
         )),
         None => Ok(()),
     }
@@ -500,7 +500,7 @@ mod tests {
         fs::write(dir.path().join(JOINING), "server.2=b:1:3:participant\n").unwrap();
         assert!(check(Arc::new(Members::default()), None).is_ok());
         let refused = check(Arc::new(Members::default()), Some(members("2"))).unwrap_err();
-        assert!(refused.contains("another server became server 2"), "{refused}");
+        assert!(refused.contains("another server took the id 2"), "{refused}");
         fs::write(dir.path().join(JOINING), "server.42=b:1:3:participant\n").unwrap();
         assert!(check(members("2"), None).is_err(), "the new id was only requested, not granted");
         fs::write(dir.path().join(JOINING), "server.42=b:1:4:participant\n").unwrap();

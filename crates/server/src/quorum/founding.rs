@@ -214,7 +214,7 @@ fn log(obstacle: &Obstacle) {
         ),
         Obstacle::Silent(servers) => warn!(
             servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
-            "this server has no data, and does not vote until these servers report whether they have any"
+            "this server has no data, and does not vote until the listed servers report whether they have data from an existing ensemble"
         ),
     }
 }

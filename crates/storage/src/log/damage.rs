@@ -94,8 +94,10 @@ impl fmt::Display for Damage {
             DamageKind::BadRecord(error) => write!(f, ": the record cannot be read, {error};")?,
             DamageKind::Stop { stop, .. } => match stop {
                 StopReason::Ended => f.write_str(": the file ends inside an entry")?,
-                StopReason::ZeroLength => f.write_str(": there should be zeros to the end of the file")?,
-                StopReason::BadLength(len) => write!(f, ": an entry of {len} bytes is not possible")?,
+                StopReason::ZeroLength => f.write_str(
+                    ": a zero entry length marks the end of the log, but non-zero data follows it",
+                )?,
+                StopReason::BadLength(len) => write!(f, ": an entry has the invalid length {len}")?,
                 StopReason::NoEnd(byte) => write!(f, ": the entry ends with {byte:#04x}, not with 'B'")?,
                 StopReason::BadChecksum => f.write_str(": the checksum of the entry is wrong")?,
                 StopReason::TooShort(len) => write!(f, ": an entry of {len} bytes is too short")?,

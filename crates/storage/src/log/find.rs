@@ -68,7 +68,10 @@ pub fn find_in_log(
     loop {
         match reader.next() {
             Ok(Some(entry)) if entry.payload.len() > limit.0 => {
-                debug!("transaction {} is too long for a packet", entry.zxid);
+                debug!(
+                    "transaction {} is too large to send to a learner in one packet, so the log cannot be used to sync it",
+                    entry.zxid
+                );
                 return Ok(None);
             }
             Ok(Some(entry)) => passed_base |= entry.zxid == base,

@@ -76,11 +76,15 @@ impl fmt::Display for LogNotice {
                 file.display()
             ),
             Self::EmptyFile { file } => {
-                write!(f, "{}: empty, left by a crash before anything was written; removed", file.display())
+                write!(
+                    f,
+                    "{}: removed this empty log file, which was left by a crash before anything was written",
+                    file.display()
+                )
             }
             Self::OutOfOrder { file, offset, zxid } => write!(
                 f,
-                "{}: transaction {zxid} at byte {offset} does not come after the one before it; skipped",
+                "{}: skipped transaction {zxid} at byte {offset}, because its zxid is not higher than the previous transaction's",
                 file.display()
             ),
         }
@@ -303,7 +307,11 @@ impl LogReader {
     fn accept(&mut self, zxid: Zxid, offset: u64) -> Result<bool, ReadError> {
         if zxid <= self.last {
             if zxid > self.after {
-                warn!("transaction {zxid} in {} comes after {}, skipped", self.path().display(), self.last);
+                warn!(
+                    "skipped transaction {zxid} in {}, because its zxid is not higher than the previous one, {}",
+                    self.path().display(),
+                    self.last
+                );
                 self.notices.push(LogNotice::OutOfOrder { file: self.path(), offset, zxid });
             } else {
                 // The caller already has this transaction. Any transaction lost in the unreadable end of an

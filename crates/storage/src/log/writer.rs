@@ -64,7 +64,7 @@ pub enum LogError {
     #[error("the transaction log was closed by an earlier failure")]
     Closed,
     /// The zxid is not greater than the last one. The log is unchanged.
-    #[error("transaction {zxid} does not come after {last}")]
+    #[error("cannot append transaction {zxid} to the log: its zxid must be higher than the last one, {last}")]
     OutOfOrder {
         /// The last zxid appended.
         last: Zxid,
@@ -81,7 +81,7 @@ pub enum LogError {
         len: usize,
     },
     /// The file to be created already exists and contains transactions. The log is now closed.
-    #[error("{} holds transactions that were not replayed", file.display())]
+    #[error("cannot create the log file {}: it already exists and holds transactions that were not replayed", file.display())]
     WouldReplace {
         /// The file.
         file: PathBuf,

@@ -84,10 +84,10 @@ pub enum SnapshotProblem {
     #[error("{0}")]
     Stream(io::Error),
     /// The stream, or the snapshot that it unpacks to, is longer than the caller allows.
-    #[error("it is longer than allowed")]
+    #[error("the snapshot exceeds the size limit")]
     TooLong,
     /// The data does not start with the snapshot magic bytes.
-    #[error("it does not begin with ZKSN")]
+    #[error("it does not begin with ZKSN, the magic bytes of a snapshot")]
     WrongMagic,
     /// A record cannot be decoded.
     #[error("{0}")]
@@ -96,7 +96,9 @@ pub enum SnapshotProblem {
     #[error("{0}")]
     Tree(#[from] LoadError),
     /// A stored checksum (a "seal" in ZooKeeper's terms) does not match the preceding bytes.
-    #[error("seal {number} should be {stated:#x} and is {actual:#x}")]
+    #[error(
+        "checksum {number} does not match: the snapshot stores {stated:#x}, but its data gives {actual:#x}"
+    )]
     Seal {
         /// The position of the checksum among those in the snapshot, starting at 1.
         number: u32,
@@ -112,7 +114,7 @@ pub enum SnapshotProblem {
     #[error("it does not record its last zxid")]
     NoZxid,
     /// A snapshot sent by a leader does not end with the expected signature.
-    #[error("it does not end with BenWasHere")]
+    #[error("it does not end with BenWasHere, the signature that a leader sends after a snapshot")]
     NoSignature,
 }
 

@@ -159,7 +159,7 @@ pub enum Untrusted {
         why: String,
     },
     /// No trust store is configured.
-    #[error("no certificate can be trusted without {setting}")]
+    #[error("cannot verify the peer's certificate, because no trust store is configured; set {setting}")]
     NoTrustStore {
         /// The name of the missing setting.
         setting: String,

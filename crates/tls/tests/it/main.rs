@@ -176,14 +176,20 @@ fn missing_client_certificate_is_rejected_only_if_required() {
 fn client_certificates_are_rejected_without_a_trust_store() {
     let server = TlsOptions { trust_store: StoreOptions::default(), ..server() };
     let refused = handshake_with_options(server, client(), "zk1.example.com").err().unwrap();
-    assert_eq!(refused, "no certificate can be trusted without ssl.trustStore.location");
+    assert_eq!(
+        refused,
+        "cannot verify the peer's certificate, because no trust store is configured; set ssl.trustStore.location"
+    );
 
     // On quorum connections, server certificates are rejected too.
     let member = TlsOptions { key_store: client().key_store, ..TlsOptions::quorum() };
     let member = TlsContext::load(member).unwrap();
     let refused =
         handshake(&TlsContext::load(self::server()).unwrap(), &member, "zk1.example.com").err().unwrap();
-    assert_eq!(refused, "no certificate can be trusted without ssl.quorum.trustStore.location");
+    assert_eq!(
+        refused,
+        "cannot verify the peer's certificate, because no trust store is configured; set ssl.quorum.trustStore.location"
+    );
     let missing = member.require_trust_store().unwrap_err().to_string();
     assert!(missing.starts_with("ssl.quorum.trustStore.location: is missing"), "{missing}");
 }

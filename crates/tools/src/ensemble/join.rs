@@ -253,7 +253,7 @@ impl Joining {
             match members.servers.get(&own.id) {
                 Some(there) if !is_same_server_address(there, own) => {
                     let text = format!(
-                        "another server became server {0} in the meantime: server.{0}={there}. Restart this server to pick another id",
+                        "another server took the id {0} while this one was joining: server.{0}={there}. Restart this server to pick another id",
                         own.id
                     );
                     return Some(Err(Failure::new(Code::Unexpected, text)));

@@ -180,9 +180,10 @@ fn format_next_steps(renewed: &RecoveredServer) -> String {
             format!("created; copy its credentials file {} to the new machines", file.display()),
             format!("$(cat {})", quoted(&file)),
         ),
-        None => {
-            ("new servers need its password to become voters".to_owned(), "digest:super:PASSWORD".to_owned())
-        }
+        None => (
+            "new servers need the super user's password to become voters".to_owned(),
+            "digest:super:PASSWORD".to_owned(),
+        ),
     };
     format!(
         "created: server {} in {}, with all transactions up to {last}\n\
@@ -210,7 +211,10 @@ fn warn(survivors: &[Survivor]) {
     }
     let who = match liveness::old_quorum(survivors) {
         Some(OldQuorum::Majority(servers)) => {
-            format!("Started together, servers {} are a majority of the old ensemble", format_ids(servers))
+            format!(
+                "If they are started together, servers {} form a majority of the old ensemble",
+                format_ids(servers)
+            )
         }
         Some(OldQuorum::WithOracle(server)) => {
             format!("With an oracle, server {server} and its observers can keep serving on their own")

@@ -26,10 +26,11 @@ impl Leader {
         link: LinkId,
         packet: &QuorumPacket,
     ) -> Result<(), CloseReason> {
-        let info = LearnerInfo::decode(packet.data.as_deref())
-            .map_err(|_| CloseReason::Malformed("a FOLLOWERINFO or OBSERVERINFO packet"))?;
+        let info = LearnerInfo::decode(packet.data.as_deref()).map_err(|_| {
+            CloseReason::Malformed("cannot decode the learner's FOLLOWERINFO or OBSERVERINFO packet")
+        })?;
         if info.protocol_version < PROTOCOL_VERSION {
-            return Err(CloseReason::Malformed("a protocol older than release 3.4"));
+            return Err(CloseReason::Malformed("the learner uses a protocol older than ZooKeeper 3.4"));
         }
         if info.config_version > ctx.membership.committed().version {
             // Record the sender's id: `Leader::handle_packet` uses it to decide whether this server must step
@@ -40,11 +41,11 @@ impl Leader {
             return Err(CloseReason::ConfigAhead);
         }
         if info.server == Some(ctx.options.id) {
-            return Err(CloseReason::Malformed("a learner with the id of this server (check myid)"));
+            return Err(CloseReason::Malformed("the learner has the same id as this server (check myid)"));
         }
         let accepted = packet.zxid.epoch();
         if packet.zxid.raw() < 0 || accepted > REMOTE_EPOCH_MAX {
-            return Err(CloseReason::Malformed("an accepted epoch that is out of range"));
+            return Err(CloseReason::Malformed("the learner's accepted epoch is out of range"));
         }
 
         if let Some(server) = info.server {
@@ -119,7 +120,7 @@ impl Leader {
         packet: &QuorumPacket,
     ) -> Result<(), CloseReason> {
         let AckEpochData(current) = AckEpochData::decode(packet.data.as_deref())
-            .map_err(|_| CloseReason::Malformed("the answer to LEADERINFO"))?;
+            .map_err(|_| CloseReason::Malformed("cannot decode the learner's ACKEPOCH packet"))?;
         let beat = self.beats.count();
         let (Some(learner), Some(epoch)) = (self.learners.get_mut(&link), self.stage.epoch()) else {
             return Ok(());

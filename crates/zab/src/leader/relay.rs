@@ -58,8 +58,8 @@ impl Relay {
         let data = packet.data.as_deref();
         match packet.kind {
             PacketKind::Request => {
-                let request =
-                    ForwardedRequest::decode(data).map_err(|_| CloseReason::Malformed("a REQUEST"))?;
+                let request = ForwardedRequest::decode(data)
+                    .map_err(|_| CloseReason::Malformed("cannot decode the learner's REQUEST packet"))?;
                 if request.op == OpCode::Sync.code() {
                     self.syncs.push_back(requester);
                 }
@@ -69,14 +69,16 @@ impl Relay {
                 }
             }
             PacketKind::Revalidate => {
-                let ask =
-                    RevalidateRequest::decode(data).map_err(|_| CloseReason::Malformed("a REVALIDATE"))?;
+                let ask = RevalidateRequest::decode(data)
+                    .map_err(|_| CloseReason::Malformed("cannot decode the learner's REVALIDATE packet"))?;
                 self.owners.insert(ask.session, requester);
                 self.revalidations.push_back(requester);
             }
             PacketKind::Ping if requester != Requester::Own => {
                 if read_touches(data).any(|touch| touch.is_err()) {
-                    return Err(CloseReason::Malformed("the session list in a PING response"));
+                    return Err(CloseReason::Malformed(
+                        "cannot decode the session list in the learner's PING response",
+                    ));
                 }
                 if data.is_none_or(<[u8]>::is_empty) {
                     return Ok(());

@@ -250,7 +250,9 @@ impl Leader {
         let Phase::Syncing(syncing) = &mut learner.phase else { return Ok(()) };
         if zxid != Zxid::new(epoch, 0) {
             if is_beginning_of_epoch(zxid) {
-                return Err(CloseReason::Malformed("an acknowledgement of another epoch"));
+                return Err(CloseReason::Malformed(
+                    "the learner acknowledged NEWLEADER for a different epoch",
+                ));
             }
             if let Some(acked) = acknowledged(ctx, epoch, syncing.early_ack, zxid)? {
                 syncing.early_ack = acked;
@@ -335,7 +337,7 @@ pub(super) fn acknowledged(
         return Ok(None);
     }
     if zxid.epoch() != epoch || zxid > ctx.state.history.last() {
-        return Err(CloseReason::Malformed("an acknowledgement of a transaction that was never proposed"));
+        return Err(CloseReason::Malformed("the learner acknowledged a transaction that was never proposed"));
     }
     Ok(Some(zxid))
 }

@@ -21,7 +21,7 @@ pub(super) fn check_continuity(epoch: Epoch, last: Zxid, next: Zxid) -> Result<C
         return Ok(Continuity::Duplicate);
     }
     if next.epoch() > epoch {
-        return Err(CloseReason::Malformed("a transaction of a future epoch"));
+        return Err(CloseReason::Malformed("the leader sent a transaction from an epoch later than its own"));
     }
     let first_of_epoch = next.epoch() > last.epoch() && next.counter() == 1;
     if last.next() == Some(next) || first_of_epoch {
@@ -52,7 +52,11 @@ mod tests {
             (z(3, 7), z(4, 0), Ok(Continuity::Duplicate)),
             (z(3, 7), z(3, 9), Err(CloseReason::Gap { last: z(3, 7), next: z(3, 9) })),
             (z(3, 7), z(4, 2), Err(CloseReason::Gap { last: z(3, 7), next: z(4, 2) })),
-            (z(3, 7), z(5, 1), Err(CloseReason::Malformed("a transaction of a future epoch"))),
+            (
+                z(3, 7),
+                z(5, 1),
+                Err(CloseReason::Malformed("the leader sent a transaction from an epoch later than its own")),
+            ),
             (z(3, u32::MAX), z(4, 1), Ok(Continuity::Next)),
             (z(3, 7), Zxid::from_raw(i64::MIN + 1), Ok(Continuity::Duplicate)),
         ] {

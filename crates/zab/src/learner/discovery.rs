@@ -76,10 +76,11 @@ impl Discovery {
         line: &LeaderLink,
         packet: &QuorumPacket,
     ) -> TransitionResult {
-        let version = read_protocol_version(packet.data.as_deref())
-            .map_err(|_| CloseReason::Malformed("the protocol version of LEADERINFO"))?;
+        let version = read_protocol_version(packet.data.as_deref()).map_err(|_| {
+            CloseReason::Malformed("cannot decode the protocol version in the leader's LEADERINFO packet")
+        })?;
         if version < PROTOCOL_VERSION {
-            return Err(CloseReason::Malformed("a protocol before 3.4"));
+            return Err(CloseReason::Malformed("the leader uses a protocol older than ZooKeeper 3.4"));
         }
         let epoch = epoch_of(packet.zxid)?;
         let accepted = ctx.state.accepted_epoch;
@@ -114,7 +115,7 @@ impl Discovery {
             Self::ReceivingSnapshot { epoch, zxid } => Ok(Transition::Enter(Phase::Synchronization(
                 Synchronization::replace_history(line, epoch, zxid),
             ))),
-            _ => Err(CloseReason::Malformed("a snapshot without a preceding SNAP")),
+            _ => Err(CloseReason::Malformed("the leader sent a snapshot without a preceding SNAP packet")),
         }
     }
 }
@@ -126,7 +127,7 @@ fn continue_history(ctx: &Context<'_>, line: &LeaderLink, epoch: Epoch, committe
 
 fn truncate(ctx: &mut Context<'_>, line: &LeaderLink, epoch: Epoch, last: Zxid) -> TransitionResult {
     if last > ctx.state.history.last() {
-        return Err(CloseReason::Malformed("a TRUNC past the end of the log"));
+        return Err(CloseReason::Malformed("the leader sent a TRUNC past the end of this server's log"));
     }
     if !ctx.state.history.can_end_at(last) {
         // A ZooKeeper leader does not check that this server has the zxid to truncate to.
@@ -141,7 +142,9 @@ fn truncate(ctx: &mut Context<'_>, line: &LeaderLink, epoch: Epoch, last: Zxid) 
 /// earlier one.
 fn check_sync_point(epoch: Epoch, zxid: Zxid) -> Result<(), CloseReason> {
     if epoch_of(zxid)? > epoch {
-        return Err(CloseReason::Malformed("a synchronization point in a future epoch"));
+        return Err(CloseReason::Malformed(
+            "the leader asked to sync to a zxid from an epoch later than its own",
+        ));
     }
     Ok(())
 }
@@ -153,7 +156,7 @@ fn ack_epoch(ctx: &mut Context<'_>, line: &LeaderLink, last: Zxid, current: Opti
 /// Returns the epoch of a zxid from the leader, or an error if it is out of range.
 fn epoch_of(zxid: Zxid) -> Result<Epoch, CloseReason> {
     if zxid.raw() < 0 || zxid.epoch() > REMOTE_EPOCH_MAX {
-        return Err(CloseReason::Malformed("an epoch that is out of range"));
+        return Err(CloseReason::Malformed("the leader sent an epoch that is out of range"));
     }
     Ok(zxid.epoch())
 }

@@ -272,7 +272,9 @@ impl Synchronization {
         packet: &QuorumPacket,
     ) -> Result<(), CloseReason> {
         if packet.zxid != Zxid::new(self.epoch(), 0) {
-            return Err(CloseReason::Malformed("a NEWLEADER of another epoch"));
+            return Err(CloseReason::Malformed(
+                "the leader's NEWLEADER packet has a different epoch than its LEADERINFO",
+            ));
         }
         if ctx.options.reconfig {
             self.members = parse_new_leader_members(packet.data.as_ref());

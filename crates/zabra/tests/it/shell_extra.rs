@@ -231,7 +231,7 @@ fn cp_and_mv_transfer_subtrees(world: &World) {
 
     let output = world.run(&["cp", "/app", "/copy"]);
     assert_eq!(output.stdout, b"copied 6 nodes to /copy\n");
-    assert_eq!(output.stderr, b"/app/members/a is ephemeral: left out\n");
+    assert_eq!(output.stderr, b"skipped /app/members/a because it is ephemeral\n");
     assert_eq!(world.below("/app"), before);
     assert_eq!(world.data("/copy/config/key"), [0xff, 0x00]);
     assert_eq!(world.client.get("/copy/empty").or_null().wait().unwrap().0, None);

@@ -32,7 +32,7 @@ impl Url {
         let (is_https, default_port) = match uri.scheme_str() {
             Some("http") => (false, 80),
             Some("https") => (true, 443),
-            _ => return Err("only http and https URLs are followed".into()),
+            _ => return Err("only http and https URLs can be downloaded".into()),
         };
         let authority =
             uri.authority().filter(|authority| !authority.host().is_empty()).ok_or("the URL has no host")?;

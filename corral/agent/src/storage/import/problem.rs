@@ -28,7 +28,7 @@ pub(crate) enum ImportError {
     NoSpace(u64),
     #[error("the archive does not hold exactly one file; pack only the disk image")]
     NotOneFile,
-    #[error("the image is packed more than twice; unpack it first")]
+    #[error("the image is inside more than two layers of compression or archiving; unpack it first")]
     Nested,
     #[error(
         "the image could not be unpacked with {0}: it is damaged, truncated or encrypted, or needs too much memory"
@@ -42,7 +42,7 @@ pub(crate) enum ImportError {
     MissingProgram(&'static str),
     #[error("the checksum of the image is {actual}, but {expected} was registered")]
     Checksum { expected: String, actual: String },
-    #[error("this host does not know the algorithm of the checksum {0}")]
+    #[error("cannot verify the checksum {0}: this host does not support its algorithm")]
     ChecksumAlgorithm(String),
     #[error("reading or storing the image failed: {0}")]
     Io(#[from] std::io::Error),

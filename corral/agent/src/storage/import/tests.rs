@@ -94,7 +94,7 @@ async fn damaged_and_mislabelled_files_are_refused_with_the_reason() {
         ("zip -q -P secret x.zip disk.raw; mv x.zip x", "could not be unpacked with unzip"),
         ("zip -q x.zip disk.raw disk.qcow2; mv x.zip x", "exactly one file"),
         ("tar -cf x disk.raw disk.qcow2", "exactly one file"),
-        ("gzip <disk.raw | gzip | gzip >x", "more than twice"),
+        ("gzip <disk.raw | gzip | gzip >x", "more than two layers"),
         ("qemu-img create -q -f qcow2 -F raw -b $PWD/disk.raw x", "refers to another file"),
         ("qemu-img create -q -f qcow2 -o data_file=$PWD/x.data x 1M", "refers to another file"),
         ("cp disk.qcow2 x; printf '\\2' | dd of=x bs=1 seek=35 conv=notrunc", "encrypted"),

@@ -113,7 +113,7 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
         && let Some(tag) = deploy::template_tags(request.world, template).difference(&vm.labels).next()
     {
         return Err(ApiError::parameter(format_args!(
-            "the template needs a host with the tag {tag}, which {} does not ask for; deploy a new VM instead",
+            "the template needs a host with the tag {tag}, but the VM {} is not restricted to such hosts; deploy a new VM instead",
             vm.name
         )));
     }

@@ -32,7 +32,9 @@ pub(crate) const COMMANDS: &[Command] = &[
 fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
     let host = chosen_host(request)?;
     if host.is_none() && !request.parameters.flag("autoselect", true) {
-        return Err(ApiError::parameter("pass a hostid, or omit autoselect=false"));
+        return Err(ApiError::parameter(
+            "the migration has no destination host; pass a hostid, or omit autoselect=false to let Corral choose one",
+        ));
     }
     job(request, VmCommand::Migrate { host })
 }

@@ -61,7 +61,7 @@ pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     }
     if !entry.alive && !host::is_lost(planner.round, host) {
         return Some(format!(
-            "Corral was stopped on host {name}. After five minutes the host counts as lost."
+            "Corral was stopped on host {name}. If it is not restarted within five minutes, the host is treated as failed."
         ));
     }
     if !entry.alive || !runs {

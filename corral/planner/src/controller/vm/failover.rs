@@ -80,7 +80,10 @@ impl VmPlanner<'_, '_> {
             return self.restart_anywhere(vm);
         }
         let name = host::name(self.world, lost);
-        self.give_up(vm, format!("its host {name} was lost, and its offering does not restart VMs"));
+        self.give_up(
+            vm,
+            format!("its host {name} was lost, and its service offering does not enable automatic restarts"),
+        );
     }
 
     /// Restarts the VM on the best available host, with a higher epoch. Does nothing while its storage pool

@@ -259,7 +259,7 @@ impl VmPlanner<'_, '_> {
         if reported == Some(&GuestState::Running) && has_new_epoch {
             self.succeed(job, vm);
         } else if is_power_off_queued(job) && self.is_stalled(vm) {
-            let text = "the host made no progress, and a later command powers the VM off";
+            let text = "the host made no progress on this command, so it was abandoned in favor of a later command to power off the VM";
             self.fail(job, vm, FailureKind::Host, text.into());
         } else if let Some(text) = (!job.queued.is_empty()).then(|| self.start_obstacle(vm)).flatten() {
             // Fail the job so that it does not block the VM's later jobs. The VM still starts once there is

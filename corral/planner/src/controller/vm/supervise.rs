@@ -34,7 +34,9 @@ impl VmPlanner<'_, '_> {
             (TargetState::Running, GuestState::Off(ending)) => {
                 let remark = match ending {
                     Ending::ShutDown => "the guest shut itself down",
-                    Ending::Lost => "the VM crashed or was killed, and its offering does not restart VMs",
+                    Ending::Lost => {
+                        "the VM crashed or was killed, and its service offering does not enable automatic restarts"
+                    }
                     Ending::Asked => "the VM was stopped on its host",
                 };
                 self.give_up(vm, remark.into());

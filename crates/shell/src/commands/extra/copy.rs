@@ -65,7 +65,7 @@ fn copy<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         let plan = CopyPlan::new(nodes, source, target, moving)?;
         check_target(&client, target, call.has("parents")).await?;
         for path in &plan.skipped_ephemerals {
-            call.out.note(format!("{path} is ephemeral: left out"));
+            call.out.note(format!("skipped {path} because it is ephemeral"));
         }
         if call.has("dry-run") {
             if plan.fits_one_transaction() {
@@ -91,7 +91,8 @@ fn copy<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         if at_once {
             plan.commit_atomically(&client, moving).await?;
         } else {
-            call.out.note("too large for one transaction: other clients may see a partial result");
+            call.out
+                .note("the subtree is too large for one transaction: other clients may see a partial result");
             create_all(&client, &plan.new, &Progress::with_total(&call.out, plan.new.len(), "creating"))
                 .await?;
             if moving {

@@ -148,7 +148,7 @@ fn plan_import(document: &Document, target: &str) -> Result<ImportPlan, String> 
             || root == "/"
             || path.strip_prefix(root.as_str()).is_some_and(|rest| rest.starts_with('/'));
         if !is_below {
-            return Err(wrong(format!("it is not below {root}")));
+            return Err(wrong(format!("the node is not below the export's root, {root}")));
         }
         if saved.ephemeral_owner.is_some() {
             ephemerals += 1;

@@ -57,7 +57,7 @@ fn sessions<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         for server in hosts(shell.server()) {
             match probe::send_four_letter_word(&*dial, &server, "cons").await {
                 Ok(answer) if answer.contains("not executed") => {
-                    silent.push(format!("{server} does not allow cons: see 4lw.commands.whitelist"));
+                    silent.push(format!("{server} does not allow cons: add this four-letter word to its 4lw.commands.whitelist"));
                 }
                 Ok(answer) => add_connections(&mut known, &server, &answer),
                 Err(error) => silent.push(format!("{server}: {error}")),

@@ -266,7 +266,7 @@ impl fmt::Display for PlanError {
                 let answer = if away.len() == 1 { "is down" } else { "are down" };
                 write!(
                     f,
-                    "that would stop the ensemble: {majority} of the {voters} resulting voters must be up, but {} {answer}. \
+                    "this change would stop the ensemble: {majority} of the {voters} resulting voters must be up, but {} {answer}. \
                      Restart or remove the servers that are down first",
                     format_ids(away.iter().copied()),
                 )

@@ -218,7 +218,9 @@ fn copy(best: &Survivor, dir: &Path, data: &Path) -> Result<Tree, Failure> {
         }
     }
     let restored = restore(&disk, &options, |_, _| {});
-    Ok(restored.map_err(|error| failed(format!("the copy cannot be used: {}", chain(&error))))?.tree)
+    Ok(restored
+        .map_err(|error| failed(format!("the copied database cannot be loaded: {}", chain(&error))))?
+        .tree)
 }
 
 /// Starts a new epoch, far above all epochs of the old ensemble, in the copied data directory `data`. `tree`

@@ -282,7 +282,7 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
             format!("With an oracle (oraclePath), server {absent} alone")
         }
         (None, Some(change)) if !has_files => format!(
-            "A zoo.cfg is needed to determine whether reconfiguration {change} was committed. If not, the members before it"
+            "A zoo.cfg is needed to determine whether reconfiguration {change} was committed. If it was not, the previous members"
         ),
         (None, _) => {
             return text

@@ -258,7 +258,7 @@ fn grow_and_shrink(root: &TempDir, mut one: Server) {
     three.kill();
     let refused = ensemble(&["remove", "2", "--yes", "-s", &four.client_address()]);
     assert!(
-        output_text(&refused).contains("that would stop the ensemble") && !refused.status.success(),
+        output_text(&refused).contains("this change would stop the ensemble") && !refused.status.success(),
         "{}",
         output_text(&refused)
     );

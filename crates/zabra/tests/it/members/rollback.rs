@@ -164,7 +164,7 @@ fn check_durable(server: &mut Server, owner: &Connected, zookeeper: Option<&ZooK
     server.kill();
     server.run_zabra(&server.config());
     check_ended(server, owner);
-    assert!(server.has("/after") && !server.log().contains("digest after"), "{}", server.log());
+    assert!(server.has("/after") && !server.log().contains("digest mismatch after"), "{}", server.log());
 }
 
 /// Runs an admin command and returns the body of its response.
