@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "a request was refused")]
-    fn bench_server_succeed_panics_when_the_request_fails() {
+    fn helper_that_expects_success_panics_when_the_request_fails() {
         BenchServer::new().succeed(&delete("/missing"));
     }
 }

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn domain_xml_for_migration_changes_only_host_paths_epoch_and_filter() {
+    fn migration_rewrites_only_host_paths_epoch_and_network_filter_in_domain_xml() {
         let offered = sample_domain(7, true).replace('"', "'");
         for is_filtered in [true, false] {
             let adapted = for_destination(&offered, &specifics(7), &specifics(8), is_filtered).unwrap();

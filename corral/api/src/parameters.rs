@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn map_parameters_accept_both_forms() {
+    fn map_parameters_accept_key_value_entries_and_directly_named_entries() {
         let sent = [
             ("Tags[7].key", "a"),
             ("tags[7].value", "1"),

@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_member_is_identified_by_address() {
+    fn host_finds_itself_in_member_list_by_its_address() {
         let members = resolve_all(&["127.0.0.1:25001".into(), "192.0.2.1".into()]).unwrap();
         assert_eq!(join(&members), "127.0.0.1:25001,192.0.2.1:8091");
         assert_eq!(own_number(&members, None).unwrap(), 0);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn default_roles_exclude_storage() {
+    fn host_does_not_have_the_storage_role_by_default() {
         let mut hosts = ClusterOptions::default();
         assert!(hosts.has_role(HostRole::Agent) && !hosts.has_role(HostRole::Storage));
         hosts.only = vec![HostRole::Storage];

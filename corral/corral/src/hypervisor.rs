@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_cloud_falls_back_to_simulation() {
+    fn missing_qemu_falls_back_to_simulated_vms_only_in_a_new_cloud() {
         let new = decide(&default_options(), None, Some(MissingDependency::Qemu)).unwrap();
         assert!(matches!(new, HypervisorChoice::Simulated(Some(MissingDependency::Qemu))));
         let used =
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn existing_cloud_keeps_real_or_simulated_mode() {
+    fn existing_cloud_does_not_switch_between_real_and_simulated_vms() {
         let pretend = Up { pretend: true, ..default_options() };
         assert!(matches!(
             decide(&default_options(), Some(Hypervisor::Pretended), None),

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn admin_image_check_uses_featured_flag_only_without_account_type() {
+    fn featured_flag_identifies_admin_image_only_when_account_type_is_missing() {
         assert!(!is_from_admin(&json!({"accounttype": 0, "isfeatured": true})));
         assert!(is_from_admin(&json!({"accounttype": 1, "isfeatured": false})));
         assert!(is_from_admin(&json!({"isfeatured": true})));

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_lengths_are_rejected() {
+    fn xdr_decoder_rejects_lengths_longer_than_the_input() {
         for length in [5, 0x7fff_ffff, u32::MAX - 2, u32::MAX] {
             let bytes = Encoder::default().uint(length).uint(0).into_bytes();
             assert!(Decoder::new(&bytes).string().is_err(), "{length}");

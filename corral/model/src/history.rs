@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_is_bounded_by_count_and_age() {
+    fn event_history_is_limited_by_count_and_age() {
         let add = |history: History, now_ms| history.with(now_ms, EventKind::Restarted, None, "it crashed");
         let history = [0; 25].into_iter().fold(History::default(), add);
         assert!(history.recent(0).map(|event| event.at_ms).eq(15..25));

@@ -276,7 +276,7 @@ mod tests {
     const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
 
     #[test]
-    fn record_paths_match_released_format_and_are_recognized_by_world() {
+    fn record_paths_match_the_released_format_and_are_recognized_as_records() {
         for (path, released) in [
             (CLOUD.into(), "/cloud"),
             (zone(ID.into()), "/catalog/zones/ID"),

@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_znodes_are_ignored() {
+    fn resource_table_ignores_znodes_at_unrecognized_paths() {
         let spec = Alarm::path(ZONE, ID);
         for path in [format!("{spec}/rules"), format!("{spec}.new"), format!("/catalog/alarms/ab/{ID}")] {
             assert_eq!(apply(&mut Table::default(), &path, Some("true")), None, "{path}");

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn id_validation_matches_java_split_rules() {
+    fn digest_acl_id_is_validated_with_java_string_split_rules() {
         let cases = [
             ("u:h", true),
             (":x", true),

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn id_validation_accepts_addresses_and_prefixes() {
+    fn ip_acl_id_may_be_an_address_or_a_network_prefix() {
         let cases = [
             ("1.2.3.4", true),
             ("1.2.3.4/0", true),

@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn default_providers_implement_auth_schemes() {
+    fn default_auth_providers_support_only_ip_and_digest_schemes() {
         let providers = Providers::default();
         assert_eq!(providers.schemes().collect::<Vec<_>>(), ["ip", "digest"]);
         for (scheme, exists, authenticates, user) in [

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn id_validation_accepts_only_distinguished_names() {
+    fn x509_acl_id_must_be_a_distinguished_name() {
         for (id, is_valid) in [
             ("CN=app,OU=team,O=Example\\, Inc.,C=DE", true),
             ("cn=app; o=\"a, b\"", true),

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_mntr_output_corrects_total_and_serving_voter_counts() {
+    fn total_and_serving_voter_counts_are_taken_from_leaders_mntr_output() {
         let named = Quorum::from_answers(&answers(&["leader", "follower"])).unwrap();
         let told = "zk_version\t3.9.5\nzk_quorum_size\t5\nzk_synced_followers\t4\nzk_synced_non_voting_followers\t1\n";
         let known = named.with_monitor(told);

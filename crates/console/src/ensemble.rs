@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn zookeeper_members_are_queried_less_often() {
+    fn member_status_is_cached_longer_if_a_member_runs_zookeeper() {
         let mut own = member(1, "follower", "0x1");
         own.version = Some("3.9.5-zabra-0.1.0, built on 2026-01-01".to_owned());
         let mut silent = member(2, "follower", "0x1");

@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn standalone_digest_mismatch_advises_against_removing_data() {
+    fn advice_for_digest_mismatch_on_standalone_server_warns_against_removing_data() {
         let mut server = server(Role::Standalone);
         server.counters.digest_mismatches = 1;
         assert!(problems(&server, &[], None, &[])[0].advice.contains("remove nothing"));

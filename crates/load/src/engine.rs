@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_matched_in_order() {
+    fn replies_are_matched_to_requests_in_send_order() {
         let mut sample = Sample::new().unwrap();
         let sent = |xid| InFlightRequest { at_nanos: 0, xid, class: RequestClass::Read };
         let mut in_flight = VecDeque::from([sent(1), sent(2), sent(3), sent(5)]);

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn require_connections_fails_only_above_the_limit() {
+    fn check_for_available_connections_fails_only_above_the_open_file_limit() {
         let most = connections_max();
         require_connections(most).unwrap();
         if let Some(more) = most.checked_add(1) {

@@ -217,7 +217,7 @@ mod tests {
     use zabra_proto::{ConnectResponse, begin_frame, end_frame};
 
     #[test]
-    fn storm_gives_every_client_a_distinct_session() {
+    fn every_client_in_a_connection_storm_gets_a_distinct_session() {
         let floor = BaselineServer::start(None, 0).unwrap();
         let storm = storm(floor.addr(), &[SessionId::NONE; 200], 30_000).unwrap();
         let mut sessions = storm.sessions.clone();

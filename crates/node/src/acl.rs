@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn check_grants_only_matching_permissions() {
+    fn acl_check_grants_only_permissions_of_matching_entries() {
         let (anybody, alice) = (
             to_identities(&[("ip", "10.0.0.1")]),
             to_identities(&[("ip", "10.0.0.1"), ("digest", "alice:x")]),
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn expand_validates_entries_and_substitutes_auth() {
+    fn acl_expansion_validates_entries_and_replaces_auth_scheme_with_client_identities() {
         use KeeperError::{InvalidAcl, MarshallingError};
         let alice =
             to_identities(&[("ip", "10.0.0.1"), ("digest", "alice:x"), ("digest", "alice:y"), ("super", "")]);

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn completing_a_write_releases_requests_behind_it() {
+    fn completing_a_write_releases_the_requests_queued_behind_it() {
         let mut gate = Gate::default();
         let (xid, error) = (Xid::from_raw(2), KeeperError::MarshallingError);
         let first = gate.push_write();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn clear_invalidates_pending_write_tokens() {
+    fn writes_queued_before_the_queue_was_cleared_cannot_be_completed() {
         let mut gate = Gate::default();
         let before = gate.push_write();
         gate.clear();
@@ -246,7 +246,7 @@ mod tests {
         /// The model answers each connection's requests in order: a write when its transaction is applied,
         /// and any other request as soon as all earlier ones are answered.
         #[test]
-        fn replies_match_a_sequential_server(
+        fn pipelined_requests_get_same_replies_as_if_executed_one_at_a_time(
             steps in proptest::collection::vec(step(), 1..60),
         ) {
             let mut server = Server::default();

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn deletions_are_spaced_evenly() {
+    fn container_and_ttl_node_deletions_are_spaced_evenly() {
         let times = |options, found: &[usize]| -> Vec<u64> {
             run(options, found).into_iter().map(|(ms, _)| ms).collect()
         };
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn poll_returns_nothing_before_the_deadline() {
+    fn container_cleanup_does_nothing_before_its_next_scan_is_due() {
         let mut reaper = Reaper::new(ReaperOptions::default(), at(0));
         assert_eq!(reaper.poll(at(59_999), || unreachable!("scanned too early")), None);
         assert_eq!(reaper.poll(at(60_000), || ["/a".into(), "/b".into()].into()), Some("/a".into()));

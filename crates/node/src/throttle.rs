@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn drop_probability_rises_when_empty_and_falls_when_full() {
+    fn drop_probability_rises_when_token_bucket_is_empty_and_falls_when_it_is_full() {
         let options = ThrottleOptions {
             tokens: 1,
             fill_time_ms: 1000,
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn throttle_weights_default_when_non_positive_and_are_at_least_local_weight() {
+    fn non_positive_throttle_weights_use_defaults_and_none_is_below_local_session_weight() {
         let weights = |global, renew, local| AdmissionWeights { global, renew, local };
         let cases = [
             ((3, 2, 1), weights(3, 2, 1)),

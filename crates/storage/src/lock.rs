@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn locked_directory_rejects_a_second_holder() {
+    fn data_directory_cannot_be_locked_twice() {
         let temp = tempfile::tempdir().unwrap();
         let [data, log, other] = ["data", "log", "other"].map(|name| temp.path().join(name));
         let first = take(&data, &log, "the first").unwrap();

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn large_tree_defers_snapshots_up_to_a_limit() {
+    fn large_tree_postpones_snapshots_but_not_indefinitely() {
         let trigger = || SnapshotTrigger::new(100, None, [0, 0]);
         assert_eq!(due_after(trigger(), 10, 400 * 10), 100);
         assert_eq!(due_after(trigger(), 10, u64::MAX), 801);

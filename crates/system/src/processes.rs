@@ -243,7 +243,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn listener_on_names_the_listening_process() {
+    fn process_listening_on_a_port_is_identified() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let description = listener_on(port).unwrap();

@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn acl_id_missing_from_snapshot_is_dangling_and_never_reused() {
+    fn acl_id_that_a_snapshot_references_but_does_not_define_is_never_reused() {
         let (a, b) = (list("a"), list("b"));
         let mut loader = AclLoader::new(HashKey::from([1, 2]));
         loader.define(3, AclList::from_encoded(&a).unwrap());

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bind_address_determines_reachability_label() {
+    fn port_is_labelled_localhost_only_or_all_interfaces_by_its_bind_address() {
         let from = |host: &str| OpenPort::of(&Endpoint::new(Host::new(host), 1), "clients").interfaces;
         for host in ["127.0.0.1", "[::1]", "localhost"] {
             assert_eq!(from(host), "localhost only", "{host}");

@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicates_are_tolerated_only_for_third_party_libraries() {
+    fn duplicate_queue_deliveries_are_tolerated_only_for_third_party_libraries() {
         let mut book = Ledger::default();
         for item in ["kazoo:1", "rust:1"] {
             book.record("a/0", ContenderEvent::Put { item, sure: true });

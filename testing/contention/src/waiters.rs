@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn orphan_is_reported_only_for_third_party_session_with_two_queued_znodes() {
+    fn orphaned_lock_znode_is_reported_only_if_a_third_party_session_has_two_queued() {
         let stander = |name: &str, folder, owner, who: &str| Waiter {
             path: format!("/l{folder}/{name}"),
             folder,

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cut_log_erases_tail_of_newest_log() {
+    fn log_truncation_fault_erases_the_tail_of_the_newest_log() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("data/version-2");
         fs::create_dir_all(&dir).unwrap();

@@ -125,7 +125,7 @@ mod tests {
     use zabra_types::Zxid;
 
     #[test]
-    fn lines_do_not_depend_on_chunk_boundaries() {
+    fn packet_transcript_does_not_depend_on_how_the_stream_is_chunked() {
         let mut stream = Vec::new();
         QuorumPacket::bare(PacketKind::Snap, Zxid::ZERO).encode(&mut stream);
         stream.extend_from_slice(b"a database, BenWasHere not yet");

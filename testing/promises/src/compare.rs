@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn changing_a_field_type_breaks_unless_it_was_null() {
+    fn changing_a_field_type_is_a_breaking_change_unless_the_old_type_was_null() {
         assert!(!passes("$.id: number", "$.id: string"));
         assert!(!passes("$.id: number", "$.id: null"));
         assert!(passes("$.id: null", "$.id: string"));

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quorum_rules_match_members_is_quorum() {
+    fn simulator_and_server_agree_on_which_server_sets_form_a_quorum() {
         let by_groups =
             Groups { groups: vec![vec![0, 1, 2], vec![3, 4], vec![5]], weights: vec![1, 2, 1, 3, 0, 0] };
         for (voters, groups) in [(3, None), (4, None), (5, None), (6, Some(by_groups))] {

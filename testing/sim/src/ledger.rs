@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_detects_lost_durable_transactions() {
+    fn simulator_detects_durable_transactions_lost_during_recovery() {
         let mut ledger = Ledger::default();
         ledger.flushed(&[txn(1), txn(2), txn(3)]);
         assert!(ledger.has(txn(3)) && !ledger.has(TxnId { hash: 1, ..txn(3) }) && !ledger.has(txn(4)));

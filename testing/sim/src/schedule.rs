@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_pop_in_order_and_advance_the_clock() {
+    fn simulated_events_are_returned_in_time_order_and_advance_the_clock() {
         let mut schedule = Schedule::new(Rng::new(1));
         let wake = |server| Event::Wake { server, boot: 0 };
         schedule.after(Duration::from_micros(20), wake(3));

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn weighted_respects_the_weights() {
+    fn weighted_random_choice_respects_the_weights() {
         let mut rng = Rng::new(1);
         let rare = (0..4000).filter(|_| rng.weighted(&[(3, false), (1, true)])).count();
         assert!((800..1200).contains(&rare), "{rare}");

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn with_all_overrides_existing_settings() {
+    fn merging_another_zoo_cfg_overrides_existing_settings() {
         let added = ZooCfg::new().with("b", 3).with_lines("# added");
         assert_eq!(
             ZooCfg::new().with("a", 1).with("b", 2).with_all(&added).to_string(),

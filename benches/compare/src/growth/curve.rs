@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn first_size_with_superlinear_cost_is_detected() {
+    fn growth_curve_detects_first_size_at_which_cost_grows_superlinearly() {
         let at = |size, factor, best_at| Bend::At { size, factor, best_at };
         for (kind, figures, bend) in [
             (MetricKind::Cost, &[][..], Bend::Unknown),

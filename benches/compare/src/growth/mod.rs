@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_reported_and_other_sizes_continue() {
+    fn failure_at_one_benchmark_size_is_reported_and_other_sizes_still_run() {
         let bench = Bench { data_root: PathBuf::new(), measure: Duration::ZERO, warm_up: Duration::ZERO };
         let extent = SizeRange { quick: true, large: false };
         let curves = measure(&Fake, &[Side::Zabra], extent, 3, &bench);

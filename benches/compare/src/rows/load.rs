@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_describe_operation_size_and_concurrency() {
+    fn benchmark_names_describe_operation_data_size_and_concurrency() {
         let names = [
             Load::new(1, Op::Get, 1024, (16, 32), 10.0),
             Load::new(3, Op::Mix, 100, (64, 4), 7.0),

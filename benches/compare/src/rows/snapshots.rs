@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshot_threshold_follows_from_the_write_rate() {
+    fn benchmark_snapshot_threshold_is_computed_from_the_write_rate() {
         // 10 s of 206-byte writes at 7,500 per second reach three quarters of the threshold.
         let ten = Duration::from_secs(10);
         assert_eq!(SnapshotThreshold::of(Side::ZooKeeper, 7500.0, ten), SnapshotThreshold::Count(100_000));

@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn check_metrics_rejects_other_responses() {
+    fn metrics_check_rejects_responses_that_are_not_metrics() {
         assert_eq!(check_metrics("HTTP/1.1 200 OK\r\n\r\n# TYPE znode_count gauge\nznode_count 5\n"), Ok(()));
         assert!(check_metrics("HTTP/1.1 404 Not Found\r\n\r\nznode_count").is_err());
         assert!(check_metrics("HTTP/1.1 200 OK\r\n\r\n").is_err());

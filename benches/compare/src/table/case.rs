@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn target_is_reported_as_met_missed_or_unknown() {
+    fn benchmark_target_is_reported_as_met_missed_or_unknown() {
         let times = Case::more(1, "get", "op/s", Target::Times(2.5));
         assert_eq!(times.reached(Some(10.0), Some(25.0)), Some(true));
         assert_eq!(times.reached(Some(10.0), Some(24.9)), Some(false));

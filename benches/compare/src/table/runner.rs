@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_are_measured_in_alternation() {
+    fn benchmark_alternates_between_the_compared_servers() {
         let mut seen = Vec::new();
         let (printed, json, end) = run_comparison(|side| {
             seen.push(side);

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn noisy_rounds_are_discarded_if_enough_remain() {
+    fn noisy_benchmark_rounds_are_discarded_if_enough_clean_rounds_remain() {
         let middle = series(&[(1.0, 0.0), (2.0, 0.05), (3.0, 0.1), (90.0, 0.11), (80.0, 2.0)]).medians(1);
         assert_eq!((middle.value, middle.discarded, middle.noisy), (Some(2.0), 2, false));
         assert_eq!((middle.cpu_us_per_op, middle.foreign_cpus), (Some(0.2), Some(0.05)));

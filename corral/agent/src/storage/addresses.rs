@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_this_host_and_its_networks_are_not_public() {
+    fn loopback_private_and_link_local_addresses_are_not_public() {
         let is_public = |address: &str| is_public(address.parse().unwrap());
         for address in
             ["127.0.0.1", "10.77.0.1", "172.31.0.1", "192.168.1.1", "169.254.1.1", "0.0.0.0", "100.64.0.1"]
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn public_addresses_of_cloud_hosts_are_not_allowed_for_downloads() {
+    fn downloads_from_the_clouds_own_hosts_are_refused_even_at_public_addresses() {
         let [recorded, own, other] = [1, 2, 3].map(|last| IpAddr::from([1, 1, 1, last]));
         let hosts = BTreeSet::from([recorded]);
         let check = |address| is_external(address, &hosts, |address| Ok(address == own));

@@ -359,7 +359,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "needs qemu-img"]
-    async fn disk_keeps_its_backing_image_and_survives_failed_restoration() {
+    async fn vm_disk_keeps_its_backing_image_and_survives_a_failed_restore() {
         let directory = tempfile::tempdir().unwrap();
         let (disks, raw) = (Disks::open(directory.path(), true).unwrap(), directory.path().join("raw"));
         let (vm, [old, new]) = (VmId::from_bytes([1; 16]), [2, 3].map(|id| TemplateId::from_bytes([id; 16])));

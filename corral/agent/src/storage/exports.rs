@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn export_id_round_trips() {
+    fn volume_export_id_round_trips() {
         assert_eq!(parse_export_id(&id(VOLUME, grant(7))), Some((VOLUME, grant(7))));
         assert_eq!(parse_export_id("image-x"), None);
         assert_eq!(node(VOLUME.as_bytes()).len(), 31);
@@ -316,7 +316,7 @@ mod tests {
     /// Uses the real daemon to check that a volume is exported under the name of one epoch at a time.
     #[tokio::test]
     #[ignore = "needs qemu-img and qemu-storage-daemon"]
-    async fn volume_is_exported_for_one_epoch_at_a_time() {
+    async fn volume_is_exported_for_only_one_fencing_epoch_at_a_time() {
         let directory = tempfile::tempdir().unwrap();
         let disk = directory.path().join("disk.qcow2");
         let mut create = Command::new("qemu-img");

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn stalled_fetch_does_not_block_others() {
+    async fn stalled_template_download_does_not_block_other_downloads() {
         let [slow, quick] = [1, 2].map(|number| TemplateId::from_bytes([number; 16]));
         let mut fetches = Fetches::default();
         fetches.begin(slow, std::future::pending());

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_images_beyond_the_limit_are_summarized_as_a_count() {
+    fn failed_image_downloads_beyond_the_listing_limit_are_summarized_as_a_count() {
         let (name, reason) = ("debian".to_owned(), "timeout".to_owned());
         for (count, listed, last) in [
             (5, 5, "The image debian could not be downloaded: timeout."),

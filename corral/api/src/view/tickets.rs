@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticket_is_single_use_and_expires() {
+    fn login_ticket_can_be_redeemed_only_once_and_expires() {
         let (tickets, now) = (Tickets::default(), Instant::now());
         let [ann, ben]: [UserId; 2] = [Uuid::from_u128(1).into(), Uuid::from_u128(2).into()];
         let [first, second, late] = [ann, ben, ann].map(|user| tickets.issue(user, now));

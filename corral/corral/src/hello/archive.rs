@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_precede_their_contents() {
+    fn archive_lists_directories_before_their_contents() {
         let mut archive = Archive::default();
         archive.file("a/b/c", 0o755, b"12345".to_vec());
         archive.directory("a.d");

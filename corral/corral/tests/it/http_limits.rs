@@ -141,7 +141,7 @@ fn cap_memory(cloud: &Cloud, more_mib: u64) {
 #[test]
 #[cfg(target_os = "linux")]
 #[ignore = "slow: sends and requests hundreds of megabytes"]
-fn floods_of_requests_fit_under_a_memory_cap() {
+fn api_server_survives_request_floods_with_limited_memory() {
     let data = tempfile::tempdir().unwrap();
     // Each thread that builds a response needs memory for it, so the cap depends on their number.
     let cloud = Cloud::start_with(data.path(), |up| {

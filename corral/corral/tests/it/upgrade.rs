@@ -226,13 +226,13 @@ fn life_cycle_in_a_mixed_cloud(controller: Version, storage: Version) {
 
 #[test]
 #[ignore = "needs the binary of an earlier release"]
-fn an_old_controller_manages_hosts_of_both_versions() {
+fn old_version_controller_manages_both_old_and_new_version_hosts() {
     life_cycle_in_a_mixed_cloud(Old, New);
 }
 
 #[test]
 #[ignore = "needs the binary of an earlier release"]
-fn a_new_controller_manages_hosts_of_both_versions() {
+fn new_version_controller_manages_both_old_and_new_version_hosts() {
     life_cycle_in_a_mixed_cloud(New, Old);
 }
 
@@ -276,7 +276,7 @@ impl JobCommand for Snapshot {
 
 #[test]
 #[ignore = "needs the binary of an earlier release"]
-fn old_hosts_ignore_a_job_for_a_volume() {
+fn hosts_running_the_old_version_ignore_volume_jobs() {
     let site = TestCloud::new(1);
     let (old, new) = (site.start(Old, "0", "agent,api,controller"), site.start(New, "new", "api"));
     old.run_ok(&["run", "hello", "--name", "web"]);
@@ -345,7 +345,7 @@ fn unknown_fields_are_preserved_when_api_and_controller_rewrite_records() {
 }
 
 #[test]
-fn a_missing_resource_directory_is_created_at_startup() {
+fn missing_parent_znode_for_a_resource_type_is_created_at_startup() {
     let site = TestCloud::new(1);
     let cloud = site.start(New, "0", "api");
     site.with_store(async |store| store.client().delete("/catalog/groups").await.unwrap());

@@ -73,7 +73,7 @@ fn busy_cloud(seed: u64, rules: Rules) -> Cloud {
 
 /// Checks that the simulation can fail: without version checks, stale decisions must make some VM run twice.
 #[test]
-fn vms_run_twice_without_version_checks() {
+fn vm_can_run_on_two_hosts_if_znode_version_checks_are_disabled() {
     let runs_twice = |seed: &u64| {
         let mut cloud = Cloud::new(*seed, 3);
         cloud.ensemble.checks_versions = false;
@@ -87,7 +87,7 @@ fn vms_run_twice_without_version_checks() {
 
 /// Checks that the simulation can fail: disabling any storage pool rule must give some disk two writers.
 #[test]
-fn disabling_a_fencing_rule_allows_two_writers() {
+fn disabling_a_fencing_rule_lets_two_hosts_write_to_one_disk() {
     for (rules, left_out) in [
         (Rules { closes: false, ..Rules::ALL }, "earlier exports are closed"),
         (Rules { awaits: false, ..Rules::ALL }, "in-flight requests are awaited"),
@@ -108,7 +108,7 @@ fn disabling_a_fencing_rule_allows_two_writers() {
 
 /// Runs random simulations with local disks. `Cloud::check` asserts the safety invariants after each step.
 #[test]
-fn vms_never_run_twice_and_all_jobs_finish() {
+fn vm_never_runs_on_two_hosts_at_once_and_all_jobs_finish() {
     for seed in 0..zabra_testkit::rounds(50) as u64 {
         let mut cloud = Cloud::new(seed, 1 + (seed % 3) as u8);
         simulate(&mut cloud, seed, random_step);
@@ -342,7 +342,7 @@ fn graceful_agent_stop_does_not_trigger_failover() {
 }
 
 #[test]
-fn fenced_unknown_vm_instance_is_stopped_after_backup_restore() {
+fn stale_vm_instance_is_stopped_even_if_restored_backup_has_no_record_of_the_vm() {
     let mut cloud = settled(2, 1);
     let vm = *cloud.world().vms.keys().next().unwrap();
     let lost = cloud.hosts_of(vm)[0];

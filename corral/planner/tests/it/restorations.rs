@@ -7,7 +7,7 @@ use crate::disks::Rules;
 use crate::{busy_cloud, random_step_with_outages, simulate};
 
 #[test]
-fn restoration_never_replaces_a_disk_in_use() {
+fn disk_restore_never_replaces_a_disk_in_use() {
     let random_step_with_restorations = |cloud: &mut Cloud| match cloud.rng.u8(0..30) {
         0 => cloud.submit_random_migration(),
         1..3 => {
@@ -44,7 +44,7 @@ fn failure(cloud: &mut Cloud, job: JobId) -> Option<FailureKind> {
 /// Restores a backup taken at each step of a disk replacement. The simulation reports corruption if the disk
 /// is replaced again after the guest has written to it.
 #[test]
-fn restoring_cluster_backup_does_not_replace_a_disk_twice() {
+fn restoring_cluster_backup_does_not_repeat_a_completed_disk_restore() {
     for (pools, rounds) in (0..2).flat_map(|pools| (0..8).map(move |rounds| (pools, rounds))) {
         let (mut cloud, vm) = cloud_with_one_vm(pools);
         let job = cloud.submit(vm, cloud.restore(vm, 1200));
@@ -83,7 +83,7 @@ fn disk_restore_leaves_stopped_vm_stopped_and_rejects_oversized_disk() {
 }
 
 #[test]
-fn failed_restoration_is_not_applied_later() {
+fn failed_disk_restore_is_not_applied_later() {
     let (mut cloud, vm) = cloud_with_one_vm(0);
     cloud.fault(Fault::StartFails);
     let job = cloud.submit(vm, cloud.restore(vm, 1200));
@@ -99,7 +99,7 @@ fn failed_restoration_is_not_applied_later() {
 }
 
 #[test]
-fn restoration_is_refused_if_vm_could_not_restart() {
+fn disk_restore_is_refused_if_the_vm_would_be_unable_to_restart() {
     let (mut cloud, vm) = cloud_with_one_vm(0);
     cloud.put_into_maintenance(&[0]);
     let job = cloud.submit(vm, cloud.restore(vm, 1200));

@@ -24,7 +24,7 @@ mod tests {
     use super::is_valid_id;
 
     #[test]
-    fn id_validation_accepts_names_and_principals() {
+    fn sasl_acl_id_may_be_a_user_name_or_a_kerberos_principal() {
         for (id, is_valid) in [
             ("bob", true),
             ("", true),

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_last_watcher_of_a_path_returns_its_watch() {
+    fn watch_is_reported_as_unused_when_its_last_watcher_is_removed() {
         let mut watches = watches(&[
             (1, WatchKind::Persistent, "/a"),
             (2, WatchKind::Persistent, "/a"),

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_are_interpreted_only_where_zookeeper_would_not_start() {
+    fn quotes_in_jvm_flags_are_interpreted_only_if_zookeeper_would_fail_to_start_with_them() {
         for (text, expected) in [
             ("", &[][..]),
             ("  \t\n ", &[]),
@@ -125,7 +125,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn flags_without_whitespace_are_literal(flags in prop::collection::vec("-D[a='\"\\\\é-]{0,8}", 0..6)) {
+        fn quotes_and_backslashes_are_kept_in_jvm_flags_that_contain_no_whitespace(flags in prop::collection::vec("-D[a='\"\\\\é-]{0,8}", 0..6)) {
             prop_assert_eq!(script_variable(&flags.join(" ")), flags);
         }
 

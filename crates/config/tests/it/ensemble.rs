@@ -204,7 +204,7 @@ fn servers_cannot_share_an_address_and_port() {
 }
 
 #[test]
-fn unreachable_member_addresses_are_reported() {
+fn member_addresses_that_peers_cannot_reach_produce_a_notice() {
     let home = ConfigDir::new(Some("1"));
     let lines =
         format!("{LIMITS}server.1=localhost:2888:3888\nserver.2=zoo2:2888:3888\nserver.3=zoo3:2888:3888\n");
@@ -226,7 +226,7 @@ fn unreachable_member_addresses_are_reported() {
 }
 
 #[test]
-fn own_name_resolving_to_loopback_gives_warning() {
+fn warning_is_given_if_own_host_name_resolves_to_loopback() {
     // Resolvers accept 127.257 as a spelling of 127.0.1.1, which Debian assigns to the machine's host name.
     // No machine has an address in 192.0.2.0/24.
     let lines = format!(
@@ -303,7 +303,7 @@ fn single_server_line_means_standalone_unless_standalone_enabled_is_false() {
 }
 
 #[test]
-fn two_or_four_participants_give_warning() {
+fn ensemble_of_two_or_four_voters_produces_a_warning() {
     for (count, text) in [
         (2, Some("no failure is tolerated with fewer than three participants")),
         (3, None),
@@ -547,7 +547,7 @@ fn observer_master_port_and_oracle_are_accepted() {
 }
 
 #[test]
-fn busy_admin_port_is_fatal_only_when_standalone_sets_it_explicitly() {
+fn busy_admin_port_is_fatal_only_if_explicitly_configured_on_a_standalone_server() {
     let home = ConfigDir::new(Some("2"));
     let port = "admin.serverPort=8081\n";
     for (lines, expected) in [

@@ -27,7 +27,7 @@ fn config_file_overrides_jvm_flags() {
 }
 
 #[test]
-fn key_that_zookeeper_reads_overrides_documented_alias() {
+fn key_name_that_zookeeper_reads_takes_precedence_over_its_documented_alias() {
     for lines in [
         "requestThrottleLimit=5\nrequest_throttle_max_requests=6",
         "request_throttle_max_requests=6\nrequestThrottleLimit=5",
@@ -103,7 +103,7 @@ fn value_resembling_private_key_is_applied_but_hidden_from_output() {
 }
 
 #[test]
-fn jute_maxbuffer_in_file_can_only_raise_limit() {
+fn jute_maxbuffer_in_config_file_can_raise_but_not_lower_the_limit() {
     for (lines, limit) in [
         ("jute.maxbuffer=8388608", 8 << 20),
         ("jute.maxbuffer=0x800000", 8 << 20),

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn unresolved_name_is_retried_indefinitely() {
+    async fn listener_keeps_retrying_a_host_name_that_does_not_resolve() {
         let listener = listener(Host::Name("no-such-host.invalid".to_owned()));
         let served = timeout(BIND_PAUSE * 3, listener.serve(|_, _| ())).await;
         assert!(served.is_err(), "gave up: {served:?}");

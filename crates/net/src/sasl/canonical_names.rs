@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn cached_name_is_used_while_resolver_fails() {
+    async fn cached_canonical_host_name_is_used_while_dns_lookups_fail() {
         let (names, host) = (CanonicalNames::default(), || "alias".to_owned());
         assert_eq!(names.resolve_or_cached(host(), ready(None)).await, "alias");
         assert_eq!(names.resolve_or_cached(host(), ready(Some("zk1".to_owned()))).await, "zk1");

@@ -171,7 +171,7 @@ fn code(error: KeeperError) -> (i32, Vec<u8>) {
 
 /// Covers the order in which read requests are validated, and which watch each type of read sets.
 #[test]
-fn single_node_reads_return_errors_and_set_watches() {
+fn reads_of_one_znode_return_the_expected_error_and_register_the_expected_watch() {
     use KeeperError::{BadArguments, NoAuth, NoNode};
     use OpCode::{Exists, GetChildren, GetChildren2, GetData};
     let rows: &[(OpCode, &str, Option<KeeperError>, Option<WatcherType>)] = &[

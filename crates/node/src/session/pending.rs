@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn drain_returns_all_waiters_and_clears_the_queue() {
+    fn draining_pending_requests_returns_all_their_reply_handles_and_empties_the_queue() {
         let mut pending = PendingRequests::default();
         pending.push(SESSION, request(1, OpCode::Create, 'a'));
         pending.push(SESSION, request(2, OpCode::Create, 'b'));

@@ -304,7 +304,7 @@ fn reconnect_rereads_only_changed_nodes() {
 }
 
 #[test]
-fn repeated_events_cause_one_read_at_a_time() {
+fn cache_has_only_one_read_in_flight_per_znode_despite_repeated_events() {
     let mut run = Run::new(1, scope("/r", 0, 0));
     run.tree.change("/r", false);
     run.finish();

@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_stashed_item_wakes_one_waiting_consumer() {
+    async fn each_locally_buffered_queue_item_wakes_one_waiting_consumer() {
         let stash = Stash::default();
         for name in ["one", "two"] {
             stash.push(Taken::new(Vec::new(), name.to_owned(), None));

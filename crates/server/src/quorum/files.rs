@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn member_list_comparison_for_same_ensemble_ignores_version_and_client_address() {
+    fn member_lists_count_as_same_ensemble_despite_different_version_or_client_address() {
         let same = |one: &str, other: &str| {
             let [one, other] = [one, other].map(|text| Members::parse(text).unwrap());
             is_same_ensemble(&one, &other)

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn permits_count_against_limits_until_dropped() {
+    fn connection_permits_count_against_connection_limits_until_dropped() {
         use ClientPortKind::{Plain, Secure};
         let limits =
             Listen { connections_per_host_max: Some(2), connections_max: Some(4), ..Listen::default() };

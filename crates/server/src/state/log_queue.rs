@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn close_drops_pending_exclusive_work() {
+    fn closing_log_queue_drops_job_waiting_for_exclusive_log_access() {
         let queue = LogQueue::default();
         queue.run_exclusively(Box::new(|_| {}));
         assert!(

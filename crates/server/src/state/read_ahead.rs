@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_buffer_has_private_allowance_plus_shared_budget() {
+    fn read_ahead_buffer_can_use_its_own_allowance_plus_the_shared_budget() {
         let shared = ReadAheadBudget::default();
         let fill = |ahead: &mut ReadAheadBuffer<'_>| {
             while ahead.has_room() {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn unhandled_bytes_stay_in_order() {
+    fn read_ahead_buffer_keeps_unprocessed_bytes_in_order() {
         let shared = ReadAheadBudget::default();
         let mut ahead = ReadAheadBuffer::new(&shared);
         let (mut came, mut handled) = (0_u8, 0_u8);

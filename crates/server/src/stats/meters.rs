@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn since_returns_values_recorded_after_mark() {
+    fn distribution_can_report_only_values_recorded_since_the_previous_reading() {
         let (distribution, mut mark) = (Distribution::default(), Mark::default());
         assert_eq!(distribution.since(&mut mark), None);
         distribution.record_many(7, 100);

@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reset_clears_metrics_only_when_requested() {
+    fn stats_reset_also_clears_metrics_only_if_asked_to() {
         let stats = ServerStats::default();
         stats.packets_sent.increment();
         stats.commit_count.increment();

@@ -100,7 +100,7 @@ fn find_in_log_returns_the_learners_sync_point() {
 }
 
 #[test]
-fn log_before_loaded_snapshot_is_used_only_within_snapshots_epoch() {
+fn log_older_than_loaded_snapshot_syncs_learners_only_within_that_snapshots_epoch() {
     let disk = whole_server(&[1, 6, 13, 20], &[0]);
     let before = nth(29);
     let base = nth(22);
@@ -334,7 +334,7 @@ fn member_without_data_gets_no_database_unless_initialize_file_exists() {
 }
 
 #[test]
-fn stale_logs_before_a_leaders_snapshot_are_not_trusted() {
+fn logs_older_than_a_snapshot_received_from_the_leader_are_not_trusted() {
     // A ZooKeeper follower that lacked the end of epoch 1 received the leader's snapshot at the start of
     // epoch 3 and kept its old log. The log itself shows no gap.
     let lacking: Vec<_> = ZXIDS[..9].iter().chain(&ZXIDS[12..]).copied().collect();
@@ -368,7 +368,7 @@ proptest! {
     /// For any layout of log files, all transactions after the zxid returned by `find_in_log` can be read
     /// without gaps.
     #[test]
-    fn log_after_located_zxid_is_readable_without_gaps(
+    fn log_is_readable_without_gaps_from_any_sync_point_found_in_it(
         starts in prop::collection::btree_set(2_usize..=30, 0..5),
         missing in prop::option::of(0_usize..6),
         base in 0_usize..30,

@@ -306,7 +306,7 @@ fn recovery_removes_files_left_by_a_crash() {
 }
 
 #[test]
-fn log_ending_within_a_fuzzy_snapshot_is_reported() {
+fn recovery_reports_a_log_that_lacks_transactions_contained_in_a_fuzzy_snapshot() {
     let (disk, payloads) = server_with(20, &[1, 11], &[0, 20]);
     // Simulate a fuzzy snapshot that started at zxid 10, and then lose the log after it.
     let snapshot = disk.get(Path::new("/data/version-2/snapshot.14")).unwrap();

@@ -301,7 +301,7 @@ fn snapshot_install_completes_despite_second_crash_during_recovery() {
 }
 
 #[test]
-fn invalid_install_marker_is_rejected() {
+fn recovery_rejects_an_invalid_snapshot_install_marker_file() {
     let marker = Path::new(DIR).join("installing");
     let install_error = |contents: &[u8]| {
         let (disk, _) = learner(&[1], &[0]);

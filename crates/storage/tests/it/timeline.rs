@@ -35,7 +35,7 @@ fn options(known_epoch: u32) -> TimelineOptions<'static> {
 }
 
 #[test]
-fn begin_timeline_ends_sessions_and_removes_all_ephemerals() {
+fn starting_a_new_history_after_restore_ends_sessions_and_removes_all_ephemerals() {
     let mut tree = Tree::new(TreeOptions::default());
     for session in [1, 2] {
         apply(&mut tree, session, &Txn::CreateSession { timeout_ms: 1000 });
@@ -76,7 +76,7 @@ fn restore_raises_sequential_znode_counters_and_never_lowers_them() {
 }
 
 #[test]
-fn begin_timeline_fails_when_epochs_are_exhausted() {
+fn starting_a_new_history_after_restore_fails_when_epochs_are_exhausted() {
     let mut tree = Tree::new(TreeOptions::default());
     create(&mut tree, "/owned", 1);
     for known_epoch in [(1 << 31) - (1 << 20), u32::MAX] {

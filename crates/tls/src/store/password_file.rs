@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_password_candidate_is_what_zookeeper_reads_from_the_file() {
+    fn password_file_is_first_interpreted_the_way_zookeeper_reads_it() {
         for (contents, expected) in [
             (&b"secret\n"[..], &["secret"][..]),
             (b"secret\r\n", &["secret"]),

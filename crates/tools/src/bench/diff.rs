@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn factor_above_one_means_improvement() {
+    fn benchmark_comparison_factor_above_one_means_improvement() {
         assert_eq!(factor(Some(10.0), Some(20.0), true), Some(2.0));
         assert_eq!(factor(Some(10.0), Some(5.0), false), Some(2.0));
         assert_eq!(factor(None, Some(5.0), false), None);

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn serving_requires_leader_and_quorum() {
+    fn ensemble_counts_as_serving_only_with_a_leader_and_a_quorum() {
         for (states, expected) in [
             (&["leader", "follower", "gone"][..], true),
             (&["leader", "looking", "gone"], false),

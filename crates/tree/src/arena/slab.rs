@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn freed_indices_are_reused() {
+    fn slab_reuses_freed_indices() {
         let mut slab = Slab::new();
         let places: Vec<u32> = (0..3000_u32).map(|value| slab.insert(value)).collect();
         assert_eq!((slab.len(), slab.end()), (3000, 3000));

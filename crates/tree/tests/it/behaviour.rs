@@ -131,7 +131,7 @@ fn changes_are_reported_in_order_with_current_acls() {
 }
 
 #[test]
-fn multi_outcomes_have_the_stat_after_each_operation() {
+fn multi_result_includes_the_stat_as_of_each_operation() {
     let mut bench = new_test_tree();
     let sub = |kind: TxnType, txn| SubTxn { kind: kind.code(), txn };
     let Outcome::Multi(parts) = bench.apply(&Txn::Multi(vec![
@@ -645,7 +645,7 @@ fn path_recreated_during_snapshot_is_written_once() {
 
 /// If the hinted location holds another node or none, the node is still found by its path.
 #[test]
-fn stale_location_hint_falls_back_to_path_lookup() {
+fn znode_is_looked_up_by_path_if_its_cached_location_is_stale() {
     let (mut elsewhere, mut bench) = (new_test_tree(), new_test_tree());
     for path in ["/x", "/y", "/x/n"] {
         elsewhere.create(path, b"");
@@ -668,7 +668,7 @@ fn stale_location_hint_falls_back_to_path_lookup() {
 /// A digest that was precomputed from a different state of the node must not be used, so that the tree digest
 /// reveals the divergence.
 #[test]
-fn stale_digest_hint_is_recomputed() {
+fn znode_digest_is_recomputed_if_the_precomputed_value_is_stale() {
     let mut bench = new_test_tree();
     bench.create("/a", b"");
     let node = bench.tree.get("/a").unwrap();

@@ -44,7 +44,7 @@ fn election_starts_by_sending_own_vote_to_every_voter() {
 /// Zabra must send the election result, not just its vote. A vote from a looking server would make the
 /// ZooKeeper server wait for more votes.
 #[test]
-fn zookeeper_server_leads_immediately_after_deciding_vote() {
+fn zookeeper_server_leads_immediately_after_receiving_the_deciding_vote() {
     let (begun, mut server) = (durable(1, Zxid::new(Epoch::new(1), 5)), server(2));
     let mut zookeeper = ZooKeeperElection::new(id(3), &server.membership, begun);
     server.call(at(0), |election, ctx| election.begin(ctx));

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn learner_is_never_truncated_to_an_epoch_start() {
+    fn leader_sends_snapshot_instead_of_truncating_learner_to_the_start_of_an_epoch() {
         // This server's history starts with a snapshot from a ZooKeeper leader.
         let mut history = History::after(zxid(4, 0));
         assert_eq!(view(&history, zxid(4, 0)).choose(zxid(4, 3)), SyncChoice::Snap);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn learner_behind_in_memory_history_syncs_from_disk_log_or_snapshot() {
+    fn learner_too_far_behind_for_in_memory_history_is_synced_from_log_or_snapshot() {
         let history = history();
         let view = view(&history, zxid(6, 3));
         for (last, found, choice) in [
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn options_disable_log_sync_or_force_snapshots() {
+    fn leader_sends_a_snapshot_if_log_sync_is_disabled_or_snapshots_are_forced() {
         let history = history();
         let no_log = SyncView { log_sync: false, ..view(&history, zxid(6, 3)) };
         assert_eq!(no_log.choose(zxid(2, 3)), SyncChoice::Snap);

@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn continuity_check_detects_duplicates_and_gaps() {
+    fn learner_detects_duplicate_and_skipped_zxids() {
         for (last, next, expected) in [
             (z(3, 7), z(3, 8), Ok(Continuity::Next)),
             (z(3, 7), z(4, 1), Ok(Continuity::Next)),

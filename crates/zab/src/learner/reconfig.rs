@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn newleader_membership_activates_only_once_committed() {
+    fn membership_in_newleader_packet_takes_effect_only_once_committed() {
         let change = Zxid::new(Epoch::new(2), 5).raw();
         assert_eq!(members_after_up_to_date(4), (0, Some(change)));
         assert_eq!(members_after_up_to_date(5), (change, None));

@@ -46,7 +46,7 @@ fn change(cluster: &mut Cluster, members: Members) {
 }
 
 #[test]
-fn an_ensemble_grows_moves_and_shrinks() {
+fn reconfig_can_grow_an_ensemble_replace_its_members_and_shrink_it() {
     let mut cluster = cluster(6, 3);
     check_progress(&mut cluster);
     let first = cluster.members(id(1)).expect("the server is running");

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn initial_members_without_a_leader_do_not_count_as_ensemble() {
+    async fn initial_members_without_a_leader_do_not_count_as_an_existing_ensemble() {
         assert!(!is_found(vec![server(&[ELECTING]).await], vec![]).await);
     }
 }

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn only_variables_that_restrict_access_are_refused() {
+    fn variables_of_other_images_are_refused_only_if_they_restrict_access() {
         for (name, value, is_refused) in [
             ("ZOO_ENABLE_AUTH", "yes", true),
             ("ZOO_ENABLE_AUTH", "no", false),

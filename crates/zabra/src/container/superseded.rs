@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn applying_superseded_marker_twice_installs_the_same_members() {
+    fn switching_to_the_superseding_member_list_is_idempotent() {
         let dir = tempfile::tempdir().unwrap();
         let directories = Directories::all_in(dir.path());
         fs::write(&directories.file, "tickTime=7\nserver.1=a:1:2\n").unwrap();

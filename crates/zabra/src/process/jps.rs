@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn symlinked_directory_is_rejected() {
+    fn symlinked_hsperfdata_directory_is_rejected() {
         let temporary = TempDir::new().unwrap();
         let elsewhere = temporary.path().join("elsewhere");
         fs::create_dir(&elsewhere).unwrap();

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn restarts_exclude_requests_that_skew_quota_usage() {
+    fn test_plans_with_restarts_exclude_requests_that_skew_quota_usage() {
         let create = |name: &str| Request::Create {
             op: OpCode::Create,
             path: paths::some(format!("/zookeeper/quota/a/{name}")),

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_a_help_page() {
+    fn help_page_is_parsed_into_commands_arguments_and_options() {
         let help = "About\n\nUsage: x [OPTIONS] --to <DIR> <FILE>...\n\nCommands:\n  up    Starts\n  help  Help\n\n\
                     Arguments:\n  <FILE>...  Files\n\nOptions:\n  -p, --port <N>  Port\n                  [default: 80]\n      \
                     --to <DIR>  Target [default: any free one] [possible values: a, b]\n      --json  JSON\n";

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_with_the_unknown_key_warning_are_not_recognized() {
+    fn config_key_counts_as_unrecognized_if_it_triggers_the_unknown_key_warning() {
         let keys = Entries::parse("gone\nkept\nquiet");
         let report = "zoo.cfg:1: gone=1: no such key; did you mean done?\nzoo.cfg:2: kept=1: not a path\n";
         assert!(recognized(&keys, report).is_err());

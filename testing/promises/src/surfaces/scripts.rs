@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_commands_and_variables_outside_comments() {
+    fn script_scan_finds_commands_and_variables_but_ignores_comments() {
         let mut entries = Entries::default();
         add_contents(&mut entries, "s", "# $ZOO_OLD\necho \"Usage: $0 {start|stop}\" ${ZOOCFG:-$HOME}");
         assert_eq!(entries, Entries::parse("s start\ns stop\nvariable ZOOCFG"));

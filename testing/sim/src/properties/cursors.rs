@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_and_applying_before_appending_are_violations() {
+    fn zxid_gap_or_applying_a_transaction_before_logging_it_is_a_violation() {
         let z = Zxid::from_raw;
         let appended = |zxid| Observation::Appended { server: 0, zxid: z(zxid) };
         let flushed = |zxid| Observation::Flushed { server: 0, zxid: z(zxid) };

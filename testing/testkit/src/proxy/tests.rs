@@ -76,7 +76,7 @@ fn proxy_can_close_one_connection_or_all() {
 }
 
 #[test]
-fn proxy_refuse_affects_only_new_connections() {
+fn proxy_set_to_refuse_connections_keeps_existing_ones_open() {
     let (listener, builder) = listen();
     let proxy = builder.start().unwrap();
     let (client, server) = connect(&proxy, &listener);
@@ -88,7 +88,7 @@ fn proxy_refuse_affects_only_new_connections() {
 }
 
 #[test]
-fn black_hole_discards_data_after_the_hook_sees_it() {
+fn proxy_in_black_hole_mode_passes_data_to_its_hook_and_then_discards_it() {
     let (listener, builder) = listen();
     let (sender, seen) = mpsc::channel();
     let new_hook = move || {

@@ -184,7 +184,7 @@ mod tests {
 
     /// Checks the hashes against the example in RFC 2831, section 4.
     #[test]
-    fn proofs_match_the_rfc_example() {
+    fn digest_md5_response_hashes_match_the_rfc_example() {
         let exchange = Exchange {
             user: "chris",
             password: "secret",

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn keytab_prefixes_are_removed() {
+    fn type_prefix_such_as_file_is_stripped_from_keytab_paths() {
         for value in ["/k", "file:/k", "file:///k", "FILE:/k", "File://k", "any:file:/k", "SRVTAB:/k"] {
             assert_eq!(keytab_name(value), "/k", "{value}");
         }

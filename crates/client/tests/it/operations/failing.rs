@@ -68,7 +68,7 @@ async fn protected_create_finds_its_node_after_connection_loss() {
 }
 
 #[tokio::test]
-async fn protected_create_retries_after_session_expiry_unless_client_is_pinned() {
+async fn protected_create_retries_after_session_expiry_unless_client_is_pinned_to_its_session() {
     let LossySetup { client, other, proxy, server } = setup().await;
     for pinned in [false, true] {
         client.sync("/").await.unwrap();

@@ -252,7 +252,7 @@ async fn connections_are_not_accepted_before_startup_completes() {
 }
 
 #[tokio::test]
-async fn invalid_input_closes_only_its_own_connection() {
+async fn invalid_input_closes_only_the_election_connection_that_sent_it() {
     let ports = ports([1, 2, 3]);
     let mut one = start(options(1, &ports));
     let mut good = connect(ports[&1]).await;

@@ -307,7 +307,7 @@ fn show(txn: &Txn<'_>) -> String {
 }
 
 #[test]
-fn exhausted_zxid_counter_fails_or_rolls_the_epoch() {
+fn exhausted_zxid_counter_fails_the_write_or_starts_a_new_epoch() {
     let last = Zxid::from_raw(0x3_ffff_fffe);
     let mut world = World::starting_at(NodeOptions::default(), Zxid::from_raw(0x3_ffff_fffd));
     world.prepare(ALICE, &create("/a", 0));
@@ -331,7 +331,7 @@ fn exhausted_zxid_counter_fails_or_rolls_the_epoch() {
 }
 
 #[test]
-fn session_moved_closes_connection_without_reply() {
+fn session_moved_error_closes_the_connection_without_a_reply() {
     let proposal = |txn: &Txn<'_>| {
         let mut out = Vec::new();
         let header = zabra_proto::TxnHeader {

@@ -79,7 +79,7 @@ fn step() -> impl Strategy<Value = (SessionId, RawRequest, usize)> {
 
 proptest! {
     #[test]
-    fn pipelined_and_sequential_preparation_are_equivalent(steps in prop::collection::vec(step(), 1..60)) {
+    fn preparing_writes_in_a_pipeline_gives_same_result_as_one_at_a_time(steps in prop::collection::vec(step(), 1..60)) {
         let mut pipelined = World::new(extended());
         let mut one_by_one = World::new(extended());
         one_by_one.hints = false;

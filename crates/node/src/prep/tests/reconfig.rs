@@ -156,7 +156,7 @@ fn an_observer_may_have_a_wildcard_address() {
 /// ZooKeeper accepts these memberships while Zabra rejects them. A client without permission must still get
 /// `NoAuth`, as it does from ZooKeeper.
 #[test]
-fn reconfig_reports_no_auth_before_stricter_zabra_validation_errors() {
+fn reconfig_reports_no_auth_error_in_preference_to_zabra_specific_validation_errors() {
     for asked in [
         reconfig_request("server.4=0.0.0.0:1:2;3", "", "", -1),
         reconfig_request("server.4=d\u{fc}:1:2;3", "", "", -1),

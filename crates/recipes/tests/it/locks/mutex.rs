@@ -130,7 +130,7 @@ async fn timed_out_and_cancelled_contenders_leave_no_node() {
 }
 
 #[tokio::test]
-async fn acquire_then_invokes_callback_unless_cancelled() {
+async fn acquiring_lock_with_callback_invokes_the_callback_unless_cancelled() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = Mutex::new(&client, "/lock").unwrap();

@@ -23,7 +23,7 @@ fn all_children_number(client: &mut RawClient, path: &str) -> Body {
 /// The built-in znodes are not created by transactions, but they count towards the node count (protocol
 /// checklist items 13 and 26).
 #[test]
-fn a_fresh_server_has_five_nodes_and_negative_cversions() {
+fn fresh_server_has_five_znodes_and_its_built_in_parents_have_negative_cversions() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut zk = client(server.addr());

@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_relocated_under_target() {
+    fn copy_maps_source_paths_to_paths_under_the_target() {
         let cases = [
             ("/a", "/a", "/b", "/b"),
             ("/a/x/y", "/a", "/b/c", "/b/c/x/y"),

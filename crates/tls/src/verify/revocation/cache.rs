@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fresh_value_is_fetched_only_once() {
+    fn cached_revocation_data_is_not_fetched_again_while_fresh() {
         let cache = FetchCache::new(Refresh::Blocking(Duration::MAX));
         assert_eq!(cache.get(&"a", |_| true, || Ok(1)), Ok(1.into()));
         assert_eq!(cache.get(&"a", |_| true, || Ok(2)), Ok(1.into()));

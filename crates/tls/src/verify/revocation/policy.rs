@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parser_handles_comments_continuations_and_escapes() {
+    fn revocation_settings_parser_handles_comments_continuations_and_escapes() {
         let text = "#ocsp.responderCertSubjectName=x\nocsp.responderURL = \\\n  http\\://a.invalid:80\n\n\
                     com.sun.security.onlyCheckRevocationOfEECert:TRUE";
         let expected =

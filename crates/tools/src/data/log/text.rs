@@ -248,7 +248,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn transaction_formats_as_text_exactly_when_it_formats_as_json(
+        fn text_and_json_formatters_accept_the_same_transactions(
             time: i64,
             kind in prop_oneof![-12_i32..24, any::<i32>()],
             record in prop::collection::vec(any::<u8>(), 0..60),

@@ -193,7 +193,7 @@ mod tests {
     /// Simulates a container on a bridge network: 172.17.0.0/16 is local, and everything else is behind a
     /// gateway.
     #[test]
-    fn same_subnet_requires_route_without_gateway() {
+    fn address_counts_as_same_subnet_only_if_routed_without_a_gateway() {
         let hex = |ip: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(ip));
         let route =
             |to, gateway, mask| format!("eth0 {} {} 0001 0 0 0 {} 0 0 0\n", hex(to), hex(gateway), hex(mask));

@@ -269,7 +269,7 @@ mod tests {
     use crate::ensemble::JoinLocation;
 
     #[test]
-    fn copied_config_gets_plaintext_port_if_members_have_one() {
+    fn joining_server_gets_a_plaintext_client_port_if_existing_members_have_one() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("zoo.cfg"), "secureClientPort=2281").unwrap();
         let place = JoinFiles::read(JoinLocation::Directory(dir.path(), None)).unwrap();

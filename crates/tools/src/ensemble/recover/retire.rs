@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retire_backs_up_server_id() {
+    fn retiring_a_data_directory_backs_up_its_myid_file() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(ID), "7\n").unwrap();
         for _ in 0..2 {

@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn oracle_may_let_one_of_two_voters_commit() {
+    fn recovery_warns_that_quorum_oracle_may_have_let_the_lost_voter_commit_alone() {
         assert!(missing_beside(PAIR, 1, Some(PAIR)).starts_with("Nothing"));
         for settings in [Some(&*format!("{PAIR}oraclePath=/o")), None] {
             assert!(missing_beside(PAIR, 1, settings).contains("server 2 alone may have"));
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn old_majority_may_have_committed_writes_if_reconfig_is_unconfirmed() {
+    fn recovery_warns_of_possibly_lost_writes_if_last_reconfig_is_not_known_to_be_committed() {
         let (logged, three) = (format!("{PAIR}version=100000009"), format!("{PAIR}server.3=c:1:2"));
         assert!(missing_beside(&logged, 1, Some(&three)).contains("Servers 2 and 3 were a majority"));
         assert!(missing_beside(&logged, 1, Some(PAIR)).starts_with("Nothing"));
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn later_epoch_lacking_the_reconfig_does_not_prove_it_committed() {
+    fn later_epoch_alone_does_not_prove_that_a_pending_reconfig_was_committed() {
         let servers =
             |last| (1..=last).map(|id| format!("server.{id}=h{id}:1:2\n")).collect::<Vec<_>>().concat();
         let (four, five) = (format!("{}version=100000009", servers(4)), servers(5));

@@ -132,7 +132,7 @@ fn pod_with_empty_volume_does_not_vote() {
 
 #[test]
 #[ignore = "slow: waits for the third server"]
-fn majority_of_new_containers_starts_without_the_rest() {
+fn ensemble_forms_when_only_a_majority_of_its_new_containers_has_started() {
     let mut all = compose();
     start_all(&mut all[..2]);
     all[0].create("/kept");

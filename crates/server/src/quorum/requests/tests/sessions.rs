@@ -203,7 +203,7 @@ fn write_racing_session_expiry_does_not_hang() {
 /// A newly elected leader tracks the expiry of every session, but does not yet know which server each session
 /// is connected to.
 #[test]
-fn new_leader_tracks_all_sessions_without_owners() {
+fn new_leader_tracks_all_sessions_but_assigns_them_to_no_server_yet() {
     let mut world = TestEnsemble::new();
     let sessions: Vec<_> = (0..3).map(|at| world.client(at).conn.session()).collect();
     world.lose_role(0);
@@ -238,7 +238,7 @@ fn only_the_leader_expires_sessions() {
 
 /// The leader lists sessions by expiry time, and learners list them with their timeouts.
 #[test]
-fn dump_lists_sessions_according_to_role() {
+fn dump_command_lists_sessions_according_to_the_servers_role() {
     let mut world = TestEnsemble::new();
     let mut ids: Vec<_> = (0..3).map(|at| world.client(at).conn.session()).collect();
     ids.sort_unstable();
