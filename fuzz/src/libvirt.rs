@@ -9,7 +9,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::{Builder, Runtime};
 
-/// The number of calls that open a connection. They get valid responses.
+/// The number of RPC calls that a libvirt client makes to open a connection. The fake daemon answers these
+/// calls with valid responses.
 const OPENING_CALLS: usize = 3;
 
 struct Daemon {
@@ -26,8 +27,8 @@ static DAEMON: LazyLock<Daemon> = LazyLock::new(|| {
     Daemon { runtime, listener, socket }
 });
 
-/// Runs one fuzz input. The first byte selects a call. The second selects whether the rest is its reply, an
-/// error, an event or the raw stream.
+/// Runs the libvirt client against one fuzz input. The first byte selects the RPC call to make. The second
+/// byte selects how the fake daemon sends the remaining bytes: as a reply, an error, an event or raw data.
 pub fn run(bytes: &[u8]) {
     let [procedure, kind, body @ ..] = bytes else { return };
     DAEMON.runtime.block_on(async {

@@ -32,11 +32,12 @@ enum Step {
     Rustdoc,
     /// Build zabra and corral without test features
     Build,
-    /// The README's test command
+    /// Run `cargo xtask test`, the test command from the README
     Test,
     /// The ignored tests of TLS, SASL and Kerberos
     Security,
-    /// Commands, flags, JSON fields, routes and other interfaces of earlier releases
+    /// Check that commands, flags, JSON fields, routes and other interfaces are compatible with earlier
+    /// releases
     Compatibility,
     /// A short run of the simulator
     Sim,

@@ -15,23 +15,24 @@ pub(crate) struct Args {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Area {
-    /// `cargo test` with only Rust in the PATH and new property test cases
+    /// Run `cargo test` with new property test cases and only Rust and basic system tools in the PATH
     RustOnly,
     /// The ignored tests, which need ZooKeeper, other clients, openssl, a KDC, QEMU or root
     External,
     /// The tests of the harnesses, the benchmarks and xtask; clippy on the separate workspaces
     Tools,
-    /// All interfaces of earlier releases, including the public Rust items
+    /// Check that all interfaces, including the Rust API, are compatible with earlier releases
     Compatibility,
     /// 3,200 simulated ensembles, and proof that the simulator finds known bugs
     Sim,
-    /// Clients in seven languages, configuration, zkCli and random operations, compared with ZooKeeper
+    /// Compare Zabra with ZooKeeper, using clients in seven languages, configuration files, zkCli and random
+    /// operations
     Interop,
     /// kill -9 of a standalone server
     Crash,
     /// Mixed ensembles, ZooKeeper 3.5, rolling migration and membership changes
     Ensemble,
-    /// Three and five servers under faults, and changing addresses (needs root)
+    /// Test ensembles of three and five servers under faults and address changes (needs root)
     Chaos,
     /// Rust, Curator and kazoo recipes competing for the same znodes
     Recipes,
@@ -41,9 +42,10 @@ enum Area {
     Packages,
     /// The Python package
     Python,
-    /// Both consoles in a browser
+    /// Test Zabra's and Corral's web consoles in a browser
     Console,
-    /// Corral together with its previous release, real guests under QEMU and a small fleet (needs root)
+    /// Test Corral alongside its previous release, with real VMs under QEMU, and on a small fleet of hosts
+    /// (needs root)
     Corral,
 }
 

@@ -57,8 +57,8 @@ impl ServerSource {
     }
 }
 
-/// Returns a spec with default settings, except for unlimited connections and sessions that can last a whole
-/// measurement.
+/// Returns a server configuration with default settings, except that connections are unlimited and sessions
+/// can last for a whole measurement.
 fn spec(program: &Program, data_root: Option<&Path>) -> ServerSpec {
     let mut spec = ServerSpec::new(program.clone()).with("maxSessionTimeout", "3600000");
     spec.data_root = data_root.map(Path::to_path_buf);

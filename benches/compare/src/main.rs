@@ -35,7 +35,7 @@ struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Measure every target on both servers in turn, and print the table.
+    /// Measure ZooKeeper and Zabra in turn against every performance target, and print a comparison table.
     Table(table::Args),
     /// Measure the cost of many sessions and watches.
     Scale(scale::Args),
@@ -52,7 +52,7 @@ enum Command {
     Rejoin(rejoin::Args),
     /// Measure handshakes, gets and sets with and without TLS.
     Tls(tls::Args),
-    /// Run the table's baseline server until stdin closes.
+    /// Run the minimal baseline server, which only logs and answers requests, until stdin closes.
     #[command(hide = true)]
     Floor(floor::Args),
 }

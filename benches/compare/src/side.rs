@@ -46,8 +46,8 @@ impl Side {
         }
     }
 
-    /// Returns the spec used for both servers: default settings with fsync on, except for unlimited
-    /// connections and sessions that can last a whole measurement.
+    /// Returns the server configuration used for both ZooKeeper and Zabra. It has the default settings,
+    /// including fsync, except that connections are unlimited and sessions can last for a whole measurement.
     pub(crate) fn spec(self, heap_mib: u32, data_root: &Path) -> Result<ServerSpec, Failure> {
         let mut spec = ServerSpec::new(self.program(heap_mib)?).with("maxSessionTimeout", "3600000");
         spec.data_root = Some(data_root.to_path_buf());

@@ -283,8 +283,8 @@ struct Once {
 }
 
 impl Once {
-    /// Creates a workload that sends `request` from the sessions whose indices are in `turns`, modulo
-    /// `sessions`.
+    /// Creates a workload that sends `request` once from each selected session. The range `turns` selects the
+    /// session indices, and wraps around at the total number of `sessions`.
     fn of(sessions: usize, turns: std::ops::Range<usize>, request: Request<'static>) -> Self {
         let mut due = vec![false; sessions];
         turns.for_each(|turn| due[turn % sessions] = true);

@@ -1,4 +1,5 @@
-//! The comparison table, which measures every performance target on both servers in turn.
+//! The benchmark table that compares Zabra with ZooKeeper. Each performance target is measured on the two
+//! servers in turn.
 
 mod case;
 mod machine;

@@ -26,7 +26,7 @@ struct Args {
     /// Fail if an operation needs more instructions or allocations than recorded.
     #[arg(long, conflicts_with = "record")]
     check: bool,
-    /// Write the new counts to the record file.
+    /// Save the new counts as the baseline.
     #[arg(long)]
     record: bool,
     /// The allowed increase in instructions, in percent.
@@ -38,7 +38,7 @@ struct Args {
     /// Keep the profiles in this directory, for callgrind_annotate.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// The record file.
+    /// The JSON file that stores the baseline instruction and allocation counts.
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/instructions.json"))]
     file: PathBuf,
     #[command(subcommand)]

@@ -29,7 +29,7 @@ impl Barrier {
         Request::done(async move { barrier.set().await })
     }
 
-    /// Resolves to whether the barrier was set.
+    /// Removes the barrier. The request resolves to whether the barrier existed.
     fn remove(&self) -> Request {
         let barrier = self.barrier.clone();
         Request::plain(async move { barrier.remove().await })
@@ -71,7 +71,7 @@ impl DoubleBarrier {
         Ok(Self { barrier: barrier.with_identifier(identifier).with_style(NameStyle::Kazoo) })
     }
 
-    /// Resolves to an [`Entered`] once the group is complete.
+    /// Enters the barrier. The request resolves to an [`Entered`] handle once all members have entered.
     fn enter(&self) -> Request {
         let barrier = self.barrier.clone();
         let inside = |entered| Entered { entered: Mutex::new(Some(entered)) };
@@ -82,7 +82,7 @@ impl DoubleBarrier {
 /// A member's handle to a double barrier that it has entered.
 #[pyclass(frozen, module = "zabra")]
 pub(crate) struct Entered {
-    /// `None` once the member has left.
+    /// The underlying barrier handle, or `None` once this member has left the barrier.
     entered: Mutex<Option<barrier::Entered>>,
 }
 

@@ -29,7 +29,8 @@ pub(crate) struct Client {
 
 #[pymethods]
 impl Client {
-    /// Starts connecting in the background. If a ticket is given, resumes that session.
+    /// Creates a client and starts connecting in the background. If `ticket` holds a session id and password,
+    /// the client resumes that session.
     #[new]
     fn new(hosts: &str, options: &Options, ticket: Option<(i64, Vec<u8>)>, py: Python<'_>) -> PyResult<Self> {
         let dial = Recorder::new(Arc::clone(&options.dial));
@@ -218,7 +219,7 @@ impl Client {
         })
     }
 
-    /// Resolves to the new configuration and its `Stat`.
+    /// Reconfigures the ensemble. The request resolves to the new configuration and its `Stat`.
     fn reconfig(
         &self,
         joining: Option<String>,
@@ -256,7 +257,7 @@ impl Client {
         Request::new(set.send(), |py, stat| values::stat(py, &stat))
     }
 
-    /// Resolves to a persistent [`Subscription`].
+    /// Adds a persistent watch on `path`. The request resolves to a [`Subscription`] for its events.
     fn add_watch(&self, path: String, recursive: bool) -> Request {
         let mode = if recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
         let added = self.client.add_watch(path, mode).send();
@@ -300,7 +301,7 @@ fn watched<T: Send + 'static>(
 /// A set of writes that is applied atomically.
 #[pyclass(frozen, module = "zabra")]
 pub(crate) struct Transaction {
-    /// `None` once the transaction has been committed.
+    /// The operations added so far, or `None` once the transaction has been committed.
     steps: Mutex<Option<zabra_client::Transaction>>,
 }
 
@@ -347,8 +348,8 @@ impl Transaction {
         self.add(|steps| steps.check(path, version))
     }
 
-    /// Resolves to a list with one entry per operation: the path for a create, the `Stat` for a set, and
-    /// `True` otherwise.
+    /// Commits the transaction. The request resolves to a list with one entry per operation: the path for a
+    /// create, the `Stat` for a set, and `True` otherwise.
     fn commit(&self) -> PyResult<Request> {
         let steps = lock(&self.steps).take().ok_or_else(sent)?;
         Ok(Request::new(steps.commit(), |py, results| {

@@ -20,7 +20,8 @@ use crate::client::Client;
 use crate::request::{Finished, Request, Work, lock, runtime};
 use crate::values::plain;
 
-/// The number by which Python identifies a source.
+/// The number by which Python code identifies a request, watch or session state stream that it has added to
+/// an [`Inbox`].
 type Tag = u64;
 
 /// An event as Python receives it: type, session state and path.
@@ -44,11 +45,11 @@ impl From<WatchStream> for Subscription {
 
 enum Source {
     Request(Work),
-    /// A request that had finished before it was submitted.
+    /// The result of a request that had already finished when it was added to the inbox.
     Finished(Finished),
     Once(OneShot),
     Stream(WatchStream),
-    /// The state at the time of subscription, and the later changes.
+    /// The session's state at the time of subscribing, and the stream of later state changes.
     States(Option<SessionState>, StateStream),
 }
 
@@ -59,7 +60,8 @@ enum Item {
 }
 
 impl Source {
-    /// Passes on the items that are ready. Returns the source if it may produce more.
+    /// Polls this request, watch or state stream, and calls `emit` for each result or event that is ready.
+    /// Returns `Some(self)` if it may produce more.
     fn poll(self, cx: &mut Context<'_>, mut emit: impl FnMut(Item)) -> Option<Self> {
         match self {
             Self::Request(mut work) => match work.as_mut().poll(cx) {
@@ -95,7 +97,8 @@ impl Source {
     }
 }
 
-/// The sources that were woken, in order.
+/// The tags of the requests, watches and state streams that are ready to be polled, in the order in which
+/// they were woken.
 struct Ready {
     tags: Mutex<Vec<Tag>>,
     signal: UnixStream,
@@ -130,7 +133,8 @@ impl Wake for TagWaker {
     }
 }
 
-/// The queue that Python reads. See the module documentation.
+/// A queue from which Python code reads request results, watch events and session state changes. See the
+/// module documentation.
 #[pyclass(frozen, module = "zabra")]
 pub(crate) struct Inbox {
     sources: Mutex<HashMap<Tag, Source>>,
@@ -150,7 +154,9 @@ impl Inbox {
         self.ready.push(tag);
     }
 
-    /// Polls a new source once, so that its position in the order is determined by the time it is woken.
+    /// Adds a request, watch or state stream, and polls it once to register its waker. Later results are
+    /// therefore queued in the order in which they become ready. Returns the item that is already available,
+    /// if any.
     fn add_polled(&self, tag: Tag, source: Source) -> Option<Item> {
         // Hold the lock while polling, or a concurrent `take` could see the wake-up and miss the source.
         let mut sources = lock(&self.sources);
@@ -190,12 +196,12 @@ impl Inbox {
         self.readable.as_raw_fd()
     }
 
-    /// Makes the file descriptor readable.
+    /// Makes the inbox's file descriptor readable, which wakes the Python code that is waiting on it.
     fn wake(&self) {
         self.ready.notify();
     }
 
-    /// Adds a request, whose result becomes one item.
+    /// Adds a request to the inbox. When it finishes, `take` returns its result under `tag`.
     fn submit(&self, tag: Tag, request: &Request) -> PyResult<()> {
         if let Some(Item::Finished(finished)) = self.add_polled(tag, Source::Request(request.take()?)) {
             self.add_ready(tag, Source::Finished(finished));
@@ -203,7 +209,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Adds a watch, whose events become items. If a one-shot watch has fired already, returns its event instead.
+    /// Adds a watch to the inbox, so that `take` returns its events under `tag`. If a one-shot watch has
+    /// already fired, its event is returned directly instead.
     fn listen(&self, tag: Tag, subscription: &Subscription) -> PyResult<Option<PlainEvent>> {
         let source = lock(&subscription.0).take();
         match source.ok_or_else(|| PyRuntimeError::new_err("this watch was already added to an inbox"))? {
@@ -226,7 +233,8 @@ impl Inbox {
         self.add_ready(tag, Source::States(first, states));
     }
 
-    /// Drops a source, which cancels a watch or leaves a lock's queue.
+    /// Drops the request, watch or state stream with this tag. Dropping a watch cancels it, and dropping a
+    /// lock request leaves the lock's queue.
     fn forget(&self, tag: Tag) {
         let _runtime = runtime().enter();
         let source = lock(&self.sources).remove(&tag);

@@ -40,7 +40,8 @@ impl LockingQueue {
         Request::done(async move { lazy.open().await?.put_all(items, priority).await })
     }
 
-    /// Resolves to an item and its [`Claim`], or to `None` on timeout.
+    /// Takes an item from the queue and locks it. The request resolves to the item and its [`Claim`], or to
+    /// `None` on timeout.
     fn get(&self, timeout: Option<f64>) -> Request {
         let lazy = Arc::clone(&self.0);
         let taken = async move {

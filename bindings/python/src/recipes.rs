@@ -50,8 +50,8 @@ impl Kind {
 
 #[pymethods]
 impl Lock {
-    /// `kind` is `exclusive`, `read`, `write` or `counted`. `leases` is the number of holders that a counted
-    /// lock allows.
+    /// Creates a lock. `kind` is `exclusive`, `read`, `write` or `counted` (a semaphore). `leases` is the
+    /// number of holders that a counted lock allows.
     #[new]
     fn new(
         client: &Client,
@@ -77,7 +77,8 @@ impl Lock {
         Ok(Self { kind: Arc::new(kind) })
     }
 
-    /// Resolves to a [`Guard`], or to `None` on timeout. Without a timeout, waits indefinitely.
+    /// Acquires the lock. The request resolves to a [`Guard`], or to `None` on timeout. Without a timeout, it
+    /// waits indefinitely.
     fn enter(&self, timeout: Option<f64>) -> Request {
         let patience = match timeout {
             None => Patience::Endless,
@@ -103,7 +104,7 @@ impl Lock {
 /// A guard for a held lock.
 #[pyclass(frozen, module = "zabra")]
 pub(crate) struct Guard {
-    /// `None` once the lock has been released.
+    /// The underlying lock guard, or `None` once the lock has been released.
     guard: Mutex<Option<zabra_recipes::Guard>>,
 }
 
@@ -149,7 +150,7 @@ impl Counter {
         Request::plain(async move { counter.get().await })
     }
 
-    /// Resolves to the values before and after the addition.
+    /// Adds `delta` to the counter. The request resolves to the values before and after the addition.
     fn add(&self, delta: i64) -> Request {
         let counter = Arc::clone(&self.counter);
         Request::new(async move { counter.add(delta).await }, |py, change| {
@@ -172,7 +173,7 @@ impl Party {
         Self { party: membership::Party::new(&client.client, path, style) }
     }
 
-    /// Resolves to a [`Member`].
+    /// Joins the party under `identifier`. The request resolves to a [`Member`] handle.
     fn join(&self, identifier: String) -> Request {
         let party = self.party.clone();
         let joined = |member| Member { member: Mutex::new(Some(member)) };
@@ -188,7 +189,7 @@ impl Party {
 /// This process's membership in a party.
 #[pyclass(frozen, module = "zabra")]
 pub(crate) struct Member {
-    /// `None` once the member has left.
+    /// The underlying membership handle, or `None` once this member has left the party.
     member: Mutex<Option<membership::PartyMember>>,
 }
 
@@ -233,7 +234,8 @@ impl Queue {
         Request::done(async move { queue.queue().await?.put(item, priority).await })
     }
 
-    /// Resolves to an item, or to `None` on timeout. Without a timeout, waits indefinitely.
+    /// Takes the next item from the queue. The request resolves to the item, or to `None` on timeout. Without
+    /// a timeout, it waits indefinitely.
     fn get(&self, timeout: Option<f64>) -> Request {
         let queue = Arc::clone(&self.queue);
         let taken = async move {

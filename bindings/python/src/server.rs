@@ -19,8 +19,8 @@ pub(crate) struct Server {
 
 #[pymethods]
 impl Server {
-    /// Resolves to a running server. Without `data_dir`, the data is deleted with the server and fsync is
-    /// disabled.
+    /// Starts an embedded server. The request resolves to the server once it is running. Without `data_dir`,
+    /// the data is deleted with the server and fsync is disabled.
     #[staticmethod]
     fn start(
         port: Option<u16>,
@@ -99,7 +99,7 @@ pub(crate) struct Ensemble {
 
 #[pymethods]
 impl Ensemble {
-    /// Resolves to an ensemble that serves clients.
+    /// Starts an embedded ensemble. The request resolves to the ensemble once it is serving clients.
     #[staticmethod]
     fn start(servers: usize, observers: usize, settings: BTreeMap<String, String>) -> Request {
         let builder = embedded::Ensemble::builder(servers).observers(observers);
@@ -116,7 +116,7 @@ impl Ensemble {
         self.ensemble.servers().len()
     }
 
-    /// Resolves to the number of the leader.
+    /// Returns a request that resolves to the zero-based index of the server that is the leader.
     fn leader(&self) -> Request {
         let ensemble = Arc::clone(&self.ensemble);
         Request::plain(async move { ensemble.leader().await })

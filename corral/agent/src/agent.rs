@@ -229,9 +229,9 @@ impl Agent {
         Ok(true)
     }
 
-    /// Saves on disk that this host is about to start or receive the VM for the run numbered `epoch`, then
-    /// prepares the VM's storage and network. If preparation fails, the failure goes into the next status
-    /// report and the result is `Ok(None)`. An `Err` stops the agent.
+    /// Saves on disk that this host is about to start or receive the VM with this `epoch` (start number),
+    /// then prepares the VM's storage and network. If preparation fails, the failure goes into the next
+    /// status report and the result is `Ok(None)`. An `Err` stops the agent.
     async fn prepare(&mut self, plan: &HostPlan, vm: VmId, epoch: Epoch) -> Result<Option<GuestSpec>, Error> {
         let (zone, pool) = (self.setup.zone, plan.guests.get(&vm).and_then(|guest| guest.pool));
         let paths = [path::vm(zone, vm), path::allocation(zone, vm)].into_iter();
@@ -261,7 +261,8 @@ impl Agent {
         Ok(guest)
     }
 
-    /// Waits until the cluster state requires an action or a report, a compute event occurs, or `timeout` expires.
+    /// Waits until a change to the cluster state requires an action or a status report, a VM stops, a
+    /// hypervisor call or live migration ends, or `timeout` expires.
     ///
     /// Each change to the cluster state is checked against the last observed state of the VMs, because
     /// querying the hypervisor every time would delay VM starts.

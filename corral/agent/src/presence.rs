@@ -23,8 +23,8 @@ const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 struct Holder {
     /// The agent's data directory and host name, for error messages.
     at: String,
-    /// An identifier of the data directory that no copy of it shares: the boot id, device number and inode
-    /// number.
+    /// A value that distinguishes the agent's data directory from any copy of it. It consists of the
+    /// machine's boot id and the directory's device and inode numbers.
     directory: String,
 }
 

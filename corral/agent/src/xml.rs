@@ -86,7 +86,8 @@ fn os(is_pc: bool) -> Element {
         .child(element("bios").attr("useserial", "yes"))
 }
 
-/// Returns a video card and a panic device. Boot loaders with a graphical terminal hang without a video card.
+/// Returns the domain XML elements for a video card and a panic device. The video card is needed because boot
+/// loaders with a graphical terminal hang without one.
 ///
 /// The card has a fixed slot. By default, libvirt would use slot 1 and change the PCI addresses of the disks and the network
 /// card, from which guests may derive device names.
@@ -103,7 +104,8 @@ fn pc_devices() -> [Element; 2] {
     ]
 }
 
-/// A VM's root disk. If it is in a storage pool that becomes unreachable, the VM pauses until the pool is back.
+/// Returns the domain XML element for a VM's root disk. If the disk is in a storage pool that becomes
+/// unreachable, the VM pauses until the pool is back.
 fn root_disk(location: &GuestDisk, file: &Path) -> Element {
     let driver = element("driver").attr("name", "qemu");
     let (kind, driver, source) = match location {

@@ -1,4 +1,4 @@
-//! The response to a command, independent of its encoding.
+//! The response to an API command, before it is encoded as JSON or XML.
 //!
 //! Each resource declares its responses as structs whose fields have CloudStack's names. Clients see the
 //! fields in declaration order. Unknown values are omitted, because clients would treat a `null` as a real

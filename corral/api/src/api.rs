@@ -19,7 +19,8 @@ impl Api {
         Self { store, cache, host: None }
     }
 
-    /// Sets the host that downloads images registered through this API. If unset, every host tries.
+    /// Sets the host that downloads images registered through this API. If it is not set, every host attempts
+    /// the download.
     #[must_use]
     pub const fn on_host(mut self, host: HostId) -> Self {
         self.host = Some(host);

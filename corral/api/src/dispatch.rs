@@ -67,7 +67,7 @@ fn apis(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(Answer::list("api", rows.len(), &rows))
 }
 
-/// A command in `listApis`.
+/// The description of one command in the response to `listApis`.
 #[derive(Serialize)]
 struct CommandAnswer {
     name: &'static str,

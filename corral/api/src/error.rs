@@ -35,7 +35,8 @@ impl ApiError {
         Self { code: 401, text: "unable to verify user credentials and/or request signature".into() }
     }
 
-    /// A login request did not use POST, which would put the password in the URL.
+    /// Returns the error for a login request that does not use POST. Such requests are rejected because they
+    /// put the password in the URL.
     pub(crate) fn only_by_post() -> Self {
         Self { code: 405, text: "the login command must be sent as an HTTP POST request".into() }
     }

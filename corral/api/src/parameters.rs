@@ -14,7 +14,7 @@ pub(crate) const PARAMETERS_MAX: usize = 1000;
 /// The parameters of a request. Names are case-insensitive.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Parameters {
-    /// Keyed by lower-case name.
+    /// The parameter values, keyed by lower-case parameter name.
     values: BTreeMap<String, RawParameter>,
 }
 

@@ -13,7 +13,8 @@ use uuid::Uuid;
 /// are unoptimized.
 const ROUNDS: u32 = if cfg!(debug_assertions) { 1000 } else { 600_000 };
 
-/// Allows one hash at a time, so that a password-guessing attack occupies only one CPU.
+/// A semaphore that allows only one password hash to be computed at a time, so that a password-guessing
+/// attack occupies only one CPU.
 static HASH_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// Hashes a new password with a random salt.

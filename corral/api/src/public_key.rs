@@ -70,7 +70,8 @@ impl FromStr for PublicKey {
 }
 
 impl PublicKey {
-    /// The MD5 fingerprint, with colons, by which CloudStack's clients know the key.
+    /// Returns the key's MD5 fingerprint as colon-separated hex bytes. CloudStack clients use it to identify
+    /// the key.
     pub fn fingerprint(&self) -> String {
         colon_separated_md5(&self.blob)
     }
@@ -123,7 +124,8 @@ fn split_word(text: &str) -> (&str, &str) {
     text.split_once([' ', '\t']).unwrap_or((text, ""))
 }
 
-/// Splits at the first blank outside double quotes.
+/// Splits an `authorized_keys` line into its options and the rest, at the first whitespace outside double
+/// quotes.
 fn split_options(line: &str) -> (&str, &str) {
     let (mut is_quoted, mut previous) = (false, ' ');
     for (index, character) in line.char_indices() {

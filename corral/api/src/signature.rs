@@ -126,7 +126,8 @@ mod tests {
         assert!(!is_valid(&hidden, &signature, "secret"));
     }
 
-    /// Follows the example in CloudStack's developer guide: a lower-case string, HMAC-SHA1, base64.
+    /// Checks the signing example in CloudStack's developer guide, in which the request string is
+    /// lower-cased, signed with HMAC-SHA1 and encoded in base64.
     #[test]
     fn string_to_sign_is_sorted_and_lower_case() {
         let sent = pairs(&[("response", "json"), ("command", "listUsers"), ("apiKey", "A B+c")]);

@@ -28,7 +28,7 @@ pub(crate) enum Command {
         /// Powers the VMs off without a graceful shutdown
         #[arg(long)]
         force: bool,
-        /// Required in a cloud with several hosts, where this stops the VMs on all of them
+        /// Confirms stopping the VMs on all hosts. Required if the cloud has several hosts
         #[arg(long)]
         all: bool,
     },
@@ -165,7 +165,7 @@ pub(crate) struct Up {
     /// Uses KVM hardware acceleration, which is many times faster but needs a working /dev/kvm
     #[arg(long, conflicts_with = "pretend")]
     pub(crate) kvm: bool,
-    /// Simulates VMs with libvirt's test driver, on the host that this file describes
+    /// Simulates VMs with libvirt's test driver, using the host description in this XML file
     #[arg(long, value_name = "FILE", requires = "libvirt", conflicts_with = "kvm")]
     pub(crate) test_node: Option<PathBuf>,
     /// The VM network of a new cloud, /16 to /24 (default: 10.77.0.0/24, enough for 253 VMs)

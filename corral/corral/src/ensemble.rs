@@ -35,7 +35,8 @@ pub(crate) struct ClusterOptions {
     /// the same list on each
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', conflicts_with_all = ["join", "ensemble"])]
     pub(crate) hosts: Vec<String>,
-    /// Joins an existing cloud. Pass the list that its hosts were given with --hosts
+    /// Joins an existing cloud. Pass the same list of addresses that was passed to --hosts when the cloud was
+    /// started
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', conflicts_with = "ensemble")]
     pub(crate) join: Vec<String>,
     /// Stores the cluster state in an external Apache ZooKeeper or Zabra ensemble: HOST:PORT,.../PATH
@@ -48,7 +49,8 @@ pub(crate) struct ClusterOptions {
     /// The address at which other hosts reach this one, as ADDRESS or ADDRESS:PORT (default: detected)
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<String>,
-    /// How long this host may be unreachable before it is considered lost: 2 to 20, the same on all hosts
+    /// How many seconds this host may be unreachable before it is considered lost, from 2 to 20. Use the same
+    /// value on all hosts
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..=20))]
     pub(crate) session_timeout: u64,
     /// The roles of this host (default: all except storage)

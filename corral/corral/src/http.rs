@@ -156,8 +156,8 @@ async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>, axum::Error> {
     Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
-/// Charges a large response to the memory pool until it is sent. Fails at once if the pool is full, because
-/// the response is already in memory and waiting would not help.
+/// Reserves memory from the shared budget for a large response until it has been sent. Fails immediately if
+/// the budget is exhausted, because the response is already in memory and waiting would not help.
 async fn hold(response: Response, pool: &Pool) -> Result<Response, Exhausted> {
     if response.body().size_hint().lower() <= SMALL_RESPONSE as u64 {
         return Ok(response);

@@ -152,8 +152,8 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Locks the data directory until the returned file is closed. A second process would not know about the
-/// fencing tokens that this one has accepted.
+/// Locks the data directory until the returned file is closed. Two processes must not share the directory,
+/// because neither would know about the fencing tokens that the other has accepted.
 fn lock_data_dir(data: &Path) -> Result<File, Failure> {
     let path = data.join("lock");
     let file = File::create(&path).map_err(Failure::file("write", &path))?;

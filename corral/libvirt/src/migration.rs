@@ -49,8 +49,9 @@ impl Connection {
         Ok(Offer { cookie: read_cookie(&mut answer)?, xml: answer.string()? })
     }
 
-    /// On the destination: starts a domain that waits for its memory at `address`. The daemon destroys it if
-    /// this connection closes before [`finish_migration`](Self::finish_migration).
+    /// Prepares the destination host for a live migration by starting a domain that listens for the VM's
+    /// memory at `address`. The daemon destroys that domain if this connection closes before
+    /// [`finish_migration`](Self::finish_migration) is called.
     ///
     /// # Errors
     /// Fails if the domain cannot be started or the connection breaks.

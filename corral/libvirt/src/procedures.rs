@@ -21,7 +21,7 @@ pub enum Pause {
     Disk,
     /// The domain's memory is being sent or received, or was sent and the migration is not confirmed yet.
     Migration,
-    /// A user paused the domain, or any other reason.
+    /// The domain was paused by a user or for any other reason.
     Other,
 }
 

@@ -19,8 +19,9 @@ plain_resource!(Template, TemplateId, Directory::Catalog("templates"));
 plain_resource!(KeyPair, KeyPairId, Directory::Catalog("keypairs"));
 plain_resource!(Group, GroupId, Directory::Catalog("groups"));
 
-/// The resource kind for the [`Tombstone`]s of removed resources of type `R`. Tombstones are stored in the
-/// same directory as `R`, with a `.removed` suffix that earlier versions ignore.
+/// A marker type that identifies the [`Tombstone`]s of removed resources of type `R` as a separate kind of
+/// resource. Tombstones are stored in the same directory as `R`, with a `.removed` suffix so that earlier
+/// Corral versions ignore them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removed<R>(PhantomData<R>);
 
@@ -194,7 +195,7 @@ pub struct Template {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ImageFormat {
-    /// QEMU's own format.
+    /// The qcow2 format, which is QEMU's native disk image format.
     Qcow2,
     /// A raw disk image.
     Raw,

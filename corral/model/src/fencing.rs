@@ -1,4 +1,5 @@
-//! Epochs and write grants, which together ensure that a volume never has two writers.
+//! Epochs (the start numbers of a VM) and write grants (fencing tokens). Together they ensure that two VM
+//! instances never write to the same volume.
 
 use core::fmt;
 
@@ -12,7 +13,7 @@ use crate::id::HostId;
 pub struct Epoch(pub u64);
 
 impl Epoch {
-    /// The epoch of the next start.
+    /// Returns the epoch for the VM's next start, which is this epoch plus one.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

@@ -78,7 +78,7 @@ impl HostPlan {
 /// The desired state of one VM on a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The epoch (one start of the VM) that this assignment applies to.
+    /// The epoch (start number) of the VM instance that this assignment applies to.
     pub epoch: Epoch,
     /// The state that the host's agent must bring the VM into, such as running or powered off.
     pub wish: DesiredState,

@@ -12,8 +12,8 @@ pub trait ResourceId: Copy + Debug + Display + FromStr + Ord + From<Uuid> + Into
     const KIND: &'static str;
 }
 
-/// Defines UUID-based id types. Invoke it in the module of the new resource kind, or in this module if
-/// modules that it depends on also need the id.
+/// Defines UUID-based id types. Invoke it in the module that defines the resource. If a module that the
+/// resource depends on also needs the id, invoke it here instead.
 macro_rules! define_ids {
     ($($(#[$doc:meta])* $name:ident = $kind:literal),+ $(,)?) => {$(
         $(#[$doc])*
@@ -89,7 +89,8 @@ define_ids! {
     UserId = "User",
     /// The id of a VM.
     VmId = "VirtualMachine",
-    /// The id of a volume. Pool plans, write grants, disk files and NBD exports use it.
+    /// The id of a volume. It identifies the volume in a storage pool's records, in disk file names and in
+    /// NBD export names.
     VolumeId = "Volume",
     /// The id of a zone.
     ZoneId = "Zone",

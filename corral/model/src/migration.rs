@@ -18,8 +18,8 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// Returns the write grant that the storage pool must have accepted before the VM may resume on the
-    /// destination.
+    /// Returns the write grant (fencing token) for the VM instance on the destination host. The storage pool
+    /// must have accepted it before the VM may resume there.
     pub const fn grant(self) -> WriteGrant {
         WriteGrant { epoch: self.epoch, host: Some(self.host) }
     }

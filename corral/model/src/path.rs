@@ -107,7 +107,8 @@ pub fn group(group: GroupId) -> String {
     in_catalog::<Group>(group)
 }
 
-/// Returns the path of the znode that keeps a catalog name unique for its kind and owner.
+/// Returns the path of the znode that reserves a resource's name, so that one owner cannot have two resources
+/// of the same `kind` with that name.
 pub fn catalog_name(kind: &str, owner: impl Display, name: &str) -> String {
     let start = format!("/catalog/names/{kind}:{owner}:");
     name.bytes().fold(start, |mut path, byte| {

@@ -1,5 +1,5 @@
-//! Storage pools, which serve volumes to VMs on any host. Only one epoch of a VM can write to a volume at a
-//! time.
+//! Storage pools, which serve volumes to VMs on any host. Only one instance of a VM, identified by its epoch
+//! (start number), can write to a volume at a time.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -112,7 +112,8 @@ pub struct VolumeReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeState {
-    /// Only the holder of the write grant can write to the volume.
+    /// The volume is exported, and only the VM instance that holds the write grant (fencing token) can write
+    /// to it.
     Open,
     /// No host can write to the volume.
     Closed,

@@ -92,8 +92,8 @@ fn with_unknown_fields<T: Record>(stored: &[u8], new: &T) -> Option<Value> {
     decodes_to_new(&merged).then_some(merged)
 }
 
-/// The fields that this version does not know in a stored JSON object, when the updated record's JSON no
-/// longer contains that object.
+/// Stored JSON fields that this Corral version does not know and that cannot be copied back to their original
+/// place, because the updated record no longer contains the object that held them.
 struct Orphan {
     /// The JSON pointer to the object's parent.
     parent: String,

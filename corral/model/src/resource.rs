@@ -1,4 +1,5 @@
-//! The [`Resource`] trait, which describes how one kind of resource is stored, and the [`Table`] that holds a kind in memory.
+//! The [`Resource`] trait, which describes how one kind of resource is stored, and [`Table`], which holds all
+//! resources of one kind in memory.
 
 use alloc::collections::{BTreeMap, btree_map};
 use alloc::format;
@@ -21,7 +22,8 @@ pub trait Resource {
     type Id: ResourceId;
     /// The record in the resource's own znode. It holds the configuration that a user or an operator asked for.
     type Spec: Record;
-    /// The record in a child znode that the controller or an agent writes, or [`NoStatus`].
+    /// The type of the resource's status record, which the controller or an agent writes to a child znode.
+    /// Use [`NoStatus`] if there is none.
     type Status;
     /// The type that holds one resource's records in memory: [`Versioned`] for a kind that has only a spec,
     /// and usually [`Managed`] for a kind that also has a status.
@@ -48,7 +50,7 @@ pub trait Resource {
     }
 }
 
-/// Implements [`Resource`] for a record that is its own spec and has no status.
+/// Implements [`Resource`] for a type that is stored as a single znode, without a separate status record.
 macro_rules! plain_resource {
     ($record:ty, $id:ty, $directory:expr) => {
         impl $crate::resource::Resource for $record {
@@ -70,11 +72,13 @@ pub enum NoStatus {}
 /// The parent znode under which all resources of one kind are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Directory {
-    /// `/catalog/NAME/ID`. Every process caches the catalog, so use it only for kinds with few resources.
+    /// Resources are stored in the catalog, at `/catalog/NAME/ID`. Every process caches the whole catalog, so
+    /// use this only for kinds with few resources.
     Catalog(&'static str),
     /// Resources are stored directly under a directory of their zone, at `/ZONE/NAME/ID`.
     Zone(&'static str),
-    /// `/ZONE/NAME/HH/ID`, where `HH` is the first byte of the id. This keeps the lists of children short.
+    /// Resources are stored at `/ZONE/NAME/HH/ID`, where `HH` is the first byte of the id in hex. The extra
+    /// level keeps the number of children per znode small.
     Sharded(&'static str),
 }
 
@@ -340,7 +344,7 @@ mod tests {
     use crate::id::define_ids;
 
     define_ids! {
-        /// The id of a kind that exists only in these tests.
+        /// The id of an alarm, a kind of resource that exists only in these tests.
         AlarmId = "Alarm",
     }
 

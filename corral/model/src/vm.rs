@@ -79,7 +79,8 @@ pub struct SshKey {
     pub public_key: String,
 }
 
-/// The controller's decisions about a VM, such as its host, epoch and address. Only the controller writes it.
+/// The controller's decisions about a VM, such as its host, epoch (start number) and IP address. Only the
+/// controller writes this record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmAllocation {
     /// The state that the VM should be in.
@@ -93,7 +94,8 @@ pub struct VmAllocation {
     pub epoch: Epoch,
     /// The VM's IP address, which it keeps until it is expunged.
     pub lease: Lease,
-    /// The number of consecutive starts that failed or soon stopped unexpectedly.
+    /// The number of consecutive starts in which the VM failed to start, or stopped unexpectedly soon
+    /// afterwards.
     #[serde(default)]
     pub failures: u32,
     /// The time of the latest failed start or unexpected stop, in milliseconds since 1970.

@@ -37,9 +37,8 @@ pub struct ObservedHost {
     pub transfers: BTreeMap<VmId, Destination>,
     /// The results of outgoing live migrations.
     pub departures: BTreeMap<VmId, Departure>,
-    /// The VMs with a hypervisor call in progress. They must not be assumed to be off until the call returns,
-    /// so they are also listed in `guests`, either in their last observed state or as the instance that is
-    /// being started.
+    /// The VMs with a hypervisor call in progress. Such a VM may be running until the call returns, so it is
+    /// also listed in `guests`: in its last observed state, or as the instance that is being started.
     pub busy: BTreeSet<VmId>,
     /// For each VM that makes no progress on this host, a message that explains why.
     pub troubles: BTreeMap<VmId, String>,

@@ -62,8 +62,8 @@ pub enum PoolAction {
     Restore(Restoration),
     /// Deletes the volume.
     Erase,
-    /// Discards the stored write grant of a deleted volume. First durably raises the pool's `forgotten` epoch
-    /// to at least the grant's epoch, so that the grant can never be accepted again.
+    /// Discards the stored write grant (fencing token) of a deleted volume. The pool first records on disk
+    /// the highest epoch of its deleted volumes (`forgotten`), so that it can never accept this grant again.
     Forget,
 }
 
@@ -124,8 +124,8 @@ pub fn admit(plan: &PoolPlan, observed: &ObservedPool) -> Decision {
 /// The observed state of one volume.
 struct ObservedVolume {
     grant: Option<WriteGrant>,
-    /// The write grant that a new one must supersede if this volume has no stored grant. It holds the highest
-    /// epoch of all volumes deleted from the pool.
+    /// The write grant (fencing token) that is assumed if none is stored for this volume. Its epoch is the
+    /// highest that any volume deleted from the pool had, so a new grant must exceed that epoch.
     forgotten: WriteGrant,
     open: Vec<WriteGrant>,
     has_disk: bool,
@@ -171,8 +171,9 @@ impl ObservedVolume {
         acts
     }
 
-    /// Whether the export opened for `open` belongs to the paused destination of a live migration, that is,
-    /// whether its epoch is higher than that of the stored write grant.
+    /// Whether the volume export for the write grant `open` is a standby export, used by the paused VM at the
+    /// destination of a live migration. Such an export has a higher epoch than the volume's stored write
+    /// grant.
     fn is_standby(&self, open: &WriteGrant) -> bool {
         self.grant.is_some_and(|held| open.epoch > held.epoch)
     }

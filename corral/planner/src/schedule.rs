@@ -100,8 +100,8 @@ struct Neighbours {
     affinity: Affinity,
     is_strict: bool,
     hosts: BTreeSet<HostId>,
-    /// The resources needed by the other VMs of the affinity group that must leave this VM's current host and
-    /// move to the same new host.
+    /// The total resources needed by the other VMs of the affinity group, which must move to the same new
+    /// host as this VM.
     followers: Resources,
 }
 

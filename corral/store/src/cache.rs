@@ -10,8 +10,8 @@ use zabra_recipes::cache::{Cache, CacheEvent, CacheState, CachedNode};
 
 use crate::store::{Error, Store, apply_or_log};
 
-/// The minimum disconnection that counts as an ensemble outage, after which other processes may have lost
-/// their sessions.
+/// How long a disconnection must last to count as an ensemble outage. After an outage, other processes may
+/// have lost their sessions.
 const OUTAGE_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// The maximum number of events that are applied before waiting tasks are notified.

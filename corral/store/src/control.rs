@@ -24,8 +24,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// them would produce the same changes again.
 const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The number of session timeouts for which the controller makes no decisions after an ensemble outage. All
-/// agents may have lost their sessions during the outage, which must not make their hosts count as lost.
+/// How long the controller makes no decisions after an ensemble outage, as a multiple of the session timeout.
+/// This gives agents whose sessions expired time to reconnect before their hosts are considered lost.
 const OUTAGE_GRACE_SESSION_TIMEOUTS: u32 = 2;
 
 /// Waits to be elected as the zone's controller, and acts as the controller until the session ends. Call it
@@ -117,8 +117,8 @@ async fn sibling_leases(store: &Store, path: &str) -> Vec<Lease> {
     addresses.iter().filter_map(|address| address.parse().ok().map(Lease)).collect()
 }
 
-/// Removes from `addresses`, the IP addresses excluded from allocation, those that belong to a known VM. This
-/// lets them be reused when that VM is deleted.
+/// Removes the IP addresses of known VMs from `addresses`, the set of addresses that must not be allocated. A
+/// removed address can be allocated again once its VM is deleted.
 fn drop_assigned(addresses: &mut BTreeSet<Lease>, world: &World) {
     if !addresses.is_empty() {
         for nic in world.nics() {

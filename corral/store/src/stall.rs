@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use corral_model::Target;
 use corral_planner::controller::Exclusions;
 
-/// How long the controller's transactions must keep failing at the same znode before a stale cache is ruled
-/// out as the cause.
+/// How long the controller's transactions must keep failing at the same znode before the controller assumes
+/// that the znode is damaged, rather than that its own cache is stale.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// How long resources stay excluded before the controller tries them again.

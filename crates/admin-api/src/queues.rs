@@ -148,9 +148,9 @@ pub fn holders(line: &[ClaimKind]) -> Vec<bool> {
         .collect()
 }
 
-/// Returns the recipe kind of a lock, semaphore or election, given its znodes' kinds, or `None` if `line` is
-/// empty. kazoo gives exclusive locks and write locks the same znode names, so any read lock in `line` makes
-/// it a read/write lock.
+/// Returns the kind of recipe (lock, semaphore or election) that a queue of znodes belongs to. `line` holds
+/// the kind of each znode; the result is `None` if it is empty. Any read lock makes the queue a read/write
+/// lock, because kazoo names exclusive and write lock znodes alike.
 pub fn kind_of(line: &[ClaimKind]) -> Option<ClaimKind> {
     line.iter().copied().find(|kind| *kind == ClaimKind::Read).or_else(|| line.first().copied())
 }

@@ -150,8 +150,8 @@ impl Layout {
         Ok(None)
     }
 
-    /// Reads the members from the `zoo.cfg` with the highest membership version. The file of a server that
-    /// was removed or down may be outdated.
+    /// Reads the ensemble's members from whichever of the servers' `zoo.cfg` files has the highest membership
+    /// version. The other files may be outdated, because their servers were removed or down.
     fn read(dir: PathBuf, files: &[PathBuf]) -> Result<Self, Failure> {
         let bad = |problem: &str| Failure::new(Code::Invocation, format!("{} {problem}", files[0].display()));
         let lists = files.iter().filter_map(|file| {

@@ -93,8 +93,8 @@ impl Quorum {
         }
     }
 
-    /// Caps the counts at `voters`, the number of voters in the ensemble's configuration. The counts can be
-    /// too high, because an observer that is not serving does not report its role and is counted as a voter.
+    /// Limits each count of servers to `voters`, the number of voters in the ensemble's configuration. The
+    /// counts can be too high because an observer that is not serving cannot be told apart from a voter.
     #[must_use]
     pub fn with_at_most(self, voters: usize) -> Self {
         Self {

@@ -7,7 +7,8 @@ pub fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
     padded(rows, 2).iter().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
-/// The lines of a table without borders. Each column, including the last, is followed by `gap` spaces.
+/// Formats rows as the lines of a table without borders. Each column, including the last, is followed by
+/// `gap` spaces.
 pub fn padded<const N: usize>(rows: &[[String; N]], gap: u16) -> Vec<String> {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).add_rows(rows);

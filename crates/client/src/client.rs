@@ -77,7 +77,7 @@ impl Client {
         self.session.obstacle()
     }
 
-    /// Returns a view of the same session in which all paths are relative to `path`.
+    /// Returns a client for the same session whose paths are relative to `path`.
     ///
     /// # Errors
     /// Fails if `path` is not a valid znode path.
@@ -85,25 +85,25 @@ impl Client {
         Ok(Self { session: self.session.clone(), view: self.view.below(path)? })
     }
 
-    /// Returns a view that is pinned to the current session. Once that session ends, the view's requests fail
-    /// with [`Error::SessionExpired`], even if the client has opened a new session. Use it for work that
-    /// depends on ephemeral nodes.
+    /// Returns a client that is pinned to the current session. Once that session ends, its requests fail with
+    /// [`Error::SessionExpired`], even if a new session has been opened. Use it for work that depends on
+    /// ephemeral nodes.
     #[must_use]
     pub fn pinned(&self) -> Self {
         let pinned = Some(self.session.incarnation());
         Self { session: self.session.clone(), view: View { pinned, ..self.view.clone() } }
     }
 
-    /// Returns a view that retries requests after transient errors.
+    /// Returns a client for the same session that retries requests after transient errors.
     #[must_use]
     pub fn retrying(&self, policy: RetryPolicy) -> Self {
         let retry = Some(Arc::new(policy));
         Self { session: self.session.clone(), view: View { retry, ..self.view.clone() } }
     }
 
-    /// Returns a view that uses `acl` as the default ACL for new nodes, including automatically created
-    /// parents. Without it, nodes are created with `world:anyone` and all permissions. Recipes create their
-    /// nodes through the view they are given.
+    /// Returns a client for the same session that uses `acl` as the default ACL for new nodes, including
+    /// automatically created parents. Otherwise, nodes are created with all permissions for `world:anyone`.
+    /// Recipes that are given the returned client also use this ACL.
     #[must_use]
     pub fn with_acl(&self, acl: impl IntoIterator<Item = Acl>) -> Self {
         let acl = Some(acl.into_iter().collect());

@@ -357,7 +357,8 @@ mod tests {
         assert_eq!(error.keeper(), None);
     }
 
-    /// `Debug` is what `main` prints for a returned error and what `unwrap` prints when it panics.
+    /// Checks that an error's `Debug` output is readable, because users see it when `main` returns the error
+    /// or `unwrap` panics.
     #[test]
     fn debug_output_is_human_readable() {
         let error = error_from_code(-110, OpCode::Create2, "/config".to_owned());

@@ -68,9 +68,9 @@ pub(super) fn check(
     check_reachability(servers, report, subject);
 }
 
-/// Returns the first non-loopback host in the `server.N` line of `server`, or an empty string if there is
-/// none. It identifies the machine, so that the same loopback client port on different machines is not
-/// reported as a conflict.
+/// Returns a name for the machine that `server` runs on: the first non-loopback host in its `server.N` line,
+/// or an empty string if there is none. Servers on different machines may use the same loopback client port
+/// without a conflict.
 fn machine(server: &ServerSpec) -> String {
     let host = server.addresses.iter().map(|address| &address.host).find(|host| !is_loopback(host));
     host.filter(|host| !host.is_any()).map(|host| host.to_string().to_ascii_lowercase()).unwrap_or_default()

@@ -182,8 +182,9 @@ impl Flags {
     }
 }
 
-/// Removes the quotes around a `"true"` or `"false"` flag value. ZooKeeper reads a quoted `"true"` as false.
-/// Earlier Zabra releases read it as true, so following ZooKeeper could silently turn off a security setting.
+/// Removes the quotes around a JVM flag value of `"true"` or `"false"`. This differs from ZooKeeper, which
+/// reads a quoted `"true"` as false. Earlier Zabra releases read it as true, so changing that could silently
+/// turn off a security setting.
 fn unquoted_switch(value: &str) -> &str {
     let inner = value.trim_matches(['"', '\'']);
     if inner.eq_ignore_ascii_case("true") || inner.eq_ignore_ascii_case("false") { inner } else { value }

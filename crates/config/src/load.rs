@@ -459,10 +459,10 @@ impl Draft {
         }
     }
 
-    /// Replaces a wildcard address such as `0.0.0.0` in this server's own `server.N` line when reconfig is
-    /// enabled. All servers adopt the leader's member list, so it must hold reachable addresses. A server
-    /// normally learns its host name from the votes that elect it. A server that forms a quorum by itself
-    /// gets no such votes, and uses the machine's host name.
+    /// Replaces a wildcard address such as `0.0.0.0` in this server's own `server.N` line with a reachable
+    /// one, if reconfig is enabled. This is needed because all servers adopt the leader's member list. A
+    /// server normally learns its own host name from other servers' election votes. A server that is a quorum
+    /// by itself receives no votes, so it uses the machine's host name.
     fn replace_own_wildcard(&mut self, id: ServerId, membership: &mut Members) {
         if !self.config.reconfig_enabled || membership.version != 0 {
             return;

@@ -69,8 +69,8 @@ pub(super) struct Settings {
     misspelt: BTreeMap<String, Subject>,
     /// The keys set by JVM flags, whether or not the file also sets them.
     flagged: BTreeSet<String>,
-    /// The `jute.maxbuffer` values that exceed the default but were set where ZooKeeper ignores them, such as
-    /// in `zoo.cfg`. Zabra still applies the largest.
+    /// The `jute.maxbuffer` values above the default that were set in a place where ZooKeeper ignores them,
+    /// such as `zoo.cfg`. Unlike ZooKeeper, Zabra applies the largest of them.
     larger_buffers: Vec<(i64, SuppliedSetting)>,
 }
 
@@ -353,8 +353,8 @@ fn trailing_whitespace_matters(name: &str, value: &str) -> bool {
         && ends_in_number
 }
 
-/// Returns advice for the operator if `value` seems to contain a comment, quotes or an accidental escape. A
-/// properties file does not treat these as the operator probably intended.
+/// Returns advice for the operator if `value` seems to contain a comment, quotes or an accidental backslash
+/// escape. A properties file keeps comments and quotes as part of the value, and decodes backslashes.
 fn taken_literally(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     if value.contains(" #") || value.contains("\t#") {

@@ -56,13 +56,14 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Refers a warning or error to a whole configuration file or the whole command line, rather than to one
-    /// key.
+    /// Creates the subject of a warning or error that concerns a whole configuration file or the whole
+    /// command line, rather than one key.
     pub(super) const fn whole(place: Place) -> Self {
         Self { place, key: String::new(), value: None }
     }
 
-    /// Refers a warning or error to `key` at `place` without a value, typically because the key is not set.
+    /// Creates the subject of a warning or error about a `key` that has no value at `place`, typically
+    /// because it is not set.
     pub(super) fn missing(place: Place, key: &str) -> Self {
         Self { place, key: key.to_owned(), value: None }
     }

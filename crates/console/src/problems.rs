@@ -7,14 +7,16 @@ use crate::unreachable::is_unknown;
 /// The lag behind the leader, in transactions, above which a follower or observer is reported as a problem. A
 /// smaller lag can appear just because the servers are queried at different moments.
 const BEHIND_MAX: u64 = 10_000;
-/// A backlog is reported if more than this many writes are outstanding in each of the last
-/// `OUTSTANDING_SAMPLES` samples (30 seconds).
+/// The threshold for reporting a write backlog. One is reported if more than this many writes are outstanding
+/// in each of the last `OUTSTANDING_SAMPLES` samples (30 seconds).
 const OUTSTANDING_MAX: i64 = 1000;
 const OUTSTANDING_SAMPLES: usize = 30;
-/// A disk is nearly full if less than a tenth of it is free, unless at least `DISK_FREE_MAX` bytes are free.
+/// The divisor for the low disk space check. A disk is reported as nearly full if less than a tenth of it is
+/// free and that is also less than `DISK_FREE_MAX` bytes.
 const DISK_SHARE: u64 = 10;
 const DISK_FREE_MAX: u64 = 10 << 30;
-/// Below this much free space, the disk may fill up within minutes, so the problem is an error.
+/// The free disk space in bytes below which low space is reported as an error instead of a warning, because
+/// the disk may fill up within minutes.
 const DISK_FREE_MIN: u64 = 256 << 20;
 /// The number of session expiries in the last few minutes that is still considered normal.
 const EXPIRED_MAX: u64 = 10;

@@ -193,12 +193,12 @@ impl Ensemble {
         block_on(self.0.kill(number));
     }
 
-    /// Stops the server with this number gracefully. See [`crate::Ensemble::stop`].
+    /// Gracefully stops the server at this zero-based index. See [`crate::Ensemble::stop`].
     pub fn stop(&self, number: usize) {
         block_on(self.0.stop(number));
     }
 
-    /// Starts the server with this number again, with the same ports and data. See
+    /// Restarts the server at this zero-based index, with the same ports and data. See
     /// [`crate::Ensemble::restart`].
     ///
     /// # Errors
@@ -207,12 +207,12 @@ impl Ensemble {
         block_on(self.0.restart(number))
     }
 
-    /// Pauses the server with this number like `SIGSTOP`. See [`crate::Server::pause`].
+    /// Pauses the server at this zero-based index, like `SIGSTOP`. See [`crate::Server::pause`].
     pub fn pause(&self, number: usize) {
         block_on(self.0.server(number).pause());
     }
 
-    /// Resumes the paused server with this number. See [`crate::Server::resume`].
+    /// Resumes the paused server at this zero-based index. See [`crate::Server::resume`].
     pub fn resume(&self, number: usize) {
         self.0.server(number).resume();
     }

@@ -5,8 +5,9 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use zabra_storage::DiskGate;
 
-/// Controls a server's access to the disk. After [`DiskSwitch::sever`], all writes fail. fsync is skipped unless
-/// the server is durable, but written data is still visible to the next server in this process.
+/// A switch that can cut off an embedded server's disk access, to simulate a kill. After
+/// [`DiskSwitch::sever`], all writes fail. Unless the server was built as durable, fsync is skipped; written
+/// data is still visible to the next server in this process.
 #[derive(Debug)]
 pub(crate) struct DiskSwitch {
     severed: RwLock<bool>,

@@ -132,7 +132,7 @@ impl Ensemble {
         &self.servers
     }
 
-    /// Returns the server with this number.
+    /// Returns the server at this zero-based index.
     ///
     /// # Panics
     /// Panics if there is no server with this number.
@@ -170,13 +170,13 @@ impl Ensemble {
         self.server(number).kill().await;
     }
 
-    /// Stops the server with this number gracefully. See [`Server::stop`].
+    /// Gracefully stops the server at this zero-based index. See [`Server::stop`].
     pub async fn stop(&self, number: usize) {
         self.server(number).stop().await;
     }
 
-    /// Starts the server with this number again; see [`Server::restart`]. If a majority of the servers is
-    /// running, also waits until it serves clients.
+    /// Restarts the server at this zero-based index; see [`Server::restart`]. If a majority of the servers is
+    /// running, also waits until the restarted server serves clients.
     ///
     /// # Errors
     /// Returns the same errors as [`Server::restart`].

@@ -49,7 +49,7 @@ pub enum Error {
         /// The time spent waiting.
         waited: Duration,
     },
-    /// The ensemble size is invalid. An ensemble must have between 2 and 100 servers.
+    /// The requested ensemble size is invalid. An ensemble must have between 2 and 100 servers.
     #[error("an ensemble must have 2 to 100 servers, not {0}")]
     Servers(usize),
     /// The ensemble did not start serving clients in time.

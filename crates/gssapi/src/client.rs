@@ -25,8 +25,8 @@ pub enum Tickets {
 }
 
 impl Tickets {
-    /// Selects the source from the `useTicketCache`, `ticketCache`, `useKeyTab` and `keyTab` options of
-    /// Java's `Krb5LoginModule`.
+    /// Selects where Kerberos tickets come from, based on the `useTicketCache`, `ticketCache`, `useKeyTab`
+    /// and `keyTab` options of Java's `Krb5LoginModule`.
     pub fn from_options(
         use_cache: bool,
         cache: Option<String>,

@@ -15,7 +15,8 @@ use crate::GssError;
 /// The library's file name on Linux.
 const FILE: &str = "libgssapi_krb5.so.2";
 
-/// `GSS_C_MUTUAL_FLAG` and `GSS_C_INTEG_FLAG`: the service must authenticate too, and messages can be signed.
+/// The flags for a security context: the service must also authenticate to the client (`GSS_C_MUTUAL_FLAG`),
+/// and messages can be signed (`GSS_C_INTEG_FLAG`).
 const CONTEXT_FLAGS: u32 = 2 | 32;
 /// The status bit that means that the peer must send another token (`GSS_S_CONTINUE_NEEDED`).
 const CONTINUE_NEEDED: u32 = 1;

@@ -1,5 +1,5 @@
-//! A minimal server that measures the best performance possible on this machine. It only parses requests,
-//! logs writes and responds.
+//! A minimal server that shows the best performance any server could reach on this machine. It only parses
+//! requests, logs writes and responds.
 //!
 //! The results are an upper bound on the load generator's throughput and a lower bound on any real server's
 //! cost. This server has no data tree: every read returns the same data.

@@ -1,4 +1,5 @@
-//! Random requests across a tree of any size that was created by [`fill`](crate::fill).
+//! A workload that sends random requests to a benchmark tree of any size. The tree must have been created by
+//! [`fill`](crate::fill).
 
 use crate::engine::{RequestClass, Workload};
 use crate::requests::{get, set};

@@ -100,9 +100,9 @@ impl CpuUsage {
     }
 }
 
-/// Benchmarks a server with the built-in workload given in `drive`. The workload's znodes must already exist.
-/// The result includes the total CPU time and memory of the processes in `servers`, which may be empty if
-/// they are unknown.
+/// Benchmarks a server with the built-in workload that the `drive` parameter describes. The workload's znodes
+/// must already exist. The result includes the total CPU time and memory of the server processes in
+/// `servers`; pass an empty slice if they are unknown.
 pub fn drive(route: impl Into<Route>, servers: &[Process], drive: &RunConfig) -> io::Result<Row> {
     let mut workload = workload(drive.shape, drive.connections);
     drive_on(&[route.into()], servers, drive, &mut workload)
@@ -242,8 +242,8 @@ pub fn op_name(op: Op) -> String {
     op.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-/// Returns a label for a benchmark result: the operation, the connections and requests in flight on each, and
-/// the data size, as in `get 64x32 100B`.
+/// Returns a label for a benchmark result, such as `get 64x32 100B`. The label gives the operation, the
+/// number of connections, the requests in flight per connection, and the data size.
 pub fn label(drive: &RunConfig) -> String {
     format!("{} {}x{} {}B", op_name(drive.shape.op), drive.connections, drive.depth, drive.shape.data_len)
 }

@@ -15,8 +15,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for all clients of a connection storm to get a session. Without this limit, clients that
 /// overflow ZooKeeper's accept backlog may keep retrying for two minutes, with increasing backoff.
 const STORM_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a client that is waiting for a server to restart waits for the connect response before it
-/// reconnects.
+/// The timeout for a connect response while a server is restarting. When it elapses, the client reconnects.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The results of a benchmark in which many clients connect to a server at the same time.

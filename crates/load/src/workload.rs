@@ -263,8 +263,8 @@ impl Workload for Creates {
     }
 }
 
-/// A workload that creates and deletes ephemeral sequential znodes, as locks do. Each connection has its own
-/// parent, so it can predict the sequence numbers without parsing replies.
+/// A workload that creates and deletes ephemeral sequential znodes, as locks do. Each connection uses its own
+/// parent znode, so the workload can predict the sequence numbers without parsing replies.
 struct Churn {
     prefix: String,
     counts: Vec<u64>,

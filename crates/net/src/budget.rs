@@ -44,7 +44,7 @@ impl Pool {
     }
 
     /// Waits until `len` bytes can be reserved. A request for more than the pool's size reserves the whole
-    /// pool, and so runs exclusively.
+    /// pool, so no other request can hold memory at the same time.
     ///
     /// # Errors
     /// Fails if the memory is not available by the deadline.

@@ -10,8 +10,9 @@ use std::process::Command;
 use std::time::Instant;
 use zabra_node::{ConnId, WatchKind, WatchTable};
 
-/// A benchmark scenario for the watch table. Each of `conns` connections sets `each` watches, and `path` maps
-/// a connection index and a watch index to the number of the watched path.
+/// A benchmark scenario for the watch table. There are `conns` connections, and the field `each` is the
+/// number of watches per connection. `path` selects the path to watch, given the connection's index and the
+/// watch's index.
 struct Case {
     title: &'static str,
     conns: u32,

@@ -48,7 +48,8 @@ fn is_anyone(scheme: &str, id: &str) -> bool {
     scheme == "world" && id == "anyone"
 }
 
-/// ACLs longer than this many bytes are evaluated only once per request and permission.
+/// The ACL length in bytes above which check results are cached, so that a long ACL is evaluated only once
+/// per request and permission.
 const SHORT_LEN_MAX: usize = 1024;
 
 /// A per-request cache of check results for long ACLs, because the operations of a multi may hit the same ACL

@@ -109,14 +109,15 @@ impl Gate {
         self.push(Released::LocalSessionClose(xid));
     }
 
-    /// Queues an encoded reply. Its header must not contain a real zxid, because that would be stale by the
-    /// time it is sent.
+    /// Queues an already encoded reply. Its header must not contain the server's last zxid, because that
+    /// value would be stale by the time the reply is sent.
     pub fn push_reply(&mut self, reply: Vec<u8>) {
         self.push(Released::Reply(reply));
     }
 
-    /// Completes the oldest write after its transaction is applied. The caller sends its reply, and the
-    /// requests behind it are released up to the next write.
+    /// Marks the connection's oldest pending write as complete, after its transaction has been applied. The
+    /// caller sends the write's reply. The requests queued behind it can then be answered, up to the next
+    /// pending write.
     ///
     /// Returns false and does nothing if `token` is not the oldest waiting write. This means that the queue
     /// was [cleared](Gate::clear) in the meantime, so the reply must not be sent.

@@ -38,8 +38,8 @@ impl PendingNode {
     }
 }
 
-/// The result of looking up a path in the table of proposed but unapplied znode changes. It can be reused to
-/// avoid a second lookup, even after other paths have been changed.
+/// The result of looking up a path in the table of proposed but unapplied znode changes. Passing it to later
+/// calls avoids a second lookup. It stays valid when other paths are changed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PathLookup {
     hash: u64,
@@ -183,8 +183,9 @@ type PreviousSlot = Option<(Zxid, Option<PendingNode>)>;
 struct Undo {
     /// Whether a multi is being prepared.
     active: bool,
-    /// The number of outstanding znode changes when the multi began. A rollback truncates the list of changes
-    /// to this length, and the list of hints to `hints_len`.
+    /// The number of proposed but unapplied znode changes when the multi began. Rolling back the multi
+    /// truncates the list of changes to this length. `hints_len` does the same for the list of precomputed
+    /// results.
     changes_len: usize,
     hints_len: usize,
     /// For each znode that the multi changed, the index of its pending entry and the state to restore on
@@ -195,8 +196,8 @@ struct Undo {
 /// The maximum number of allocations kept for reuse, so that memory is released after a burst of changes.
 const SPARE_MAX: usize = 1024;
 
-/// The nodes that proposed transactions change, each in its last proposed state
-/// (`ZooKeeperServer.outstandingChanges`).
+/// The znodes that have proposed but unapplied changes, each in the state that it will have once those
+/// changes are applied (`ZooKeeperServer.outstandingChanges`).
 ///
 /// A node occupies a slot from its first outstanding change until its last one is applied. The cost of an
 /// operation does not depend on the number of outstanding changes, except that closing a session is
@@ -212,11 +213,11 @@ pub(crate) struct Outstanding {
     /// of the znode's entry in `slots`. A znode that several transactions change appears once for each of
     /// them.
     changes: VecDeque<(Zxid, u32)>,
-    /// Precomputed results, such as tree locations, that speed up applying transactions. There is one hint
-    /// per znode change requested by a client, in order.
+    /// Precomputed results, such as a znode's location in the tree, that speed up applying transactions.
+    /// There is one entry for each znode change that a client requested, in zxid order.
     hints: VecDeque<(Zxid, Hint)>,
-    /// The owning session and `slots` index of each ephemeral znode that has outstanding changes and is not
-    /// being deleted.
+    /// The ephemeral znodes that have proposed but unapplied changes, other than a deletion. Each entry is
+    /// the owning session and the znode's index in `slots`.
     owned: BTreeSet<(SessionId, u32)>,
     undo: Undo,
 }

@@ -21,8 +21,9 @@ pub(crate) fn check(tree: &Tree, path: &str, more_nodes: i64, more_bytes: i64) -
     }
 }
 
-/// Returns whether adding `more_nodes` znodes and `more_bytes` bytes would exceed a hard quota limit. The
-/// znode count or byte count is checked only if the write changes it, even if it is already over its limit.
+/// Returns whether adding `more_nodes` znodes and `more_bytes` bytes would exceed a hard quota limit. A limit
+/// is checked only if the write changes the count that it applies to. A count that is already over its limit
+/// therefore does not block writes that leave it unchanged.
 fn exceeds(limits: QuotaLimits, usage: QuotaUsage, more_nodes: i64, more_bytes: i64) -> bool {
     let over =
         |limit: i64, used: i64, more: i64| more != 0 && limit > -1 && used.saturating_add(more) > limit;

@@ -88,8 +88,8 @@ mod tests {
         Now::new(Duration::from_millis(ms))
     }
 
-    /// Runs the container and TTL cleanup on a simulated clock, where each scan finds the next number of
-    /// znodes in `found`. Returns the time in milliseconds and the path of each deletion.
+    /// Runs the container and TTL cleanup on a simulated clock. `found` lists how many deletable znodes each
+    /// successive scan finds. Returns the time in milliseconds and the path of each deletion.
     fn run(options: ReaperOptions, found: &[usize]) -> Vec<(u64, String)> {
         let mut reaper = Reaper::new(options, at(0));
         let mut scans = found.iter();

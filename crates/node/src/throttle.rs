@@ -19,8 +19,8 @@ pub struct ThrottleOptions {
     /// The amount by which the probability of dropping a connect request falls when the token bucket is
     /// nearly full (`drop_decrease`).
     pub drop_decrease: f64,
-    /// The largest fraction of the tokens that may be used up for the probability of dropping a connect
-    /// request to still decrease (`decrease_ratio`).
+    /// The threshold for lowering the probability of dropping connect requests (`decrease_ratio`). The
+    /// probability is lowered only while at most this fraction of the token bucket is used up.
     pub decrease_ratio: f64,
     /// The token cost of each kind of connect request (new global, new local or resumed session). `None` if
     /// `weight_enabled` is off, in which case every request costs one token.
@@ -58,8 +58,9 @@ impl Default for AdmissionWeights {
 }
 
 impl AdmissionWeights {
-    /// Creates weights from the configured values. As in ZooKeeper, a non-positive value is replaced by its
-    /// default, and a configured value is raised to at least `local`.
+    /// Creates the token costs of connect requests from the configured values. As in ZooKeeper, a zero or
+    /// negative value is replaced by its default, and a configured cost is raised to at least `local`, the
+    /// cost of a local session.
     pub fn new(global: i32, renew: i32, local: i32) -> Self {
         let default = Self::default();
         let positive = |set: i32| u32::try_from(set).ok().filter(|&weight| weight > 0);

@@ -29,7 +29,8 @@ pub enum Request<'a> {
     GetChildren(PathWatch<'a>),
     /// Get the names of a node's children, and its Stat.
     GetChildren2(PathWatch<'a>),
-    /// Catch up with the leader. The path is only echoed back, even if it is null.
+    /// A `sync` request, which makes the server catch up with the leader. The path, which may be null, is not
+    /// used except to be echoed in the reply.
     Sync(Option<Cow<'a, str>>),
     /// Keep the session alive.
     Ping,

@@ -99,8 +99,8 @@ pub struct CreateTxn<'a> {
     pub acl: AclList<'a>,
     /// Whether the node is ephemeral, owned by the session in the header.
     pub ephemeral: bool,
-    /// The parent's cversion, which counts child creations, after this transaction. It is -1 in logs from
-    /// before ZooKeeper 3.4, which lack the field.
+    /// The parent's cversion after this transaction. The cversion counts how many children have been created.
+    /// The value is -1 in logs written before ZooKeeper 3.4, which lack this field.
     pub parent_cversion: i32,
 }
 
@@ -165,7 +165,8 @@ pub enum Txn<'a> {
     Check {
         /// The node's path.
         path: Cow<'a, str>,
-        /// The znode's version at the time of the check, plus one, which is the value that ZooKeeper logs.
+        /// The znode's version at the time of the check, plus one. ZooKeeper logs the incremented value even
+        /// though a check changes nothing.
         version: i32,
     },
     /// Applies several sub-transactions atomically. If any is an error, none is applied.

@@ -31,8 +31,8 @@ impl TxnCompatibility {
         }
     }
 
-    /// Translates a transaction for this learner. Returns `None` if it needs no translation or cannot be
-    /// decoded.
+    /// Re-encodes a transaction using only the transaction types that the learner understands. Returns `None`
+    /// if it needs no translation or cannot be decoded.
     pub fn translate(self, payload: &[u8]) -> Option<Vec<u8>> {
         match self {
             Self::Full => None,

@@ -1,4 +1,5 @@
-//! Receipts, which determine the outcome of a transaction whose reply was lost.
+//! Receipts: znodes in which a process records its writes, so that it can tell whether a transaction was
+//! applied even if the reply is lost.
 
 use bytes::Bytes;
 use tokio::sync::Mutex;
@@ -10,8 +11,9 @@ use crate::common::node::{create_with_parents, delete_guaranteed};
 use crate::common::retry::{Backoff, EXPIRIES_MAX, UnknownOutcome, retry_across_sessions};
 use crate::{Error, Result};
 
-/// A znode in which a process records each change that it makes, in the same transaction, so that every
-/// change is applied exactly once despite connection loss and session expiry.
+/// A znode that lets a process apply each write exactly once, despite connection loss and session expiry.
+/// Every write also updates this znode in the same transaction, so after a lost reply the process can read it
+/// to learn whether the write was applied.
 ///
 /// After a lost reply, a sequential create, a conditional write or a contended delete cannot be distinguished
 /// from another client's, and retrying it blindly may apply it twice. With a receipt, the change becomes a

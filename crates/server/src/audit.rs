@@ -195,8 +195,9 @@ pub(crate) struct PendingAudit {
 enum AuditedRequest {
     /// A change to a single znode, with the path as the client sent it.
     Single { operation: Operation, path: Option<String>, mode: Option<CreateMode>, acl: Option<String> },
-    /// A multi request, with the create mode of each create operation keyed by its requested path. A
-    /// sequential znode's final path differs from the requested one, so its audit line has no create mode.
+    /// A multi request. Holds the create mode of each create operation, keyed by the requested path. The
+    /// audit line of a sequential znode has no create mode, because its final path differs from the requested
+    /// one.
     Multi(BTreeMap<String, CreateMode>),
 }
 

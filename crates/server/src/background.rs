@@ -40,7 +40,8 @@ fn spawn_until_stopped(stop: &watch::Receiver<bool>, work: impl Future<Output = 
     });
 }
 
-/// The maximum number of sessions checked for expiry per acquisition of the `serving_state` lock.
+/// The maximum number of sessions checked for expiry each time the server's session state (`serving_state`)
+/// is locked.
 const EXPIRY_BATCH_SIZE: usize = 1000;
 
 /// Expires sessions that have been inactive for their timeout. Deadlines are rounded to whole ticks, so

@@ -74,9 +74,9 @@ impl Out {
         if self.json { self.screen.line(value) } else { Ok(()) }
     }
 
-    /// Prints a node's data, as escaped text on a terminal and verbatim otherwise. If `whole` is set, the
-    /// data is the only output, and a pipe or file gets no added newline. Otherwise the output ends with a
-    /// newline.
+    /// Prints a node's data. On a terminal, the data is escaped and ends with a newline. To a pipe or file,
+    /// the data is written verbatim, and a missing final newline is added unless `whole` is set, which means
+    /// that the data is the command's only output.
     pub(crate) fn data(&self, data: &[u8], whole: bool) -> Result<(), Fault> {
         let end: &[u8] = if data.ends_with(b"\n") { b"" } else { b"\n" };
         if self.screen.out_is_terminal {

@@ -116,9 +116,9 @@ fn write(disk: &dyn Disk, dir: &Path, name: &str, epoch: Epoch) -> Result<(), St
     small_file::replace(disk, dir, name, epoch.to_string().as_bytes())
 }
 
-/// Loads the epochs of a member whose last zxid is `last_zxid`, or [`Zxid::NONE`] if data may be missing.
-/// Mirrors `QuorumPeer.loadDataBase`, except that transactions from a later epoch raise `currentEpoch` (see
-/// below).
+/// Loads an ensemble member's accepted and current epochs from disk. `last_zxid` is the member's last zxid,
+/// or [`Zxid::NONE`] if its data may be missing. Mirrors `QuorumPeer.loadDataBase`, except that
+/// `currentEpoch` is raised if the log has transactions from a later epoch.
 ///
 /// Missing files are created with the epoch of the last transaction, as needed for a previously standalone
 /// server.

@@ -16,7 +16,8 @@ use crate::{
 };
 
 /// The maximum number of bytes to read at startup from logs older than the snapshot, to fill the in-memory
-/// transaction history. A short history costs a learner little, while a slow start affects all clients.
+/// transaction history. The limit favours a fast start, because a short history only makes some learners
+/// synchronize more slowly.
 const OLDER_LEN_MAX: u64 = 128 << 20;
 
 /// Limits on the history that a member keeps in memory.
@@ -128,8 +129,9 @@ impl RecentTxnBuffer {
         }
     }
 
-    /// Like [`Self::push`], but a transaction too long for a packet is evicted along with all earlier ones,
-    /// since it could not be sent to a learner.
+    /// Appends a transaction like [`Self::push`], unless it is too large to send to a learner in one packet.
+    /// In that case the transaction is dropped and the buffer is cleared, because the buffer must not have
+    /// gaps.
     fn push_if_sendable(&mut self, zxid: Zxid, payload: &[u8], limit: FieldLimit) {
         if payload.len() > limit.0 {
             self.clear();

@@ -24,10 +24,11 @@ pub struct RemovedFile {
     pub modified: Option<SystemTime>,
 }
 
-/// Keeps the newest `retain` snapshots, at least [`RETAIN_COUNT_MIN`], and the logs needed from the oldest of
-/// them onwards, and removes all older files. Snapshots in `unusable` do not count. Like ZooKeeper, this also
-/// removes files named `log.…` or `snapshot.…` whose zxid cannot be parsed. A failed removal logs a warning,
-/// and if the file is a snapshot, no logs are removed.
+/// Deletes old snapshots and logs. Keeps the newest `retain` snapshots (at least [`RETAIN_COUNT_MIN`]) and
+/// the logs needed to recover from any of them. Snapshots in `unusable` do not count towards `retain`.
+///
+/// Like ZooKeeper, this also deletes files named `log.…` or `snapshot.…` whose zxid cannot be parsed. A file
+/// that cannot be deleted causes a warning. If that file is a snapshot, all logs are kept.
 ///
 /// # Errors
 /// Fails, without removing anything, if a directory cannot be listed.

@@ -43,8 +43,8 @@ pub struct RecoverOptions {
     pub trust_empty_snapshot: bool,
     /// Options for the tree.
     pub tree: TreeOptions,
-    /// The maximum transaction length that servers accept from each other. Longer transactions and snapshot
-    /// fields on disk are still read, since they date from before the limit was lowered.
+    /// The maximum transaction length that servers accept from each other. Recovery still reads longer
+    /// transactions and snapshot fields from disk, because they may have been written under a higher limit.
     pub limit: FieldLimit,
     /// Options for writing the first snapshot of an empty database.
     pub snapshot: SnapshotOptions,
@@ -292,8 +292,8 @@ pub(crate) fn restore_upto(
     restore_range(disk, options, Some(last), unfit, |_, _| {})
 }
 
-/// Fuzzy snapshots that are named after a zxid at or before the truncation point, but that contain changes
-/// from later transactions.
+/// The snapshots that cannot be used to restore the tree as of a given zxid. Their file names have that zxid
+/// or an earlier one, but they are fuzzy and contain changes from later transactions.
 #[derive(Debug, Default)]
 pub(crate) struct TooNewSnapshots(Vec<PathBuf>);
 

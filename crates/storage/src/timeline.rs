@@ -21,7 +21,8 @@ use crate::{Disk, LogError, LogOptions, TxnLog};
 /// many elections to reach the new epoch.
 const EPOCH_STEP: u32 = 1 << 16;
 
-/// The upper bound for a new epoch. Zxids turn negative at 2^31, and servers reject the last million epochs before that.
+/// The highest epoch that a restore may move the data to. From epoch 2^31 on, zxids would be negative, and
+/// servers also reject the million or so epochs just below 2^31.
 const EPOCH_MAX: u32 = i32::MAX as u32 - (1 << 20) - EPOCH_STEP;
 
 /// The inputs of [`begin_timeline`].

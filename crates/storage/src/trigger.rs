@@ -1,14 +1,16 @@
 //! Decides when to take the next snapshot. Mirrors `SyncRequestProcessor.shouldSnapshot`.
 
-/// A snapshot is deferred until the bytes logged reach the tree's size divided by this number, so that
-/// snapshots of a large tree do not cost more than they save.
+/// Limits how often a large tree is snapshotted: a snapshot waits until the log has grown by
+/// `tree size / TREE_SIZE_DIVISOR` bytes. More frequent snapshots would cost more time than they save at
+/// startup.
 const TREE_SIZE_DIVISOR: u64 = 4;
 
-/// A snapshot of a large tree is deferred until at most this many times `snapCount` transactions have been
-/// logged.
+/// Limits how long a snapshot of a large tree can be postponed. After `DEFERRAL_FACTOR_MAX * snapCount`
+/// transactions, a snapshot is taken regardless of the tree's size.
 const DEFERRAL_FACTOR_MAX: u64 = 8;
 
-/// Replaying fewer bytes than this at startup is too fast to justify a snapshot.
+/// The minimum number of log bytes replayed at startup that triggers a snapshot. A shorter log replays so
+/// quickly that a snapshot is not worthwhile.
 const REPLAY_MIN: u64 = 32 << 20;
 
 /// Counts what has been logged since the last snapshot and decides when the next is due. The threshold is

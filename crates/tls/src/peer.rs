@@ -44,10 +44,11 @@ impl Peer {
         parse(&self.certificate).map(|certificate| java_name(certificate.subject())).unwrap_or_default()
     }
 
-    /// Checks that the certificate is valid for one of the given host names or IP addresses. The accepting
-    /// side calls this; the connecting side verifies the name during the handshake. A server knows the names
-    /// and addresses of the ensemble members, so it needs no reverse DNS lookup, whose result the owner of
-    /// the address controls.
+    /// Checks that the peer's certificate is valid for one of the given host names or IP addresses.
+    ///
+    /// Only the side that accepted the connection calls this, because the connecting side verifies the name
+    /// during the handshake. A server passes the known names and addresses of the ensemble members. That
+    /// avoids a reverse DNS lookup, whose result is controlled by the owner of the peer's address.
     ///
     /// # Errors
     /// Fails if the certificate matches none of the hosts.

@@ -75,8 +75,9 @@ impl NodeHasher {
 
 /// The minimum number of nodes to collect before adding them to the index.
 const BATCH_MIN: usize = 1 << 16;
-/// The divisor that scales batches of path index insertions with the tree: while loading, a batch is flushed
-/// once it holds at least `node count / BATCH_SHARE` nodes. Not used while the index has reserved capacity.
+/// Sets the size of the batches in which loaded nodes are added to the path index. A batch is added once it
+/// holds `node count / BATCH_SHARE` nodes, so batches grow with the tree. Not used while the index has
+/// reserved capacity.
 const BATCH_SHARE: usize = 4;
 
 /// Builds a tree from the sections of a snapshot: sessions, ACLs, then nodes with parents before children.

@@ -222,10 +222,13 @@ impl Tree {
         self.owners.sessions()
     }
 
-    /// Returns the paths of the childless container and TTL nodes that are due for deletion. A container is
-    /// due if it has ever had a child. One that never had a child is due once it is older than `never_used`,
-    /// or never if that is `None`. A TTL node is due if its data has not been set for longer than its TTL. If
-    /// a child is created before the node is deleted, the deletion fails harmlessly.
+    /// Returns the paths of the container and TTL nodes that have no children and are due for deletion:
+    ///
+    /// - A container that has had a child is always due.
+    /// - A container that never had a child is due once it is older than `never_used`, if that is set.
+    /// - A TTL node is due if its data has not been set for longer than its TTL.
+    ///
+    /// If a child is created before the node is deleted, the deletion fails harmlessly.
     pub fn reapable(&self, now: WallTime, never_used: Option<Duration>) -> Vec<String> {
         let age_ms = |stat: &StatPersisted| now.millis().saturating_sub(stat.mtime);
         let container_is_due = |stat: &StatPersisted| {

@@ -64,9 +64,9 @@ pub fn validate_path(path: &str) -> Result<(), PathError> {
     }
 }
 
-/// Fast path of validation: returns whether an absolute path is printable ASCII with no slash or dot directly
-/// after a slash. Nearly all paths are, and they need no further checks. Checks eight bytes at a time,
-/// pairing each byte with the next.
+/// Returns whether an absolute path is printable ASCII with no slash or dot directly after a slash. This is
+/// the fast path of validation: nearly all paths pass it and need no further checks. Eight bytes are checked
+/// at a time.
 fn is_plain(path: &[u8]) -> bool {
     let Some(last) = path.len().checked_sub(9) else {
         let mut pairs = path.iter().zip(path.iter().skip(1));

@@ -19,15 +19,16 @@ use crate::{CloseReason, Durable, LinkId, Membership, Options, Output, StoreOp, 
 /// about a million epochs in reserve if a server sends a bogus value.
 pub(crate) const REMOTE_EPOCH_MAX: Epoch = Epoch::new(i32::MAX.cast_unsigned() - (1 << 20));
 
-/// The state that survives role changes: this server's durable state, including writes that are still
-/// pending, and its history.
+/// The Zab state that a server keeps when it changes role: its epochs, its transaction history and its
+/// pending disk writes.
 #[derive(Debug)]
 pub(crate) struct State {
-    /// The highest accepted epoch. It is raised when the write is requested, but must not be sent to other
-    /// servers until the write is durable.
+    /// The highest epoch that this server has accepted (`acceptedEpoch`). The field is updated as soon as the
+    /// disk write is requested, but the value must not be sent to other servers until that write completes.
     pub(crate) accepted_epoch: Epoch,
-    /// The latest epoch in which this server has fully synchronized with the leader. It is raised when the
-    /// write is requested, but must not be sent to other servers until the write is durable.
+    /// The latest epoch in which this server has fully synchronized with the leader (`currentEpoch`). The
+    /// field is updated as soon as the disk write is requested, but the value must not be sent to other
+    /// servers until that write completes.
     pub(crate) current_epoch: Epoch,
     /// The transaction history, up to the last *appended* transaction.
     pub(crate) history: History,
@@ -40,9 +41,9 @@ pub(crate) struct State {
     /// Whether this server needs a snapshot from the leader, because its history cannot be synchronized by
     /// DIFF or TRUNC. The history is still valid for voting.
     pub(crate) snapshot_needed: bool,
-    /// The highest epoch that any learner reported having already accepted from another would-be leader,
-    /// which prevented that learner from following this server. The next time this server leads, it proposes
-    /// a higher epoch so that the learner can join.
+    /// The highest epoch that a learner had already accepted from another prospective leader. Such a learner
+    /// cannot follow a leader with a lower epoch, so the next time this server leads, it proposes an epoch
+    /// above this one.
     pub(crate) promised_elsewhere: Epoch,
     /// The state of requests to the quorum oracle, which can let one of two voters continue without the
     /// other.
@@ -174,7 +175,8 @@ impl State {
         self.history.check();
     }
 
-    /// Panics if the previous role left unfinished work, such as pending stores or unflushed transactions.
+    /// Panics if this server still has pending disk writes or unflushed transactions from its time as leader
+    /// or learner. They must be complete before it votes in an election.
     pub(crate) fn check_settled(&self) {
         assert!(!self.is_storing(), "{:?} are still pending", self.stores);
         assert_eq!(self.flushed, self.history.last(), "voting with unflushed transactions");
@@ -232,9 +234,9 @@ impl Context<'_> {
         self.out.push(Output::Close { link, why });
     }
 
-    /// Requests a durable write and returns the ticket that its completion will carry. Epoch changes take
-    /// effect immediately. A truncation only takes effect on completion, because it may turn out to be
-    /// impossible, so nothing may be appended until then.
+    /// Requests a durable write and returns the id (ticket) with which its completion will be reported. An
+    /// epoch change updates the in-memory state immediately. A log truncation can fail, so it updates the
+    /// state only on completion, and nothing may be appended until then.
     pub(crate) fn store(&mut self, op: StoreOp) -> Ticket {
         match &op {
             StoreOp::AcceptedEpoch(epoch) => self.state.accepted_epoch = *epoch,

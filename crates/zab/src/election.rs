@@ -171,9 +171,9 @@ impl Election {
         self.settle(ctx, vote, electors)
     }
 
-    /// Handles the oracle's permission to continue without `partner`, the other voter. The partner may have a
-    /// longer history, so the election still waits for its vote: briefly if it is known to be down, otherwise
-    /// for `syncLimit` ticks.
+    /// Handles the quorum oracle's permission for this server to continue without `partner`, the other of two
+    /// voters. The partner may have a longer history, so the election still waits for its vote: briefly if
+    /// the partner is known to be down, otherwise for `syncLimit` ticks.
     pub(crate) fn handle_granted(&mut self, ctx: &mut Context<'_>, partner: ServerId) -> Option<Elected> {
         let round = self.round.as_ref()?;
         let is_gone = self.suspects.contains(&partner) || self.reachable.get(&partner) == Some(&false);
@@ -374,7 +374,7 @@ impl Election {
         true
     }
 
-    /// Counts a voter's notification while this server is looking.
+    /// Counts a voter's election notification while this server is in the LOOKING state.
     fn count_vote(
         &mut self,
         ctx: &mut Context<'_>,
@@ -402,7 +402,7 @@ impl Election {
         }
     }
 
-    /// Sends this server's vote to a looking voter whose round or vote is out of date.
+    /// Sends this server's vote to a voter in the LOOKING state whose election round or vote is out of date.
     fn send_correction(&mut self, ctx: &mut Context<'_>, from: ServerId) {
         let Some(round) = &mut self.round else { return };
         round.reset_backoff(ctx.now, ctx.options);
@@ -515,8 +515,8 @@ impl Election {
     }
 
     /// Returns whether every voter has agreed with this server's vote or is unreachable. Always `false` on an
-    /// observer: looking voters only report their previous leader to it, so it must wait until they have
-    /// finished the election.
+    /// observer, which must wait for the voters to finish: until then, they report only their previous leader
+    /// to observers.
     fn all_reachable_voters_agree(&self, ctx: &Context<'_>, round: &Round) -> bool {
         is_participant(ctx, ctx.options.id)
             && ctx.membership.voters().iter().all(|voter| {
@@ -614,8 +614,8 @@ fn is_participant(ctx: &Context<'_>, server: ServerId) -> bool {
     ctx.membership.is_voter(server)
 }
 
-/// Returns whether this server may elect a leader from the votes of looking servers. A voter that may have
-/// lost data must only join a leader that others have established.
+/// Returns whether this server may take part in electing a new leader. A voter that may have lost data must
+/// not, and may only join a leader that the other servers have established.
 fn counts_votes(ctx: &Context<'_>) -> bool {
     !(ctx.state.data_missing && is_participant(ctx, ctx.options.id))
 }

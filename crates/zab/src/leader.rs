@@ -161,7 +161,8 @@ impl Leader {
         }
     }
 
-    /// Returns whether the epoch is established, either by this server or by the leader it relays for.
+    /// Returns whether a quorum has synchronized with the leader, so that transactions can be broadcast.
+    /// Always true on a follower that uses this state machine to serve observers.
     fn is_broadcasting(&self) -> bool {
         matches!(self.stage, Stage::Leading { .. } | Stage::Relaying { .. })
     }

@@ -77,7 +77,8 @@ struct LeaderLink {
     link: LinkId,
     leader: ServerId,
     kind: LearnerKind,
-    /// The version of the membership that was active when `kind` was chosen.
+    /// The version of the membership that was active when this server chose to connect as a follower or as an
+    /// observer.
     kind_version: i64,
     last_received: Now,
     /// The inactivity timeout for the link.
@@ -95,7 +96,8 @@ enum Transition {
     SwitchTo(ServerId),
 }
 
-/// The result of handling an input in a phase. An error closes the link and ends the role.
+/// The result of a learner handling one input. On an error, the learner closes its connection to the leader
+/// and stops following or observing.
 type TransitionResult = Result<Transition, CloseReason>;
 
 impl Learner {
@@ -267,7 +269,8 @@ impl Learner {
         self.step(ctx, stepped)
     }
 
-    /// Sends an application packet to the leader, if the current phase allows it.
+    /// Sends a packet from the request-processing layer, such as a forwarded write, to the leader. Drops the
+    /// packet if this learner is not yet far enough through synchronization to send it.
     pub(crate) fn send(&mut self, ctx: &mut Context<'_>, link: LinkId, packet: QuorumPacket) {
         let may_send = match &self.phase {
             Phase::Broadcast(_) => true,

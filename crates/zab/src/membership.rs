@@ -129,8 +129,8 @@ impl Membership {
         agrees(&self.committed) && self.proposed.as_deref().is_none_or(agrees)
     }
 
-    /// Returns whether `servers` form a quorum of either membership. That is enough to find an existing
-    /// leader, which knows the current members.
+    /// Returns whether `servers` form a quorum of the active membership or of the proposed one. Either quorum
+    /// is enough to find an existing leader, which knows the current members.
     pub(crate) fn is_quorum_of_any(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.any(|members| members.is_quorum(servers))
     }

@@ -62,8 +62,8 @@ pub struct Peer {
     /// Learners that connected before this server became leader, because they learned the election result
     /// first.
     waiting: BTreeMap<LinkId, WaitingLink>,
-    /// Whether `Election::settled` has been called to record that this server is now serving as leader,
-    /// follower or observer.
+    /// Whether the election state has already been updated (by `Election::settled`) to show that this server
+    /// is serving as leader, follower or observer.
     settled: bool,
     /// Detects when the attempt to lead or follow can no longer succeed, so that a new election can start
     /// early.
@@ -399,10 +399,10 @@ impl Peer {
         }
     }
 
-    /// Adopts a newer membership from an election notification while this server is in the LOOKING state,
-    /// since it may be new or have missed a reconfiguration. A pending reconfiguration is adopted only if it
-    /// makes this server, or the server that the sender votes for, a voter or eligible to lead, because the
-    /// election may depend on that. Returns whether anything changed.
+    /// Adopts a newer membership from an election notification, and returns whether anything changed. A
+    /// server in the LOOKING state needs this because it may be new or have missed a reconfiguration. A
+    /// membership that is only proposed is adopted only if the election may depend on it: it must make this
+    /// server or the sender's candidate a voter, or eligible to lead.
     fn learn_members(&mut self, now: Now, notification: &Notification, out: &mut Vec<Output>) -> bool {
         if !self.data.options.reconfig || !matches!(self.role_state, RoleState::Looking) {
             return false;
@@ -509,7 +509,8 @@ impl Peer {
         }
     }
 
-    /// Handles the inputs meant for a learner. A learner role that has ended has already closed its link.
+    /// Handles the inputs meant for a follower or observer. If this server has left that role, there is
+    /// nothing to clean up, because its connection to the leader is already closed.
     fn handle_as_learner(&mut self, now: Now, input: Input, out: &mut Vec<Output>) -> Verdict {
         let ctx = &mut self.data.context(now, out);
         match (&mut self.role_state, input) {

@@ -1,4 +1,4 @@
-//! The contract between the peer and its components.
+//! The result types that the election, leader and learner state machines return to `Peer`.
 //!
 //! The peer owns [`crate::context::State`], an `Election`, and at most one of `Leader` and `Learner`. Each
 //! call into them gets its own [`Context`](crate::context::Context).

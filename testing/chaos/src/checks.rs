@@ -80,8 +80,9 @@ pub(crate) fn linearizability(record: &History, checker: &Path) -> io::Result<Ve
     }
 }
 
-/// Formats one line of checker input: `client key action value version call back outcome value version`.
-/// Times are in nanoseconds.
+/// Formats an operation as one input line for the linearizability checker. The fields are the client, key,
+/// action, value and version of the request, the send and return times in nanoseconds, and the outcome with
+/// its value and version.
 fn line(op: &Op) -> String {
     let (action, value, version) = match op.action {
         Action::Write(value) => ("write", value, -1),

@@ -33,7 +33,7 @@ enum Command {
     /// Run one workload with one Rust client. Invoked internally by the comparison.
     #[command(hide = true)]
     Load {
-        /// `zabra` or `zookeeper-client`.
+        /// The Rust client library to use: `zabra` or `zookeeper-client`.
         library: String,
         hosts: String,
         #[arg(value_parser = Op::parse)]

@@ -39,8 +39,8 @@ struct Resource {
 struct Holder {
     who: String,
     mode: Mode,
-    /// Whether another client acquired the resource while this holder's process was frozen, which means that
-    /// this holder's session has expired.
+    /// Whether another client acquired the resource while this holder's process was suspended with SIGSTOP.
+    /// If so, this holder's session has expired.
     superseded: bool,
 }
 

@@ -24,8 +24,8 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(40);
 /// release is expected, and the rest is a margin for races with clients that are just joining.
 const HERD_THRESHOLD: f64 = 1.1;
 
-/// The total number of lock acquisitions after which each of three worker processes is practically certain to
-/// have held the lock at least once, if acquisitions are randomly distributed.
+/// The number of lock acquisitions after which it is practically certain that each of three worker processes
+/// has held the lock, assuming that each acquisition goes to a random worker.
 const MANY_TURNS: u64 = 30;
 
 /// A scenario duration long enough for every worker to acquire the resource at least once, regardless of

@@ -17,7 +17,8 @@ pub(crate) struct Waiter {
     folder: &'static str,
     /// Id of the session that owns the znode.
     owner: i64,
-    /// The znode's data, which names its creator. Curator's contenders write this host's address instead.
+    /// The znode's data, which is the name of the test client that created it. Curator clients store their
+    /// host's address instead.
     who: String,
 }
 
@@ -56,8 +57,8 @@ pub(crate) fn read(ensemble: &Ensemble, root: &str) -> Result<Vec<Waiter>, Failu
     })
 }
 
-/// Describes a znode orphaned by a third-party client. Returns `None` if there is none, or if a Rust client
-/// has orphaned one too.
+/// Returns a description of a lock znode that a Curator or kazoo client created and then lost track of.
+/// Returns `None` if there is no such znode, or if a Rust client has also lost one.
 ///
 /// A client should have at most one znode per queue. If the reply to its create is lost, it searches for the
 /// znode on the next server. kazoo and Curator do so without a sync, so a lagging server can make them miss

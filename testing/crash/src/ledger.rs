@@ -17,9 +17,9 @@ pub(crate) enum Cause {
     Request(usize),
 }
 
-/// The known zxids and times of one test client's requests between a server start and its kill. Each observed
-/// value must be new or agree with earlier observations. This ensures that all znodes of a multi share one
-/// zxid, and that a znode has the zxid its reply reported.
+/// The zxid and time of each request that one test client sent between a server start and its kill, as far as
+/// they are known. A later observation of the same request must agree with the recorded values. This checks
+/// that all znodes of a multi share one zxid, and that a znode has the zxid that its reply reported.
 #[derive(Clone, Debug)]
 pub(crate) struct Ledger {
     moments: Vec<TxnStamp>,

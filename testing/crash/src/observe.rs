@@ -25,9 +25,9 @@ pub(crate) struct ObservedNode {
 /// The observed state of a restarted server.
 #[derive(Clone, Debug)]
 pub(crate) struct Observed {
-    /// The last zxid before any client connected.
+    /// The restarted server's last zxid, read before any client connected.
     pub(crate) zxid: i64,
-    /// The `mntr` metrics before any client connected.
+    /// The restarted server's `mntr` metrics, read before any client connected.
     pub(crate) metrics: BTreeMap<String, i64>,
     /// All znodes, by path.
     pub(crate) nodes: BTreeMap<String, ObservedNode>,

@@ -256,8 +256,8 @@ fn compare(args: &Args) -> Result<bool, Box<dyn Error>> {
     Ok(clean == args.seeds)
 }
 
-/// Generates the server configuration and the sequence of actions for a seed. Only even seeds restart the
-/// servers, because restarts rule out some quota operations.
+/// Generates the server configuration and the sequence of actions for a seed. Only even seeds include server
+/// restarts, because some quota operations cannot be tested in a run with restarts.
 fn plan_of(args: &Args, seed: u64, restarts: bool) -> (Variant, Vec<Action>) {
     let restarts = restarts && seed.is_multiple_of(2);
     let variant = args.variant.unwrap_or_else(|| Variant::of_seed(seed));

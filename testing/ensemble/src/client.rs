@@ -84,8 +84,9 @@ impl Client {
         })
     }
 
-    /// Makes `sync` send a failing write instead of a sync request. This is needed on a ZooKeeper leader,
-    /// which can answer a sync request before it has applied changes that its followers already expose.
+    /// Makes this client's `sync` method send a write that is bound to fail, instead of a sync request. This
+    /// is needed when connected to a ZooKeeper leader, which can answer a sync request before it has applied
+    /// changes that are already visible on its followers.
     pub(crate) fn sync_by_writing(mut self) -> Self {
         self.syncs_by_writing = true;
         self

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::Result;
 use crate::entries::Entries;
 
-/// The text between a command or function and one of its mandatory inputs in an interface description, as in
+/// The separator that marks a mandatory parameter in an interface description, as in
 /// `createDomain requires name`.
 const REQUIRES: &str = " requires ";
 

@@ -33,13 +33,13 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
     after_help = "ZABRA_BIN and CORRAL_BIN name the binaries [default: target/debug/ in the checkout]."
 )]
 struct Args {
-    /// The surfaces to check [default: all]
+    /// The public interfaces to check [default: all]
     #[arg(value_name = "SURFACE")]
     surfaces: Vec<Surface>,
-    /// Skip this surface; may be repeated
+    /// Skip this public interface; may be repeated
     #[arg(long, value_name = "SURFACE")]
     except: Vec<Surface>,
-    /// Write the records of this release instead of comparing
+    /// Record the current interfaces under this release name, instead of comparing them with earlier releases
     #[arg(long, value_name = "RELEASE")]
     record: Option<String>,
     /// The checkout to examine [default: the one that contains this program's source]

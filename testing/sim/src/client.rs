@@ -22,14 +22,14 @@ const REGISTERS: usize = 3;
 /// The phase of a client's workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientPhase {
-    /// Sends random requests.
+    /// The client is sending random requests.
     Busy,
     /// The client is performing a write, a sync and a read to verify that the ensemble has recovered from the
     /// injected faults.
     Verifying,
     /// The client has verified that the ensemble works.
     Verified,
-    /// Closes its session.
+    /// The client is closing its session.
     Leaving,
     /// The client has stopped permanently.
     Gone,

@@ -77,8 +77,8 @@ pub(crate) struct Env {
 pub(crate) struct Oracle {
     /// The one voter that the quorum oracle allows to continue without the other voter, if any.
     pub(crate) chosen: Option<usize>,
-    /// Whether the oracle has allowed its chosen server to continue without the other voter since the two
-    /// were last in sync.
+    /// Whether the quorum oracle has let one voter continue without the other since both voters were last in
+    /// sync.
     pub(crate) has_granted: bool,
 }
 

@@ -11,11 +11,12 @@ pub(crate) enum FaultKind {
     Crash,
     /// A process crashes at a chosen point in the protocol, possibly together with others.
     Ambush,
-    /// One server crashes and stays down for a long time, and the server that the previous fault of this kind
-    /// crashed is restarted.
+    /// One server crashes and stays down for a long time. The server that was taken down by the previous
+    /// `RotatingCrash` restarts.
     RotatingCrash,
-    /// A server falls behind, restarts when another one crashes, and starts to synchronize. The leader
-    /// crashes during the synchronization, and the remaining servers must continue without it.
+    /// The leader crashes while it is synchronizing a server that has fallen behind, and the remaining
+    /// servers must continue without the leader. To set this up, the lagging server restarts just as another
+    /// server crashes.
     LeaderCrashDuringSync,
     /// All machines lose power.
     Outage,

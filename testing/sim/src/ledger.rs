@@ -36,8 +36,8 @@ impl Ledger {
         *self = Self { base: zxid, ..Self::default() };
     }
 
-    /// Records the loss of the disk. The list of durable transactions is kept, because acknowledgements sent
-    /// before the loss were valid.
+    /// Records that the server's disk was replaced by an empty one. The list of durable transactions is kept,
+    /// because the acknowledgements that the server sent before the replacement were valid.
     pub(crate) fn replaced(&mut self) {
         self.replaced = true;
     }

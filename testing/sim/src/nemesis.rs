@@ -132,8 +132,9 @@ pub(crate) enum Victims {
     HereAndLeader,
     /// Each server is crashed with a probability of one half.
     Some,
-    /// The server that reached the crash point crashes briefly and the leader crashes for a long time, while
-    /// the server with the given index restarts.
+    /// Crashes both the server that reached the chosen point in the protocol and the leader. That server
+    /// comes back soon, and the leader stays down for a long time. The server with the given index is
+    /// restarted.
     HereAndLeaderFor(usize),
 }
 
@@ -150,8 +151,8 @@ pub(crate) struct Ambush {
     /// server can.
     server: Option<usize>,
     moment: CrashPoint,
-    /// How many more times the chosen point in the protocol may be reached without a crash. The crash happens
-    /// the time after that.
+    /// The number of times that the chosen point in the protocol is still to be skipped before it triggers
+    /// the crash.
     passes: usize,
     pub(crate) victims: Victims,
 }

@@ -104,7 +104,7 @@ pub(crate) struct Endpoint {
 #[derive(Debug)]
 struct Conn {
     kind: ConnKind,
-    /// The connecting side, then the accepting side.
+    /// The two ends of the connection: first the connecting side, then the accepting side.
     ends: [Endpoint; 2],
     /// The data in flight to each end.
     lanes: [Lane; 2],
@@ -420,7 +420,8 @@ fn is_end(item: &Arrival) -> bool {
     matches!(item, Arrival::Closed | Arrival::Refused)
 }
 
-/// Drops a random suffix of the in-flight data one time in three, if `lossy` is set.
+/// Simulates data loss on a connection that ends. If `lossy` is set, drops a random number of the newest
+/// in-flight messages with a probability of one in three.
 fn lose_some(lane: &mut Lane, lossy: bool, rng: &mut Rng) {
     if lossy && rng.one_in(3) {
         let kept = rng.below(lane.items.len() + 1);
@@ -449,8 +450,8 @@ mod tests {
         Wire::packet(&QuorumPacket::bare(PacketKind::Ack, Zxid::from_raw(number)))
     }
 
-    /// Runs until idle and returns the events at one side: packet numbers, `c` (connected), `r` (refused),
-    /// `x` (closed).
+    /// Runs the simulated network until it is idle, and returns the events that arrived at side `at` as a
+    /// string: packet numbers, `c` (connected), `r` (refused) and `x` (closed).
     fn run(network: &mut Network, schedule: &mut Schedule, at: Side) -> String {
         let mut seen = String::new();
         while let Some(event) = schedule.next() {

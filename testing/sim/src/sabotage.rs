@@ -32,8 +32,7 @@ pub enum Sabotage {
     CommitOutOfOrder,
     /// An observer is counted towards a quorum.
     CountNonVoter,
-    /// Truncation keeps snapshots that contain the truncated transactions, and keeps the tree as well
-    /// (`quorum-protocol` T7).
+    /// A log truncation leaves the truncated transactions in the snapshots and in the in-memory tree.
     TruncateKeepsSnapshots,
     /// `acceptedEpoch` is acknowledged but not written to disk.
     ForgetAcceptedEpoch,
@@ -48,7 +47,8 @@ pub enum Sabotage {
     /// A follower forwards a session's requests from an observer that the session has since left, as
     /// ZooKeeper does.
     RelayForMovedSessions,
-    /// A server caches a grant from the oracle instead of asking again.
+    /// A server caches the quorum oracle's permission to continue without the other voter, instead of asking
+    /// the oracle again.
     RememberOracle,
 }
 

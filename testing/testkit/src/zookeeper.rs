@@ -66,8 +66,9 @@ impl ZooKeeperInstall {
         Ok(Self { jars, logback: interop.join("logback.xml") })
     }
 
-    /// Like [`ZooKeeperInstall::find`], but panics. Mark the test `#[ignore = "needs ZooKeeper"]`, so that `cargo test` reports it as
-    /// ignored on a machine that has only Rust. `cargo xtask long external` runs the ignored tests.
+    /// Like [`ZooKeeperInstall::find`], but panics if ZooKeeper is not installed. Mark each test that calls
+    /// this with `#[ignore = "needs ZooKeeper"]`, so that `cargo test` skips it on a machine without
+    /// ZooKeeper. `cargo xtask long external` runs the ignored tests.
     ///
     /// # Panics
     /// Panics if ZooKeeper is not installed or the test is not in nextest's serial group.

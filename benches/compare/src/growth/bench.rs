@@ -29,7 +29,8 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// Returns a server spec. `heap_gib` applies only to ZooKeeper.
+    /// Returns the configuration for starting a benchmark server. The heap size `heap_gib` applies only to
+    /// ZooKeeper.
     pub(crate) fn spec(&self, side: Side, heap_gib: u32) -> Result<ServerSpec, Failure> {
         let spec = side.spec(heap_gib * 1024, &self.data_root)?;
         Ok(spec.with_property("zookeeper.globalOutstandingLimit", OUTSTANDING_MAX))
@@ -56,7 +57,8 @@ pub(crate) struct LoadTarget {
 }
 
 impl LoadTarget {
-    /// Creates a target for a single server.
+    /// Creates a load target that sends all requests to one server, over `connections` connections with
+    /// `depth` requests in flight on each.
     pub(crate) fn of(server: &ServerProcess, connections: usize, depth: usize) -> Result<Self, Failure> {
         Ok(Self { addrs: vec![server.addr()], processes: vec![process(server)?], connections, depth })
     }

@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use zabra_load::{Process, busy};
 
-/// A dimension to scale.
+/// A quantity that the scaling benchmark increases step by step, such as the number of connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum DimensionName {
     /// 1 to 5,000 connections

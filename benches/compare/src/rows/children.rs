@@ -25,7 +25,8 @@ use zabra_proto::Request;
 pub(super) const PART: TablePart =
     TablePart { name: "Lists of children, writes beside", rows: &[6], takes: estimated_duration, run };
 
-/// The number of creates per multi while filling. `FILL_DEPTH` is the number of multis in flight.
+/// The number of creates in each multi request while the benchmark's znodes are being created. `FILL_DEPTH`
+/// is the number of such requests in flight.
 const FILL_MULTI_LEN: usize = 100;
 const FILL_DEPTH: usize = 8;
 /// The number of background connections: one writes, and the rest read unrelated znodes. `BACKGROUND_RATE` is

@@ -18,7 +18,8 @@ const ZABRA_MAX: f64 = 60.0;
 const MIXED_MAX: f64 = 250.0;
 const SERVERS: u8 = 3;
 
-/// Returns the number of kills per ensemble. Large trees get fewer, because each kill needs a slow restart.
+/// Returns how many times to kill the leader of each ensemble. The count is lower for large trees, because
+/// restarting the killed server takes longer.
 fn trials(effort: &RunSettings, nodes: usize) -> usize {
     match (effort.quick, nodes) {
         (true, 0) => 3,

@@ -27,7 +27,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Creates a load whose target is `times` ZooKeeper's throughput.
+    /// Creates a benchmark workload whose target is to reach ZooKeeper's throughput multiplied by `times`.
     pub(super) const fn new(row: u8, op: Op, data_len: usize, load: (usize, usize), times: f64) -> Self {
         let (connections, depth) = load;
         let throughput = Target::Times(times);

@@ -40,7 +40,8 @@ fn estimated_duration(effort: &RunSettings) -> Duration {
     effort.comparison_time(LOADS.len() as u32, 2) + effort.warm_up * 5 + Duration::from_secs(25)
 }
 
-/// Returns the servers to measure for `op`. The baseline server supports only gets and sets.
+/// Returns the server implementations to measure for `op`. The minimal baseline server is included only for
+/// gets and sets, because it supports nothing else.
 fn sides(op: Op) -> &'static [Side] {
     if matches!(op, Op::Get | Op::Set | Op::Mix) {
         &[Side::ZooKeeper, Side::Zabra, Side::Floor]

@@ -36,7 +36,8 @@ fn run(runner: &mut Runner<'_>) -> Result<(), Failure> {
     held_watches(runner)
 }
 
-/// Measures the fan-out of one `setData` to all watchers, repeatedly on the same connections.
+/// Measures how long it takes for one `setData` to notify all clients that watch the znode. The measurement
+/// is repeated on the same connections.
 fn one_change(runner: &mut Runner<'_>) -> Result<(), Failure> {
     let effort = runner.effort();
     let sides = runner.sides(&Side::SERVERS);

@@ -245,7 +245,8 @@ mod tests {
         Round { values: vec![value], cpu_us_per_op: None, foreign_cpus: Some(0.0), details: Value::Null }
     }
 
-    /// Runs a three-round comparison and returns its output, JSON and final result.
+    /// Runs a benchmark comparison with three repetitions, and returns its printed output, its JSON and its
+    /// final result.
     fn run_comparison(
         measure: impl FnMut(Side) -> Result<Round, Failure>,
     ) -> (String, Value, Result<(), Failure>) {

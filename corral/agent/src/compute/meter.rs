@@ -14,7 +14,8 @@ use crate::xml;
 /// The sampling interval for CPU usage.
 const CPU_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Measures VM resource usage over a separate libvirt connection, so that it never delays a start.
+/// Measures VM resource usage over a separate libvirt connection, so that measuring never delays the start of
+/// a VM.
 pub(crate) struct Meter(pub(crate) LibvirtOptions);
 
 impl Meter {

@@ -85,7 +85,7 @@ impl ComputeReconciler {
         self.driver.meter()
     }
 
-    /// Whether VMs run under QEMU.
+    /// Returns whether VMs really run under QEMU, as opposed to being simulated.
     pub(crate) const fn is_real(&self) -> bool {
         self.driver.is_real()
     }
@@ -153,8 +153,8 @@ impl ComputeReconciler {
         self.calls.allows(vm, epoch, Call::Start, Instant::now())
     }
 
-    /// Saves on disk that this host is about to start or receive the VM in `epoch`. Must be called before the
-    /// VM's storage or network is prepared.
+    /// Saves on disk that this host is about to start or receive the VM with this `epoch` (start number).
+    /// Must be called before the VM's storage or network is prepared.
     pub(crate) fn record_attempt(&mut self, plan: &HostPlan, vm: VmId, epoch: Epoch) -> Result<(), Error> {
         self.tried.change(|tried| {
             tried.retain(|vm, _| plan.guests.contains_key(vm));

@@ -75,7 +75,8 @@ pub(crate) struct Transfers {
 }
 
 impl Transfers {
-    /// Waits for the previous agent's tasks to finish, then loads the saved migration state.
+    /// Waits for the live migration tasks of the previous agent in this process to finish, then loads the
+    /// saved migration state from `directory`.
     pub(crate) async fn open(directory: &Path, tasks: TransferTasks) -> Result<Self, Error> {
         tasks.ended().await;
         let (end, ended) = mpsc::unbounded_channel();

@@ -15,8 +15,8 @@ const DIRECTORIES: [&str; 6] =
 /// How long `ebtables` may take to list a table.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Fails with the reason if `ebtables` is missing or known not to work. An inconclusive check passes, so that
-/// VMs stay filtered.
+/// Returns an error if `ebtables` is missing or known not to work. If the check is inconclusive, it succeeds,
+/// so that the VMs' packet filters stay enabled.
 pub(super) async fn check() -> Result<(), String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let program = find(DIRECTORIES.into_iter().map(PathBuf::from).chain(std::env::split_paths(&path)))?;
@@ -30,7 +30,8 @@ fn find(directories: impl IntoIterator<Item = PathBuf>) -> Result<PathBuf, Strin
     found.ok_or_else(|| "ebtables is not installed".to_owned())
 }
 
-/// Lists the table that libvirt uses, which fails if the kernel does not support it.
+/// Runs `ebtables` to list the table that libvirt uses for packet filters. Fails if the kernel does not
+/// support that table.
 async fn probe(program: &Path) -> Result<(), String> {
     let mut command = Command::new(program);
     command

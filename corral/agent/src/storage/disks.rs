@@ -49,7 +49,8 @@ impl Disks {
         Self::open_named(directory, "disks", is_real)
     }
 
-    /// Like [`open`](Self::open), for the volumes that a storage pool serves to other hosts.
+    /// Like [`open`](Self::open), but opens the directory of a storage pool, whose volumes are served to
+    /// other hosts.
     pub(crate) fn open_volumes(directory: &Path, is_real: bool) -> Result<Self, Error> {
         Self::open_named(directory, "volumes", is_real)
     }

@@ -313,7 +313,8 @@ mod tests {
         info.args(["info", &format!("nbd://{address}/{name}")]).output().await.unwrap().status.success()
     }
 
-    /// Uses the real daemon to check that a volume is exported under the name of one epoch at a time.
+    /// Checks with the real `qemu-storage-daemon` that a volume is exported to only one VM instance (epoch)
+    /// at a time.
     #[tokio::test]
     #[ignore = "needs qemu-img and qemu-storage-daemon"]
     async fn volume_is_exported_for_only_one_fencing_epoch_at_a_time() {

@@ -209,8 +209,8 @@ impl Images {
         });
     }
 
-    /// Shares this host's images with other hosts and returns whether that succeeded. This host can use them
-    /// either way.
+    /// Exports this host's images to other hosts, and returns whether that succeeded. A failure does not
+    /// prevent this host from using the images itself.
     async fn share(&self) -> bool {
         let Some(exports) = &self.exports else { return true };
         let shared = async {

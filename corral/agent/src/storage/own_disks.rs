@@ -1,4 +1,5 @@
-//! Tracks which disks were created on this host, so that a missing disk is not mistaken for a new one.
+//! Tracks which VM disks were created on this host, so that a disk that has gone missing is not mistaken for
+//! one that has yet to be created.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -54,7 +55,7 @@ impl LocalDisks {
         })
     }
 
-    /// Deletes a VM's disk, seed and log, if they exist.
+    /// Deletes a VM's disk, cloud-init seed disk and serial log, if they exist.
     pub(crate) fn erase(&mut self, vm: VmId) -> Result<(), Error> {
         self.disks.erase(VolumeId::root_of(vm))?;
         self.created.change(|made| {

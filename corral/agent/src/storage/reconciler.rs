@@ -91,7 +91,8 @@ impl StorageReconciler {
         HostSpecifics { epoch, volume: self.export_name(VolumeId::root_of(vm), epoch), seed, log }
     }
 
-    /// Replaces a VM's local root volume, and records the result for the next report.
+    /// Replaces a VM's local root volume with a new one, and records the result for the agent's next status
+    /// report.
     pub(crate) async fn restore(&mut self, vm: VmId, order: Restoration) {
         let replaced = async {
             self.images.obtain(order.template).await?;

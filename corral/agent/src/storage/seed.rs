@@ -38,8 +38,8 @@ fn one_line(key: &str) -> String {
     )
 }
 
-/// Encodes JSON as ASCII with YAML escapes. JSON strings may contain characters that make a YAML parser
-/// reject the whole document.
+/// Serializes a JSON value for a YAML parser, escaping all non-ASCII characters. JSON allows some characters
+/// in strings that would make a YAML parser reject the whole document.
 fn yaml(value: &serde_json::Value) -> String {
     let escape = |character: char| match u32::from(character) {
         0..0x7f => character.to_string(),

@@ -138,7 +138,7 @@ fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
 #[derive(Serialize)]
 struct JobAnswer {
     jobid: JobId,
-    /// 0 while the job runs, 1 after success and 2 after failure.
+    /// The job's status code: 0 while it is running, 1 if it succeeded and 2 if it failed.
     jobstatus: u8,
     jobprocstatus: u8,
     jobresultcode: u16,
@@ -216,7 +216,7 @@ enum JobResult {
 }
 
 impl JobResult {
-    /// Returns `None` while the job runs.
+    /// Builds the API representation of a job's result. Returns `None` while the job is still running.
     fn new(world: &World, caller: Caller, job: &Job) -> Option<Self> {
         let outcome = job.outcome.as_ref()?;
         if let Some(failure) = &outcome.failure {

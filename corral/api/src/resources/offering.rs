@@ -60,8 +60,8 @@ pub(super) const COMMANDS: &[Command] = &[
 /// The minimum memory of an offering in MiB, as in CloudStack.
 const MEMORY_MIN: u32 = 32;
 
-/// Offering parameters that the API stores and returns but does not act on. They tune CloudStack features and
-/// affect nothing that a guest can rely on.
+/// The service offering parameters that the API stores and returns but does not act on. They tune CloudStack
+/// features, and ignoring them does not change any guarantee to the guest.
 const RECORDED: &[Parameter] = &[
     text("cachemode"),
     flag("diskofferingstrictness"),

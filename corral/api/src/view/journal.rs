@@ -13,7 +13,7 @@ use super::responses::host_name;
 use super::types::Step;
 use crate::change::now_ms;
 
-/// The minimum time between scans. States that last less than this may be missed.
+/// The minimum time between scans for VM state changes. A state that lasts less than this may be missed.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The pause between scans for VM state changes, as a multiple of the last scan's duration. Keeps scanning
 /// from slowing down API commands in a large cloud.

@@ -74,7 +74,7 @@ impl From<Resources> for Amount {
 pub(crate) enum Presence {
     /// Responding normally.
     Up,
-    /// Corral was stopped there on purpose. The VMs keep running, and Corral is expected to return.
+    /// Corral was shut down deliberately on this host and is expected to be restarted. The VMs keep running.
     Resting,
     /// Not responding.
     Silent,
@@ -182,8 +182,8 @@ pub(crate) struct Machine {
 pub(crate) struct MachineDetails {
     /// The VM.
     pub(crate) machine: Machine,
-    /// The VM's history, newest first: requests of the last day, and state changes since this Corral process
-    /// started.
+    /// The VM's history, newest first. It contains the commands requested during the last day, and the state
+    /// changes since this Corral process started.
     pub(crate) life: Vec<Step>,
 }
 
@@ -198,7 +198,8 @@ pub(crate) struct Step {
     pub(crate) machine: String,
     /// The VM's name.
     pub(crate) name: String,
-    /// The VM's state after the event, or null if the entry records no new state, as for a request.
+    /// The VM's state after the event. Null if the entry does not record a state change, for example when it
+    /// records a user's request.
     pub(crate) state: Option<String>,
     /// A sentence that describes the event.
     pub(crate) what: String,

@@ -46,7 +46,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "nicpackedvirtqueuesenabled",
 ];
 
-/// CloudStack's parameters with their types, by command.
+/// Returns the names and types of the parameters that CloudStack defines for each API command.
 fn reference() -> BTreeMap<&'static str, BTreeMap<&'static str, &'static str>> {
     let lines = include_str!("cloudstack-parameters.txt").lines().filter(|line| !line.starts_with('#'));
     let command = |line: &'static str| {
@@ -56,7 +56,7 @@ fn reference() -> BTreeMap<&'static str, BTreeMap<&'static str, &'static str>> {
     lines.map(command).collect()
 }
 
-/// Corral's parameters of a command, as `listApis` describes them.
+/// Returns the parameters that Corral declares for a command, as reported by `listApis`.
 fn declared(admin: &User, command: &str) -> Vec<Value> {
     admin.ok("listApis", &[("name", command)])["api"][0]["params"].as_array().unwrap().clone()
 }

@@ -15,7 +15,8 @@ use crate::cloud::Cloud;
 
 const KEY: &str = "the key of this test";
 
-/// The timeout of each wait. A failover takes a session timeout of ten seconds.
+/// How long the tests wait for each expected condition. It allows for a failover, which takes one session
+/// timeout (ten seconds).
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The log message that both the old and the new version print when they cannot decode a znode.
@@ -156,8 +157,9 @@ fn inventory(api: &Cloud) -> Value {
     ])
 }
 
-/// Runs a VM through its lifecycle in a cloud that has an API server and a host of each version. The
-/// arguments select the versions of the controller and the storage pool.
+/// Runs a VM through its lifecycle in a cloud that has one API server and one host running the old Corral
+/// version, and one of each running the new version. The arguments select the versions of the controller and
+/// the storage pool.
 fn life_cycle_in_a_mixed_cloud(controller: Version, storage: Version) {
     let site = TestCloud::new(1);
     let _storage = site.start(storage, "0", "storage");

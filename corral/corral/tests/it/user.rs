@@ -98,7 +98,7 @@ impl User {
         ]
     }
 
-    /// Deploys a tiny VM of the image `hello`, and returns it.
+    /// Deploys a VM with the `tiny` offering from the `hello` image, and returns the VM's API representation.
     pub(crate) fn deploy(&self, more: &[(&str, &str)]) -> Value {
         let ids = self.tiny_vm();
         let ids = ids.iter().filter(|(name, _)| more.iter().all(|(other, _)| other != name));

@@ -1,4 +1,4 @@
-//! The job planner: queues the jobs of each target, records their progress, and deletes old results.
+//! The job planner, which queues the jobs of each resource, records their progress, and deletes old results.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ pub(super) struct CurrentJob<'a, C: JobCommand> {
     pub(super) record: &'a Versioned<Job>,
     pub(super) target: C::Target,
     pub(super) command: C,
-    /// The commands of the target's other unfinished jobs, in no particular order.
+    /// The commands of the other unfinished jobs on the same resource, in no particular order.
     pub(super) queued: Vec<C>,
 }
 

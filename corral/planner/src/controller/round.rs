@@ -1,4 +1,5 @@
-//! The state that the planners of one round share, and the batching of their decisions into transactions.
+//! The state that the planners share during one pass over the cluster state (a planning round), and the
+//! batching of their changes into transactions.
 //!
 //! Many decisions change the same host or pool plan. A decision only checks the plan's version and changes the copy in the
 //! ledger. The batch then writes each changed plan once, in the same transaction as the decisions.
@@ -15,8 +16,9 @@ use corral_model::{
 
 use crate::ledger::Ledger;
 
-/// The size in bytes at which a batch of planned changes is closed. It leaves room below the server's 1 MB
-/// request limit, because the last change may add the record of a full storage pool.
+/// The size in bytes at which a batch of planned changes becomes a transaction and a new batch starts. It is
+/// well below the server's 1 MB request limit, because the last change in a batch may add the large record of
+/// a full storage pool.
 const BATCH_BYTES: usize = 400_000;
 
 /// The approximate size in bytes of one VM or volume entry in the desired state of a host or pool. Also used

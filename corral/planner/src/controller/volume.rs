@@ -1,4 +1,5 @@
-//! The volume planner: chooses pools, and decides which epoch may write to a volume in a pool.
+//! The volume planner. It chooses a storage pool for each volume, and decides which VM instance may write to
+//! the volume.
 //!
 //! Only this module changes the desired state of storage pools. A write grant (fencing token) in it is only a
 //! request: the pool's agent enforces it with [`admit`](crate::pool::admit), and refuses any grant older than
@@ -36,8 +37,8 @@ pub(super) fn pool_that_fenced(world: &World, id: VolumeId, epoch: Epoch) -> Opt
     reports(world, id).find(|(_, report)| has_fenced(report)).map(|(pool, _)| pool)
 }
 
-/// Returns the highest epoch (fencing token) that any pool reports for this volume, or that `pool` reports
-/// for its deleted volumes. The volume's next write grant must have a higher one.
+/// Returns the epoch (fencing token) that the volume's next writer must exceed. This is the highest epoch
+/// that any storage pool reports for this volume, or that `pool` reports for volumes it has deleted.
 pub(super) fn highest_epoch(world: &World, id: VolumeId, pool: Option<PoolId>) -> Option<Epoch> {
     let forgotten = pool.and_then(|pool| Some(world.pools.status(pool)?.forgotten));
     reports(world, id).map(|(_, report)| report.promise.epoch).chain(forgotten).max()

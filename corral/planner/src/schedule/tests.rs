@@ -156,8 +156,8 @@ fn optimum(vms: &[u32], hosts: &mut [u32], room: u32) -> Option<(u32, usize)> {
     best
 }
 
-/// VMs arrive in any order and are never moved, so placement cannot always be optimal, but it must come
-/// close.
+/// Checks that placement comes close to the optimum. It cannot always be optimal, because VMs arrive in any
+/// order and are never moved.
 #[test]
 fn placement_in_small_zones_is_nearly_optimal() {
     let mut rng = fastrand::Rng::with_seed(1);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use corral_model::{HostId, JobId, PoolId, VmId, VolumeId, World, WriteGrant};
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
 
-/// The sequence number of a running VM instance, in start order. A migrated VM gets a new one when it
-/// resumes.
+/// A number that identifies one run of a VM. Numbers are assigned in start order, and a migrated VM gets a
+/// new one when it resumes.
 pub(crate) type Boot = u64;
 
 /// The location of a disk.

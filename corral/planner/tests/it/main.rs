@@ -71,7 +71,8 @@ fn busy_cloud(seed: u64, rules: Rules) -> Cloud {
     cloud
 }
 
-/// Checks that the simulation can fail: without version checks, stale decisions must make some VM run twice.
+/// Checks that the simulation detects bugs: with znode version checks disabled, a controller with a stale
+/// cache must cause some VM to run on two hosts at once.
 #[test]
 fn vm_can_run_on_two_hosts_if_znode_version_checks_are_disabled() {
     let runs_twice = |seed: &u64| {
@@ -85,7 +86,8 @@ fn vm_can_run_on_two_hosts_if_znode_version_checks_are_disabled() {
     assert!((0..1000).find(runs_twice).is_some(), "the simulation failed to detect a VM that runs twice");
 }
 
-/// Checks that the simulation can fail: disabling any storage pool rule must give some disk two writers.
+/// Checks that the simulation detects bugs: disabling any of the storage pool's fencing rules must let two VM
+/// instances write to the same disk.
 #[test]
 fn disabling_a_fencing_rule_lets_two_hosts_write_to_one_disk() {
     for (rules, left_out) in [

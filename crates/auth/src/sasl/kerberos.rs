@@ -199,8 +199,8 @@ impl Rule {
         Ok((Self::Custom { parts, format: parse_format(format)?, matches, substitution: change }, behind))
     }
 
-    /// Returns the short user name for a principal, or `None` if the rule does not apply. An error is a
-    /// sentence fragment, which the caller appends to "a rule of security.auth_to_local".
+    /// Returns the short user name for a principal, or `None` if the rule does not apply. On failure, returns
+    /// the end of an error message; the caller puts "a rule of security.auth_to_local" in front of it.
     fn apply(&self, principal: &Principal<'_>, default_realm: &str) -> Result<Option<String>, String> {
         let Self::Custom { parts, format, matches, substitution: change } = self else {
             return Ok((principal.realm == default_realm).then(|| principal.name.to_owned()));

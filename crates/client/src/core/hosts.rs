@@ -10,8 +10,8 @@ use std::time::Duration;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The range of the random delay before reconnecting, which keeps clients from reconnecting all at once. It
-/// doubles, up to `PAUSE_MAX`, while connections keep dropping quickly.
+/// The initial upper limit of the random delay before reconnecting, which keeps clients from reconnecting all
+/// at once. The limit doubles, up to `PAUSE_MAX`, each time a connection drops soon after it was established.
 const RECONNECT_SPREAD: Duration = Duration::from_millis(100);
 
 /// A server entry of the connect string. The name is resolved again for each connection attempt.

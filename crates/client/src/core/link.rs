@@ -297,8 +297,9 @@ impl Core {
         self.link = Link::Terminated;
     }
 
-    /// Closes the connection if the client has stopped sending requests on it, in order to switch servers or
-    /// detach, and all replies have arrived.
+    /// Closes the connection if it is being drained and all replies have arrived. A connection is drained,
+    /// meaning that no new requests are sent on it, before the client switches servers or detaches from its
+    /// session.
     pub(crate) fn disconnect_if_drained(&mut self, out: &mut Vec<Output>) {
         let idle = self.calls.in_flight.is_empty();
         match &self.link {

@@ -9,7 +9,8 @@ use std::time::Duration;
 use zabra_proto::{ConnectRequest, ConnectResponse, OpCode, Request};
 use zabra_types::{Now, SessionId, SessionPassword, Xid, Zxid};
 
-/// How much earlier than necessary a ping is sent, to allow for a slow response. Same as in the Java client.
+/// The margin by which the ping interval is shortened, to allow for a slow response. The Java client uses the
+/// same value.
 const PING_MARGIN: Duration = Duration::from_secs(1);
 /// The maximum interval between pings. Same as in the Java client.
 const PING_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -33,9 +34,9 @@ pub(crate) struct Session {
     read_only: bool,
     /// The time of the last contact with a server.
     last_contact: Now,
-    /// The highest zxid seen in a reply, used as the `relativeZxid` when restoring watches. Events do not
-    /// advance it, because the second of two events from one transaction may have been lost with the
-    /// connection. Replies that arrive before all watches are restored do not advance it either.
+    /// The highest zxid seen in a reply, sent as `relativeZxid` when watches are restored after a reconnect.
+    /// Watch events do not advance it: one transaction can cause two events, and the second may be lost with
+    /// the connection. Replies that arrive before all watches are restored do not advance it either.
     replied: Zxid,
     /// The highest zxid seen in any reply or watch event. It is sent in the connect request, so that a server
     /// that lags behind it rejects the client.
@@ -108,15 +109,15 @@ impl Session {
         self.last_contact = now;
     }
 
-    /// Records the zxid of a server reply, both as seen and as the `relativeZxid` for restoring watches after
-    /// a reconnect.
+    /// Records the zxid of a server reply. It advances both the last seen zxid, which is sent in connect
+    /// requests, and the `relativeZxid` with which watches are restored after a reconnect.
     pub(crate) fn replied_at(&mut self, zxid: Zxid) {
         self.replied = self.replied.max(zxid);
         self.seen_at(zxid);
     }
 
-    /// Records a zxid, such as a watch event's, as seen, without advancing the `relativeZxid` used to restore
-    /// watches.
+    /// Advances the last seen zxid, which is sent in connect requests, for example after a watch event. Does
+    /// not advance the `relativeZxid` with which watches are restored.
     pub(crate) fn seen_at(&mut self, zxid: Zxid) {
         self.seen = self.seen.max(zxid);
     }

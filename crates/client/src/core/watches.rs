@@ -17,8 +17,9 @@ const SET_WATCHES_FIXED_LEN: usize = 8 + 8 + 5 * 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct WatcherId(pub(crate) u64);
 
-/// The kind of a watch. An `exists` request sets a [`WatchKind::Exists`] watch if the znode is missing and a
-/// [`WatchKind::Data`] watch otherwise, because the two are restored differently.
+/// The kind of a watch. An `exists` request sets a [`WatchKind::Exists`] watch if the znode is missing, and a
+/// [`WatchKind::Data`] watch otherwise. The two are kept apart because they are restored differently after a
+/// reconnect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum WatchKind {
     Data,
@@ -151,8 +152,8 @@ impl Watches {
         self.orphans.insert(watcher);
     }
 
-    /// Returns whether the application dropped `watcher` before the server confirmed its watch, and forgets
-    /// that it did. Called once, when the request that sets the watch completes.
+    /// Returns whether the application dropped `watcher` before the server confirmed its watch, and clears
+    /// that record. Called once, when the request that sets the watch completes.
     pub(crate) fn take_orphan(&mut self, watcher: WatcherId) -> bool {
         self.orphans.remove(&watcher)
     }

@@ -52,8 +52,8 @@ pub(crate) struct Driver {
     /// polls.
     taken: Vec<Command>,
     handles_dropped: bool,
-    /// Whether the I/O task has already yielded since its last socket write. It yields once so that requests
-    /// from other tasks can be batched into one write.
+    /// Whether the I/O task has yielded to the runtime since its last socket write. It yields once before
+    /// each write, so that other tasks can queue more requests for that write.
     yielded: bool,
     replies: PendingReplies,
     watchers: HashMap<WatcherId, mpsc::UnboundedSender<WatchNotification>>,

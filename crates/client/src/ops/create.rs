@@ -28,8 +28,8 @@ pub struct Created {
 #[derive(Debug)]
 pub struct Create(CreateParams);
 
-/// The parameters of a create. The public builder is not `Clone`, because two protected creates with the same
-/// GUID could not be distinguished.
+/// The parameters of a create request, kept apart from the public builder so that they can be cloned. The
+/// builder must not be `Clone`, because two protected creates would then share one GUID.
 #[derive(Clone, Debug)]
 struct CreateParams {
     client: Client,

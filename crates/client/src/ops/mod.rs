@@ -71,8 +71,8 @@ pub(crate) trait Operation: Sized + Send + Sync + 'static {
         false
     }
 
-    /// Returns whether this server error, received on a retry, proves that an earlier attempt whose reply was
-    /// lost had no effect.
+    /// Returns whether a server error in response to a retry proves that the earlier attempt, whose reply was
+    /// lost, had no effect.
     fn is_settled_by(&self, _refusal: KeeperError) -> bool {
         false
     }

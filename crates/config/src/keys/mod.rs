@@ -58,11 +58,11 @@ pub(super) struct Key {
     pub(super) parse: Parse,
     /// The valid range for numeric values.
     pub(super) bound: Bound,
-    /// Whether an invalid value prevents startup instead of falling back to the default. `None` means that it
-    /// does so for keys that can be set only in `zoo.cfg`, and not for system properties.
+    /// Whether an invalid value prevents startup instead of falling back to the default. If `None`, startup
+    /// fails only if the key is one that can be set in `zoo.cfg` but not as a system property.
     strict: Option<bool>,
-    /// Whether numbers must be decimal (`Integer.parseInt`), although system properties normally also accept
-    /// hexadecimal and octal (`Integer.getInteger`).
+    /// Whether the key's numbers must be decimal, as with Java's `Integer.parseInt`. Otherwise a system
+    /// property also accepts hexadecimal and octal numbers, as with `Integer.getInteger`.
     pub(super) decimal: bool,
     /// Whether the value must be hidden in all output.
     pub(super) secret: bool,
@@ -119,11 +119,13 @@ pub(super) enum Bound {
 pub(super) enum Parse {
     /// `true` or `false`.
     Bool(fn(&mut Draft, bool)),
-    /// A boolean setting that is true for every value except one. The fields are the usual word for true
-    /// (such as `yes`), the only word that means false (such as `no`), and the setter.
+    /// A boolean setting that is true unless its value is one specific word. The fields are the usual word
+    /// for true (such as `yes`), the only word for false (such as `no`), and the function that stores the
+    /// value.
     Unless(&'static str, &'static str, fn(&mut Draft, bool)),
-    /// A boolean setting that is false for every value except one. The fields are the only word that means
-    /// true (such as `yes`), the usual word for false (such as `no`), and the setter.
+    /// A boolean setting that is false unless its value is one specific word. The fields are the only word
+    /// for true (such as `yes`), the usual word for false (such as `no`), and the function that stores the
+    /// value.
     Only(&'static str, &'static str, fn(&mut Draft, bool)),
     /// A 32-bit integer.
     Int(fn(&mut Draft, i32)),

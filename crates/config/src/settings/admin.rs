@@ -39,8 +39,8 @@ pub struct Admin {
     /// The maximum size of a snapshot that the restore command accepts, both as uploaded and after
     /// decompression (`admin.restore.maxBytes`).
     pub restore_len_max: u64,
-    /// The minimum time between restores (`admin.rateLimiterIntervalInMS`). For snapshots, ZooKeeper treats
-    /// the same number as microseconds; see [`Admin::snapshot_interval`].
+    /// The minimum time between restores (`admin.rateLimiterIntervalInMS`). The same setting also limits
+    /// snapshots, but there ZooKeeper reads it as microseconds; see [`Admin::snapshot_interval`].
     pub rate_limiter_interval: Duration,
 }
 

@@ -10,9 +10,10 @@ pub struct QuorumSettings {
     pub standalone_enabled: bool,
     /// Whether the quorum and election ports bind all local addresses (`quorumListenOnAllIPs`).
     pub listen_on_all_ips: bool,
-    /// Whether to guard against data loss when this server restarts with an empty data directory (see
-    /// `zabra_server::Founding`). No configuration key sets this, because the guard may ask for a server
-    /// restart, which the embedding program must carry out.
+    /// Whether a server that restarts with an empty data directory must check that no ensemble exists yet
+    /// before it votes, which prevents data loss (see `zabra_server::Founding`). There is no configuration
+    /// key for this, because the check may require a restart, which the program that runs the server must
+    /// perform.
     pub guards_founding: bool,
     /// Whether observers write transaction logs and snapshots (`syncEnabled`).
     pub observer_sync: bool,

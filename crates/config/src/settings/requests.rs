@@ -10,8 +10,8 @@ pub struct Requests {
     /// The number of bytes by which a string or buffer in a record may exceed `packet_max`
     /// (`jute.maxbuffer.extrasize`). At least 1024.
     pub extra_size: u32,
-    /// The number of outstanding requests above which the server stops reading from connections that already
-    /// have one (`globalOutstandingLimit`).
+    /// The limit on outstanding requests across all connections (`globalOutstandingLimit`). Above it, the
+    /// server stops reading from each connection that already has a request outstanding.
     pub outstanding_max: u32,
     /// The limit on large requests (`largeRequestThreshold`, `largeRequestMaxBytes`). `None` means no limit.
     pub large: Option<LargeRequests>,
@@ -106,9 +106,9 @@ pub struct ConnectionThrottle {
     /// The decrease in the drop probability when the bucket has refilled
     /// (`connection_throttle_drop_decrease`).
     pub drop_decrease: f64,
-    /// The threshold at which the token bucket counts as refilled: once at most this fraction of its tokens
-    /// is missing, the probability of dropping new connections decreases
-    /// (`connection_throttle_decrease_ratio`).
+    /// The fraction of the connection throttle's tokens that may be in use while the token bucket still
+    /// counts as refilled (`connection_throttle_decrease_ratio`). While it is refilled, the probability of
+    /// dropping new connections decreases.
     pub decrease_ratio: f64,
     /// Whether a connection's cost in tokens depends on its kind of session, instead of always being one
     /// (`connection_throttle_weight_enabled`).

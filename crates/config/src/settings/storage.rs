@@ -15,11 +15,11 @@ pub struct Storage {
     pub data_log_dir: PathBuf,
     /// Whether missing directories are created (`datadir.autocreate`).
     pub data_dir_autocreate: bool,
-    /// Whether an empty database is created in an empty directory (`db.autocreate`). If false, that requires
-    /// a file named `initialize`.
+    /// Whether the server creates a new database when its data directory is empty (`db.autocreate`). If
+    /// false, it does so only if the directory contains a file named `initialize`.
     pub db_autocreate: bool,
-    /// A snapshot is taken after a random number of transactions between half this value and this value
-    /// (`snapCount`). At least 2.
+    /// The number of transactions that triggers a snapshot (`snapCount`); at least 2. The actual threshold is
+    /// chosen at random between half this value and the full value.
     pub snap_count: u32,
     /// The amount of transaction log, in bytes, that triggers a snapshot; the actual threshold is randomized
     /// as for `snap_count` (`snapSizeLimitInKb`). `None` disables size-based snapshots.
@@ -32,8 +32,9 @@ pub struct Storage {
     /// The number of committed proposals kept in memory to sync learners that are slightly behind
     /// (`commitLogCount`). At least 500.
     pub commit_log_count: u32,
-    /// A learner is synced from the log on disk if the missing part is at most this fraction of the snapshot
-    /// size (`snapshotSizeFactor`). A negative value disables this.
+    /// The size limit for syncing a learner from the transaction log on disk, as a fraction of the snapshot
+    /// size (`snapshotSizeFactor`). A learner that is missing more gets a snapshot. A negative value disables
+    /// syncing from the log on disk.
     pub snapshot_size_factor: f64,
     /// Whether a write is acknowledged only after fsync (`forceSync`).
     pub force_sync: bool,
@@ -112,8 +113,8 @@ pub struct Purge {
     pub retain_count: u32,
     /// The interval between purges (`autopurge.purgeInterval`). `None` disables periodic purging.
     pub interval: Option<Duration>,
-    /// Whether to purge after each snapshot. This is enabled when there is no configuration file in which to
-    /// set an interval.
+    /// Whether old snapshots and logs are purged after each snapshot. Enabled for a server that runs without
+    /// a configuration file, and so has no `autopurge.purgeInterval`.
     pub after_snapshots: bool,
     /// Whether `autopurge.purgeInterval` was set explicitly, even to 0.
     pub interval_is_explicit: bool,

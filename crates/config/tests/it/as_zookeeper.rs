@@ -1,5 +1,5 @@
-//! Checks that keys, spellings and values mean the same as they do to ZooKeeper.
-//! `testing/interop/configuration/record` records how ZooKeeper interprets each configuration.
+//! Checks that Zabra interprets configuration keys, their spellings and their values as ZooKeeper does. The
+//! expected results are recorded from ZooKeeper by `testing/interop/configuration/record`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -151,7 +151,8 @@ fn missing_member_settings_are_reported() {
     );
 }
 
-/// 192.0.2.0/24 is reserved for documentation, so no machine has such an address.
+/// The remote members in this test use addresses in 192.0.2.0/24. That range is reserved for documentation,
+/// so they cannot belong to the test machine.
 #[test]
 fn missing_myid_error_suggests_the_only_local_member() {
     let home = ConfigDir::new(None);

@@ -4,7 +4,8 @@ use zabra_config::NoticeKind;
 
 use super::{BASE, flags, read_with};
 
-/// Each case lists the flags, the file's lines, and the resulting `snapCount`.
+/// Checks that the configuration file takes precedence over JVM flags. Each case lists the flags, the file's
+/// lines, and the resulting `snapCount`.
 #[test]
 fn config_file_overrides_jvm_flags() {
     for (given, lines, count) in [

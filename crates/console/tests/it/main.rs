@@ -209,8 +209,8 @@ fn traffic_report_still_lists_client_after_it_disconnects() {
     assert!(busiest["requests"].as_f64().unwrap() > 0.0, "{busiest}");
 }
 
-/// An ACL may grant access to the server's own address, from which the console's client session connects. A
-/// remote caller of the console must not gain that access.
+/// Checks that a remote caller does not gain permissions that an ACL grants to the loopback address, even
+/// though the console's own client session connects from that address.
 #[test]
 fn remote_caller_does_not_inherit_loopback_permissions() {
     let running = TestServer::start_with(|config| config.access.use_x_forwarded_for = true);
@@ -274,7 +274,8 @@ fn paginated_children_search_and_export_return_every_znode() {
     }
 }
 
-/// The caller controls the `after` cursor, so it must not give access to an unreadable subtree.
+/// Checks that search and export skip subtrees that the caller may not read, even if the caller points the
+/// `after` pagination cursor into one.
 #[test]
 fn search_and_export_skip_unreadable_subtrees() {
     let running = TestServer::start(ConsoleMode::Full);

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::idle::Activity;
 use crate::budget::WAIT_MAX;
 
-/// How long an HTTP connection must be idle before it can be closed to make room for a waiting client whose
-/// host has about as many connections. The delay avoids closing connections during a burst of ordinary
-/// requests.
+/// How long an HTTP connection must be idle before it can be closed to make room for a waiting client. This
+/// applies when the two clients' hosts have about the same number of connections. The delay avoids closing
+/// connections during a burst of ordinary requests.
 pub(super) const IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// How long an HTTP connection that was asked to close may keep transferring data before it can be closed

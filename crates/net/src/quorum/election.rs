@@ -40,8 +40,8 @@ use crate::transport::{ReadHalf, Stream, WriteHalf};
 const PENDING_HELLOS_MAX: usize = 1024;
 /// The id sent by an observer that has no id of its own (`QuorumPeer.OBSERVER_ID`).
 const OBSERVER_WITHOUT_ID: ServerId = ServerId::new(i64::MAX);
-/// The delays between attempts to open an election connection to a server with a smaller id that has asked
-/// this server to connect to it.
+/// The delays between attempts to connect back to a server's election port. A server with a smaller id asks
+/// for such a connection, because the larger id always opens it.
 const CALLBACK_DELAYS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_millis(100), Duration::from_millis(400)];
 /// The buffer space in bytes reserved for each read.
@@ -180,8 +180,8 @@ impl Inner {
         })
     }
 
-    /// Connects to a member, unless a connection exists or is being opened, or this server recently asked the
-    /// member to connect back.
+    /// Opens an election connection to a member. Does nothing if a connection exists or is being opened, or
+    /// if this server recently asked the member to connect back.
     fn dial(self: &Arc<Self>, to: ServerId) {
         let endpoints = self.options.members.endpoints(to);
         if endpoints.is_empty() {

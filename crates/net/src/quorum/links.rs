@@ -1,4 +1,5 @@
-//! The quorum port and `observerMasterPort`: links between a leader and its learners, or a follower and its observers.
+//! The quorum port and `observerMasterPort`. They carry the connections ("links") between a leader and its
+//! learners, and between a follower and its observers.
 //!
 //! Each link has a reader task and a writer task. Outgoing packets from the Zab state machine are queued in
 //! order, and [`Links::flush`] writes as many as possible at once. If the other end stops reading, the link
@@ -44,7 +45,7 @@ use crate::transport::Stream;
 /// this server opened (bit clear).
 const ACCEPTED: u64 = 1 << 63;
 
-/// A function that builds the input that notifies the Zab state machine of an accepted connection.
+/// A function that builds the Zab state machine's input event for a newly accepted connection.
 type Accepted = fn(LinkId) -> Input;
 
 /// Options for the quorum connections ("links") between a leader and its learners.
@@ -102,8 +103,8 @@ pub trait HistoryStore: Send + Sync {
     fn read_snapshot(&self, zxid: Zxid, input: &mut dyn BufRead) -> Result<(Tree, Suspension), String>;
 }
 
-/// A server's quorum port and its links. The port is open in every role, so that a learner that finishes the
-/// election before its leader does not have to reconnect.
+/// A server's quorum port and its leader-learner connections. The port is open in every role, so that a
+/// learner that finishes the election before its leader does not have to reconnect.
 #[derive(Debug)]
 pub struct Links {
     inner: Arc<Inner>,

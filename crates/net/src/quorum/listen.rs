@@ -70,8 +70,8 @@ pub struct PortOptions {
     pub security: Security,
     /// The TLS handshake timeout.
     pub handshake_timeout: Duration,
-    /// The members whose host names or addresses a client certificate must match, or `None` to skip the check
-    /// (`ssl.quorum.clientHostnameVerification`).
+    /// The ensemble members against whose host names and addresses a connecting server's certificate is
+    /// checked. `None` skips the check (`ssl.quorum.clientHostnameVerification`).
     pub names: Option<Directory>,
 }
 
@@ -214,9 +214,9 @@ impl Listener {
         }
     }
 
-    /// Returns the bound port, retrying if `first`, the result of the first bind attempt, is an error. Gives
-    /// up only when all of the port's addresses have used up their attempts, because just one of several
-    /// networks may be down.
+    /// Returns the bound port. `first` is the result of the first bind attempt; if it is an error, binding is
+    /// retried. Retrying stops only when every address of this port has used up its attempts, because the
+    /// server may be on several networks of which just one is down.
     async fn bind(&self, first: io::Result<ListeningPort>) -> Result<ListeningPort, String> {
         let mut tried = 0_u32;
         let mut attempt = first;

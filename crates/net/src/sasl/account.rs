@@ -19,13 +19,14 @@ pub(crate) enum Account {
     Ticket {
         /// The principal and the source of its tickets.
         account: Arc<zabra_gssapi::Account>,
-        /// Held during a KDC request, so that an unresponsive KDC blocks only one thread.
+        /// A lock held during a request to the Kerberos KDC, so that an unresponsive KDC blocks only one
+        /// thread.
         kdc_lock: Arc<Mutex<()>>,
     },
 }
 
 impl fmt::Debug for Account {
-    /// Keeps the password out of logs.
+    /// Formats the account without its password, so that the password cannot reach a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Account").field(&self.name()).finish()
     }

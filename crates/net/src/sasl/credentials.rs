@@ -10,8 +10,8 @@ use zabra_gssapi::GssError;
 
 /// Prefix of the login module options that define a user: `user_NAME="PASSWORD"`.
 const USER_PREFIX: &str = "user_";
-/// The prefix in front of `user_NAME` that makes a JAAS option define a second valid password for that user:
-/// `also_user_NAME`. ZooKeeper ignores such options.
+/// The prefix of a JAAS option that defines a second valid password for a user, as in `also_user_NAME`.
+/// ZooKeeper ignores such options.
 const SECOND_PREFIX: &str = "also_";
 
 /// The credentials that a JAAS section accepts.
@@ -28,7 +28,7 @@ pub enum AcceptedCredentials {
 pub struct Users(pub BTreeMap<String, Vec<String>>);
 
 impl std::fmt::Debug for Users {
-    /// Keeps the passwords out of logs.
+    /// Formats the users without their passwords, so that the passwords cannot reach a log.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.0.keys()).finish()
     }

@@ -94,8 +94,8 @@ pub enum SaslError {
         file: PathBuf,
         /// The section's name.
         section: String,
-        /// What is wrong with the JAAS section, as a phrase that follows its name in the error message, such
-        /// as "must set both username and password".
+        /// What is wrong with the JAAS section, such as "must set both username and password". In the error
+        /// message, this phrase follows the section's name.
         why: String,
     },
 }

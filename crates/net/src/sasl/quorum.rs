@@ -68,8 +68,8 @@ pub(crate) enum LoginError {
     /// The peer rejected this server's credentials.
     #[error("the peer refused our login; check the {what} of {name} in section {section}")]
     RefusedUs {
-        /// The part of this server's credentials that the error message suggests checking: the password, or
-        /// the host in the Kerberos principal.
+        /// The item that the error message tells the operator to check: either this server's password, or the
+        /// host name in its Kerberos principal.
         what: &'static str,
         /// The user name or principal that this server logged in as.
         name: String,

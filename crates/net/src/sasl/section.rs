@@ -42,7 +42,7 @@ struct FileStamp {
 }
 
 impl<T> fmt::Debug for Section<T> {
-    /// Keeps passwords out of logs.
+    /// Formats the JAAS section without its content, so that passwords cannot reach a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { file, name, .. } = self;
         f.debug_struct("Section").field("file", &file.path).field("name", name).finish_non_exhaustive()

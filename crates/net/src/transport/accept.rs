@@ -14,8 +14,9 @@ use crate::port::ListeningPort;
 /// Maximum number of concurrent handshakes per port.
 const HANDSHAKES_MAX: usize = 256;
 
-/// Accepts connections on a port and runs their handshakes concurrently. At [`HANDSHAKES_MAX`], each new
-/// handshake aborts an existing one, so that idle connections cannot lock others out.
+/// Accepts connections on a port and runs their TLS handshakes concurrently. Once [`HANDSHAKES_MAX`]
+/// handshakes are in progress, each new one aborts an existing one, so that idle connections cannot lock
+/// others out.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     /// The port's name in log messages.

@@ -1,4 +1,4 @@
-//! Checks that a server runs on a write before forwarding it to the leader.
+//! The checks that a follower or observer runs on a write before forwarding it to the leader.
 
 use super::multi::has_path;
 use super::parent_of;

@@ -47,8 +47,8 @@ pub struct Submitter<'a> {
 /// The read-only context in which requests are prepared.
 #[derive(Clone, Copy)]
 pub struct PrepareContext<'a> {
-    /// The data tree with all applied transactions. Every proposal not yet applied to it must have been
-    /// prepared by the same [`Preparer`].
+    /// The data tree with all applied transactions. Any proposals that have not been applied to it yet must
+    /// have come from the [`Preparer`] that this context is passed to, which tracks their changes.
     pub tree: &'a Tree,
     /// The session tracker, used to check that the request's session is still open and has not moved to
     /// another server.
@@ -84,8 +84,8 @@ pub enum Prepared {
     Refused(KeeperError),
 }
 
-/// The error when the epoch's zxid counter is exhausted and rolling over is not allowed. The leader must step
-/// down.
+/// The error returned when the current epoch has run out of zxids and the server may not start a new epoch by
+/// itself. The leader must step down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochExhausted(pub Epoch);
 
@@ -393,8 +393,8 @@ impl Draft {
         self.header.zxid
     }
 
-    /// Appends the transaction's record, or one record of a multi. Call this before adding the operation's
-    /// changes to the outstanding set.
+    /// Appends the transaction's body, or the body of one operation of a multi. Call this before recording
+    /// the operation's znode changes as pending.
     ///
     /// # Errors
     /// Returns `BadArguments` if the transaction would be too long.

@@ -37,9 +37,9 @@ impl Preparer {
         Ok(Prepared::Proposal(self.finish(at, draft, result)))
     }
 
-    /// Prepares each operation on top of the effects of the earlier ones. The first failure rolls back all of
-    /// them. The failed operation and all later ones are encoded as errors, while the earlier ones keep their
-    /// records but are not applied.
+    /// Prepares the operations of a multi in order, each seeing the effects of the earlier ones. The first
+    /// failure rolls back all of them. In the resulting transaction, the failed operation and all later ones
+    /// are encoded as errors, while the earlier ones keep their records but are not applied.
     ///
     /// # Errors
     /// Returns `MarshallingError` in the cases where ZooKeeper rejects the whole request. The operations

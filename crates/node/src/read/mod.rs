@@ -51,8 +51,8 @@ pub struct SharedDataInsert {
 /// The state needed to answer read requests (the read half of `FinalRequestProcessor`).
 #[derive(Debug)]
 pub struct Reads<'a, S: ?Sized> {
-    /// The data tree. No transaction may be applied to it between answering a read and setting that read's
-    /// watch.
+    /// The data tree. It must not change between answering a read and setting that read's watch, or the
+    /// client could miss an event.
     pub tree: &'a Tree,
     /// The last transaction this server has processed, for reply headers.
     pub last_zxid: Zxid,
@@ -80,9 +80,9 @@ impl<'a, S: AuthSchemes + ?Sized> Reads<'a, S> {
         self.answer_into(conn, request, watches, out, None)
     }
 
-    /// Appends the reply frame for a read, as [`Self::answer`] does, but adds large znode data to `inserts`
-    /// instead of copying it. When sending, the caller must splice those entries into `out` in order. The
-    /// frame lengths already include them.
+    /// Appends the reply frame for a read like [`Self::answer`], but without copying large znode data into
+    /// `out`. References to that data are added to `inserts` instead, and the caller must insert the data at
+    /// the recorded offsets when it sends `out`. The frame's length prefix already counts that data.
     pub fn answer_sharing(
         &self,
         conn: ConnId,
@@ -346,8 +346,8 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> ReplyBuilder<'a, S, W> {
         }
     }
 
-    /// Answers a multiRead. Each read succeeds or fails independently and sets no watch. A null path stops
-    /// the list with an error, before the end marker is written.
+    /// Answers a multiRead. Each read succeeds or fails independently and sets no watch. If a read has a null
+    /// path, this returns an error without running the remaining reads or writing the reply's end marker.
     ///
     /// The whole request is rejected if the reply exceeds [`MULTI_READ_REPLY_LEN_MAX`].
     fn multi_read(&mut self, list: &[MultiRead<'_>]) -> Result<(), KeeperError> {

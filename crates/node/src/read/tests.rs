@@ -392,8 +392,9 @@ fn set_watches_restores_watches_or_sends_missed_events() {
     const CHILDREN: usize = 2;
     const PERSISTENT: usize = 3;
     const RECURSIVE: usize = 4;
-    /// A test case: the index of the setWatches path list to use, the path, the request's `relativeZxid`, and
-    /// either the watch that should be restored (`Ok`) or the missed event that should be sent (`Err`).
+    /// A test case for setWatches. The fields are: which of the request's path lists to use, the path, the
+    /// request's `relativeZxid`, and the expected result. The result is either the watch that is restored
+    /// (`Ok`) or the missed event that is sent (`Err`).
     type Row = (usize, &'static str, i64, Result<WatcherType, EventType>);
     let rows: &[Row] = &[
         (DATA, "/missing", 99, Err(NodeDeleted)),

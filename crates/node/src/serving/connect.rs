@@ -55,8 +55,8 @@ pub enum SessionRefused {
     Unknown,
     /// The password is wrong.
     WrongPassword,
-    /// The client has seen a later zxid than this server, and there is no other server that could have it.
-    /// Contains this server's last zxid.
+    /// The client has seen a later zxid than this server's last one, and there is no other server that the
+    /// client could try. Contains this server's last zxid.
     ClientAhead(Zxid),
 }
 
@@ -205,7 +205,8 @@ impl<W> Serving<W> {
         ConnectOutcome::Refused { response: ConnectResponse::refused(self.read_only_field(newcomer)), why }
     }
 
-    /// Returns the response's read-only field, which is omitted for clients that did not send it.
+    /// Returns the value of the connect response's read-only field. It is `None` (omitted) if the client's
+    /// connect request did not have that field.
     pub(super) fn read_only_field(&self, newcomer: &ConnectingClient) -> Option<bool> {
         newcomer.read_only.map(|_| matches!(self.role, ServingRole::ReadOnly))
     }

@@ -12,7 +12,7 @@ use zabra_proto::{
 use zabra_types::{KeeperError, Now, SessionId};
 use zabra_zab::{Input, LinkId, SESSION_MOVED, SyncToken};
 
-/// The leader's state for its own clients' pending requests.
+/// The leader's state for the pending requests of the clients that are connected directly to it.
 #[derive(Debug)]
 pub struct Leading<W> {
     pub(super) waiters: Waiters<W>,
@@ -99,7 +99,8 @@ impl<W> Serving<W> {
     }
 
     /// Handles a client request that a learner forwarded to this leader. Every request except `sync` produces
-    /// a transaction, if only an error transaction, because the learner needs one to reply to its client.
+    /// a transaction, because the learner needs one to reply to its client. A rejected request produces an
+    /// error transaction.
     fn submit(
         &mut self,
         at: &Context<'_>,

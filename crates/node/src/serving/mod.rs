@@ -42,8 +42,9 @@ pub use write::WriteOutcome;
 /// The settings for serving clients.
 #[derive(Clone, Copy, Debug)]
 pub struct ServingOptions {
-    /// The options for validating writes and turning them into transactions. Their `rolls_epochs` flag is
-    /// ignored: it is always on for a standalone server and off in an ensemble.
+    /// The options for validating writes and turning them into transactions. The `rolls_epochs` option is
+    /// ignored here: when an epoch runs out of zxids, a standalone server always continues in the next epoch,
+    /// and an ensemble member never does.
     pub node: NodeOptions,
     /// The allowed range of session timeouts.
     pub timeouts: TimeoutBounds,
@@ -83,8 +84,8 @@ impl fmt::Debug for Context<'_> {
 }
 
 impl<'a> Context<'a> {
-    /// Adds the Zab peer of an ensemble member. Operations that depend on the membership need it:
-    /// [`Serving::connect`] and reconfiguration.
+    /// Adds the Zab state machine of an ensemble member to the context. It is needed by the operations that
+    /// depend on the membership: [`Serving::connect`] and reconfiguration.
     pub const fn with_peer(self, peer: Option<&'a Peer>) -> Self {
         Self { peer, ..self }
     }
@@ -159,9 +160,9 @@ pub struct Serving<W> {
     role: ServingRole<W>,
     /// The first zxid of the epoch in which this server last served clients; zero on a standalone server.
     epoch_begin: Zxid,
-    /// The time at which the current leader election began, from which the delay before read-only mode is
-    /// measured. `None` once a leader is elected, because read-only mode must not start while a sync with the
-    /// leader may replace the data tree.
+    /// The time at which the current leader election began. The delay before read-only mode is measured from
+    /// it. It is `None` once a leader is elected, because syncing with the leader may replace the data tree,
+    /// and read-only mode must not start meanwhile.
     election_began: Option<Now>,
     /// The inputs, such as proposals and outgoing packets, that the caller must pass to the Zab state machine
     /// in order. Used only in an ensemble.
@@ -254,7 +255,8 @@ impl<W> Serving<W> {
         self.proposals.pop_front()
     }
 
-    /// Returns the error if a standalone server has run out of zxids.
+    /// Returns the "epoch exhausted" error if this standalone server has run out of zxids, and `None`
+    /// otherwise.
     #[inline]
     pub const fn epoch_exhausted(&self) -> Option<EpochExhausted> {
         self.epoch_exhausted
@@ -303,7 +305,7 @@ impl<W> Serving<W> {
         self.start_from_tree(tree, tree.last_zxid(), now);
     }
 
-    /// Starts tracking the expiry of the tree's sessions, and resets the preparer to assign zxids after
+    /// Starts tracking the expiry of the sessions in `tree`, and makes new transactions get zxids after
     /// `last_zxid`. The sessions' last activity is unknown, so each gets its full timeout.
     fn start_from_tree(&mut self, tree: &Tree, last_zxid: Zxid, now: Now) {
         for (session, timeout_ms) in tree.sessions() {

@@ -30,8 +30,9 @@ pub enum WriteOutcome {
 }
 
 impl<W> Serving<W> {
-    /// Handles a write or closeSession from one of this server's clients. `wait` creates the handle through
-    /// which the reply is sent later, and receives the proposal if this server prepared it.
+    /// Handles a write or closeSession request from one of this server's clients. `wait` is called to create
+    /// the handle through which the reply is sent later. If this server prepared the transaction itself
+    /// instead of forwarding the request, `wait` is given the proposal.
     #[inline]
     pub fn write(
         &mut self,

@@ -3,8 +3,9 @@
 use alloc::collections::{BTreeSet, VecDeque};
 use zabra_types::SessionId;
 
-/// The number of closed sessions to remember. Any request in flight when a session closes reaches the leader
-/// long before this many others have closed.
+/// The number of recently closed sessions to remember, so that their late requests can be rejected. Any
+/// request that is in flight when its session closes reaches the leader long before this many more sessions
+/// have closed.
 const ENDED_MAX: usize = 100_000;
 
 /// The recently closed global sessions, kept by a leader whose learners may have local sessions.

@@ -51,17 +51,19 @@ pub enum Owner {
 /// The scope of a session, and which server expires it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionKind {
-    /// A replicated session that this server expires, because it is the leader or standalone.
+    /// A replicated (global) session that this server is responsible for expiring, because it is the leader
+    /// or a standalone server.
     Global,
-    /// A session that only this server knows and expires (`localSessionsEnabled`).
+    /// A local session, which is known only to this server and expired by it (`localSessionsEnabled`).
     Local,
-    /// A replicated session that the leader expires. It is tracked here while its client is connected.
+    /// A replicated (global) session that the leader is responsible for expiring. This learner tracks it only
+    /// while its client is connected here.
     Remote,
 }
 
-/// Tracks the sessions that this server expires, with their deadlines and connections, and on a learner the
-/// sessions of its connected clients (`SessionTrackerImpl`, `ExpiryQueue`, `LeaderSessionTracker`,
-/// `LearnerSessionTracker`).
+/// Tracks client sessions with their expiry deadlines and connections. It holds the sessions that this server
+/// is responsible for expiring and, on a learner, the sessions of its connected clients. Corresponds to
+/// ZooKeeper's `SessionTrackerImpl`, `ExpiryQueue`, `LeaderSessionTracker` and `LearnerSessionTracker`.
 ///
 /// Deadlines are rounded up to whole ticks, so a session expires up to one tick after its timeout. Activity
 /// only updates the session's deadline. The session stays in the bucket of its earlier deadline and is moved
@@ -162,8 +164,9 @@ impl SessionTracker {
         id
     }
 
-    /// Starts tracking a global session that was recovered or created elsewhere, with its full timeout. If it
-    /// is already tracked, only renews it with the new timeout and returns false.
+    /// Starts tracking a global session that was recovered from disk or created on another server, and gives
+    /// it its full timeout. If the session is already tracked, this only renews it with the new timeout and
+    /// returns false.
     pub fn track(&mut self, id: SessionId, timeout_ms: i32, now: Now) -> bool {
         if self.find(id).is_some() {
             self.postpone(id, Some(timeout_ms), now);
@@ -232,8 +235,9 @@ impl SessionTracker {
         self.postpone(id, Some(timeout_ms), now)
     }
 
-    /// Renews the session of a client that reconnected to a learner, and makes that learner the owner
-    /// (`Leader.revalidateSession`). Returns false if the session is not global or is closing.
+    /// Renews the session of a client that reconnected to a learner, and records that the session's requests
+    /// must now come through that learner (`Leader.revalidateSession`). Returns false if the session is not
+    /// global or is closing.
     pub fn revalidate(&mut self, id: SessionId, timeout_ms: i32, owner: Owner, now: Now) -> bool {
         let valid = self.kind(id) == Some(SessionKind::Global) && self.renew(id, timeout_ms, now);
         if valid && let Some(session) = self.find_mut(id) {
@@ -250,7 +254,8 @@ impl SessionTracker {
         }
     }
 
-    /// Attaches `conn` to the session and makes this server its owner. Returns the previous connection.
+    /// Makes `conn` the session's connection, and records that the session's client is now connected directly
+    /// to this server. Returns the previous connection.
     pub fn attach(&mut self, id: SessionId, conn: ConnId) -> Option<ConnId> {
         let session = self.find_mut(id)?;
         session.owner = Some(Owner::Here);

@@ -73,8 +73,9 @@ impl<T> PendingRequests<T> {
     }
 }
 
-/// Returns whether `txn` responds to the request. The xid is not enough: session creation and
-/// leader-initiated close both use xid 0, which a client may use too.
+/// Returns whether `txn` is the result of the forwarded request with this xid and opcode. Comparing xids is
+/// not enough, because xid 0 is used for session creation, for a session close that the leader initiates, and
+/// possibly by the client too.
 fn is_response_to(xid: Xid, op: OpCode, txn: &TxnHeader) -> bool {
     let kind = TxnType::from_code(txn.kind);
     xid == txn.cxid

@@ -196,8 +196,8 @@ enum TrackerOp {
     Renew(usize, i32),
     Close(usize),
     Remove(usize),
-    /// Advances the clock by the given milliseconds and expires sessions, examining at most the given number
-    /// of sessions per call.
+    /// A test step that advances the clock and then expires sessions. The fields are the milliseconds to
+    /// advance, and the maximum number of sessions to examine per call.
     Wait(u64, usize),
 }
 

@@ -16,8 +16,9 @@ pub trait Deliver {
     /// Appends an event frame to a connection's output. Does nothing if the connection is closed.
     fn deliver(&mut self, conn: ConnId, frame: &[u8]);
 
-    /// Reports how many connections had a watch that an event triggered, whether or not the event was
-    /// delivered. Used for the `node_…_watch_count` metrics. Not called if the count is zero.
+    /// Reports the number of connections on which an event triggered a watch, for the `node_…_watch_count`
+    /// metrics. A connection counts even if the event was not delivered to it. Not called if the number is
+    /// zero.
     fn fired(&mut self, event: EventType, watches: usize) {
         let _ = (event, watches);
     }
@@ -102,8 +103,8 @@ mod tests {
     use zabra_tree::{Tree, TreeOptions};
     use zabra_types::{Acl, SessionId, WallTime, WatcherType, Xid};
 
-    /// Mock connections: 1 is alice, 2 is the super user, 9 is closed, and the others have only an IP
-    /// identity.
+    /// Mock client connections. Connection 1 is authenticated as the user alice, connection 2 is the super
+    /// user, and connection 9 is closed. All others have only an IP identity.
     #[derive(Default)]
     struct Clients {
         /// Connection, zxid, type and path of each event.

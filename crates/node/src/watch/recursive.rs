@@ -73,8 +73,8 @@ fn shared_len(one: &str, other: &str) -> usize {
     one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count()
 }
 
-/// Returns whether `known` is an ancestor of `path`, given that they differ and have a common prefix of
-/// `shared` bytes.
+/// Returns whether the path `known` is an ancestor of `path`. The two paths must differ, and `shared` is the
+/// length in bytes of their common prefix.
 fn is_ancestor(known: &str, path: &str, shared: usize) -> bool {
     shared == known.len() && (known == "/" || path.as_bytes().get(shared) == Some(&b'/'))
 }

@@ -6,10 +6,11 @@ use alloc::vec::Vec;
 
 /// The maximum number of entries that a sparse map stores inline, without a heap allocation.
 const INLINE: usize = 4;
-/// A sorted array longer than this is converted to a bitmap, because insertion becomes expensive.
+/// The number of entries above which a sparse map switches from a sorted array to a bitmap, because inserting
+/// into the array becomes expensive.
 const SORTED_MAX: usize = 4096;
-/// A bitmap with fewer entries than this is converted back to a sorted array. This is well below
-/// [`SORTED_MAX`], to avoid converting back and forth.
+/// The number of entries below which a sparse map switches from a bitmap back to a sorted array. It is well
+/// below [`SORTED_MAX`], to avoid converting back and forth.
 const WORDS_MIN: usize = 1024;
 
 /// A compact map from integer keys to values of `BITS` bits (1 or 4). A value of zero means that the key is
@@ -21,8 +22,9 @@ const WORDS_MIN: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct SparseMap<const BITS: u32>(Repr);
 
-/// The storage of a sparse map. The inline and sorted forms store each entry as `number << BITS | value`, in
-/// ascending order. Values are never zero, so an entry of zero can mark unused space.
+/// The storage of a sparse map: inline, a sorted array or a bitmap. The first two pack each entry as
+/// `key << BITS | value`, in ascending order. Values are never zero, so an entry of zero can mark unused
+/// space.
 #[derive(Debug)]
 enum Repr {
     /// Up to four packed key-value entries, stored without a heap allocation. Unused elements are zero.
@@ -298,7 +300,7 @@ mod tests {
         /// Sets a run of consecutive keys, so that the map grows enough to switch to a sorted array or a
         /// bitmap.
         Fill(u32, u32, u8),
-        /// Clears the bits of the mask in every value.
+        /// A test step that clears the given bits in every value of the map.
         Mask(u8),
     }
 

@@ -278,9 +278,9 @@ impl WatchTable {
         fired
     }
 
-    /// Changes a connection's watch kinds on a path from the bit mask `old` to `new`, and updates the
-    /// counters and indexes. Apart from [`WatchTable::fire`], all changes to the table go through this
-    /// function.
+    /// Changes which kinds of watch a connection has on a path, and updates the counters and indexes. `old`
+    /// and `new` are bit masks of watch kinds. Every change to the table goes through this function, except
+    /// those made by [`WatchTable::fire`].
     fn change(&mut self, path: u32, conn: u32, old: u8, new: u8) -> bool {
         if old == new {
             return false;

@@ -12,10 +12,10 @@ use crate::{DecodeError, DecodeReason, Put, Reader};
 /// The quorum protocol version used since ZooKeeper 3.4.
 pub const PROTOCOL_VERSION: i32 = 0x1_0000;
 
-/// The protocol version announced by a learner that discards its log when it receives a snapshot. A ZooKeeper
-/// learner keeps its log and, on restart, replays the entries after the snapshot, which the leader has to
-/// allow for. ZooKeeper leaders are unaffected, because they only check that the version is at least
-/// [`PROTOCOL_VERSION`].
+/// The protocol version that a Zabra learner announces, to signal that it discards its transaction log when
+/// it receives a snapshot. A ZooKeeper learner instead keeps its log and, on restart, replays the entries
+/// after the snapshot, so the leader must know which kind it is syncing. ZooKeeper leaders are unaffected,
+/// because they only check that the version is at least [`PROTOCOL_VERSION`].
 pub const PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG: i32 = 0x1_0001;
 
 /// The body of FOLLOWERINFO and OBSERVERINFO, with which a learner identifies itself.
@@ -61,9 +61,10 @@ pub fn read_protocol_version(data: Option<&[u8]>) -> Result<i32, DecodeError> {
     body("protocolVersion", data)?.i32("protocolVersion")
 }
 
-/// The body of an ACKEPOCH packet, which a learner sends to accept the leader's proposed epoch. Holds the
-/// learner's current epoch, that of the last NEWLEADER it accepted. `None` if the learner had already
-/// accepted the proposed epoch earlier, in which case the leader must not count it towards the quorum.
+/// The body of an ACKEPOCH packet, which a learner sends to accept the leader's proposed epoch. It holds the
+/// learner's current epoch, which is the epoch of the last NEWLEADER packet that the learner accepted. It is
+/// `None` if the learner had already accepted the proposed epoch earlier; the leader must then not count this
+/// learner towards the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckEpochData(pub Option<Epoch>);
 

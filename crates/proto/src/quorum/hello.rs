@@ -23,7 +23,8 @@ pub struct ElectionHello {
     /// The id of the connecting server.
     pub server: ServerId,
     /// The connecting server's own election addresses as `host:port`, with IPv6 addresses in brackets. Empty
-    /// for peers before 3.5. Decoding checks that the part after the last colon is a valid port.
+    /// if that server runs a ZooKeeper release before 3.5. Decoding checks that the part after the last colon
+    /// is a valid port.
     pub addresses: Vec<String>,
 }
 

@@ -10,9 +10,10 @@ use crate::{DecodeError, DecodeReason, Put, Reader, SplitFrame, begin_frame, end
 /// The maximum length of a notification in bytes (`QuorumCnxManager.PACKETMAXSIZE`).
 pub const NOTIFICATION_LEN_MAX: usize = 512 * 1024;
 
-/// The length of a notification before 3.4, which has no peer epoch. This is the shortest layout.
+/// The length in bytes of an election notification from a ZooKeeper release before 3.4, which has no peer
+/// epoch field. This is the shortest format.
 const LEN_BEFORE_PEER_EPOCH: usize = 28;
-/// The length of a notification in 3.4, which has no version field.
+/// The length in bytes of an election notification from ZooKeeper 3.4, which has no version field.
 const LEN_BEFORE_VERSION: usize = 40;
 
 /// The state of a server, as reported in notifications (`QuorumPeer.ServerState`).

@@ -77,8 +77,8 @@ impl<F: Format> AtomicNumber<F> {
         Self::from(self.value.with_promotion(promotion))
     }
 
-    /// Makes every update also write to the `receipt` znode in the same transaction. If a reply is lost, the
-    /// client reads that znode to find out whether the update was applied.
+    /// Makes every update also write a record of itself to the `receipt` znode, in the same transaction. If a
+    /// reply is lost, the client reads that znode to find out whether the update was applied.
     #[must_use]
     pub fn with_receipt(self, receipt: Receipt) -> Self {
         Self::from(self.value.with_receipt(receipt))

@@ -98,8 +98,8 @@ impl AtomicValue {
         self
     }
 
-    /// Makes every update also write to the `receipt` znode in the same transaction. If a reply is lost, the
-    /// client reads that znode to find out whether the update was applied.
+    /// Makes every update also write a record of itself to the `receipt` znode, in the same transaction. If a
+    /// reply is lost, the client reads that znode to find out whether the update was applied.
     #[must_use]
     pub fn with_receipt(mut self, receipt: Receipt) -> Self {
         self.receipt = Some(Arc::new(receipt));

@@ -162,7 +162,8 @@ impl Entered {
 /// The ephemeral znode of one barrier member. Dropping this value deletes the znode in the background.
 #[derive(Debug)]
 struct Member {
-    /// A client pinned to the member's session. The membership ends with that session.
+    /// A client that is pinned to the member's session, so its requests fail instead of continuing in a new
+    /// session. The membership ends with that session.
     session: Client,
     barrier: String,
     path: String,

@@ -7,7 +7,7 @@ use crate::cache::{self, CacheBuilder, CacheEvent};
 use crate::common::Result;
 use crate::configuration::{self, ConfigurationState, Value, Versioned};
 
-/// Blocking version of [`cache::Cache`]. Uses the same builders:
+/// Blocking version of [`cache::Cache`]. Create it from the async cache's builder, for example
 /// `Cache::load(&client, cache::Cache::tree(&client, "/app"))`.
 pub type Cache = Blocking<cache::Cache>;
 /// Blocking version of [`cache::CacheEvents`], as an iterator.

@@ -100,8 +100,8 @@ impl LeaderElection {
         Ok(output)
     }
 
-    /// Takes part in the election repeatedly in the background, and runs `work` on a blocking thread in each
-    /// term of leadership.
+    /// Starts competing for leadership in the background. Each time this participant becomes the leader,
+    /// `work` runs on a blocking thread, and afterwards the participant rejoins the election.
     ///
     /// A thread cannot be cancelled, so `work` should poll [`Leadership::should_stop`]. This candidate's next
     /// term does not begin until `work` has returned.

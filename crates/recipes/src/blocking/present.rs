@@ -11,10 +11,10 @@ use crate::discovery::{self, ServiceInstance, ServiceProvider, ServiceProviderBu
 use crate::membership::{self, PartyStyle};
 use crate::persistent::{self, NodeState, PersistentNodeBuilder, PersistentTtlNodeBuilder};
 
-/// Blocking version of [`persistent::PersistentNode`]. Uses the same builder. Dropping it deletes the node in
-/// the background.
+/// Blocking version of [`persistent::PersistentNode`], created from the same builder as the async type.
+/// Dropping it deletes the node in the background.
 pub type PersistentNode = Blocking<persistent::PersistentNode>;
-/// Blocking version of [`persistent::PersistentTtlNode`]. Uses the same builder.
+/// Blocking version of [`persistent::PersistentTtlNode`], created from the same builder as the async type.
 pub type PersistentTtlNode = Blocking<persistent::PersistentTtlNode>;
 /// Blocking version of [`membership::Members`].
 pub type Members = Blocking<membership::Members>;

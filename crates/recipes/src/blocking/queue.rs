@@ -20,8 +20,8 @@ pub type SimpleQueue = Blocking<queue::SimpleQueue>;
 pub type KazooQueue = Blocking<kazoo::Queue>;
 /// Blocking version of [`kazoo::LockingQueue`].
 pub type KazooLockingQueue = Blocking<kazoo::LockingQueue>;
-/// Blocking version of [`queue::Taken`]. In a queue with a lock path, dropping it makes the item available
-/// again in the background.
+/// Blocking version of [`queue::Taken`]. If the queue's consumers lock items instead of deleting them first
+/// (the `lock_path` option), dropping this value makes the item available again in the background.
 pub type Taken = Blocking<queue::Taken>;
 /// Blocking version of [`queue::Consuming`].
 pub type Consuming = Blocking<queue::Consuming>;

@@ -123,8 +123,9 @@ impl Driver {
         }
     }
 
-    /// Sets the cache's persistent watch. If the cache holds znodes from an earlier session, also sends a
-    /// `sync`, so that old data from a lagging server is not mistaken for a restore from backup.
+    /// Sets the cache's persistent watch. If the cache holds znodes from an earlier session, this also sends
+    /// a `sync`. Without it, a lagging server could return older data, which the cache would wrongly take as
+    /// a sign that the ensemble was restored from a backup.
     async fn try_watch(&mut self) -> Result<WatchStream, Error> {
         let watch = self.client.add_watch(&self.root, self.mode).await?;
         let has_nodes = !self.shared.lock().contents.is_empty();

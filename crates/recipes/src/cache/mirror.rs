@@ -94,8 +94,8 @@ enum Phase {
     /// There is no watch or no connection, so the contents may be stale.
     Detached,
     /// The persistent watch is set, and the cache is reading the changes that it missed while it had no
-    /// watch. `full` is true if the previous load did not finish, in which case the children of every znode
-    /// must be listed again.
+    /// watch. `full` is true if the previous load did not finish; the children of every znode must then be
+    /// listed again.
     Loading { full: bool },
     /// Loading is complete, and the cache is kept up to date by watch events.
     InSync,
@@ -115,12 +115,12 @@ struct NodeRead {
 pub(super) struct Mirror {
     scope: Scope,
     phase: Phase,
-    /// Whether the cache has no gaps: for each cached znode, it also holds all children that the znode had at
-    /// its cached `cversion`. If so, a reload lists only the znodes whose children changed.
+    /// Whether the cache holds all children of every cached znode, as of that znode's cached `cversion`. If
+    /// so, a reload needs to list the children of only those znodes whose `cversion` has changed.
     complete: bool,
     initialized_sent: bool,
-    /// Whether a reply may replace a newer cached znode, as is needed after a restore from backup. See
-    /// [`Self::accept_older`].
+    /// Whether a znode read from the server may replace a cached copy that is newer. This is needed after the
+    /// ensemble has been restored from a backup. See [`Self::accept_older`].
     accepts_older: bool,
     queue: VecDeque<CacheRead>,
     /// The outstanding read of each node. There is at most one per node, however many events arrive.
@@ -144,9 +144,9 @@ impl Mirror {
         }
     }
 
-    /// Sets whether replies may replace newer cached znodes until loading completes. Enable this in a new
-    /// session whose server is known to be up to date. If such a server returns an older znode, its data was
-    /// restored from a backup, so the cached version no longer exists.
+    /// Sets whether, until loading completes, a znode read from the server may replace a cached copy that is
+    /// newer. Enable this in a new session whose server is known to be up to date. If such a server returns
+    /// an older znode, the ensemble was restored from a backup, so the cached version no longer exists.
     pub(super) fn accept_older(&mut self, accepts: bool) {
         self.accepts_older = accepts;
     }
@@ -417,7 +417,8 @@ impl Scope {
         in_depth && self.accept.as_ref().is_none_or(|accept| self.accepts_all(path, accept))
     }
 
-    /// Returns whether the node and all its ancestors below the root are accepted.
+    /// Returns whether the cache's path filter `accept` returns `true` for the znode and for each of its
+    /// ancestors below the cache's root.
     fn accepts_all(&self, path: &str, accept: &Accept) -> bool {
         let Some(below) = self.below(path) else { return false };
         let start = path.len() - below.len();

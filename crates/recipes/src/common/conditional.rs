@@ -1,4 +1,4 @@
-//! Conditional writes that resolve their outcome after a lost reply.
+//! Version-checked writes that can determine whether they were applied, even if the reply is lost.
 
 use bytes::Bytes;
 use zabra_client::{Client, Error, Outcome};

@@ -48,7 +48,8 @@ pub enum Patience {
     None,
 }
 
-/// Joins the queue and waits to acquire the lock. Returns `None` if `patience` runs out first.
+/// Joins the lock's queue and waits to acquire the lock. Returns `None` if the lock is not acquired within
+/// the time that `patience` allows.
 ///
 /// A separate task owns the node, so dropping this future at any point leaves no node behind. The task
 /// notices that the caller is gone and deletes the node.
@@ -90,7 +91,8 @@ enum WaitResult {
 
 /// A contender node that holds the lock.
 struct Held {
-    /// A client pinned to the session that owns the node.
+    /// A client that is pinned to the session that owns the lock's znode, so its requests fail instead of
+    /// continuing in a new session.
     session: Client,
     /// The stream of session state changes. It was opened before the lock was acquired, so that no disconnect
     /// is missed.
@@ -167,8 +169,8 @@ impl Contender {
         Ok(leases.unwrap_or(self.entry.rule).blocks_new_contender(&children))
     }
 
-    /// Returns a client pinned to the current session, or `None` if the caller has stopped waiting for the
-    /// lock.
+    /// Returns a client that is pinned to the current session, so that its requests never run in a later one.
+    /// Returns `None` if the caller has stopped waiting for the lock.
     async fn session(&mut self) -> Result<Option<Client>> {
         let mut states = self.entry.client.states();
         let mut state = self.entry.client.state();
@@ -222,8 +224,8 @@ impl Contender {
         }
     }
 
-    /// Checks whether this contender holds the lock, and otherwise sets a watch on whatever blocks it. Uses
-    /// `listing` as the queue's children if it is given.
+    /// Checks whether this contender now holds the lock. If not, sets a watch that fires when the lock may
+    /// have become available. `listing` is the lock's children if the caller has already listed them.
     async fn check_queue(
         &mut self,
         session: &Client,

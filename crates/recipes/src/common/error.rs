@@ -45,9 +45,10 @@ pub enum Error {
         /// A description of the problem.
         reason: String,
     },
-    /// The connection was lost while taking a queue item, and it is unknown whether this call or another
-    /// consumer took it. If no server could be reached since, it is also unknown whether the item was taken
-    /// at all. A queue that records its operations in a receipt znode never returns this error.
+    /// The connection was lost while taking a queue item, so it is unknown whether this call or another
+    /// consumer took it. If the client has not reached a server since then, the item may also still be in the
+    /// queue. This error cannot occur if the queue was opened with a `Receipt`, a znode that records each
+    /// operation.
     #[error("it is unknown whether the queue item {path} was taken by this call or by another consumer")]
     TakenOrGone {
         /// The path of the item's node.
@@ -71,8 +72,8 @@ pub enum Error {
     /// Some items that were enqueued in the background failed or have an unknown outcome.
     #[error("{} items were not enqueued or have an unknown outcome", .0.len())]
     NotPut(Vec<NotPut>),
-    /// Another process is using the same receipt, the znode that records which changes were applied. It is
-    /// therefore unknown whether this change was applied.
+    /// Another process is using this process's receipt, which is the znode that records whether each write
+    /// was applied. It is therefore unknown whether this write was applied.
     #[error(
         "another process is using the receipt znode {path}, which records completed changes, so it is unknown whether this change was applied"
     )]

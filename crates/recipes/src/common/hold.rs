@@ -72,12 +72,12 @@ pub struct Guard {
     release: oneshot::Sender<Release>,
 }
 
-/// A request to release a guard: the channel on which the result of the release is sent. A guard that is
-/// dropped without sending this request is also released, but no result is reported.
+/// The channel on which the result of releasing a lock is returned. A guard sends this channel to its
+/// background task to request the release. Dropping the guard also releases the lock, but reports no result.
 pub(crate) type Release = oneshot::Sender<Result<()>>;
 
-/// The background task's ends of a guard's channels. The task monitors the holder's node, publishes its state
-/// and receives the release request.
+/// The background task's side of the channels that connect it to a lock guard. The task monitors the holder's
+/// znode, publishes the lock's state, and receives the request to release the lock.
 pub(crate) struct GuardMonitor {
     pub(crate) state: watch::Sender<HoldState>,
     pub(crate) revoked: watch::Sender<bool>,

@@ -1,4 +1,4 @@
-//! The local address, used as the default data that identifies a node's creator.
+//! Finds this host's IP address, which recipes store in their znodes by default to identify the creator.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 

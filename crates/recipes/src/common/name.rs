@@ -4,7 +4,8 @@ use std::cmp::Ordering;
 
 use uuid::Uuid;
 
-/// The prefix of a protected node's name (Curator's `ProtectedUtils.PROTECTED_PREFIX`).
+/// The prefix that marks a znode name as containing a UUID, by which its creator can find it after a lost
+/// reply (Curator's `ProtectedUtils.PROTECTED_PREFIX`).
 pub(crate) const PROTECTED_PREFIX: &str = "_c_";
 
 /// Returns a unique name of the form `_c_<uuid>-<base>`.

@@ -52,7 +52,7 @@ pub(crate) struct CreatedNode {
 /// A request to create a uniquely named child exactly once. After a lost reply, the parent's children are
 /// searched for a name that starts with `unique`.
 pub(crate) struct UniqueCreate<'a> {
-    /// A client pinned to one session.
+    /// A client that is pinned to one session, so its requests fail instead of continuing in a new session.
     pub(crate) client: &'a Client,
     pub(crate) dir: &'a str,
     pub(crate) unique: &'a str,
@@ -143,14 +143,15 @@ async fn find(client: &Client, dir: &str, unique: &str) -> Result<Option<Created
 /// The result of a delete that is retried across connection losses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deleted {
-    /// This call deleted the node, or the node is gone after an earlier attempt whose reply was lost.
+    /// This call deleted the node, or the node was found missing after an earlier attempt whose reply was
+    /// lost and which may have deleted it.
     ByUs,
     /// The node was already gone.
     AlreadyGone,
 }
 
-/// Deletes a node, retrying across connection losses (Curator's `guaranteed`) until the server responds or
-/// the session ends, which also removes an ephemeral node.
+/// Deletes a node, retrying after each connection loss until the server responds or the session ends
+/// (Curator's `guaranteed`). The end of the session also removes the node if it is ephemeral.
 pub(crate) async fn delete_guaranteed(client: &Client, path: &str) -> Result<Deleted, Error> {
     let mut backoff = Backoff::default();
     let mut unknown_outcome = UnknownOutcome::default();

@@ -9,12 +9,14 @@ use super::name;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NameStyle {
-    /// `_c_<uuid>-lock-0000000001`, `__READ__`, `__WRIT__`. Compatible with Curator, and with kazoo locks
-    /// created with `extra_lock_patterns=["-lock-"]`.
+    /// Curator's node names, such as `_c_<uuid>-lock-0000000001`, with `__READ__` or `__WRIT__` in place of
+    /// `lock-` for a read-write lock. Compatible with Curator, and with kazoo locks created with
+    /// `extra_lock_patterns=["-lock-"]`.
     #[default]
     Curator,
-    /// `<uuid>__lock__0000000001`, `__rlock__`. Compatible with kazoo's `Lock`, `ReadLock`, `WriteLock` and
-    /// `Election` with default settings. Curator does not understand these names.
+    /// kazoo's node names, such as `<uuid>__lock__0000000001`, with `__rlock__` for a read lock. Compatible
+    /// with kazoo's `Lock`, `ReadLock`, `WriteLock` and `Election` with default settings. Curator does not
+    /// understand these names.
     Kazoo,
 }
 

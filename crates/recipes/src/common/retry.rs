@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use zabra_client::{Error, Outcome};
 
-/// The delay between retries. Requests already wait for a connection, so this only slows down a client whose
-/// connections break immediately.
+/// The backoff delay between retries of a request. A request already waits until the client is connected, so
+/// this delay matters only when each new connection breaks immediately.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Backoff {
     tries: u32,
@@ -46,9 +46,9 @@ impl UnknownOutcome {
         self.0.take()
     }
 
-    /// Returns the error to report when retries stop. If an earlier attempt may have been applied and the
-    /// last one failed on the client side, the returned error reports an unknown outcome. An error from the
-    /// server is returned unchanged.
+    /// Returns the error to report when retrying stops. `last`, the final attempt's error, is returned
+    /// unchanged if it came from the server. If it arose in the client and an earlier attempt may have been
+    /// applied, the returned error reports an unknown outcome instead.
     pub(crate) fn final_error(&mut self, last: Error) -> Error {
         let Some(doubt) = self.0.take() else { return last };
         let outcome = Outcome::Unknown;
@@ -77,8 +77,8 @@ pub(crate) const fn is_retryable_in_session(error: &Error) -> bool {
     error.is_passing() || matches!(error, Error::NotConnected { .. })
 }
 
-/// Like [`retry_transient`], but keeps retrying while disconnected, regardless of the client's `connect_within`.
-/// For work that must continue as long as the session lives.
+/// Like [`retry_transient`], but keeps retrying while disconnected, even beyond the client's connect timeout
+/// (`connect_within`). Use it for work that must continue as long as the session lives.
 pub(crate) async fn retry_until_session_ends<T, F>(request: impl FnMut() -> F) -> Result<T, Error>
 where
     F: IntoFuture<Output = Result<T, Error>>,
@@ -86,8 +86,8 @@ where
     repeat(request, is_retryable_in_session).await
 }
 
-/// The maximum number of session expiries that one request is retried across. A limit is needed because a
-/// client that does not renew its session fails every request immediately.
+/// The maximum number of times that one request is retried after a session expiry. Without a limit, a client
+/// that does not renew expired sessions would retry forever, because all its requests fail immediately.
 pub(crate) const EXPIRIES_MAX: u32 = 3;
 
 /// Like [`retry_transient`], but also retries in the next session if the client renews expired ones. Use it only
@@ -99,8 +99,8 @@ where
     repeat_through_expiries(request, Error::is_passing).await
 }
 
-/// Like [`retry_until_session_ends`], but also retries in the next session. For work that watches a node as long as the
-/// client lives.
+/// Like [`retry_until_session_ends`], but also retries in the client's next session after an expiry. Use it
+/// for work that watches a node for as long as the client lives.
 pub(crate) async fn retry_until_client_closes<T, F>(request: impl FnMut() -> F) -> Result<T, Error>
 where
     F: IntoFuture<Output = Result<T, Error>>,

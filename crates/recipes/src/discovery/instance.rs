@@ -90,9 +90,9 @@ pub struct ServiceInstance {
     /// A template for the instance's URI.
     #[serde(default)]
     pub uri_spec: Option<UriSpec>,
-    /// Whether a `ServiceProvider` may select this instance. Serialized only if `false`, because Curator
-    /// writes this field only when configured to (CURATOR-275), and Curator clients older than 2.12 reject
-    /// unknown fields.
+    /// Whether a `ServiceProvider` may select this instance. The field is written to the JSON only when it is
+    /// `false`, because Curator clients older than 2.12 reject unknown fields. Curator itself writes it only
+    /// when configured to (CURATOR-275).
     #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub enabled: bool,
 }

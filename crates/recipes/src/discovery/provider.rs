@@ -11,8 +11,8 @@ use super::{Candidate, Discovery, RoundRobin, ServiceCache, ServiceInstance, Str
 use crate::common::Result;
 
 type Filter = dyn Fn(&ServiceInstance) -> bool + Send + Sync;
-/// The number of live `Chosen` handles for each service instance, by instance id. Instances that are not in
-/// use have no entry.
+/// The number of callers currently using each service instance, by instance id. A caller counts until it
+/// drops its `Chosen` handle. Instances that are not in use have no entry.
 type InUse = Arc<Mutex<HashMap<String, usize>>>;
 
 /// Chooses an available instance of a service. Mirrors Curator's `ServiceProvider`.
@@ -132,8 +132,8 @@ impl ServiceProvider {
 }
 
 impl Chosen {
-    /// Returns the service instance as an `Arc`. Unlike this handle, the `Arc` does not count towards the
-    /// instance's load.
+    /// Returns the service instance as an `Arc`. Holding the `Arc` does not count as using the instance for
+    /// load balancing, whereas holding this handle does.
     pub fn shared(&self) -> Arc<ServiceInstance> {
         self.instance.clone()
     }

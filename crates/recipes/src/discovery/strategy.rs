@@ -10,8 +10,8 @@ use super::ServiceInstance;
 pub struct Candidate {
     /// The instance.
     pub instance: Arc<ServiceInstance>,
-    /// The number of callers currently using this instance, counted as the provider's
-    /// [`Chosen`](super::Chosen) handles for it that have not been dropped.
+    /// The number of callers currently using this instance. A caller counts from when the provider selects
+    /// the instance for it until it drops the returned [`Chosen`](super::Chosen) handle.
     pub in_use: usize,
 }
 

@@ -30,8 +30,8 @@ impl LockingQueue {
         Ok(Self { queue: builder(client, path).open_as().await? })
     }
 
-    /// Opens the queue with a `Receipt`, which lets the producer detect whether a write with a lost reply was
-    /// applied. Items are then enqueued exactly once.
+    /// Opens the queue with a `Receipt`, a znode that records each write so that the producer can tell
+    /// whether a write was applied even if its reply is lost. Items are then enqueued exactly once.
     ///
     /// # Errors
     /// Fails if a client request fails.

@@ -193,8 +193,8 @@ impl LeaderElection {
         }
     }
 
-    /// Takes part in the election repeatedly in the background, and runs `work` in each term of leadership
-    /// (Curator's `autoRequeue`).
+    /// Starts competing for leadership in the background. Each time this participant becomes the leader, it
+    /// runs `work` and then rejoins the election (Curator's `autoRequeue`).
     ///
     /// Must be called within a tokio runtime.
     pub fn start<W, F>(self, work: W) -> Candidate

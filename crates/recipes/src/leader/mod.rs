@@ -23,8 +23,8 @@ pub(crate) use election::StopMode;
 pub use election::{Candidate, LeaderElection, Leadership};
 pub use latch::{LatchChange, LatchChanges, LatchOptions, LeaderLatch};
 
-/// Contends for leadership until it is won, retrying after every non-final error. A participant that gave up
-/// during an outage would silently drop out of the election.
+/// Competes for leadership until it is won, retrying after every error from which the client can recover. If
+/// it gave up during an outage, the participant would silently drop out of the election.
 async fn acquire_leadership(lock: &Mutex) -> Result<Guard> {
     let mut backoff = Backoff::default();
     loop {

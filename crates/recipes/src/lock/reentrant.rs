@@ -62,9 +62,9 @@ impl ReentrantMutex {
 #[derive(Clone, Debug)]
 pub struct Owner {
     mutex: Mutex,
-    /// The guard of the distributed lock, if this owner holds it. This local mutex stays locked while the
-    /// distributed lock is first acquired, so that clones of the owner wait here instead of creating their
-    /// own lock nodes.
+    /// The guard of the distributed lock, if this owner holds the lock. The surrounding in-process mutex
+    /// stays locked while the distributed lock is being acquired, so that clones of the owner wait for it
+    /// instead of each creating a lock znode.
     held: Arc<tokio::sync::Mutex<Weak<Guard>>>,
 }
 

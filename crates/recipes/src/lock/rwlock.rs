@@ -93,8 +93,8 @@ impl RwLock {
         WriteLock { lock: self.clone() }
     }
 
-    /// Acquires the read lock immediately for a caller that holds the write lock, as shown by the guard
-    /// `write`. The caller then holds both locks.
+    /// Acquires the read lock immediately for a caller that already holds the write lock. `write` is the
+    /// guard of that write lock. The caller then holds both locks.
     ///
     /// The read guard has the writer's fencing token, because a new token would be greater than that of the
     /// next waiting writer.

@@ -22,8 +22,8 @@ use crate::common::{
 pub enum LeaseCount {
     /// A fixed number. All processes must use the same value, because Curator's layout does not store it.
     Fixed(usize),
-    /// A number of leases that can change, for example one fed from a `SharedCount`. Lowering it revokes no
-    /// lease, but no new lease is granted until enough have been released.
+    /// A number of leases that can change at run time, for example by following a `SharedCount`. Lowering the
+    /// number does not revoke existing leases, but no new lease is granted until enough have been released.
     Shared(watch::Receiver<usize>),
 }
 
@@ -194,8 +194,8 @@ impl Semaphore {
         }
     }
 
-    /// Checks this semaphore's number of leases against the one that kazoo stores at the path, and stores it
-    /// if the node is missing.
+    /// Checks that this semaphore's number of leases equals the number stored in the semaphore's znode, as
+    /// kazoo does. If the znode is missing, creates it with this number.
     async fn check_stored_lease_count(&self) -> Result<()> {
         let LockConfig { client, path, .. } = &self.leases;
         let count = self.count.current();

@@ -11,7 +11,7 @@ use crate::persistent::{NodeState, NodeStates, PersistentNode};
 /// The suffix that kazoo puts in the name of a group member's znode to distinguish it from other children.
 const MARK: &str = "__party__";
 
-/// The layout of a party's member nodes.
+/// The znode layout of the members of a party, which is kazoo's term for a group of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PartyStyle {
@@ -34,7 +34,7 @@ pub struct Party {
 }
 
 impl Party {
-    /// Creates a handle for the party at `path`.
+    /// Creates a handle for the party (kazoo's term for a group of processes) at `path`.
     pub fn new(client: &Client, path: impl Into<String>, style: PartyStyle) -> Self {
         Self { client: client.clone(), path: path.into(), style }
     }
@@ -102,15 +102,15 @@ impl Party {
         }
     }
 
-    /// Creates the party's path as persistent nodes, not containers. kazoo checks only once that the path
-    /// exists, so the server must not delete it when it is empty.
+    /// Creates the group's znode and its ancestors as persistent znodes, not containers. kazoo checks only
+    /// once that the path exists, so the server must not delete it when it is empty.
     async fn ensure_path(&self) -> Result<()> {
         Ok(retry_transient(|| self.client.ensure_path(&self.path)).await?)
     }
 }
 
-/// This process's membership in a party. Call [`leave`](Self::leave) to leave. Dropping this value leaves in
-/// the background.
+/// This process's membership in a kazoo-compatible group (a "party"). Call [`leave`](Self::leave) to leave
+/// the group. Dropping this value leaves it in the background.
 #[derive(Debug)]
 #[must_use = "dropping this leaves the party"]
 pub struct PartyMember {

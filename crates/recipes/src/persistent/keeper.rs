@@ -294,8 +294,9 @@ impl Keeper {
         }
     }
 
-    /// Sets the state to `InPlace`, or to `InDoubt` if the client has disconnected since `stat` was read.
-    /// [`report_outages`] reports each disconnection only once, so it would not correct a stale `InPlace`.
+    /// Reports that the maintained znode exists (`InPlace`). If the client has disconnected since `stat` was
+    /// read, reports `InDoubt` instead. This check is needed because [`report_outages`] handles each
+    /// disconnection only once, and would not correct a later, stale `InPlace`.
     fn report_in_place(&self, path: &str, stat: &Stat) {
         let path = path.to_owned();
         self.set_state(match self.client.state() {
@@ -421,8 +422,9 @@ impl Keeper {
     }
 }
 
-/// Changes the node's state from `InPlace` to `InDoubt` when the connection is lost. This runs concurrently
-/// with the loop that maintains the node, because that loop can be blocked on a request for the whole outage.
+/// Changes the znode's reported state from `InPlace` (exists) to `InDoubt` (unknown) whenever the connection
+/// is lost. This runs concurrently with the loop that maintains the znode, because that loop can be blocked
+/// on a request for the whole outage.
 async fn report_outages(client: Client, state: watch::Sender<NodeState>) -> Infallible {
     let mut changes = client.states();
     while changes.next().await.is_some() {

@@ -82,7 +82,8 @@ pub enum NodeState {
         /// The node's path.
         path: String,
     },
-    /// Another session owns an ephemeral node at the path. This node is created once that one is gone.
+    /// Another session owns an ephemeral znode at this path. This handle creates its own znode once the other
+    /// one is deleted.
     Waiting {
         /// The node's path.
         path: String,
@@ -113,8 +114,8 @@ pub(crate) struct NodeSpec {
     pub(crate) acl: Option<Vec<Acl>>,
     pub(crate) parents: bool,
     pub(crate) take_over: bool,
-    /// Whether the name prefix is unique. If so, a sequential node can be found by its prefix after the reply
-    /// to its create is lost.
+    /// Whether the znode's name prefix is unique. If so, a sequential znode can still be found by its prefix
+    /// when the reply to the create request is lost.
     pub(crate) unique: bool,
     /// Whether the node is deleted on close.
     pub(crate) delete: bool,
@@ -297,10 +298,10 @@ impl PersistentNodeBuilder {
         self
     }
 
-    /// Deletes an ephemeral node of another session that is found at the path at startup, on the assumption
-    /// that a previous process left it. After this handle has created its own node once, it waits for other
-    /// sessions' nodes instead of deleting them, so that two processes do not keep deleting each other's
-    /// node.
+    /// If another session's ephemeral znode is at the path at startup, deletes it, on the assumption that a
+    /// previous process left it behind. This applies only until this handle has first created its own znode.
+    /// After that, the handle waits for another session's znode to disappear, so that two processes do not
+    /// keep deleting each other's znode.
     pub fn take_over(mut self) -> Self {
         self.spec.take_over = true;
         self

@@ -13,8 +13,8 @@ use crate::common::{Result, path, session};
 /// The default name of the child znode that is written periodically to keep its TTL parent from expiring.
 const TOUCH_NAME: &str = "touch";
 
-/// A node that exists while any process maintains it, and for a TTL afterwards, so it can outlive a session.
-/// Mirrors Curator's `PersistentTtlNode`.
+/// A znode that exists while at least one process maintains it, and is deleted one TTL after the last process
+/// stops. It can therefore outlive a session. Mirrors Curator's `PersistentTtlNode`.
 ///
 /// The node has a TTL, and a child `touch` with the same TTL that is written every half TTL. Once the writes
 /// stop, the server deletes the child and then the node. Several processes can maintain the same node, and it

@@ -15,12 +15,13 @@ use super::{Queue, Shared};
 use crate::Result;
 use crate::receipt::Receipt;
 
-/// The action to take when an item's handler fails in a queue with a lock path. Equivalent to Curator's
-/// `ErrorMode`.
+/// The action to take when a consumer's handler fails on an item. It applies only if the queue keeps items
+/// until they are processed (the `lock_path` option). Equivalent to Curator's `ErrorMode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
-    /// Put the item back at the end of the queue (or of its priority), together with the unhandled items of
-    /// its message. Curator also puts back the items that were already handled.
+    /// Put the item back at the end of the queue, or after the other items of the same priority. If its znode
+    /// holds several items, the unhandled ones are put back with it. Curator also puts back those that were
+    /// already handled.
     #[default]
     Requeue,
     /// Discard the item.
@@ -56,7 +57,8 @@ impl QueueBuilder {
     }
 
     /// Uses a `Receipt`, a znode that records each write, so that items are enqueued exactly once despite
-    /// connection loss. Unless the queue has a lock path, items are also taken exactly once.
+    /// connection loss. Items are also taken exactly once, unless consumers lock them before processing (the
+    /// `lock_path` option).
     pub fn receipt(mut self, receipt: Receipt) -> Self {
         self.receipt = Some(receipt);
         self
@@ -90,9 +92,9 @@ impl QueueBuilder {
         self
     }
 
-    /// Sets how many items may be taken from the cached list of children before the queue is listed again to
-    /// notice new items that should go first. A higher value means fewer listings but less strict ordering.
-    /// Defaults to zero. Equivalent to Curator's `minItemsBeforeRefresh`.
+    /// Sets how many items a consumer may take from its cached listing of the queue before it lists the queue
+    /// again. Listing again finds new items that should be taken first, so a higher value means fewer
+    /// listings but less strict ordering. Defaults to zero. Equivalent to Curator's `minItemsBeforeRefresh`.
     pub fn refresh_after(mut self, items: usize) -> Self {
         self.refresh_after = items;
         self

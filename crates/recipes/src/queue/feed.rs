@@ -17,12 +17,12 @@ use crate::common::node::{create_with_parents, ensure_container};
 use crate::common::path::join;
 use crate::common::retry::retry_across_sessions;
 
-/// The number of upcoming queue items to check for existence after losing an item to another consumer, so
-/// that items already taken can be skipped.
+/// The number of upcoming queue items whose existence is checked after another consumer took an item first.
+/// The check lets this consumer skip other items that are already gone.
 const LOOK_AHEAD: usize = 16;
 
-/// A cached, ordered list of a queue's item names. It is refreshed only when it is used up, or when a newer
-/// item may have to go first.
+/// A cached, ordered list of a queue's item names. It is reloaded from the server only when it is used up, or
+/// when a newly enqueued item may need to be taken first.
 ///
 /// A queue of n items is therefore listed about once per n items taken, not once per item.
 pub(super) struct Feed<L> {
@@ -31,8 +31,8 @@ pub(super) struct Feed<L> {
     /// The directory of the consumers' lock nodes, if the queue has one. Items that have a lock node there
     /// are skipped.
     locks: Option<String>,
-    /// The number of item names that may be returned from the cached list before a change to the queue causes
-    /// it to be listed again.
+    /// The number of item names that must be returned from the cached list before a change to the queue
+    /// triggers a new listing.
     refresh_after: usize,
     names: VecDeque<String>,
     watches: Watches,

@@ -104,8 +104,8 @@ pub(crate) use raw::bare_item_calls;
 pub use simple::SimpleQueue;
 pub use taken::Taken;
 
-/// A handle to a queue with the znode layout `L`. Clones refer to the same queue. If a `take` future is
-/// dropped after removing an item, the next call on any clone receives that item.
+/// A handle to a distributed queue with the znode layout `L`. Clones refer to the same queue. Cancelling a
+/// `take` loses no item: if the item was already removed, the next `take` or `poll` on any clone receives it.
 ///
 /// See the [module documentation](self) for the guarantees, and [`QueueBuilder`] for how to open a queue.
 #[derive(Debug)]
@@ -201,7 +201,7 @@ impl PriorityQueue {
         self.put_message([item.into()], priority).await
     }
 
-    /// Enqueues several items as one message.
+    /// Enqueues several items in one znode, so that a single consumer takes them together.
     ///
     /// # Errors
     /// See [`Queue::put`].
@@ -236,7 +236,7 @@ impl DelayQueue {
         .await
     }
 
-    /// Enqueues several items as one message.
+    /// Enqueues several items in one znode, so that a single consumer takes them together.
     ///
     /// # Errors
     /// See [`Queue::put`].
@@ -263,7 +263,7 @@ impl IdQueue {
         self.put_message([item.into()], id).await
     }
 
-    /// Enqueues several items as one message with one id.
+    /// Enqueues several items in one znode with one id, so that a single consumer takes them together.
     ///
     /// # Errors
     /// See [`put`](Self::put).
@@ -349,8 +349,9 @@ impl<L: Layout> Queue<L> {
         self.take_until(tokio::time::sleep(time)).await
     }
 
-    /// Returns the number of item znodes in the queue, each of which holds one message. If the queue has a
-    /// lock path, this includes items that consumers have locked but not finished.
+    /// Returns the number of item znodes in the queue. A znode that holds several items counts once. If
+    /// consumers lock items before processing them (the `lock_path` option), locked but unfinished items are
+    /// included.
     ///
     /// # Errors
     /// Fails if a client request fails.

@@ -154,7 +154,8 @@ async fn claim<L: Layout>(client: &Client, item: &str, lock: &str) -> Result<Opt
     }
 }
 
-/// Returns a client pinned to the current session, or to the next one if it has expired.
+/// Returns a client that is pinned to the current session, so that its requests never run in a later one. If
+/// the current session has expired, the client is pinned to the next session.
 async fn live_session(client: &Client) -> Result<Client> {
     let mut states = client.states();
     let mut state = client.state();

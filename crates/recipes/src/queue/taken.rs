@@ -18,7 +18,8 @@ use crate::common::path::{join, name_of};
 use crate::common::retry::Backoff;
 use crate::{Error, Result};
 
-/// A message taken from a queue: the items of one znode, in order. In most queues there is exactly one.
+/// The contents of one znode taken from a queue: one or more items, in order. In most queues, each znode
+/// holds exactly one item.
 ///
 /// If the queue has no lock path, the message has been removed from the queue and exists only in this
 /// process.
@@ -58,15 +59,16 @@ impl Taken {
         self.items.first().cloned().unwrap_or_default()
     }
 
-    /// Returns `true` if this consumer's claim is known to be lost, so that other consumers can take the
-    /// item. The client learns of a session expiry with a delay, so `false` may be out of date. Use the
-    /// item's name as a deduplication key for work that must not run twice.
+    /// Returns `true` if this consumer is known to have lost its lock on the item, so that other consumers
+    /// can take it. The client learns of a session expiry with a delay, so `false` may be out of date. Use
+    /// the item's name as a deduplication key for work that must not run twice.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.claim.as_ref().is_some_and(|claim| claim.session_is_over())
     }
 
-    /// Removes the item from the queue. Does nothing if the queue has no lock path.
+    /// Marks the item as processed by removing it from the queue. Does nothing if the queue was opened
+    /// without the `lock_path` option, because taking the item has then already removed it.
     ///
     /// The item and its lock node are deleted in one transaction, which is retried after connection loss.
     ///
@@ -118,7 +120,7 @@ impl Taken {
         }
     }
 
-    /// Asks the servers whether this consumer still holds the claim on the item.
+    /// Asks the servers whether this consumer still holds its lock on the item.
     ///
     /// # Errors
     /// Fails if a client request fails.
@@ -135,7 +137,8 @@ pub(super) type RequeuedNode = (String, Bytes);
 
 /// A consumer's exclusive right to process a queue item, held through an ephemeral lock znode.
 pub(super) struct Claim {
-    /// A client pinned to the session that owns the lock node.
+    /// A client that is pinned to the session that owns the lock node, so its requests fail instead of
+    /// continuing in a new session.
     pub(super) session: Client,
     /// The id of the session that owns the lock node.
     pub(super) owner: SessionId,
@@ -286,9 +289,9 @@ impl Drop for Stash {
     }
 }
 
-/// A wrapper for a dequeued item while it is sent from the background task to the caller of `take`. If the
-/// caller's future has been dropped, the item is saved for the next call, or its lock znode is deleted if it
-/// has one.
+/// A wrapper for a dequeued item on its way from the background task to the caller of `take`. It prevents the
+/// item from being lost if the caller's future has been dropped: a locked item is unlocked again, and any
+/// other item is saved for the next call.
 pub(super) struct ItemInTransit {
     taken: Option<Taken>,
     stash: Arc<Stash>,

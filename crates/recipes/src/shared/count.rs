@@ -50,7 +50,7 @@ impl SharedCount {
         self.value.set(Int32::encode(count)).await
     }
 
-    /// Sets the count if it is still `previous`. Returns whether it was set.
+    /// Sets the count, unless it has changed since `previous` was read. Returns whether it was set.
     ///
     /// # Errors
     /// See [`SharedValue::try_set`].

@@ -127,8 +127,8 @@ impl SharedValue {
         Ok(())
     }
 
-    /// Sets the value if it is still `previous` on the server. Returns whether it was set. If it was not, the
-    /// local copy holds the newer value.
+    /// Sets the value, unless it has changed on the server since `previous` was read. Returns whether it was
+    /// set. If it was not, the local copy holds the newer value.
     ///
     /// # Errors
     /// See [`SharedValue`].
@@ -221,9 +221,10 @@ async fn watch_value(
     }
 }
 
-/// Handles a read that returned data older than the cached value, whose zxid is `known`. Usually a local
-/// write completed in the meantime, or the server lags. If the node is still older after a sync, the servers
-/// were restored from a backup, and the cached value is replaced with the older one.
+/// Handles a read that returned data older than the cached value. `known` is the cached value's zxid. The
+/// usual cause is a lagging server, or a local write that completed in the meantime. If the znode is still
+/// older after a `sync`, the servers were restored from a backup, and the older value replaces the cached
+/// one.
 async fn reload_if_restored(
     client: &Client,
     path: &str,

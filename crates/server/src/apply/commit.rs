@@ -57,8 +57,9 @@ pub(crate) fn apply<'a>(
     })
 }
 
-/// Locks the tree and the watch table, and runs `work` with a `Commit` context for applying transactions. The
-/// caller must already hold the `serving_state` lock, which comes before both in the lock order.
+/// Locks the tree and the watch table, and runs `work` with a `Commit` context for applying transactions. To
+/// respect the lock order, the caller must already hold `serving_state`, the lock on the server's sessions
+/// and pending writes.
 fn with_commit<R>(
     core: &Core,
     serving_state: &mut ServingState,
@@ -103,8 +104,8 @@ fn record_namespace_writes(tally: &mut Tally<'_>, txn: &Txn<'_>) {
     tally.wrote_node(path, (path.len() + data.map_or(0, <[u8]>::len)) as u64);
 }
 
-/// The context for applying one batch of committed transactions, with the serving state, tree and watch table
-/// locked.
+/// The context for applying one batch of committed transactions. While it exists, the tree, the watch table
+/// and the server's session and request state are locked.
 struct Commit<'a> {
     core: &'a Core,
     serving_state: &'a mut ServingState,

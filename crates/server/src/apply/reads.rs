@@ -1,5 +1,5 @@
-//! Serves reads: immediately in the connection's task or, for a read queued behind a write, in the thread
-//! that applies the write.
+//! Executes read requests. A read normally runs immediately in its connection's task. A read that is queued
+//! behind a write runs later, in the thread that applies that write.
 
 use std::ops::DerefMut;
 
@@ -24,7 +24,8 @@ impl WatchAccess for LazyWatchLock<'_> {
     }
 }
 
-/// The context for writing replies to one client. The caller holds the tree and outbox locks.
+/// The context for writing replies to one client. The caller holds the locks on the tree and on the
+/// connection's output buffer.
 pub(crate) struct Replies<'a, 't> {
     /// The server's shared state.
     pub(crate) core: &'a Core,
@@ -108,7 +109,8 @@ impl Replies<'_, '_> {
         self.record_reply(start, OpCode::CloseSession, xid, last_zxid, 0);
     }
 
-    /// Records statistics for the reply just appended at offset `start` of the outbox.
+    /// Records statistics for the reply that was just appended at offset `start` of the connection's output
+    /// buffer.
     pub(crate) fn record_reply(&mut self, start: usize, op: OpCode, xid: Xid, zxid: Zxid, latency_ms: u64) {
         let len = self.outbox.len_from(start).saturating_sub(FRAME_LEN_BYTES);
         self.tally.reply(len, op == OpCode::Ping);
@@ -162,8 +164,9 @@ const STAT_LEN: usize = 68;
 /// Size of a reply's header: length, xid, zxid and error code.
 const HEAD_LEN: usize = 20;
 
-/// Records the size of a single-znode read for `read_per_namespace`. As in ZooKeeper, this is the path, the
-/// data or child names, and a `Stat` whether or not one was requested.
+/// Records the size of a single-znode read in the `read_per_namespace` metric. As in ZooKeeper, the size is
+/// the sum of the path, the data or child names, and a `Stat`. The `Stat` is counted even if the reply has
+/// none.
 fn record_namespace_read(tally: &mut Tally<'_>, op: OpCode, body: &[u8], reply: &[u8]) {
     let Some((&[_, _, _, _, head @ ..], answer)) = reply.split_first_chunk::<HEAD_LEN>() else { return };
     let failed = !head.ends_with(&[0; 4]);

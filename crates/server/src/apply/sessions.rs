@@ -8,8 +8,8 @@ use zabra_types::SessionId;
 use crate::state::{Conn, Connections};
 use crate::stats::ServerStats;
 
-/// The log target for this module. It is the handshake's target, so that operators who filter connection
-/// events with `zabra_server::conn` also see these lines.
+/// The log target for this module. It is the same as the connection handshake's target, so that operators who
+/// filter connection events with `zabra_server::conn` also see these lines.
 const TARGET: &str = "zabra_server::conn::handshake";
 
 /// Closes the session's previous connection.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use zabra_types::SessionId;
 
-/// The HTTP caller's address for each console session. Only code in this process can add entries, and only
-/// the audit log reads them. ACL checks never use these addresses.
+/// Maps each session that the web console opened to the IP address of the HTTP client that it acts for. Only
+/// code in this process can add entries, and only the audit log reads them. ACL checks never use these
+/// addresses.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Callers(Arc<Mutex<HashMap<SessionId, IpAddr>>>);
 
@@ -27,8 +28,8 @@ impl Callers {
     }
 }
 
-/// A guard that makes the audit log show an HTTP caller's address for a session's requests until it is
-/// dropped.
+/// A guard that makes the audit log attribute a session's requests to an HTTP client's IP address. The
+/// attribution ends when the guard is dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct Attribution {

@@ -412,8 +412,8 @@ impl Batch<'_> {
     }
 }
 
-/// Records an in-flight write or `sync` of `request_len` bytes, and sets `is_full` if the next request must
-/// wait.
+/// Records that a write or `sync` of `request_len` bytes is in flight on the connection. Sets `is_full` to
+/// `true` if the connection has reached its limit, so that its next request must wait.
 pub(super) fn push_write(conn: &Conn, request_len: usize, is_full: &mut bool) -> GateToken {
     let mut outbox = conn.outbox();
     let token = outbox.push_write(request_len);

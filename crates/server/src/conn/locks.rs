@@ -6,8 +6,9 @@ use zabra_tree::Tree;
 use crate::quorum;
 use crate::state::{Core, Database, ServingState};
 
-/// The locks held while processing a batch of requests, acquired as requests need them. When a write follows
-/// a read, the tree lock is released first, because `serving_state` must be locked before the tree.
+/// The locks that a connection holds while it processes a batch of requests. Each is acquired when a request
+/// first needs it. Reads need only the tree, and writes also need `serving_state`, which must be locked
+/// before the tree. A write that follows a read therefore releases the tree lock first.
 pub(super) enum BatchLocks<'a> {
     /// No lock is held yet.
     Nothing,
@@ -29,7 +30,8 @@ impl<'a> BatchLocks<'a> {
         }
     }
 
-    /// Releases all locks and passes any proposals or forwarded requests from this batch to the Zab peer.
+    /// Releases all locks, and passes any proposals or forwarded requests from this batch to the Zab state
+    /// machine.
     pub(super) fn finish(self, core: &Core) {
         if let Self::Serving(serving_state, tree) = self {
             drop(tree);

@@ -20,8 +20,8 @@ pub(super) struct SendBuffer {
     inserts: Vec<SharedDataInsert>,
     /// The number of bytes of `bytes` already sent.
     sent: usize,
-    /// The index in `inserts` of the first block of znode data that is not completely sent. `sent_of_insert`
-    /// is how many of its bytes have been sent.
+    /// The index in `inserts` of the first block of shared znode data that has not been completely sent. The
+    /// field `sent_of_insert` counts the bytes of that block that have been sent.
     next_insert: usize,
     sent_of_insert: usize,
 }
@@ -34,8 +34,8 @@ impl SendBuffer {
         std::mem::swap(&mut self.inserts, inserts);
     }
 
-    /// Returns whether all buffered output has been sent. Only `bytes` is checked, because znode data
-    /// referenced from `inserts` is always followed by more data in `bytes`.
+    /// Returns whether all buffered output has been sent. Checking the buffer `bytes` is enough: shared znode
+    /// data (`inserts`) never comes last in a reply, so it has been sent once `bytes` has.
     pub(super) fn is_empty(&self) -> bool {
         self.sent == self.bytes.len()
     }

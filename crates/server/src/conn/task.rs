@@ -32,8 +32,8 @@ const READ_CHUNK: usize = 64 * 1024;
 /// The time allowed for a closing connection to send its remaining output.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The interval between write attempts to a client that has stopped reading. While the server is not reading
-/// that client's input, write progress is the only sign that the client is alive.
+/// The interval between write attempts to a client that has stopped reading. The server may have paused
+/// reading from that client, and then a successful write is the only sign that the client is alive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum capacity of a thread's spare reply buffer.
@@ -273,13 +273,13 @@ struct Task<'a> {
     read_ahead: ReadAheadBuffer<'a>,
     /// The request longer than `jute.maxbuffer` whose remaining bytes are being read and discarded, if any.
     skipped: Option<OversizedRequest>,
-    /// Set while the request throttler is delaying this connection's buffered requests. Records how long they
-    /// have waited.
+    /// Present while the request throttler is delaying this connection's buffered requests. It records how
+    /// long they have waited.
     held_back: Option<ThrottleGuard<'a>>,
     /// Whether handling of the buffered requests is paused because the connection's output buffer is full.
     is_paused: bool,
-    /// Set while a buffered connect request is being delayed because there is no leader: the time at which to
-    /// stop waiting for the election.
+    /// The deadline for waiting for a leader to be elected. `Some` only while this connection's connect
+    /// request is being delayed because there is no leader.
     postponed: Option<Instant>,
     /// The output that is being written to the socket. Its buffers are swapped with those of the shared
     /// output buffer (`Outbox`), so that both are reused.
@@ -287,7 +287,7 @@ struct Task<'a> {
     /// Whether the data currently being written to the socket is the last, so that the connection closes once
     /// it is sent.
     is_last: bool,
-    /// The time since which the client has read none of its pending output. `None` if everything has been
+    /// The time at which the client stopped reading its pending output. `None` if all output has been
     /// written.
     stuck_since: Option<Instant>,
     /// Whether the next write should be attempted even though the OS has not reported the socket as writable.
@@ -460,17 +460,17 @@ impl<'a> Task<'a> {
         Ok(())
     }
 
-    /// Returns when to retry writing to a client that has stopped reading. Returns `None` unless output is
-    /// stalled and the client's input is not being read.
+    /// Returns when to retry writing to a client that has stopped reading. Returns `None` if no retry is
+    /// needed, because output is not stalled or the server is still reading the client's input.
     fn next_probe(&self) -> Option<Instant> {
         let timeout = self.core.config.listen.sessionless_timeout;
         let is_stuck = self.stuck_since.is_some() && !self.wants_input;
         is_stuck.then(|| Instant::now() + PROBE_INTERVAL.min(timeout))
     }
 
-    /// If `closed` means that the client ended its input, records that and returns `Ok`. Returns any other
-    /// reason as an error. Pending requests are still answered after the end of input, because the client may
-    /// have closed only its sending side.
+    /// Handles a failed read. If `closed` means that the client ended its input, records that and returns
+    /// `Ok`; any other reason is returned as an error. Pending requests are still answered after the end of
+    /// input, because the client may have closed only its sending side.
     fn handle_eof(&mut self, closed: Closed) -> Result<(), Closed> {
         let Closed::ByClient = closed else { return Err(closed) };
         self.input_closed = true;
@@ -607,8 +607,9 @@ impl<'a> Task<'a> {
         Ok(used)
     }
 
-    /// Returns whether the throttled requests are stale (`request_throttle_drop_stale`) because the client
-    /// has disconnected or its session has timed out. A request to close the session is never stale.
+    /// Returns whether the requests that the throttler is delaying should be dropped as stale
+    /// (`request_throttle_drop_stale`). They are stale if the client has disconnected or its session has
+    /// timed out. A request to close the session is never stale.
     async fn is_stale(&self, stream: &TcpStream) -> bool {
         let requests = &self.core.config.requests;
         let (Some(held), true) = (&self.held_back, requests.throttle.drop_stale) else { return false };

@@ -1,5 +1,5 @@
-//! Handles what is known about a write or `sync` right after it is submitted: whether it was rejected, or now
-//! waits for a commit.
+//! Handles the immediate outcome of submitting a write or `sync`: the request is either rejected, or left
+//! waiting for a commit.
 
 use std::sync::Arc;
 

@@ -48,7 +48,7 @@ struct LogThread<'a> {
     taken: Instant,
     /// Transactions of the current batch that have been appended but not yet reported as durable.
     appended: Vec<QueuedTxn>,
-    /// The completed disk operations that have not been reported to the Zab peer yet.
+    /// The completed disk operations that have not been reported to the Zab state machine yet.
     done: Vec<Input>,
 }
 
@@ -94,8 +94,8 @@ impl LogThread<'_> {
         Ok(())
     }
 
-    /// Commits all pending transactions and then runs `work` with `serving_state` locked, so that no write is
-    /// in progress. Used only on a standalone server.
+    /// Commits all pending transactions, and then runs `work` while no write is in progress. New writes are
+    /// held off by locking `serving_state`. Used only on a standalone server.
     fn run_exclusive_work(&mut self, ops: &mut Vec<LogOp>, work: ExclusiveWork) -> Result<(), String> {
         let core = self.core;
         let mut after = DeferredWork::default();
@@ -123,15 +123,16 @@ impl LogThread<'_> {
         Ok(())
     }
 
-    /// Performs a storage operation for the Zab peer. All earlier operations are already on disk.
+    /// Performs a storage operation that the Zab state machine requested. All earlier operations are already
+    /// on disk.
     fn store(&mut self, ticket: Ticket, op: StoreOp) -> Result<(), String> {
         let is_done = store(self.core, &mut self.log, op)?;
         self.done.push(if is_done { Input::Stored(ticket) } else { Input::CannotTruncate(ticket) });
         Ok(())
     }
 
-    /// Fsyncs the appended transactions, then reports all completions to the Zab peer or, if standalone,
-    /// commits the transactions.
+    /// Fsyncs the appended transactions. An ensemble member then reports all completed operations to the Zab
+    /// state machine, and a standalone server commits the transactions.
     fn flush_and_report(&mut self) -> Result<LogVolume, String> {
         let logged = self.flush()?;
         if self.core.ensemble.is_some() {

@@ -20,8 +20,8 @@ const SUSPENSION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often free disk space is checked.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The divisor for the low disk space warning: a disk is nearly full if less than `1 / SPACE_SHARE` of its
-/// capacity is free.
+/// The divisor that sets the threshold for the low disk space warning. A disk is nearly full if its free
+/// space is less than its capacity divided by this number.
 const SPACE_SHARE: u64 = 10;
 /// A disk with at least this many bytes free is never considered nearly full.
 const SPACE_MAX: u64 = 10 << 30;
@@ -42,7 +42,7 @@ fn is_unconfigured(config: &Config) -> bool {
     !purge.after_snapshots && purge.interval.is_none() && !purge.interval_is_explicit
 }
 
-/// Purges old snapshots and logs immediately, and then once per `every`.
+/// Purges old snapshots and logs immediately, and then repeatedly at the interval `every`.
 pub(crate) async fn run(core: Arc<Core>, every: Duration) {
     loop {
         let job = Arc::clone(&core);

@@ -26,7 +26,7 @@ const RATE_AT_START: f64 = 128e6;
 const SHARE_OF_TIME: f64 = 0.5;
 /// Size of a znode in a snapshot, excluding its path and data.
 const NODE_LEN: u64 = 76;
-/// Minimum pause while writing a snapshot; shorter pauses are skipped.
+/// The shortest sleep used to rate-limit the writing of a snapshot. Shorter sleeps are skipped.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// Maximum length of one rate-limiting sleep while a snapshot is written. It is short so that the writer soon
 /// notices when another thread waits for the snapshot to finish.

@@ -48,8 +48,9 @@ pub(crate) fn back_up(config: &Config) -> Result<(), BackUpError> {
     copied.map_err(|source| BackUpError { path: path.clone(), source })
 }
 
-/// Removes the `.next` file of a reconfig whose transaction never reached this server's log. Otherwise the
-/// reconfig would appear to be pending once the log has moved past its zxid.
+/// Removes the `zoo.cfg.dynamic.next` file of a reconfig whose transaction never reached this server's log.
+/// If the file stayed, the server would mistake that reconfig for a pending one after logging later
+/// transactions.
 pub(super) fn discard_pending_change(config: &Config) {
     let Source::File { path, .. } = &config.source else { return };
     let next = with_suffix(path, NEXT);
@@ -117,9 +118,9 @@ pub(super) fn is_same_listener(before: &[PeerAddress], after: &[PeerAddress]) ->
         })
 }
 
-/// Fails if this server is joining an ensemble and its id has meanwhile been given to another server, because
-/// the leader would count this server's acks as the other's. `configured` is this server's `server.N` line in
-/// the configuration.
+/// Checks that a joining server's id has not been given to another server since the join began. If two
+/// servers shared an id, the leader would count one's acknowledgements as the other's. `configured` is this
+/// server's `server.N` line in the configuration.
 fn check_id(
     data_dir: &Path,
     own: ServerId,
@@ -161,7 +162,7 @@ fn write(path: &Path, own: ServerId, line: Option<&ServerSpec>, membership: &Mem
     remove_finished_change(path, membership)
 }
 
-/// Completes a [`write`] that failed because `zoo.cfg` is a mount point.
+/// Stores the membership when `zoo.cfg` is a bind-mounted file, which [`write`] cannot replace by renaming.
 ///
 /// The dynamic configuration file goes into the data directory. In a container, the mounted `zoo.cfg`
 /// persists, but other files in its directory do not.

@@ -26,8 +26,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// detect members that joined later and are missing from its configuration.
 const LISTEN_MIN: Duration = Duration::from_secs(2);
 
-/// The time allowed for a follower to learn of a reconfig from its own leader after another server has
-/// reported it.
+/// How long a follower waits for its own leader to deliver a reconfig that another server has already
+/// reported. The wait keeps a follower that merely lags behind from discarding its data.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
 /// The time a server waits before logging why it cannot create a database.
@@ -81,9 +81,9 @@ impl PeerState {
     }
 }
 
-/// Records what the votes among `inputs` reveal about existing data. Removes the votes that the Zab peer must
-/// not act on: those with a member list that supersedes ours, and all votes once this server has decided to
-/// create a database.
+/// Records whether the election votes in `inputs` show that an ensemble with data already exists. Also
+/// removes two kinds of vote from `inputs`, so that the Zab peer does not act on them: votes whose member
+/// list supersedes this server's, and all votes once this server has decided to create an empty database.
 pub(super) fn filter_votes(core: &Core, evidence: &Evidence, inputs: &mut Vec<Input>) {
     if !core.config.quorum.guards_founding {
         return;

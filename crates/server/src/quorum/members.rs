@@ -13,8 +13,8 @@ use super::options;
 use crate::options::outstanding_max;
 use crate::state::{Core, Ensemble, ServerSecurity};
 
-/// Opens the observer master port if this server is a follower and closes it otherwise. Servers on the same
-/// machine share the port number.
+/// Opens the port on which a follower serves observers (`observerMasterPort`) if this server is a follower,
+/// and closes the port otherwise. All servers use the same port number, even if they run on the same machine.
 pub(super) fn listen_for_observers(config: &Config, security: &ServerSecurity, ensemble: &Ensemble) {
     let (Some(links), Mode::Ensemble(settings)) = (ensemble.links(), &config.mode) else { return };
     let follows = matches!(ensemble.role(), Role::Following { .. });

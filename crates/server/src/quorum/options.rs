@@ -19,16 +19,16 @@ use crate::options;
 
 /// How long a decided election waits for a better vote from servers that have not voted (`finalizeWait`).
 const FINALIZE_WAIT: Duration = Duration::from_millis(200);
-/// The number of times a learner tries to connect to its leader. ZooKeeper tries five times; Zabra starts
-/// sooner and retries faster.
+/// The number of times a follower or observer tries to connect to its leader. ZooKeeper tries five times.
+/// Zabra needs more attempts because it makes the first one earlier and waits less between them.
 const CONNECT_ATTEMPTS: u32 = 10;
 /// The minimum number of transactions kept in memory for learners (`commitLogCount`).
 const HISTORY_LEN_MIN: usize = 500;
 /// The maximum size in bytes of the transactions kept in memory for learners.
 pub(super) const HISTORY_BYTES_MAX: usize = 64 << 20;
-/// A syncing learner starts to receive new transactions directly once it lags by fewer than this many bytes.
-/// This is 1/16 of a link's queue limit, which leaves room for the transactions that arrive while it catches
-/// up.
+/// The lag in bytes below which a synchronizing learner counts as caught up, so that the leader starts
+/// sending it new transactions as they arrive. The value is 1/16 of `QUEUE_BYTES_MAX`, which leaves room in
+/// the send queue for those new transactions.
 const CATCH_UP_BYTES: usize = 16 << 20;
 /// The maximum number of bytes queued on one connection between a leader and a learner.
 const QUEUE_BYTES_MAX: usize = 256 << 20;

@@ -1,4 +1,4 @@
-//! The connection table, and the part of each client connection that the rest of the server shares.
+//! The table of client connections, and the per-connection state that other threads can access.
 //!
 //! Each connection has a task that owns its socket ([`crate::conn`]). Other threads append replies to the
 //! connection's [`Outbox`] and wake that task. If the replies are short and the task is idle, they write them

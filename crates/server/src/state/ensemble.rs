@@ -36,7 +36,8 @@ pub(crate) struct Ensemble {
     /// Blocks new snapshots from the moment a leader's database is loaded into memory until it has been
     /// written to disk.
     pub(crate) snapshot_suspension: Mutex<Option<Suspension>>,
-    /// The zxid of the snapshot that the database was loaded from. Log entries before it cannot be relied on.
+    /// The zxid of the snapshot that the database was loaded from. The transaction log before this zxid may
+    /// have gaps, so it is not trusted when synchronizing learners.
     pub(crate) base: Mutex<Zxid>,
 }
 

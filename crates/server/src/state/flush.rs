@@ -66,7 +66,7 @@ struct SendJob {
 pub(crate) struct Flusher(UnboundedSender<SendJob>);
 
 impl Flusher {
-    /// Creates the sender and the worker that must be run as a task.
+    /// Creates a `Flusher` and its [`FlushWorker`]. The caller must run the worker as an async task.
     pub(crate) fn new() -> (Self, FlushWorker) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (Self(sender), FlushWorker(receiver))

@@ -26,13 +26,13 @@ pub(crate) struct ExclusiveAccess<'a> {
     pub(crate) log: &'a mut TxnLog,
 }
 
-/// A durable operation for the log thread to perform.
+/// A disk write that is queued for the transaction log thread.
 #[derive(Debug)]
 pub(crate) enum LogOp {
     /// Appends a transaction to the log.
     Append(QueuedTxn),
-    /// Performs a storage operation other than an append for the Zab state machine, once all earlier
-    /// operations are on disk.
+    /// Performs a storage operation that the Zab state machine requested and that is not a log append. It
+    /// runs once all earlier operations are on disk.
     Store {
         /// Identifies the operation. The log thread passes it back to the Zab state machine on completion.
         ticket: Ticket,

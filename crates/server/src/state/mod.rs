@@ -1,4 +1,5 @@
-//! The data that all parts of a running server share. The layers above act on it.
+//! The state that all parts of a running server share. The logic that acts on this state is in the crate's
+//! other modules.
 //!
 //! Start with [`Core`].
 

@@ -36,7 +36,7 @@ struct CachedDigest {
 }
 
 impl fmt::Debug for SuperDigest {
-    /// Keeps the digest out of logs.
+    /// Formats the value without the super user's digest, so that the digest cannot leak into logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SuperDigest").field("file", &self.file).finish_non_exhaustive()
     }

@@ -72,7 +72,7 @@ struct Samples {
     /// When the sampling interval `gap` was last adjusted to the request rate.
     adjusted: Instant,
     taken: u64,
-    /// The request number of the last sample.
+    /// The value of the running request count at which the last sample was taken.
     last: u64,
     /// The path samples grouped by time interval, oldest first.
     buckets: VecDeque<Bucket>,
@@ -124,8 +124,9 @@ impl PathSampler {
         }
     }
 
-    /// Records a sample of the `nth` request in the current batch, before the batch is passed to `count`.
-    /// Returns the position in that batch of the next request to sample.
+    /// Records the path of the `nth` request in the current batch of requests as a sample. Returns the
+    /// position in that batch of the next request to sample. Call this before the batch is added to the total
+    /// with `count`.
     #[cold]
     pub(crate) fn sample(&self, nth: u64, path: &str, access: Access) -> u64 {
         self.sample_at(Instant::now(), nth, path, access)

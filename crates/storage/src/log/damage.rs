@@ -51,9 +51,10 @@ pub enum DamageKind {
 }
 
 impl Damage {
-    /// Returns whether recovery may automatically cut off this kind of damage if it looks like a write torn
-    /// by a power failure. That is allowed for every kind except a checksum mismatch: such an entry has its
-    /// end marker, so it could have been corrupted after it was acknowledged. ZooKeeper rejects it too.
+    /// Returns whether recovery may automatically truncate the log at this damage, provided that it looks
+    /// like a write torn by a power failure. Truncation is allowed for everything except a checksum mismatch.
+    /// An entry with a wrong checksum was written up to its end marker, so it may have been acknowledged and
+    /// corrupted later. ZooKeeper also rejects such an entry.
     pub(crate) fn may_drop_if_torn(&self) -> bool {
         !matches!(self.found, DamageKind::Stop { stop: StopReason::BadChecksum, .. })
     }

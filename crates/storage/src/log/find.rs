@@ -16,8 +16,8 @@ use crate::{DataDirs, Disk, StorageError, list_logs, list_snapshots, valid_snaps
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogQuery {
     /// The zxid of the snapshot that this server's database was loaded from, either at startup or from a
-    /// leader. Log entries older than this snapshot, or than the oldest remaining one, are used only if they
-    /// are in that snapshot's epoch; see [`find_in_log`].
+    /// leader. The log before this snapshot may have gaps between epochs, so [`find_in_log`] only trusts the
+    /// part of it that is in a single epoch.
     pub base: Zxid,
     /// The learner's last zxid.
     pub at: Zxid,
@@ -30,10 +30,12 @@ pub struct LogQuery {
     pub limit: FieldLimit,
 }
 
-/// Returns the last zxid at or before `query.at` from which the on-disk log is complete up to `query.before`
-/// and within the size limit. Returns `None` if there is none, in which case the learner needs a snapshot.
-/// Read the following transactions with [`LogReader::open_found`]. The log may be appended to and purged
-/// concurrently.
+/// Finds the zxid from which a learner can catch up by reading the on-disk log. This is the latest zxid, no
+/// later than the learner's (`query.at`), from which the log has no gaps up to `query.before` and fits the
+/// size limit. Returns `None` if there is no such zxid, in which case the learner needs a snapshot.
+///
+/// Read the transactions after the returned zxid with [`LogReader::open_found`]. The log may be appended to
+/// and purged concurrently.
 ///
 /// A ZooKeeper server keeps its old log files after receiving a snapshot from a leader. Its log may therefore
 /// continue with the first transaction of a new epoch although the end of the previous epoch is missing or

@@ -182,9 +182,10 @@ impl LogReader {
         Ok(reader)
     }
 
-    /// Like [`Self::open_range`], where `after` is an earlier result of [`crate::find_in_log`]. Also detects
-    /// a purge that has run since that search. If the purge removed the end of an epoch, the log would
-    /// otherwise continue with the next epoch without a visible gap.
+    /// Opens a range of the log like [`Self::open_range`], for a zxid `after` that [`crate::find_in_log`]
+    /// returned. The reader also detects transactions that were purged since that search. Without this check,
+    /// a purge of the end of an epoch would go unnoticed, because the log would appear to continue normally
+    /// with the next epoch.
     ///
     /// # Errors
     /// Fails if a directory cannot be listed. Missing transactions are reported while reading.

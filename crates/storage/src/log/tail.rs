@@ -121,9 +121,10 @@ impl TailBytes<'_> {
         }
     }
 
-    /// Returns whether the unreadable entry starts in a sector that it shares with intact entries, and its
-    /// part of that sector is zero although later sectors were written. That proves a torn write: corruption
-    /// of the sector would also have destroyed the earlier entries.
+    /// Returns whether the first disk sector of the unreadable log entry was never rewritten. That is the
+    /// case if the sector also holds intact entries, the unreadable entry's part of it is all zeros, and
+    /// later sectors have data. This pattern proves a torn write, because corruption of the sector would also
+    /// have destroyed the intact entries.
     fn is_first_sector_unwritten(&self) -> bool {
         let left = (SECTOR - self.offset % SECTOR) as usize;
         // The sector must include part of the checksum value, since the entry's first four bytes are always

@@ -48,9 +48,9 @@ pub struct LogOptions {
     /// The size in bytes above which the log rolls over to a new file (`txnLogSizeLimitInKb`), or `None` for
     /// no limit.
     pub file_size_max: Option<u64>,
-    /// The maximum payload length that ZooKeeper can read; see [`FieldLimit`]. It is enforced when
-    /// transactions are created. The log only warns about a longer payload, because Zabra can read it and
-    /// failing would stop the server again after every restart.
+    /// The maximum payload length that ZooKeeper can read; see [`FieldLimit`]. The limit is enforced when
+    /// transactions are created, so the log only warns about a longer payload. Zabra can read such a payload,
+    /// and an error here would stop the server again after every restart.
     pub payload_len_max: FieldLimit,
 }
 
@@ -71,8 +71,8 @@ pub enum LogError {
         /// The rejected zxid.
         zxid: Zxid,
     },
-    /// The payload belongs to another transaction or exceeds the format's limit of 2 GiB. The log is
-    /// unchanged.
+    /// The payload has a different zxid than the one it is appended with, or exceeds the format's limit of 2
+    /// GiB. The log is unchanged.
     #[error("the payload for transaction {zxid}, {len} bytes, is too long or belongs to another transaction")]
     BadPayload {
         /// The transaction's zxid.

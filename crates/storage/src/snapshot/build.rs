@@ -18,8 +18,8 @@ const BATCHES_WAITING: usize = 4;
 #[derive(Debug)]
 pub(super) struct Builder {
     batch: Batch,
-    /// The number of bytes of tree storage that the znodes added so far need, beyond the pages already
-    /// allocated for them.
+    /// The number of bytes of memory that the znodes read so far will need in the tree and that has not been
+    /// preallocated yet.
     room: usize,
     full: SyncSender<Batch>,
     /// Processed batches, returned for reuse.
@@ -50,7 +50,8 @@ struct Node {
 }
 
 impl Builder {
-    /// Starts a thread that continues with `loader`. Returns the loader if the thread cannot be spawned.
+    /// Starts a thread that inserts the snapshot's remaining znodes into `loader`. Returns the loader as the
+    /// error if the thread cannot be spawned.
     pub(super) fn start(loader: TreeLoader) -> Result<Self, Box<TreeLoader>> {
         let (full, batches) = sync_channel(BATCHES_WAITING);
         let (used, empty) = channel();

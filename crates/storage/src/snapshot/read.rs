@@ -246,8 +246,8 @@ struct Sections {
 }
 
 impl Sections {
-    /// Reads whichever sections are present. ZooKeeper instead expects the sections that its own settings
-    /// enable and rejects anything else.
+    /// Reads the optional digest and last-zxid sections at the end of a snapshot, accepting any that are
+    /// present. ZooKeeper is stricter: it requires exactly the sections that its own settings enable.
     fn read(source: &mut RecordSource<impl Read>) -> Result<Self, SnapshotProblem> {
         let (mut sum, rest) = source.rest()?;
         let mut sections = Self::default();

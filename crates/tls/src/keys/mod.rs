@@ -28,7 +28,8 @@ use crate::verify::{Purpose, Untrusted, check_usage};
 pub(crate) struct Key {
     pub(crate) certified: Arc<CertifiedKey>,
     pub(crate) summary: CertificateSummary,
-    /// Whether the certificate's extensions allow a server to use it.
+    /// `Ok` if the usage extensions of this key's certificate permit TLS server authentication, and otherwise
+    /// the reason why they do not.
     pub(crate) for_servers: Result<(), Untrusted>,
     for_clients: bool,
     /// The normalized subject and issuer names of all certificates in this key's chain, for matching against

@@ -60,7 +60,8 @@ pub struct JoinArguments {
     pub(crate) observer: bool,
     #[command(flatten)]
     pub(crate) credentials: CredentialArguments,
-    /// Whether the caller supplies the `server.N` line through [`choose_line`].
+    /// Whether the caller has already chosen the joining server's `server.N` line with [`choose_line`], so
+    /// that no id or address is picked automatically.
     #[arg(skip)]
     pub(crate) is_line_chosen: bool,
 }
@@ -86,8 +87,8 @@ pub struct Joining {
     own_spec: ServerSpec,
     /// Whether this server was already in the member list before it started.
     listing: Listing,
-    /// The baseline for detecting that an operator removed this server from the ensemble during its join.
-    /// `None` if no member was reachable before startup.
+    /// Detects whether an operator removes this server from the ensemble while it is joining. `None` if no
+    /// member was reachable before startup.
     removal: Option<Removal>,
     files: JoinFiles,
 }

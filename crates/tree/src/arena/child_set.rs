@@ -76,8 +76,8 @@ impl ChildSet {
         }
     }
 
-    /// Adds a child. `name_of` returns the name of an existing child. Every child whose chunk is set or
-    /// changed, including the new one, is appended to `moved`.
+    /// Adds a child to the set. `name_of` looks up the name of an existing child. Each child that is assigned
+    /// to a chunk or moved to another one, including the new child, is appended to `moved`.
     pub(super) fn add<'n>(
         &mut self,
         child: Slot,
@@ -146,9 +146,11 @@ impl ChildSet {
         }
     }
 
-    /// Removes an underfull chunk: its children are appended to the last chunk, and another chunk takes its
-    /// position. The last chunk stays last, so only one chunk receives new children, and a chunk must lose
-    /// most of its children before it is removed.
+    /// Removes the chunk at index `at`, which has too few children. Its children are appended to the last
+    /// chunk, and another chunk takes its index.
+    ///
+    /// The last chunk stays last, so it remains the only chunk that receives new children. Every other chunk
+    /// must therefore lose most of its children before it is removed.
     fn dissolve(&mut self, at: usize, moved: &mut Vec<MovedChild>) {
         let Self::Many { chunks, len } = self else { return };
         let chunk = core::mem::take(&mut chunks[at]);

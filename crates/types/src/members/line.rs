@@ -100,7 +100,8 @@ fn parse_client(text: &str) -> Result<Endpoint, MemberError> {
     }
 }
 
-/// Splits at colons, with IPv6 addresses in brackets kept whole (`ConfigUtils.getHostAndPort`).
+/// Splits an address at its colons into the host and the remaining parts. A bracketed IPv6 address is not
+/// split. Mirrors ZooKeeper's `ConfigUtils.getHostAndPort`.
 fn split_host(text: &str) -> Result<(&str, Vec<&str>), MemberError> {
     if let Some(bracketed) = text.strip_prefix('[') {
         let Some((host, rest)) = bracketed.split_once(']') else {

@@ -85,7 +85,8 @@ struct Wire {
     cut_until: Now,
     /// For each sender, the time until which the simulated connection drops all of its messages.
     drop_until: BTreeMap<ServerId, Now>,
-    /// The latest arrival time in each direction, used to deliver messages in order.
+    /// The arrival time of the last message in each direction of the simulated connection, used to deliver
+    /// messages in order.
     last: BTreeMap<ServerId, Now>,
 }
 

@@ -66,7 +66,8 @@ pub(super) struct CastVote {
 }
 
 impl CastVote {
-    /// Creates the vote of a looking server, for which the format version is irrelevant.
+    /// Creates the vote of a server in the LOOKING state. The notification format version does not matter for
+    /// such a vote.
     pub(super) fn looking(vote: Vote) -> Self {
         Self { vote, state: ServerState::Looking, version: 0 }
     }

@@ -30,8 +30,8 @@ pub(super) struct Broadcast {
     changes: Changes,
 }
 
-/// Committed reconfigurations by zxid, each with its designated leader, which is sent to learners with the
-/// commit.
+/// A map from the zxid of each committed reconfiguration to the server that leads after it. That server's id
+/// is sent to learners with the commit.
 pub(super) type Changes = BTreeMap<Zxid, ServerId>;
 
 /// A `sync` request waiting for its response.
@@ -139,8 +139,9 @@ impl BroadcastProgress {
     }
 }
 
-/// Sends a COMMIT for each zxid after `after` up to `committed`, which must be in the established epoch.
-/// Within that epoch every zxid is a transaction, whether or not it is still in memory.
+/// Sends a learner a COMMIT for each zxid later than `after`, up to and including `committed`. `committed`
+/// must be in the leader's current epoch. An epoch's zxids have no gaps, so the transactions need not be in
+/// memory.
 fn send_commits(ctx: &mut Context<'_>, link: LinkId, (after, committed): (Zxid, Zxid), changes: &Changes) {
     let mut next = next_in_epoch(after, committed.epoch());
     while let Some(zxid) = next.filter(|zxid| *zxid <= committed) {

@@ -74,9 +74,9 @@ pub(super) struct Syncing {
     /// there is none. Followers running ZooKeeper 3.8.0 to 3.8.4, 3.9.0 and 3.9.1 send such ACKs
     /// (ZOOKEEPER-4685).
     pub(super) early_ack: Zxid,
-    /// The number of extra catch-up transfers that were streamed from the on-disk log even though the
-    /// transactions that the learner still lacked were all in memory. Each such transfer reduces how much
-    /// must be sent at once together with NEWLEADER.
+    /// The number of extra transfers from the on-disk log to this learner. The leader makes these transfers
+    /// even though the missing transactions are in memory, to reduce the backlog that must be sent together
+    /// with NEWLEADER.
     pub(super) short_rounds: u32,
 }
 
@@ -87,8 +87,8 @@ impl Syncing {
     }
 }
 
-/// The leader's record of what has been acknowledged by, and committed to, a learner that has finished
-/// synchronizing.
+/// The leader's record of a synchronized learner's progress: the last proposal that it acknowledged and the
+/// last COMMIT that it was sent.
 #[derive(Debug)]
 pub(super) struct BroadcastProgress {
     /// The method used to synchronize the learner.

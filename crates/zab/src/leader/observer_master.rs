@@ -98,7 +98,7 @@ impl ObserverMaster {
         self.observers.broadcast.note_change(change, leader);
     }
 
-    /// Informs the observers of everything up to `committed`, and applies it.
+    /// Sends the transactions up to zxid `committed` to this follower's observers, and applies them locally.
     pub(crate) fn commit(&mut self, ctx: &mut Context<'_>, committed: Zxid) {
         let entries = ctx.state.history.after_zxid(self.observers.broadcast.committed());
         for entry in entries.take_while(|entry| entry.zxid <= committed) {

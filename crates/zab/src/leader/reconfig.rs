@@ -19,8 +19,8 @@ impl Leader {
         self.activate_members(ctx, members, Some(designated));
     }
 
-    /// Completes a reconfiguration that was pending when this leader was elected. A quorum of both the old
-    /// and the new membership has the history.
+    /// Completes a reconfiguration that was pending when this leader was elected. Call this only after a
+    /// quorum of both the old and the new membership has synchronized with this leader.
     pub(super) fn complete_change(&mut self, ctx: &mut Context<'_>) {
         if let Some(members) = ctx.membership.proposed().cloned() {
             // Learners activate the membership on UPTODATE, which names no designated leader.

@@ -14,10 +14,10 @@ use crate::membership_codec::is_of_type;
 use crate::sabotage::Sabotage;
 use crate::{CloseReason, LinkId};
 
-/// The value in the zxid field of a forwarded REQUEST whose session has since moved between a follower and
-/// one of its observers, or between two of them. They share one connection to the leader, so the leader could
-/// not detect the move and would execute the old request after newer ones. ZooKeeper's leader ignores this
-/// field.
+/// A special value for the zxid field of a forwarded REQUEST, which tells the leader that the request's
+/// session has moved to another server. A follower and its observers share one connection to the leader, so
+/// the leader cannot detect a move between them, and would execute the old request after newer ones. A
+/// ZooKeeper leader ignores the field.
 pub const SESSION_MOVED: Zxid = Zxid::from_raw(-118);
 
 /// The server whose client made a request.
@@ -29,8 +29,9 @@ pub(super) enum Requester {
     Observer(LinkId),
 }
 
-/// Tracks which server is waiting for each leader response. The leader answers each kind of request in order.
-/// Writes need no tracking, because every server receives their transactions.
+/// Tracks whether each response from the leader is meant for this follower or for one of its observers. The
+/// leader answers each kind of request in order. Writes need no tracking, because every server receives their
+/// transactions.
 #[derive(Debug)]
 pub(super) struct Relay {
     leader: LinkId,

@@ -156,8 +156,8 @@ impl Leader {
         self.send_new_leader(ctx, link);
     }
 
-    /// Returns the zxid with which to label a snapshot for a learner whose history ends at `last`, or `None`
-    /// if it must not get a snapshot now.
+    /// Returns the zxid to announce in the SNAP packet for a learner whose history ends at `last`. Returns
+    /// `None` if a snapshot cannot safely be sent to that learner yet.
     ///
     /// A ZooKeeper learner keeps its log when it receives a snapshot, and on restart replays everything after
     /// the snapshot's zxid. That zxid must therefore not precede any transaction that the learner has and

@@ -9,8 +9,9 @@ use crate::CloseReason;
 pub(super) enum Continuity {
     /// The next transaction in sequence.
     Next,
-    /// A zxid that was already received. This is normal around the synchronization point. A ZooKeeper leader
-    /// also reuses a zxid for a request that it cannot parse, even (epoch, 0), which no transaction has.
+    /// The zxid is not new. This is normal around the point where synchronization ends. It also happens when
+    /// a ZooKeeper leader cannot parse a request: the leader then reuses its last zxid, which can have
+    /// counter 0.
     Duplicate,
 }
 

@@ -71,7 +71,8 @@ pub(super) fn activate_received(
     (own_kind(ctx) != line.kind).then_some(Ok(Transition::SwitchTo(line.leader)))
 }
 
-/// Returns this server's learner kind. A non-member follows without a vote, since it may become a member.
+/// Returns whether this server is a follower or an observer in the active membership. A non-member is treated
+/// as a non-voting follower, since it may become a member.
 fn own_kind(ctx: &Context<'_>) -> LearnerKind {
     match ctx.membership.committed().role(ctx.options.id) {
         Some(PeerRole::Observer) => LearnerKind::Observer,

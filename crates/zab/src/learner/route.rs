@@ -56,7 +56,7 @@ impl Route {
         if self.masters.is_empty() { self.delay } else { Duration::ZERO }
     }
 
-    /// Advances to the next server and returns the delay before trying it.
+    /// Selects the next server for this observer to connect to, and returns the delay before the attempt.
     pub(super) fn advance(&mut self, ctx: &Context<'_>) -> Duration {
         self.turn += 1;
         if self.turn < self.masters.len() {

@@ -107,7 +107,7 @@ struct PeerHarness {
     peer: Peer,
     disk: Disk,
     tree: Tree,
-    /// The link being connected.
+    /// The id of the outgoing quorum connection that the peer has requested and that is not yet established.
     connecting: Option<LinkId>,
     links: Vec<LinkId>,
     accepted: u64,

@@ -65,7 +65,7 @@ mod tests {
 
     const LINK: LinkId = LinkId(1 << 63);
 
-    /// Server 2 of three, in simulated time.
+    /// The server under test: server 2 of a three-server ensemble, running in simulated time.
     struct Server {
         peer: Peer,
         now: Now,

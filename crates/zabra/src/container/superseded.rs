@@ -1,4 +1,5 @@
-//! Moves aside data that may belong to a second ensemble, and installs the real ensemble's member list.
+//! Handles a container whose data may come from a second, accidentally created ensemble. Moves that data
+//! aside and installs the member list of the original ensemble.
 //!
 //! The running server only writes a marker. The next start does the rest and removes the marker last, so a crash at any point
 //! cannot leave the old data together with the new members.

@@ -19,11 +19,13 @@ use super::{superseded, write};
 use crate::server::Supervisor;
 use crate::startup_output::StartupOutput;
 
-/// Initial and maximum delay between searches for members that joined later.
+/// The initial and maximum delay between polls of the StatefulSet pods that may have joined when the ensemble
+/// was scaled up.
 const SEARCH_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
 
 pub(super) struct ContainerSupervisor<'a> {
-    /// `super:PASSWORD` from `ZABRA_AUTH`.
+    /// The super user's credentials in the form `super:PASSWORD`, if the `ZABRA_AUTH` environment variable
+    /// provides them.
     super_user: Option<&'a str>,
     /// Client addresses of the StatefulSet pods that may have joined the ensemble when it was scaled up.
     later: Vec<String>,
@@ -95,8 +97,9 @@ impl Supervisor for ContainerSupervisor<'_> {
     }
 }
 
-/// Adds the super user's digest to the loaded configuration. The digest algorithm is only known after
-/// loading, and a mounted `zoo.cfg` lacks the generated line.
+/// Adds the super user's digest (`superDigest`) to the loaded configuration. This is done after loading
+/// because the digest algorithm is only known then, and because a user-mounted `zoo.cfg` does not contain the
+/// digest.
 fn add_super_user(config: &mut Config, super_user: &str, voice: StartupOutput) {
     let digest = &mut config.access.digest;
     if !digest.enabled {

@@ -55,7 +55,8 @@ impl Recording {
         Running(process.unwrap())
     }
 
-    /// Starts a standalone server on a data directory of the copy, and returns its address once it serves.
+    /// Starts a standalone server on the directory `data` in this copy of an earlier release's data. Returns
+    /// the process and its address once it is serving.
     fn start_standalone(&self, data: &str) -> (Running, String) {
         let port = free_port().unwrap();
         let config = ZooCfg::new().with_data_dir(self.path(data)).with_loopback_client_port(port);

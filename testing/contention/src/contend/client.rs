@@ -70,9 +70,9 @@ impl<'a> Contender<'a> {
         Instant::now() < self.deadline
     }
 
-    /// Sleeps while holding the resource, for a random time between half and all of the scenario's `stay`
-    /// parameter. The lower bound keeps a member from leaving a barrier before all members have seen each
-    /// other.
+    /// Simulates holding a lock or staying in a barrier, by sleeping for a random 50% to 100% of the
+    /// scenario's `stay` time. The lower bound keeps a client from leaving a barrier before all clients have
+    /// seen each other.
     pub(super) async fn stay(&self) {
         let most = self.order.number("stay").max(1) * 1000;
         tokio::time::sleep(Duration::from_micros(fastrand::u64(most / 2..=most))).await;

@@ -9,9 +9,9 @@ use crate::model::{Outcome, WriteResult};
 use zabra_testkit::{Blob, Body, MultiResult, Reply};
 use zabra_types::KeeperError;
 
-/// Replays one test client's answered requests against the model of expected server state, and adds each
-/// response that differs to `faults`. Returns the zxids and times seen in the responses, and the data from
-/// replies about the shared queue and counter znodes.
+/// Compares each response that one test client received with the response that the model predicts, and adds
+/// every difference to `faults`. Returns the zxids and times seen in the responses, and the replies about the
+/// queue and counter znodes that all clients share.
 pub(super) fn check(round: &SlotRound, faults: &mut Vec<String>) -> (Ledger, SharedNodeReplies) {
     let mut ledger = Ledger::new(round.requests.len());
     let mut shared = SharedNodeReplies::default();

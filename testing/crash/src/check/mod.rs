@@ -61,7 +61,8 @@ pub(crate) struct VerifiedRound {
 pub(crate) struct RoundStats {
     /// Number of acknowledged writes.
     pub(crate) acknowledged: u64,
-    /// Number of writes in flight at the kill. `survived` is a lower bound on how many of them took effect.
+    /// The number of writes that were still unanswered when the server was killed. The `survived` field is a
+    /// lower bound on how many of them took effect.
     pub(crate) in_flight: u64,
     pub(crate) survived: u64,
 }
@@ -74,14 +75,13 @@ struct SlotFindings {
     /// The zxids, paths and versions from this client's replies about the queue and counter znodes that all
     /// clients share.
     shared: SharedNodeReplies,
-    /// The expected state of the client's znodes and sessions after applying the fewest of its requests that
-    /// explain the restarted server's state.
+    /// The expected state of the client's znodes and sessions after the shortest prefix of its requests that
+    /// matches the restarted server's state.
     world: SlotModel,
-    /// The smallest number of the client's requests, counted from the first, whose effects explain the
-    /// restarted server's state.
+    /// The length of the shortest prefix of the client's requests that matches the restarted server's state.
     effective: usize,
-    /// The operation counts after the fewest and after the most of the client's requests that explain the
-    /// restarted server's state. The two can differ because some unanswered requests have no visible effect.
+    /// Lower and upper bounds on the counts of the client's operations that took effect before the server was
+    /// killed. The bounds can differ because some unanswered requests have no visible effect.
     tallies: (Tally, Tally),
 }
 

@@ -1,5 +1,5 @@
-//! Checks that the recovered state of a test client's znodes results from a prefix of its requests that
-//! includes all answered ones.
+//! Checks a test client's znodes after a server restart. They must be the result of some prefix of the
+//! client's requests, and that prefix must include every answered request.
 
 use super::compare::{Differences, owner_id};
 use super::{Round, SharedNodeReplies, SlotFindings};

@@ -165,8 +165,8 @@ fn counter(round: &Round, findings: &[SlotFindings], observed: &Observed, faults
     }
 }
 
-/// Returns whether `data` was written to the counter by the request with this zxid, or by an in-flight
-/// request.
+/// Returns whether `data` was written to the shared counter znode by the request with this zxid, or by a
+/// request that was unanswered when the server was killed.
 fn counter_data_fits(round: &Round, findings: &[SlotFindings], zxid: i64, data: &[u8]) -> bool {
     use crate::action::{Action, Op};
     let sets = |ops: &[Op]| {

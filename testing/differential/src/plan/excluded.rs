@@ -10,10 +10,10 @@ use zabra_types::CreateMode;
 /// The rules that decide which generated requests must not be sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Exclusions {
-    /// Whether the test restarts the servers. Loading a snapshot recomputes all quota usage, and the two
-    /// servers take snapshots at different times, so the stored usage must always be accurate. With restarts,
-    /// clients therefore never update `zookeeper_stats`, create it only right after `zookeeper_limits`, and
-    /// never delete `zookeeper_limits`.
+    /// Whether the test restarts the servers. If so, requests that could make the stored quota usage
+    /// inaccurate are excluded: updating `zookeeper_stats`, creating it other than right after
+    /// `zookeeper_limits`, and deleting `zookeeper_limits`. Loading a snapshot recomputes the usage, and the
+    /// two servers take snapshots at different times, so their results would differ.
     pub(crate) restarts: bool,
 }
 

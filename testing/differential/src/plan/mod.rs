@@ -109,7 +109,7 @@ pub(crate) enum SessionlessInput {
     Frame(Vec<u8>),
 }
 
-/// A request, with its xid and the mutation applied to its body.
+/// A generated request, with its xid and any deliberate corruption to apply to its body.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) request: Request,

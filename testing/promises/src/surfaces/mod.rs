@@ -21,7 +21,7 @@ use crate::compare::Rules;
 use crate::entries::Entries;
 use crate::subject::Subject;
 
-/// A public interface with a record file of its own.
+/// A public interface whose compatibility with earlier releases is checked, such as the CLI or the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Surface {
     /// Public names and parameters of the Python package

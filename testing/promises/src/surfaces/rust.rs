@@ -10,11 +10,13 @@ use crate::subject::Subject;
 
 const LIBRARIES: [&str; 3] = ["zabra-client", "zabra-recipes", "zabra-embedded"];
 
-/// An internal crate whose types are public only if a library re-exports them.
+/// The name of an internal crate. Its types count as public API only if one of the public libraries
+/// re-exports them.
 const SHARED_TYPES: &str = "zabra-types";
 
-/// Types of internal crates that moved after a release, as (path now, recorded path). Rustdoc prints the path where a type
-/// is defined, but programs reach these types only through the libraries.
+/// Re-exported types that have moved between internal modules or crates since a release, as (current path,
+/// path in that release). Rustdoc reports such a move, but it breaks no program, because programs use only
+/// the re-exported path.
 const MOVED: [(&str, &str); 2] = [
     ("zabra_config::report::ConfigError", "zabra_server::config::report::ConfigError"),
     ("zabra_server::test_hooks::Standing", "zabra_server::intervene::Standing"),

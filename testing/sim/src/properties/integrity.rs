@@ -1,4 +1,4 @@
-//! Integrity: every delivered transaction was broadcast by a primary.
+//! Zab's Integrity property: every transaction that a server delivers was broadcast by a leader.
 
 use std::collections::BTreeSet;
 

@@ -166,7 +166,7 @@ mod tests {
 
     const EPOCH: i64 = 2 << 32;
 
-    /// Returns whether the last packet is valid after the preceding ones.
+    /// Feeds `packets` to the packet order check, and returns whether the check accepts the last one.
     fn last_is_valid(packets: &[(bool, PacketKind, i64)]) -> bool {
         let mut property = PacketOrder::default();
         let mut verdicts = packets.iter().map(|&(by_dialler, kind, zxid)| {

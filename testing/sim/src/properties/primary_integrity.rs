@@ -1,5 +1,5 @@
-//! PrimaryIntegrity: before a primary broadcasts, it has delivered every transaction of earlier epochs that
-//! any server ever delivers.
+//! Zab's PrimaryIntegrity property: if any server ever delivers a transaction from an earlier epoch, a new
+//! leader must deliver it before broadcasting its own transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,8 @@ use super::{GroundTruth, Observation, Property};
 /// Checks Zab's PrimaryIntegrity property.
 #[derive(Debug, Default)]
 pub(super) struct PrimaryIntegrity {
-    /// For each epoch with a broadcast, the transactions that its primary had delivered when it became
-    /// leader.
+    /// For each epoch in which a transaction was proposed, the transactions that the epoch's leader had
+    /// delivered when it became leader.
     began_with: BTreeMap<Epoch, BTreeSet<(Zxid, u64)>>,
     leaders: BTreeMap<usize, (Epoch, BTreeSet<(Zxid, u64)>)>,
     delivered: BTreeSet<(Zxid, u64)>,

@@ -297,7 +297,8 @@ impl Process {
         Ok(())
     }
 
-    /// Writes as much of the current batch as the disk allows, just before the process crashes.
+    /// Writes the log thread's current batch to the simulated disk just before the process crashes, ignoring
+    /// any disk errors.
     pub(super) fn finish_job_on_disk(mut self, machine: &mut Machine, env: &mut Env) {
         let Some((_, batch)) = self.log.job.take() else { return };
         for work in &batch {

@@ -1,6 +1,6 @@
-//! The quorum oracle of a two-voter ensemble, which chooses the voter that may continue without the other. As
-//! ZooKeeper's manual requires, it does not change its choice after granting a request until both servers
-//! have served together again.
+//! The simulated quorum oracle of a two-voter ensemble, which chooses the voter that may continue without the
+//! other. Once it has given that permission, it keeps its choice until both servers are in sync again, as
+//! ZooKeeper's manual requires.
 
 use super::World;
 use crate::properties::Observation;
@@ -8,7 +8,8 @@ use crate::server::Server;
 use crate::violation::Violation;
 
 impl World {
-    /// Allows the oracle to change its choice again once both voters serve in the same epoch.
+    /// Lets the quorum oracle choose a different voter again, if both voters are now serving clients in the
+    /// same epoch.
     pub(super) fn release_oracle_if_paired(&mut self) {
         if !self.env.oracle.has_granted {
             return;
@@ -20,7 +21,7 @@ impl World {
     }
 
     /// Makes the quorum oracle pick at random which of the two voters may continue without the other. Does
-    /// nothing if the current choice has been given that permission and the voters have not resynchronized
+    /// nothing if the oracle has already given a voter that permission and the voters have not resynchronized
     /// since.
     pub(super) fn move_oracle(&mut self) -> Result<(), Violation> {
         if !self.env.scenario.oracle || self.env.oracle.has_granted {

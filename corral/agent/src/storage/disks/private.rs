@@ -65,7 +65,8 @@ fn is_exposed(mode: u32) -> bool {
     mode & 0o077 != 0 && (geteuid().is_root() || mode & 0o077 != 0o060)
 }
 
-/// The ACL `u::rw,u:USER:rw,g::-,m::rw,o::-` in the kernel's format: a version, then tag, permissions and id of each entry.
+/// Encodes the POSIX ACL `u::rw,u:USER:rw,g::-,m::rw,o::-` in the kernel's binary format: a version number,
+/// followed by the tag, permissions and id of each entry.
 fn acl(user: u32) -> Vec<u8> {
     const NO_ID: u32 = u32::MAX;
     const READ_WRITE: u16 = 6;

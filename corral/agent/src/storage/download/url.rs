@@ -14,7 +14,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Url {
     is_https: bool,
-    /// `user:password`, percent-encoded.
+    /// The URL's credentials in the form `user:password`, still percent-encoded.
     credentials: Option<String>,
     /// The host name or IP address. An IPv6 address is enclosed in brackets.
     host: String,
@@ -89,7 +89,8 @@ impl Url {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// The value of the `Host` header. It omits a default port, as the signatures of signed URLs expect.
+    /// Returns the value of the `Host` header. A default port is omitted, because including it would
+    /// invalidate the signature of a pre-signed URL.
     pub(super) fn host_header(&self) -> String {
         match (self.is_https, self.port) {
             (false, 80) | (true, 443) => self.host.clone(),

@@ -1,4 +1,5 @@
-//! Decides whether a file is a whole, self-contained disk, before `qemu-img` reads any of it.
+//! Checks that a file is a complete disk image that refers to no other files, before `qemu-img` is allowed to
+//! read it.
 
 use std::io::{Read, Seek};
 
@@ -18,7 +19,8 @@ pub(super) enum Inspected {
     Packed(Packer),
 }
 
-/// Inspects a file, in time and memory proportional to its length.
+/// Detects whether a file is a disk image or an archive, and validates it if it is a disk image. The time and
+/// memory used are proportional to the file's length.
 pub(super) fn inspect(file: impl Read + Seek) -> Result<Inspected, ImportError> {
     let mut source = Source::new(file)?;
     let head = source.read(0, source.len().min(HEAD_BYTES as u64))?;

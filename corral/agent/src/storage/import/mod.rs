@@ -1,4 +1,4 @@
-//! Turns a file that a user offers into the qcow2 image of a template.
+//! Converts a user-supplied disk image file into the qcow2 image of a template.
 //!
 //! The content decides how the file is read, not its name or its declared format. The file is untrusted: Corral inspects it
 //! before `qemu-img` does, and every program that reads it runs with [`Limits`].

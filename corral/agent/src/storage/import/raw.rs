@@ -1,4 +1,5 @@
-//! Checks that a raw disk holds all of its partitions. Nothing else reveals that such a file is truncated.
+//! Checks that a raw disk image is long enough to contain all of its partitions. This is the only way to
+//! detect that such a file is truncated.
 
 use std::io::{Read, Seek};
 
@@ -35,7 +36,8 @@ fn mbr_end(sector: &[u8]) -> u64 {
     used.map(|entry| little_endian(&entry[8..12]) + little_endian(&entry[12..])).max().unwrap_or(0)
 }
 
-/// The number of sectors up to the end of the last GPT partition. The backup GPT is not required: guests restore it.
+/// Returns the number of sectors up to the end of the last GPT partition. The backup GPT at the end of the
+/// disk may be missing, because guests recreate it.
 fn gpt_end<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, ImportError> {
     if source.len() < 2 * SECTOR {
         return Ok(0);

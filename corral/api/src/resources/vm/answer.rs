@@ -1,4 +1,4 @@
-//! A VM as clients see it.
+//! The representation of a VM in API responses.
 
 use std::net::Ipv4Addr;
 

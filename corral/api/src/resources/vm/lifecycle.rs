@@ -144,7 +144,8 @@ fn expunge(request: &Request<'_>) -> Result<Change, ApiError> {
     job(request, VmCommand::Expunge)
 }
 
-/// Recovers a VM. Waits for the job and responds with the VM instead of a job ID.
+/// Recovers a destroyed VM. Unlike other VM commands, it waits for the job to finish and responds with the VM
+/// instead of a job ID.
 fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let plan =

@@ -67,7 +67,8 @@ async fn query_usage(api: &Api, zone: ZoneId, homes: &BTreeMap<VmId, HostId>) ->
         .collect()
 }
 
-/// Formats a number as Java does, rounding half up: 128 MiB is 0.13 GiB.
+/// Formats a number with `places` decimal places, rounding halves up as Java does. For example, 0.125 becomes
+/// 0.13.
 fn decimal(value: f64, places: u8) -> String {
     let scale = 10_f64.powi(places.into());
     format!("{:.*}", usize::from(places), (value * scale).round() / scale)

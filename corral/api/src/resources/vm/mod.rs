@@ -1,4 +1,4 @@
-//! VMs.
+//! The API commands and responses for VMs.
 
 mod answer;
 mod deploy;

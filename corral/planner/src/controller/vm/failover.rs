@@ -14,9 +14,9 @@ use super::planner::{DeployedVm, VmPlanner, has_ended};
 use crate::controller::host;
 
 impl VmPlanner<'_, '_> {
-    /// Supervises a VM whose disk is in a storage pool: handles unexpected instances of it on hosts, the
-    /// pool's reports, and the loss of its host. Returns `true` if no further planning is needed for the VM
-    /// in this round.
+    /// Plans recovery for a VM whose disk is in a storage pool. Reacts to unexpected running instances of the
+    /// VM, to the pool's status reports, and to the loss of the VM's host. Returns `true` if the VM needs no
+    /// further planning in this round.
     pub(super) fn supervise_pooled(&mut self, vm: DeployedVm<'_>) -> bool {
         if let Some(stray) = self.strays.get(&vm.id).copied() {
             if stray.epoch > vm.allocation.epoch {

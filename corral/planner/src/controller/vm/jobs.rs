@@ -1,4 +1,5 @@
-//! VM jobs: each is begun when it reaches the front of its VM's queue, and finished when hosts and pools report the result.
+//! Runs the jobs of VMs. A job begins when it reaches the front of its VM's queue, and finishes when the host
+//! or storage pool reports the result.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -371,13 +372,15 @@ impl VmPlanner<'_, '_> {
         job.finish_with(self.round, transaction, outcome);
     }
 
-    /// Finishes a job successfully, provided that the VM's allocation is unchanged.
+    /// Marks a job as succeeded. The write takes effect only if the VM's allocation record has not changed
+    /// since it was read.
     pub(super) fn succeed(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
         let unchanged = self.check_allocation(vm);
         job.finish(self.round, unchanged, None);
     }
 
-    /// Fails a job, provided that the VM's allocation is unchanged.
+    /// Marks a job as failed. The write takes effect only if the VM's allocation record has not changed since
+    /// it was read.
     pub(super) fn fail(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, kind: FailureKind, text: String) {
         let unchanged = self.check_allocation(vm);
         job.finish(self.round, unchanged, Some(Failure { kind, text }));

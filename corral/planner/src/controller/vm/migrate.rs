@@ -1,4 +1,5 @@
-//! Live migration. One transaction begins a migration, and one hands the VM over or cancels the migration.
+//! Live migration of VMs. One transaction begins a migration. A second one either assigns the VM to the
+//! destination host or cancels the migration.
 //!
 //! Until the handover, the VM belongs to the source host and the guest at the destination stays paused. The guest's arrival
 //! proves nothing, because the source may have resumed and written since. The VM is handed over only when the source reports

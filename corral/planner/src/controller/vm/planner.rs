@@ -42,7 +42,8 @@ impl<'a> DeployedVm<'a> {
     }
 }
 
-/// The host of a VM and the pool of its root volume. Without a pool, the volume is on the host.
+/// The location of a VM: its host, and the storage pool that holds its root volume. If there is no pool, the
+/// volume is on the host's local disk.
 #[derive(Clone, Copy)]
 pub(super) struct Location {
     pub(super) host: HostId,
@@ -148,8 +149,8 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         self.assignment(vm.id, vm.allocation.host?).map(|assignment| assignment.wish)
     }
 
-    /// Returns how to stop the VM: a graceful shutdown, or a power-off if its host is lost and its volume in
-    /// a storage pool can be fenced.
+    /// Returns how to stop the VM. This is normally a graceful shutdown. It is a power-off if the VM's host
+    /// is lost and a storage pool can revoke that host's access to the volume.
     pub(super) fn gentlest_stop(&self, vm: DeployedVm<'_>) -> DesiredState {
         let is_lost = vm.allocation.host.is_some_and(|host| host::is_lost(self.round, host));
         if vm.allocation.pool.is_some() && is_lost { DesiredState::PowerOff } else { DesiredState::ShutDown }
@@ -193,7 +194,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         self.assign(transaction, vm.id, vm.spec, allocation, desired)
     }
 
-    /// Adds to `transaction` a change of the state that the VM's host must bring it into. The VM's allocation
+    /// Extends `transaction` with a write that sets the VM's desired state on its host. The VM's allocation
     /// record is not changed.
     pub(super) fn set_desired_state(
         &mut self,

@@ -1,4 +1,5 @@
-//! Repairs of allocations that are outdated, because the cluster state was restored from a backup or a host was removed.
+//! Repairs VM allocation records that became outdated because the cluster state was restored from a backup or
+//! a host was removed.
 
 use corral_model::{
     DesiredState, Epoch, EventKind, HostId, TargetState, Transaction, VmAllocation, VolumeId, path,

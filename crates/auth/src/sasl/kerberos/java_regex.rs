@@ -16,7 +16,8 @@ use fancy_regex::{Captures, Regex, RegexBuilder};
 
 use translate::Translator;
 
-/// Limits the time spent matching one principal. Typical rules need a few hundred steps.
+/// The maximum number of backtracking steps when matching one principal, which limits the time spent. Typical
+/// rules need a few hundred steps.
 const BACKTRACK_LIMIT: usize = 100_000;
 
 #[derive(Clone, Debug)]

@@ -35,7 +35,8 @@ pub(super) struct Node {
 pub(super) const SASL_CHALLENGE: &[u8] = b"who are you?";
 pub(super) const SASL_SUCCESS: &[u8] = b"welcome";
 
-/// A sentinel for the required number of SASL tokens, which makes the simulated server reject every client.
+/// A special value for the number of SASL tokens that the simulated server requires. It makes the server
+/// reject every client.
 pub(super) const SASL_REJECT_ALL: usize = usize::MAX;
 
 /// A two-step SASL mechanism for tests: an empty token, then the response to the challenge.

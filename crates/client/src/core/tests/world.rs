@@ -62,7 +62,8 @@ struct Connection {
     outbox: Vec<u8>,
     written: u64,
     mode: ServerMode,
-    /// The number of credentials that the server must receive before any request.
+    /// The number of auth packets that the simulated server must receive on this connection before any
+    /// request.
     auths: usize,
 }
 

@@ -49,8 +49,8 @@ async fn reply(stream: &mut TcpStream, fill: impl FnOnce(&mut Vec<u8>)) -> std::
     stream.write_all(&out).await
 }
 
-/// Asserts that an operation either succeeded or reported its undecodable reply as `BadReply`: as applied for
-/// a write, and as not applied for a read.
+/// Asserts that an operation either succeeded or failed with `BadReply`. The error must report a write as
+/// applied, and a read as having had no effect.
 #[track_caller]
 fn check<T>(result: Result<T, Error>, is_write: bool) {
     match result {

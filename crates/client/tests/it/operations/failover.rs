@@ -43,8 +43,8 @@ async fn queue(client: Client, stop: tokio::sync::watch::Receiver<bool>) -> Resu
     Ok(made)
 }
 
-/// Calls `attempt` again for as long as it fails with a connection loss that is known to have left the
-/// request unapplied.
+/// Repeats `attempt` while it fails with a connection loss and the client knows that the request was not
+/// applied.
 async fn retry_unapplied<T>(attempt: impl Fn() -> Pending<T>) -> Result<T, Error> {
     loop {
         match attempt().await {

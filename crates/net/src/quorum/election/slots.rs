@@ -19,8 +19,9 @@ const CALLBACK_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The time a server may be unreachable before a warning is logged. Servers do not all start at the same
 /// moment.
 const WARN_AFTER: Duration = Duration::from_secs(3);
-/// How long a new election connection is protected from replacement. A request to connect back that arrives
-/// within this time is assumed to have been sent before the connection was made.
+/// How long a new election connection is protected from being replaced. If the remote server asks this one to
+/// connect back within this time, the request is saved and used only if the connection fails, because it may
+/// have been sent before the connection was made.
 const NEW_CONNECTION_GRACE: Duration = Duration::from_millis(500);
 
 /// The election connection state of all servers.
@@ -111,8 +112,9 @@ impl Slots {
         begins
     }
 
-    /// Returns whether to connect now to a server that asked this one to connect back. Any existing
-    /// connection is closed, because that server would not ask if it had one.
+    /// Handles a request from server `to` that this server open an election connection to it, and returns
+    /// whether to connect now. Any existing connection is closed, because that server would not ask if it
+    /// still had one.
     ///
     /// A request that arrives during or just after a connection attempt is saved instead, and used if that
     /// connection fails. Such a request may be outdated, or may come from a restarted process.

@@ -1,4 +1,4 @@
-//! The ordered send queue of a link.
+//! The ordered queue of data waiting to be sent on a quorum connection.
 //!
 //! The thread that adds packets also sends them, after releasing its locks ([`Queue::flush`]). A whole batch
 //! of packets goes out in one write, and no other thread has to wake up. Anything that the socket does not
@@ -99,8 +99,8 @@ impl Queue {
         self.flush();
     }
 
-    /// Adds a packet for [`Self::flush`] to send, and closes the link if the queue is over its limit. Returns
-    /// whether the queue was empty.
+    /// Queues a packet for [`Self::flush`] to send, and closes the quorum connection if the queue exceeds its
+    /// size limit. Returns whether the queue was empty before.
     pub(super) fn push(&self, packet: &QuorumPacket) -> bool {
         if let (PacketKind::Proposal | PacketKind::Inform, Some(payload)) = (packet.kind, &packet.data)
             && let Some(payload) = self.translate(payload)

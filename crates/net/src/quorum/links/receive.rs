@@ -1,4 +1,4 @@
-//! The reading side of a link.
+//! The reading side of a quorum connection between a leader and a learner.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -112,7 +112,8 @@ fn normalize_packet(packet: &mut QuorumPacket) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Reads the database that follows a SNAP packet on a blocking thread. Returns the bytes received after it.
+/// Receives the snapshot that follows a SNAP packet, decoding it on a blocking thread. Returns any bytes that
+/// arrived after the end of the snapshot.
 async fn receive_snapshot(
     inner: &Arc<Inner>,
     link: LinkId,

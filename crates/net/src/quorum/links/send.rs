@@ -1,4 +1,4 @@
-//! The writing side of a link.
+//! The writing side of a quorum connection between a leader and a learner.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -73,7 +73,8 @@ async fn write_all(stream: &WriteHalf, mut bytes: &[u8], stall_max: Duration) ->
     Ok(())
 }
 
-/// Runs `work` on a blocking thread and sends its output.
+/// Runs `work`, which writes a snapshot or a range of the transaction log, on a blocking thread, and sends
+/// its output to the learner.
 async fn send_history(
     inner: &Inner,
     stream: &WriteHalf,

@@ -153,7 +153,7 @@ impl Server {
     }
 }
 
-/// Starts a server whose only other member, server 1, has the quorum port `leader`.
+/// Starts a test server. Its only peer is server 1, whose quorum port number is given by `leader`.
 fn start(data: TestHistory, leader: u16, queue_bytes_max: usize) -> Server {
     start_with(data, leader, |options| options.queue_bytes_max = queue_bytes_max)
 }

@@ -6,9 +6,12 @@ use super::*;
 use KeeperError::*;
 use zabra_types::Perms;
 
-/// Builds a tree with `/open`, `/shut` (whose ACL denies this client everything), `/shut/x`, Alice's
-/// ephemeral `/eph`, `/full/child` under a quota of two nodes and four bytes on `/full`, and `/v` at version
-/// 1.
+/// Builds the test tree:
+/// - `/open`
+/// - `/shut`, whose ACL denies this client everything, and its child `/shut/x`
+/// - `/eph`, an ephemeral znode owned by Alice's session
+/// - `/full`, with a quota of two znodes and four bytes, and its child `/full/child`
+/// - `/v`, at version 1
 fn world(options: NodeOptions) -> World {
     let mut world = World::new(options);
     let limits = b"count=-1,bytes=-1=;byteHardLimit=4;countHardLimit=2";

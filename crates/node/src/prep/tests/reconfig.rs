@@ -153,8 +153,8 @@ fn an_observer_may_have_a_wildcard_address() {
     assert_eq!(members.lines().last(), Some("server.100=1234:2345:observer;3456"));
 }
 
-/// ZooKeeper accepts these memberships while Zabra rejects them. A client without permission must still get
-/// `NoAuth`, as it does from ZooKeeper.
+/// Uses memberships that ZooKeeper accepts but Zabra rejects as invalid. A client without permission must
+/// still get `NoAuth` rather than a validation error, as it does from ZooKeeper.
 #[test]
 fn reconfig_reports_no_auth_error_in_preference_to_zabra_specific_validation_errors() {
     for asked in [

@@ -1,5 +1,5 @@
-//! Checks that errors report the correct outcome when the connection stays down and the client has a short
-//! `connect_within`.
+//! Checks that errors correctly report whether an operation was applied, when the connection stays down for
+//! longer than the client's connect timeout (`connect_within`).
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use zabra_recipes::{Error, Receipt};
 
 use crate::support::{Wire, start_and_wait_connected};
 
-/// An upper bound on the number of server replies that any recipe operation in these tests needs. The tests
-/// break the connection after each smaller number of replies.
+/// An upper bound on the number of server replies that any recipe operation in these tests needs. Each test
+/// is repeated with the connection broken after 0, 1, 2 and more replies, up to this bound.
 const REPLIES: u32 = 5;
 
 /// Connects a client through the fault-injecting transport `wire`. The client's requests fail if they wait

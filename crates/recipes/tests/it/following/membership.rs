@@ -1,4 +1,4 @@
-//! Tests of groups and parties.
+//! Tests of Curator-style groups and of kazoo-style groups ("parties").
 
 use bytes::Bytes;
 use zabra_recipes::membership::{GroupMember, Members, Party, PartyStyle};

@@ -250,8 +250,8 @@ pub(crate) async fn random_faults_neither_duplicate_nor_leak_a_node(world: &Worl
     }
 }
 
-/// An upper bound on the number of replies that a `PersistentNode` needs between its start and reaching
-/// `InPlace`.
+/// An upper bound on the number of server replies that a newly started `PersistentNode` needs before it
+/// reports that its znode exists.
 const REPLIES_MAX: u32 = 8;
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Groups, parties and persistent nodes shared with Curator and kazoo.
+//! Tests of group membership and persistent nodes that are shared with Curator and kazoo clients.
 
 use std::time::Duration;
 

@@ -12,8 +12,8 @@ use crate::interop::peer::{InteropSetup, Peer};
 /// The number of items that the Rust client and the Curator or kazoo process each enqueue.
 const ITEMS: usize = 100;
 
-/// Consumes together with the helper process until all items from both sides are taken. Checks that each item
-/// is taken once, and that the helper takes some.
+/// Consumes from a queue alongside the Curator or kazoo helper process, until every item that either side
+/// enqueued has been taken. Checks that each item is taken once, and that the helper takes some.
 ///
 /// `take` must be cancel-safe. Its result is passed to `done`, which returns the item.
 async fn consume_together<T>(

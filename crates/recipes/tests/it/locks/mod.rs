@@ -51,8 +51,8 @@ pub(crate) async fn until_participants(lock: &Mutex, client: &Client, count: usi
     lock.participants().await.expect("the server answers")
 }
 
-/// Returns whether a loss was caused by session expiry. A connected client sometimes sees its node's deletion
-/// just before it is disconnected.
+/// Returns whether a lock's loss is consistent with session expiry. Deletion of the lock's znode counts too,
+/// because a connected client sometimes sees that deletion just before it is disconnected.
 pub(crate) const fn is_expiry(loss: Loss) -> bool {
     matches!(loss, Loss::SessionExpired | Loss::NodeDeleted)
 }

@@ -19,9 +19,11 @@ pub(crate) struct Wire(Arc<Mutex<WireState>>);
 #[derive(Clone, Copy, Debug)]
 enum WireState {
     Healthy,
-    /// After this many reads, one read is dropped and its connection closed. Later reads succeed.
+    /// The given number of socket reads succeed. The data of the next read is then discarded and its
+    /// connection is closed. Later reads succeed.
     LosesAfter(u32),
-    /// After this many reads, all reads are dropped. At zero, new connections are refused too.
+    /// The given number of socket reads succeed, and all later reads are dropped. Once the count reaches
+    /// zero, new connections are refused too.
     BreaksAfter(u32),
 }
 

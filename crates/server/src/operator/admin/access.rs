@@ -92,8 +92,8 @@ pub(super) async fn authorize(
 }
 
 /// Returns the identities that `certificate` would have on the client ports. The certificate is verified
-/// again, against the client trust store: the admin port trusts the CA for servers, and that CA must not be
-/// able to issue client identities.
+/// again here, against the client ports' trust store. The admin port's own check is not enough: it trusts the
+/// CA that issues server certificates, and that CA must not be able to issue client identities.
 async fn client_identities_of(
     config: &Config,
     rules: &Rules,
@@ -113,8 +113,9 @@ async fn client_identities_of(
     Some(rules.schemes.certificate_identities(&name)).filter(|identities| !identities.is_empty())
 }
 
-/// Returns whether `who` is the super user or has every permission on the root znode through ACL entries that
-/// name it. `world:anyone` entries do not count, because they apply to anyone who can reach a port.
+/// Returns whether the identities in `who` include the super user, or are explicitly granted every permission
+/// by the root znode's ACL. `world:anyone` entries do not count, because they apply to anyone who can reach a
+/// port.
 pub(crate) fn is_administrator(rules: &Rules, db: &Database, who: &[Identity]) -> bool {
     if who.iter().any(Identity::is_super) {
         return true;

@@ -17,8 +17,8 @@ use super::queues::{QUEUES_MAX, claim};
 /// The number of znodes scanned each time the tree is locked. It can be exceeded because one session's znodes
 /// are scanned together.
 const SCAN_BATCH_SIZE: usize = 2000;
-/// The factor by which the duration of a scan of all ephemeral znodes is multiplied to get the time for which
-/// its result is cached. This limits scanning to 2% of a CPU, however many console pages are open.
+/// Determines how long the result of scanning all ephemeral znodes is cached: this many times as long as the
+/// scan took. This limits scanning to 2% of a CPU, however many console pages are open.
 const CACHE_TTL_FACTOR: u32 = 50;
 /// The maximum time for which the result of a scan of all ephemeral znodes is cached.
 const CACHE_TTL_MAX: Duration = Duration::from_secs(20);
@@ -76,8 +76,9 @@ pub(super) struct LargestParents<'a, T> {
     pub(super) parents: Vec<(&'a str, Vec<T>)>,
 }
 
-/// Finds the parent znodes whose path contains `text` and selects their ephemeral children with `pick`.
-/// Returns the parents with the most selected children first, and omits those with none.
+/// Finds the parent znodes whose path contains `text`, and uses `pick` to select among their ephemeral
+/// children. Returns the parents in descending order of their number of selected children, omitting parents
+/// that have none.
 pub(super) fn largest<'a, T>(
     families: &'a EphemeralsByParent,
     text: &str,

@@ -88,9 +88,9 @@ impl Recorder {
     }
 }
 
-/// Returns the timestamp for a sample taken `passed` after the previous one. Samples are queried and plotted
-/// by time, so if the wall clock is set back, timestamps continue from the previous sample until it catches
-/// up.
+/// Returns the timestamp for a new metrics sample. `last` is the previous sample's timestamp, and `passed` is
+/// the time elapsed since then. Samples are queried and plotted by time, so if the wall clock is set back,
+/// timestamps continue from `last` until the clock catches up.
 fn time_after(last: i64, passed: Duration, wall: i64) -> i64 {
     wall.max(last.saturating_add_unsigned(crate::stats::millis(passed).max(1)))
 }

@@ -42,9 +42,9 @@ impl Inspector {
             .collect()
     }
 
-    /// Returns how many more voters can fail, in the worst case, without the ensemble losing its quorum.
-    /// `serves` says whether the voter with a given id is currently running. Returns `None` if there is no
-    /// quorum now, or if this server is standalone.
+    /// Returns how many more voters can fail, in the worst case, without the ensemble losing its quorum. The
+    /// callback `serves` returns whether the voter with a given id is currently running. Returns `None` if
+    /// there is no quorum now, or if this server is standalone.
     pub fn may_fail(&self, serves: impl Fn(i64) -> bool) -> Option<u32> {
         may_fail(&self.core.ensemble.as_ref()?.members(), |server| serves(server.get()))
     }

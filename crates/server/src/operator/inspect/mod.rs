@@ -49,8 +49,8 @@ pub struct Inspector {
     walking: Arc<Mutex<()>>,
 }
 
-/// A guard that excludes other tree walks. On drop it sleeps for twice as long as it was held, to give client
-/// requests time to run.
+/// A guard that lets only one scan of the data tree run at a time. When dropped, it sleeps for twice as long
+/// as it was held, to give client requests time to run.
 #[derive(Debug)]
 struct WalkGuard<'a> {
     _walking: MutexGuard<'a, ()>,
@@ -91,9 +91,10 @@ impl Inspector {
         *self.core.endpoints.client_address.lock()
     }
 
-    /// Returns the caller's identities, derived from its address and `Authorization` header as the admin
-    /// server does (honouring `IPAuthenticationProvider.usexforwardedfor`). The second value is true if the
-    /// caller logged in, that is, if the header authenticated an identity other than its IP address.
+    /// Returns an HTTP caller's identities, and whether the caller logged in. The identities are derived from
+    /// its address and `Authorization` header, as in the admin server (honouring
+    /// `IPAuthenticationProvider.usexforwardedfor`). The caller has logged in if the header authenticated an
+    /// identity other than its IP address.
     ///
     /// # Errors
     /// Fails if an `Authorization` header is present but does not authenticate the caller.

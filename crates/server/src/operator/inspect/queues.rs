@@ -25,9 +25,11 @@ struct Claimant<'a> {
     session: SessionId,
 }
 
-/// Parses an ephemeral znode's name as that of a lock, lease or election contender. Returns `None` if it is
-/// none of these. Leases of kazoo's semaphores have plain UUID names, like many other znodes, so such a name
-/// counts only if the semaphore's `-__lock__` sibling exists.
+/// Parses an ephemeral znode's name as that of a contender for a lock, a semaphore lease or leadership.
+/// Returns `None` if it is none of these.
+///
+/// kazoo names its semaphore leases with plain UUIDs, which many other znodes use too. A UUID therefore
+/// counts as a lease only if the semaphore has a sibling znode whose name ends in `-__lock__`.
 pub(super) fn claim(tree: &Tree, parent: &str, node: &str) -> Option<Claim> {
     let is_lease =
         |claim: &Claim| !claim.sequence.is_empty() || tree.get(&format!("{parent}-__lock__")).is_some();

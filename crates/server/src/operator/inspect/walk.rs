@@ -8,16 +8,18 @@ use std::vec::IntoIter;
 
 use zabra_tree::{NodeRef, Tree};
 
-/// Time budget for one step of a tree walk, during which writes are blocked. For a znode with very many
-/// children, the budget is twice the time needed to fetch their names.
+/// The time for which a tree walk may run before it pauses, because it blocks writes while it runs. If a
+/// znode has very many children, the walk may instead run for twice the time that it took to fetch their
+/// names.
 const SLICE_TIME: Duration = Duration::from_millis(5);
 /// Number of znodes visited between checks of whether the walk's time budget is used up.
 const CLOCK_INTERVAL: u64 = 64;
 /// A znode with at least this many bytes of data is slow to search or copy, so the walk's time budget is
 /// checked right after visiting it.
 const LONG_DATA: usize = 16 << 10;
-/// Minimum number of child names fetched and sorted per batch. For a znode with many children, a batch is
-/// `1 / NAMES_SHARE` of them, which limits how often they are scanned.
+/// The minimum number of child names that a tree walk fetches and sorts at a time. Each fetch scans all
+/// children of the znode, so for a znode with many children the batch grows to the child count divided by
+/// `NAMES_SHARE`.
 const NAMES_MIN: usize = 1000;
 const NAMES_SHARE: usize = 16;
 

@@ -69,9 +69,9 @@ const ABSENT_DISTRIBUTIONS: &[&str] = &[
     "jvm_pause_time_ms",
 ];
 
-/// Counters for ZooKeeper internals that have no equivalent here. An ensemble member omits them, because 0
-/// would look like a measurement. A standalone server reports them as 0, as standalone ZooKeeper does for
-/// most of them.
+/// The names of counters that measure ZooKeeper internals which Zabra does not have. An ensemble member omits
+/// these counters, because a value of 0 would look like a real measurement. A standalone server reports them
+/// as 0, because most of them are also 0 on a standalone ZooKeeper server.
 const ZOOKEEPER_INTERNAL_COUNTERS: &[&str] = &[
     // There is no response cache: encoding a response is as cheap as a lookup.
     "response_packet_cache_hits",

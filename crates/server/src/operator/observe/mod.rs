@@ -20,8 +20,7 @@ use crate::stats::ServerStats;
 /// The response to commands while the server is not serving clients.
 pub(crate) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
-/// Returns this server's role as the word that `srvr` and `mntr` print, such as `leader`. While there is no
-/// leader, only the HTTP `monitor` command and the metrics call this.
+/// Returns this server's role as the word that `srvr` and `mntr` print, such as `leader`.
 pub(crate) fn mode(core: &Core) -> &'static str {
     role(core).word()
 }

@@ -37,11 +37,14 @@ use zabra_zab::Membership;
 /// The state of another server, as inferred from its last vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Report {
-    /// Neither the voting server nor its candidate has ever been in an epoch. The server may have data from
-    /// running standalone. That counts as empty, because no quorum acknowledged the data and the server could
-    /// never be elected if the empty servers waited for a leader.
+    /// The server that sent the vote has no ensemble data: neither it nor the candidate that it votes for has
+    /// ever joined an epoch.
+    ///
+    /// A server with data from running standalone also counts as empty, because no quorum acknowledged that
+    /// data. If it did not, the empty servers would wait for a leader instead of voting, and no leader could
+    /// be elected.
     Empty,
-    /// An ensemble exists.
+    /// The vote shows that an ensemble with data already exists.
     History,
 }
 
@@ -105,8 +108,8 @@ pub(super) fn has_never_reconfigured(membership: &Membership, last_zxid: Zxid) -
         && !is_from_reconfig(membership.latest())
 }
 
-/// Returns whether the server `own` must give up its database because another server has committed the list
-/// `other`.
+/// Returns whether server `own` must discard its database, because the member list `other`, which another
+/// server has committed, shows that the real ensemble exists elsewhere.
 pub(super) fn is_superseded(
     own: ServerId,
     membership: &Membership,
@@ -130,8 +133,8 @@ fn is_same_server(id: ServerId, first: &Members, second: &Members) -> bool {
     })
 }
 
-/// Returns whether a `reconfig` transaction created the list. The initial list's version is the start of the
-/// first leader's epoch, so its counter is 0.
+/// Returns whether a member list was created by a `reconfig` transaction. An ensemble's initial member list
+/// is recognized by its version, which is a zxid with counter 0 (the start of the first leader's epoch).
 fn is_from_reconfig(members: &Members) -> bool {
     Zxid::from_raw(members.version).counter() > 0
 }

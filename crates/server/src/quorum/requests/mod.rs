@@ -1,5 +1,5 @@
-//! Acts on the decisions of [`Serving`](zabra_node::Serving) on an ensemble member, after a role change or a
-//! session message from another server.
+//! Handles client sessions and requests on an ensemble member when its role changes or another server sends a
+//! session message. [`Serving`](zabra_node::Serving) decides what to do, and this module carries it out.
 //!
 //! All code here runs while `serving_state` is locked. Inputs for the Zab peer are queued in
 //! `Serving::inputs` and delivered with the next batch at the latest ([`crate::quorum::release_and_notify`]).

@@ -92,8 +92,8 @@ fn read_only_client(addr: SocketAddr) -> Option<(RawClient, Connected)> {
     }
 }
 
-/// The member without a client port has the higher id, so it wins the election against a member with the same
-/// history.
+/// Server ids break ties in an election. The member without a client port has the higher id, so it must
+/// become the leader when both members have the same last zxid.
 #[test]
 fn member_without_client_port_votes_and_leads() {
     let mut members = Members::configured(|config| {

@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[Command {
     run: edit,
 }];
 
-/// The number of bytes per line in hex mode.
+/// The number of bytes per line when `edit` shows a node's data as hexadecimal.
 const HEX_WIDTH: usize = 16;
 
 fn edit<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {

@@ -124,7 +124,7 @@ fn in_data(pattern: &Regex, data: &[u8]) -> (Vec<(usize, String)>, bool) {
     }
 }
 
-/// Appends `line` to `start` with its matches highlighted.
+/// Appends `line` to the styled text `start`, highlighting every match of `pattern`.
 fn highlight(pattern: &Regex, line: &str, start: Styled) -> Styled {
     let mut out = start.clone();
     let mut end = 0;

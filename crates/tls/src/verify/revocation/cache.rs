@@ -10,7 +10,8 @@ use parking_lot::{Condvar, Mutex};
 /// How long a TLS handshake waits for a CRL or OCSP download, measured from the start of the download. A
 /// result that arrives after this timeout is still cached for future handshakes.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The minimum delay before fetching again, if the last fetch failed or no valid value is cached.
+/// The minimum delay before a CRL or OCSP response is downloaded again, if the last download failed or the
+/// cache has no valid copy.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// When the cache reaches this size, all entries without a fetch in flight are evicted.
 const ENTRIES_MAX: usize = 16_384;

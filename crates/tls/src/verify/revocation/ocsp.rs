@@ -76,8 +76,8 @@ impl From<StoreFault> for OcspError {
 }
 
 impl OcspResponse {
-    /// Returns whether `other` must be discarded as stale: this response reports the certificate as revoked,
-    /// while `other` does not and is no newer.
+    /// Returns whether this OCSP response overrides `other`. It does if it reports the certificate as
+    /// revoked, while `other` reports a different status and is not more recent.
     pub(super) fn refutes(&self, other: &Self) -> bool {
         self.status == OcspStatus::Revoked
             && other.status != OcspStatus::Revoked

@@ -44,8 +44,8 @@ mod tests {
 
     const OWN: ServerId = ServerId::new(2);
 
-    /// Runs `steps` in order, each with or without the server in the member list, and returns whether the
-    /// last is allowed.
+    /// Passes each step to `Listing::allows` in order, and returns the result for the last one. Each step is
+    /// paired with a flag that says whether the joining server is in the member list at that point.
     fn allows_last(steps: &[(bool, PlanStep)]) -> bool {
         let mut listing = Listing::Awaited;
         let allowed = steps.iter().map(|(is_listed, step)| {

@@ -19,7 +19,8 @@ pub(super) const ROOT: &str = zabra_tree::SERVER_IDS_PATH;
 /// is set only if the znode was created before the first membership change.
 const COMPLETE: &[u8] = b"complete";
 
-/// The highest server id with which a server can support TTL nodes.
+/// The highest server id that still works with TTL nodes. ZooKeeper reserves session ids whose top byte, the
+/// server id, is 255.
 const ID_MAX: i64 = 254;
 
 /// A handle to the znodes that list the server ids an ensemble has used.
@@ -34,13 +35,15 @@ pub(crate) struct UsedIds {
 }
 
 impl UsedIds {
-    /// Returns the used ids of an ensemble that has never had other members.
+    /// Creates a set of used ids that contains only the ids of `members`, for an ensemble that has never had
+    /// other members.
     pub(crate) fn only(members: &Members) -> Self {
         Self { ids: members.servers.keys().copied().collect(), is_complete: true }
     }
 
-    /// Marks the set as incomplete. Used by a joining server that lacks permission to record its id, because
-    /// other such servers may already have taken the next ids.
+    /// Marks this set of used server ids as possibly missing some ids. A joining server calls this if it
+    /// lacks permission to record its own id, because earlier servers may also have joined without recording
+    /// theirs.
     pub(crate) fn incomplete(self) -> Self {
         Self { is_complete: false, ..self }
     }

@@ -241,9 +241,11 @@ impl EnsembleSession {
         }
     }
 
-    /// Returns whether this session lacks the permission that `reconfig` needs. `reconfig` may check the
-    /// version before the ACL, so this tries `setData`, which checks the ACL first, with a version that the
-    /// node never has.
+    /// Returns whether this session lacks the permission that `reconfig` needs.
+    ///
+    /// A trial `reconfig` cannot show this, because it may fail on the version before the ACL is checked.
+    /// This sends a `setData` to `/zookeeper/config` instead, which checks the ACL first. The request has an
+    /// impossible version, so it never changes anything.
     async fn is_forbidden(&self) -> bool {
         self.client
             .set("/zookeeper/config", "")
@@ -304,8 +306,9 @@ fn standalone() -> String {
         .to_owned()
 }
 
-/// Marks servers as unknown rather than down if their client address was guessed (because the member list
-/// omits it) and no guessed address responded. In that case the guesses are probably wrong.
+/// Changes a server's status from down to unknown if its client address is probably wrong. Client addresses
+/// are guessed when the member list omits them, and the guesses are assumed to be wrong if no server
+/// responded at any guessed address.
 fn forget_wrong_guesses(members: &Members, answers: &mut Answers) {
     let is_guess = |id: &ServerId| members.servers.get(id).is_some_and(|server| server.client.is_none());
     let is_silent = |answer: &Option<ProbeResult>| matches!(answer, None | Some(ProbeResult::Unreachable(_)));

@@ -92,8 +92,8 @@ pub(super) fn check_related(survivors: &[Survivor]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the old ensemble's servers that recovery cannot retire and that could therefore still be started,
-/// because their original data directory was not given or is on another machine.
+/// Returns the old ensemble's servers that could still be started after the recovery. Recovery can disable
+/// (retire) a server only if the server is on this machine and its data directory was passed to the command.
 pub(super) fn unretired_servers(survivors: &[Survivor]) -> Vec<&ServerSpec> {
     let is_retired = |server: &ServerSpec| {
         survivors.iter().any(|survivor| survivor.files.id == Some(server.id))

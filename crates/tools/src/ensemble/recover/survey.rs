@@ -50,9 +50,9 @@ pub(super) enum DirContents {
     Intact(Database),
     /// A database that is usable up to the point where the log is corrupt.
     Damaged(Database, Box<RepairPlan>),
-    /// A database whose logs end before its fuzzy snapshot does. The zxid is the last transaction that the
-    /// snapshot may reflect; transactions between the end of the logs and that zxid may be only partially
-    /// applied.
+    /// A database whose snapshot is fuzzy and contains changes from transactions that are missing from the
+    /// logs. Holds the last zxid that the snapshot may reflect. The transactions between the end of the logs
+    /// and that zxid may be only partially applied.
     Torn(Database, Zxid),
     /// No usable data, with the reason.
     Unusable(String),

@@ -576,8 +576,8 @@ fn lost_zookeeper_server_cannot_rejoin_a_recovered_ensemble() {
     lost_servers_return_after_recovery(Some(&ZooKeeperInstall::require()));
 }
 
-/// Two of three servers are lost, and return after the third was recovered into a new ensemble. With `zookeeper`, one of the
-/// two returns as a ZooKeeper server.
+/// Tests that two lost servers of a three-server ensemble can return after the third has been recovered into
+/// a new ensemble. If `zookeeper` is given, one of the two returns as a ZooKeeper server.
 fn lost_servers_return_after_recovery(zookeeper: Option<&ZooKeeperInstall>) {
     let root = TempDir::new().unwrap();
     let [mut one, mut two, mut three] = ["one", "two", "three"].map(|name| Server::new(&root, name));

@@ -87,7 +87,8 @@ impl App {
         [self.serving.sessions().next_deadline(), self.serving.read_only_at()].into_iter().flatten().min()
     }
 
-    /// Returns the tree lookup hints that this server saved when it prepared the transaction `zxid`.
+    /// Returns the hints that this server saved when it prepared the transaction `zxid`. They let the tree
+    /// skip znode lookups when it applies the transaction.
     pub(super) fn hints(&self, zxid: Zxid) -> impl Iterator<Item = Hint> {
         self.serving.hints(zxid)
     }

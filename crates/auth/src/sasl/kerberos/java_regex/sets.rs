@@ -57,8 +57,8 @@ pub(super) fn range(first: char, last: char, flags: Flags) -> ClassUnicode {
     set
 }
 
-/// Returns `c` converted to upper case, and that upper-case character converted to lower case. As in Java,
-/// each conversion yields exactly one character.
+/// Returns two case variants of `c`: its upper-case form, and the lower-case form of that. As in Java, each
+/// conversion yields exactly one character.
 fn cases(c: char) -> (char, char) {
     let mut upper = c.to_uppercase();
     let upper = if upper.len() == 1 { upper.next().unwrap_or(c) } else { c };

@@ -164,8 +164,9 @@ impl Translator<'_> {
         }))
     }
 
-    /// Returns an anchor that matches at the end of the input or before a line terminator: any terminator
-    /// with `multiline`, otherwise only a final one.
+    /// Returns a regex anchor for the end of a line. It always matches at the end of the input. It also
+    /// matches before every line terminator if `multiline` is set, and otherwise only before one that ends
+    /// the input.
     fn line_end(&self, multiline: bool) -> Fragment {
         let terminator =
             if self.flags.unix_lines { r"\n" } else { r"(?:\r\n|[\r\x{85}\x{2028}\x{2029}]|(?<!\r)\n)" };

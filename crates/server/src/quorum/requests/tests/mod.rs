@@ -171,7 +171,8 @@ fn pending_requests_get_no_reply_after_the_leader_is_lost() {
     }
 }
 
-/// An xid is not unique: some clients restart their xids, and sessions on other servers use the same ones.
+/// A committed transaction must not complete a local request just because their xids match. Xids are not
+/// unique: some clients reset their xid counter, and sessions on other servers use the same numbers.
 #[test]
 fn transaction_from_another_server_completes_no_local_request() {
     let mut world = TestEnsemble::new();
