@@ -82,7 +82,13 @@ pub(crate) async fn bootstrap(
     store.create_missing_znodes(path::parents(zone)).await?;
     store.create_missing_znodes(std::iter::once(path::names(zone, account))).await?;
     let Network { first, prefix } = network.unwrap_or(Network { first: [10, 77, 0, 0].into(), prefix: 24 });
-    let here = Zone { name: "here".into(), network: first, prefix, placement: Placement::default() };
+    let here = Zone {
+        name: "here".into(),
+        network: first,
+        prefix,
+        placement: Placement::default(),
+        networking: Default::default(),
+    };
     let records = Transaction::default().create(path::zone(zone), &here);
     let records = with_admin(records, account, created_ms);
     let records = OFFERINGS.iter().fold(records, |records, (name, cpus, memory_mib)| {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::capacity::Size;
 use crate::id::{AccountId, GroupId, HostId, KeyPairId, OfferingId, TemplateId, ZoneId};
 use crate::notes::Notes;
+use crate::peer::ZoneNetworking;
 use crate::record::Versioned;
 use crate::resource::{Directory, NoStatus, Resource, plain_resource};
 
@@ -84,6 +85,9 @@ pub struct Zone {
     /// The policy for placing VMs on hosts.
     #[serde(default)]
     pub placement: Placement,
+    /// The settings for networks across hosts and for encryption.
+    #[serde(default, skip_serializing_if = "ZoneNetworking::is_empty")]
+    pub networking: ZoneNetworking,
 }
 
 /// A zone's policy for placing VMs on hosts.

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::capacity::Resources;
 use crate::fencing::Epoch;
+use crate::host_network::{HostNetworkPlan, HostNetworkReport};
 use crate::id::{HostId, PoolId, TemplateId, VmId};
 use crate::migration::{Departure, MigrationRole};
+use crate::peer::NetworkFacts;
 use crate::record::{Versioned, Znode};
 use crate::resource::{Directory, Entry, Resource, decode_session, update, version_of};
 use crate::restoration::{Restoration, Restored};
@@ -47,6 +49,9 @@ pub struct Facts {
     /// The address and port at which the host shares its images with other hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exports: Option<String>,
+    /// The host's networking abilities. Earlier versions of Corral omit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<NetworkFacts>,
 }
 
 /// The hypervisor that runs a host's VMs.
@@ -66,6 +71,9 @@ pub enum Hypervisor {
 pub struct HostPlan {
     /// The VMs that were last started on this host, and those that must be removed from it.
     pub guests: BTreeMap<VmId, Assignment>,
+    /// The networks, NICs and gateways that the host must provide.
+    #[serde(default, skip_serializing_if = "HostNetworkPlan::is_empty")]
+    pub network: HostNetworkPlan,
 }
 
 impl HostPlan {
@@ -143,6 +151,9 @@ pub struct HostReport {
     /// The ZooKeeper session in which the agent wrote this report. Earlier versions of Corral omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<i64>,
+    /// The observed state of the host's networks, NICs and gateways.
+    #[serde(default, skip_serializing_if = "HostNetworkReport::is_empty")]
+    pub network: HostNetworkReport,
 }
 
 /// The observed state of one VM on a host.

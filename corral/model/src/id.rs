@@ -12,8 +12,7 @@ pub trait ResourceId: Copy + Debug + Display + FromStr + Ord + From<Uuid> + Into
     const KIND: &'static str;
 }
 
-/// Defines UUID-based id types. Invoke it in the module that defines the resource. If a module that the
-/// resource depends on also needs the id, invoke it here instead.
+/// Defines UUID-based id types.
 macro_rules! define_ids {
     ($($(#[$doc:meta])* $name:ident = $kind:literal),+ $(,)?) => {$(
         $(#[$doc])*
@@ -64,6 +63,7 @@ macro_rules! define_ids {
         }
     )+};
 }
+#[cfg(test)]
 pub(crate) use define_ids;
 
 define_ids! {
@@ -79,6 +79,20 @@ define_ids! {
     JobId = "Job",
     /// The id of an SSH key pair.
     KeyPairId = "SshKeyPair",
+    /// The id of a network.
+    NetworkId = "Network",
+    /// The id of a NIC.
+    NicId = "Nic",
+    /// The id of a page in the list of hosts' addresses and keys.
+    PeerPageId = "PeerPage",
+    /// The id of a public address.
+    PublicAddressId = "PublicIpAddress",
+    /// The id of a range of public addresses.
+    PublicRangeId = "VlanIpRange",
+    /// The id of a gateway rule, a health check or a security group rule.
+    RuleId = "Rule",
+    /// The id of a security group.
+    SecurityGroupId = "SecurityGroup",
     /// The id of a service offering.
     OfferingId = "ServiceOffering",
     /// The id of a storage pool.
@@ -89,8 +103,7 @@ define_ids! {
     UserId = "User",
     /// The id of a VM.
     VmId = "VirtualMachine",
-    /// The id of a volume. It identifies the volume in a storage pool's records, in disk file names and in
-    /// NBD export names.
+    /// The id of a volume. Pool plans, write grants, disk files and NBD exports use it.
     VolumeId = "Volume",
     /// The id of a zone.
     ZoneId = "Zone",

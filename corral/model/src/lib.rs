@@ -13,21 +13,27 @@ extern crate alloc;
 
 mod capacity;
 mod catalog;
+mod cidr;
 mod fencing;
 mod history;
 mod host;
+mod host_network;
 mod id;
 mod identity;
 mod job;
 mod migration;
 mod network;
+mod network_records;
 mod nic;
 mod notes;
 pub mod path;
+mod peer;
 mod pool;
+mod public_address;
 mod record;
 mod resource;
 mod restoration;
+mod rule;
 mod state;
 mod target;
 mod transaction;
@@ -41,30 +47,45 @@ pub use catalog::{
     Affinity, Cloud, Group, ImageFormat, KeyPair, Offering, Placement, Removed, Strategy, Template,
     TemplateState, Tombstone, Zone,
 };
+pub use cidr::Cidr;
 pub use fencing::{Epoch, WriteGrant};
 pub use history::{Event, EventKind, History};
 pub use host::{
     Assignment, DesiredState, Ending, Facts, GuestReport, GuestState, Host, HostEntry, HostPlan, HostReport,
     Hypervisor,
 };
+pub use host_network::{AllocatedNic, GatewayReport, HostNetworkPlan, HostNetworkReport};
 pub use id::{
-    AccountId, DomainId, GroupId, HostId, JobId, KeyPairId, OfferingId, PoolId, ResourceId, TemplateId,
-    UserId, VmId, VolumeId, ZoneId,
+    AccountId, DomainId, GroupId, HostId, JobId, KeyPairId, NetworkId, NicId, OfferingId, PeerPageId, PoolId,
+    PublicAddressId, PublicRangeId, ResourceId, RuleId, SecurityGroupId, TemplateId, UserId, VmId, VolumeId,
+    ZoneId,
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Failure, FailureKind, Job, JobOutcome, Receipt, RemovedVm};
 pub use migration::{Departure, Destination, Migration, MigrationRole, MigrationState};
-pub use network::{Lease, Network, NetworkId};
-pub use nic::{Nic, NicId};
+pub use network::{Lease, Network};
+pub use network_records::{
+    Endpoint, EndpointOwner, Gateway, GatewayAddress, NetworkAllocation, NetworkCommand, NetworkEntry,
+    NetworkSpec, Page,
+};
+pub use nic::Nic;
 pub use notes::Notes;
+pub use peer::{NetworkFacts, Peer, PeerPage, Tunnel, ZoneNetworking};
 pub use pool::{Pool, PoolEntry, PoolPlan, PoolReport, VolumePlan, VolumeReport, VolumeState};
+pub use public_address::{PublicAddress, PublicAllocation, PublicRange};
 pub use record::{Record, Versioned, Znode};
 pub use resource::{Directory, Entry, Managed, NoStatus, Resource, Table};
 pub use restoration::{Restoration, Restored};
+pub use rule::{
+    Algorithm, Balancer, BalancerProtocol, EgressRule, FirewallRule, ForwardRule, GroupRule, HealthCheck,
+    Ports, Remote, Rule, RuleAction, SecurityGroup, Traffic, Transport,
+};
 pub use state::VmState;
 pub use target::{JobCommand, Target};
 pub use transaction::{Transaction, Write};
 pub use usage::Usage;
-pub use vm::{Restore, Seed, SshKey, TargetState, USER_DATA_MAX, Vm, VmAllocation, VmCommand, VmEntry};
+pub use vm::{
+    NicRequest, Restore, Seed, SshKey, TargetState, USER_DATA_MAX, Vm, VmAllocation, VmCommand, VmEntry,
+};
 pub use volume::{Volume, VolumeLocation};
 pub use world::World;

@@ -7,17 +7,12 @@ use core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Zone;
-use crate::id::{ZoneId, define_ids, derive};
-
-define_ids! {
-    /// The id of a network.
-    NetworkId = "Network",
-}
+use crate::id::{NetworkId, ZoneId, derive};
 
 impl NetworkId {
     /// Returns the id of the network that all VMs of a zone share.
     pub const fn default_of(zone: ZoneId) -> Self {
-        Self(derive(zone.as_bytes(), 1))
+        Self::from_bytes(derive(zone.as_bytes(), 1).into_bytes())
     }
 }
 

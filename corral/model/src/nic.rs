@@ -1,18 +1,13 @@
 //! NICs. Each deployed VM has one, which is derived from the VM's allocation.
 
-use crate::id::{VmId, ZoneId, define_ids, derive};
-use crate::network::{Lease, NetworkId};
+use crate::id::{NetworkId, NicId, VmId, ZoneId, derive};
+use crate::network::Lease;
 use crate::vm::VmAllocation;
-
-define_ids! {
-    /// The id of a NIC.
-    NicId = "Nic",
-}
 
 impl NicId {
     /// Returns the id of a VM's first NIC.
     pub const fn primary_of(vm: VmId) -> Self {
-        Self(derive(vm.as_bytes(), 1))
+        Self::from_bytes(derive(vm.as_bytes(), 1).into_bytes())
     }
 }
 

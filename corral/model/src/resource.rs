@@ -133,7 +133,7 @@ impl<'a> SplitPath<'a> {
         };
         let (name, child) = rest.split_once('/').map_or((rest, None), |(name, child)| (name, Some(child)));
         let id = R::SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix)?.parse().ok())?;
-        child.is_none_or(|child| R::Entry::CHILDREN.contains(&child)).then_some((id, child))
+        child.is_none_or(R::Entry::has_child).then_some((id, child))
     }
 }
 
@@ -142,6 +142,11 @@ impl<'a> SplitPath<'a> {
 pub trait Entry<Spec, Status>: Clone + Debug + Eq {
     /// The names of the resource's child znodes that hold records. The first one holds the resource's status.
     const CHILDREN: &'static [&'static str];
+
+    /// Returns whether the child znode `name` holds a record. Override it if the names of the children vary.
+    fn has_child(name: &str) -> bool {
+        Self::CHILDREN.contains(&name)
+    }
 
     /// Returns the resource's spec. It can be missing because watch events for the resource's znodes arrive
     /// separately.

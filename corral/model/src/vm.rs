@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::capacity::Size;
 use crate::fencing::Epoch;
 use crate::history::History;
-use crate::id::{AccountId, GroupId, HostId, OfferingId, PoolId, TemplateId, VmId};
+use crate::host_network::AllocatedNic;
+use crate::id::{
+    AccountId, GroupId, HostId, NetworkId, NicId, OfferingId, PoolId, SecurityGroupId, TemplateId, VmId,
+};
 use crate::migration::{Destination, Migration, MigrationState};
 use crate::network::Lease;
 use crate::notes::Notes;
@@ -50,6 +53,24 @@ pub struct Vm {
     /// Tags and other data that only the API uses.
     #[serde(default, skip_serializing_if = "Notes::is_empty")]
     pub notes: Notes,
+    /// The requested NICs, the default NIC first. An empty list means one NIC in the zone's shared network.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nics: Vec<NicRequest>,
+    /// The security groups that filter the VM's NIC in the shared network.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub security_groups: BTreeSet<SecurityGroupId>,
+}
+
+/// A NIC as the user requested it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NicRequest {
+    /// The NIC's id in the API.
+    pub id: NicId,
+    /// The network to attach the NIC to.
+    pub network: NetworkId,
+    /// The specific address that the user asked for, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<Lease>,
 }
 
 /// The data that a guest receives at boot, in addition to its name. Images with cloud-init apply it.
@@ -92,7 +113,7 @@ pub struct VmAllocation {
     pub pool: Option<PoolId>,
     /// The epoch of the VM's latest start. Each start has a higher epoch, which serves as its fencing token.
     pub epoch: Epoch,
-    /// The VM's IP address, which it keeps until it is expunged.
+    /// The address of the VM's default NIC, which it keeps until it is expunged.
     pub lease: Lease,
     /// The number of consecutive starts in which the VM failed to start, or stopped unexpectedly soon
     /// afterwards.
@@ -113,6 +134,9 @@ pub struct VmAllocation {
     /// The VM's recent events that no user requested, such as automatic restarts.
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub history: History,
+    /// The VM's NICs, the default NIC first. An empty list means one NIC in the shared network, with the address `lease`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nics: Vec<AllocatedNic>,
 }
 
 impl VmAllocation {

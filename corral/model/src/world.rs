@@ -2,12 +2,15 @@
 
 use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
-use crate::id::{OfferingId, TemplateId, VmId, VolumeId, ZoneId};
+use crate::id::{NetworkId, OfferingId, TemplateId, VmId, VolumeId, ZoneId};
 use crate::identity::{Account, Domain, User};
 use crate::job::{Job, Receipt};
-use crate::network::{Network, NetworkId};
+use crate::network::Network;
+use crate::network_records::NetworkSpec;
 use crate::nic::Nic;
+use crate::peer::PeerPage;
 use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
+use crate::public_address::{PublicAddress, PublicRange};
 use crate::record::{Versioned, Znode};
 use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_of};
 use crate::transaction::{Transaction, Write};
@@ -47,6 +50,14 @@ define_world! {
     hosts: Host,
     /// Storage pools.
     pools: Pool,
+    /// Networks that span hosts, with their addresses, rules and security groups.
+    nets: NetworkSpec,
+    /// Public addresses.
+    public_addresses: PublicAddress,
+    /// The ranges from which public addresses are allocated.
+    public_ranges: PublicRange,
+    /// The addresses and keys of all hosts.
+    peers: PeerPage,
     /// Jobs, including finished ones.
     jobs: Job,
     /// The stored results of commands that completed synchronously, for clients that poll for them like jobs.

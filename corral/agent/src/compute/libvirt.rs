@@ -56,6 +56,7 @@ impl Libvirt {
             memory_mib: node.memory_kib / 1024,
             disk_mib: 0,
             exports: None,
+            network: None,
         })
     }
 

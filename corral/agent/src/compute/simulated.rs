@@ -42,6 +42,7 @@ impl SimulatedHypervisor {
             memory_mib: 256 * 1024,
             disk_mib: 0,
             exports: None,
+            network: None,
         }
     }
 

@@ -26,7 +26,13 @@ struct TestZone {
 impl TestZone {
     fn new(strategy: Strategy, memory_mib: &[u64]) -> Self {
         let placement = Placement { strategy, ..Placement::default() };
-        let zone = Zone { name: "z".into(), network: [10, 0, 0, 0].into(), prefix: 24, placement };
+        let zone = Zone {
+            name: "z".into(),
+            network: [10, 0, 0, 0].into(),
+            prefix: 24,
+            placement,
+            networking: Default::default(),
+        };
         let mut world = World { cloud: Some(read(Cloud { layout: 1, zone: ZONE })), ..World::default() };
         world.zones.insert(ZONE, read(zone));
         let mut plans = BTreeMap::new();
@@ -40,6 +46,7 @@ impl TestZone {
                 memory_mib: memory_mib + MEMORY_RESERVE_MIB,
                 disk_mib: 1000,
                 exports: None,
+                network: None,
             };
             let id = HostId::from_bytes([number; 16]);
             let host = Some(read(Host::default()));
@@ -72,6 +79,8 @@ impl TestZone {
             created_ms: 0,
             seed: Seed::default(),
             notes: Notes::default(),
+            nics: Vec::new(),
+            security_groups: Default::default(),
         };
         change(&mut vm);
         let search =

@@ -84,7 +84,13 @@ impl Cloud {
             answers: BTreeMap::new(),
         };
         let network = Ipv4Addr::new(10, 77, 0, 0);
-        let zone = Zone { name: "zone".into(), network, prefix: 24, placement: Placement::default() };
+        let zone = Zone {
+            name: "zone".into(),
+            network,
+            prefix: 24,
+            placement: Placement::default(),
+            networking: Default::default(),
+        };
         let record = corral_model::Cloud { layout: 1, zone: ZONE };
         let mut first =
             Transaction::default().create(path::CLOUD.into(), &record).create(path::zone(ZONE), &zone);
@@ -99,6 +105,7 @@ impl Cloud {
                 memory_mib: 2000,
                 disk_mib: 20_000,
                 exports: None,
+                network: None,
             };
             let host = Host { name: format!("h{number}"), ..Host::default() };
             first = first.create(path::host(ZONE, id), &host).create(path::facts(ZONE, id), &facts);
@@ -149,6 +156,8 @@ impl Cloud {
             created_ms: self.now_ms,
             seed: Seed::default(),
             notes: Notes::default(),
+            nics: Vec::new(),
+            security_groups: Default::default(),
         };
         let create = Transaction::default().create(path::name(ZONE, ACCOUNT, &vm.name), &id);
         self.ensemble.commit(&create.create(path::vm(ZONE, id), &vm)).expect("the VM's name is unique");

@@ -58,6 +58,8 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
             settings: [("userid".into(), request.caller.user.to_string().into())].into(),
             ..Notes::default()
         },
+        nics: Vec::new(),
+        security_groups: Default::default(),
     };
     let command = VmCommand::Deploy { start: parameters.flag("startvm", true), host: chosen_host(request)? };
     let created = Transaction::default().create(guard, &id).create(path::vm(zone, id), &vm);

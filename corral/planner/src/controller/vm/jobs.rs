@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use corral_model::{
     DesiredState, Failure, FailureKind, GuestState, History, HostId, JobOutcome, MigrationState, Nic,
@@ -42,6 +43,7 @@ impl VmPlanner<'_, '_> {
             remark: None,
             migration: None,
             history: History::default(),
+            nics: Vec::new(),
         };
         if !start {
             return job.finish(self.round, guard.create(allocation_path, &stopped), None);

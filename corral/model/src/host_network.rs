@@ -1,0 +1,77 @@
+//! The networking parts of a host's plan and report.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::fencing::Epoch;
+use crate::id::{NetworkId, NicId, PublicAddressId, RuleId, VmId};
+use crate::network::Lease;
+
+/// A NIC with its allocated address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AllocatedNic {
+    /// The NIC's id in the API.
+    pub id: NicId,
+    /// The network that the NIC is attached to.
+    pub network: NetworkId,
+    /// The NIC's address in that network.
+    pub lease: Lease,
+}
+
+/// The networks that a host must provide. Empty while each host has its own separate guest network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostNetworkPlan {
+    /// The networks in which the host has a NIC or a gateway. The agent watches their records and removes all others.
+    pub networks: BTreeSet<NetworkId>,
+    /// The NICs of each VM that runs on the host or migrates to it. The default NIC comes first.
+    pub nics: BTreeMap<VmId, Vec<AllocatedNic>>,
+    /// The gateways that the host must run, with their epochs.
+    pub gateways: BTreeMap<NetworkId, Epoch>,
+}
+
+impl HostNetworkPlan {
+    /// Returns whether all fields are empty.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The observed networking state of a host. A change to a NIC on another host does not change this report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostNetworkReport {
+    /// The networks that exist on the host.
+    pub networks: BTreeSet<NetworkId>,
+    /// The NICs that are attached to the host's running VMs.
+    pub nics: BTreeSet<NicId>,
+    /// The gateways that exist on the host.
+    pub gateways: BTreeMap<NetworkId, GatewayReport>,
+    /// The reasons why networks do not work on this host, as messages for an administrator.
+    pub troubles: BTreeMap<NetworkId, String>,
+}
+
+impl HostNetworkReport {
+    /// Returns whether all fields are empty.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The observed state of one gateway.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayReport {
+    /// The epoch of the gateway that this report describes.
+    pub epoch: Epoch,
+    /// The [revision](crate::NetworkEntry::gateway_revision) of the addresses and rules that the gateway has applied.
+    pub revision: u64,
+    /// The public addresses that the gateway holds.
+    pub addresses: BTreeSet<PublicAddressId>,
+    /// Whether the gateway has stopped sending on the uplink because it saw its address with a higher epoch.
+    pub silenced: bool,
+    /// The draining VMs that have no open load balancer connections left, with the epoch of each.
+    pub drained: BTreeMap<VmId, Epoch>,
+    /// The running members of each load balancer that fail their health check.
+    pub unhealthy: BTreeMap<RuleId, BTreeSet<VmId>>,
+}

@@ -1,0 +1,314 @@
+//! The stored records of a network. They share one subtree, so an agent watches only the networks that its host uses.
+//!
+//! ```text
+//! /ZONE/nets/ID              NetworkSpec
+//! /ZONE/nets/ID/place        NetworkAllocation
+//! /ZONE/nets/ID/page.N       Page
+//! /ZONE/nets/ID/rule.ID      Rule
+//! /ZONE/nets/ID/group.ID     SecurityGroup, only in the zone's shared network
+//! ```
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use core::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cidr::Cidr;
+use crate::fencing::Epoch;
+use crate::id::{AccountId, HostId, NetworkId, PublicAddressId, RuleId, SecurityGroupId, VmId, ZoneId};
+use crate::network::Lease;
+use crate::notes::Notes;
+use crate::public_address::PublicAllocation;
+use crate::record::{Record, Versioned, Znode};
+use crate::resource::{Directory, Entry, Resource, update, version_of};
+use crate::rule::{Rule, SecurityGroup};
+use crate::target::JobCommand;
+
+/// The configuration of a network. The zone's shared network has this record once it spans all hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkSpec {
+    /// The network's name.
+    pub name: String,
+    /// The description shown to users.
+    pub display_text: String,
+    /// The account that owns an isolated network, or `None` for the zone's shared network.
+    pub account: Option<AccountId>,
+    /// The network's address range.
+    pub range: Cidr,
+    /// The default route of the guests.
+    pub router: Ipv4Addr,
+    /// The DNS suffix of the VMs' names.
+    pub domain: String,
+    /// The MTU of every NIC in the network.
+    pub mtu: u16,
+    /// Whether outgoing connections are allowed by default. Egress rules make exceptions to this policy.
+    pub egress_allowed: bool,
+    /// Whether the user has deleted the network. The controller removes its records once no host uses it.
+    #[serde(default)]
+    pub deleted: bool,
+    /// The creation time, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// Tags and other data that only the API uses.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
+}
+
+impl NetworkSpec {
+    /// The MTU of new networks. A frame of this size fits into 1,500 bytes with the headers of VXLAN and WireGuard.
+    pub const MTU: u16 = 1370;
+
+    /// Returns the path of the page with the given number.
+    pub fn page_path(zone: ZoneId, network: NetworkId, number: u32) -> String {
+        format!("{}/page.{number}", Self::path(zone, network))
+    }
+
+    /// Returns the path of a gateway rule.
+    pub fn rule_path(zone: ZoneId, network: NetworkId, rule: RuleId) -> String {
+        format!("{}/rule.{rule}", Self::path(zone, network))
+    }
+
+    /// Returns the path of a security group.
+    pub fn group_path(zone: ZoneId, group: SecurityGroupId) -> String {
+        format!("{}/group.{group}", Self::path(zone, NetworkId::default_of(zone)))
+    }
+}
+
+/// The controller's decisions about a network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkAllocation {
+    /// The VXLAN network identifier. No other network of the zone has ever had it.
+    pub vni: u32,
+    /// The current gateway, if the network needs one and a host can run it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<Gateway>,
+    /// The hosts that ran an earlier gateway and have not reported its removal, with that gateway's epoch.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub previous_gateways: BTreeMap<HostId, Epoch>,
+    /// The public addresses that the gateway must hold.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: BTreeMap<PublicAddressId, GatewayAddress>,
+    /// The reason why the network is not ready, as a message for the user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remark: Option<String>,
+}
+
+/// The placement of a network's gateway, which provides DHCP, DNS, NAT, the firewall and load balancers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gateway {
+    /// The host that runs the gateway.
+    pub host: HostId,
+    /// The fencing token of this placement. It is higher than that of every earlier gateway in the zone.
+    pub epoch: Epoch,
+    /// The gateway's address inside the network. In an isolated network, this is the guests' default route.
+    pub inner: Lease,
+}
+
+/// A public address as the gateway sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayAddress {
+    /// The address, with its subnet and router.
+    pub allocation: PublicAllocation,
+    /// Whether the network's outgoing connections use this address as their source.
+    pub source_nat: bool,
+    /// The VM to which static NAT forwards connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub static_nat: Option<VmId>,
+}
+
+/// The owners and hosts of up to 64 consecutive addresses of a network. Only the controller writes this record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// The addresses of this page that are in use.
+    pub endpoints: BTreeMap<Lease, Endpoint>,
+}
+
+impl Page {
+    /// Returns the number of the page that contains `lease`.
+    pub const fn number_of(lease: Lease) -> u32 {
+        lease.0.to_bits() / 64
+    }
+}
+
+/// The owner of one address in a network, and the only host that may send frames from that address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// The VM, gateway or host that has the address.
+    pub owner: EndpointOwner,
+    /// The name that DNS resolves to the address. Empty for gateways and hosts.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// The host on which the owner runs, or `None` while the owner is stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostId>,
+    /// The epoch of the VM instance or gateway on that host.
+    pub epoch: Epoch,
+    /// Whether the address belongs to an additional NIC of its VM. DHCP offers no default route to such a NIC.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub secondary: bool,
+    /// The security groups that filter the address.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub groups: BTreeSet<SecurityGroupId>,
+    /// Whether load balancers must stop sending new connections, because the VM is about to stop or migrate.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub draining: bool,
+}
+
+/// The resource that has an address in a network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EndpointOwner {
+    /// A NIC of this VM.
+    Vm(VmId),
+    /// The gateway of this network: either its inner address, or a public address from the shared network.
+    Gateway(NetworkId),
+    /// This host, so that programs on it can reach all VMs of the shared network.
+    Host(HostId),
+}
+
+/// The command of a job that targets a network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NetworkCommand {
+    /// Waits until the gateway has applied the network's current addresses and rules.
+    Apply,
+    /// Allocates a public address, and waits until the gateway holds it.
+    Associate(PublicAddressId),
+    /// Waits until a released public address is free.
+    Release(PublicAddressId),
+    /// Replaces the gateway with one of a higher epoch.
+    Restart,
+    /// Waits until the deleted network's records are removed.
+    Delete,
+}
+
+impl JobCommand for NetworkCommand {
+    type Target = NetworkId;
+}
+
+/// All records of one network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NetworkEntry {
+    /// The configuration that the user requested.
+    pub spec: Option<Versioned<NetworkSpec>>,
+    /// The VXLAN identifier, gateway and public addresses, which the controller writes.
+    pub status: Option<Versioned<NetworkAllocation>>,
+    /// The pages of addresses, by page number.
+    pub pages: BTreeMap<u32, Versioned<Page>>,
+    /// The gateway's rules.
+    pub rules: BTreeMap<RuleId, Versioned<Rule>>,
+    /// The security groups. Only the zone's shared network has any.
+    pub groups: BTreeMap<SecurityGroupId, Versioned<SecurityGroup>>,
+}
+
+impl NetworkEntry {
+    /// Iterates over the addresses in use, in ascending order.
+    pub fn endpoints(&self) -> impl Iterator<Item = (Lease, &Endpoint)> {
+        self.pages.values().flat_map(|page| &page.endpoints).map(|(&lease, endpoint)| (lease, endpoint))
+    }
+
+    /// Looks up the owner and host of an address.
+    pub fn endpoint(&self, lease: Lease) -> Option<&Endpoint> {
+        self.pages.get(&Page::number_of(lease))?.endpoints.get(&lease)
+    }
+
+    /// Returns a hash of the public addresses and rules. A gateway reports the hash that it has applied.
+    pub fn gateway_revision(&self) -> u64 {
+        let rules = self.rules.iter().map(|(id, rule)| (id, &rule.action));
+        let inputs = (
+            self.spec.as_ref().map(|spec| (&spec.domain, spec.egress_allowed)),
+            self.status.as_ref().map(|status| &status.addresses),
+            rules.collect::<BTreeMap<_, _>>(),
+        );
+        let bytes = serde_json::to_vec(&inputs).unwrap_or_default();
+        // FNV-1a, which gives the same result on every host.
+        let step = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
+    }
+}
+
+/// The parsed name of a child of a network's znode.
+enum Child {
+    Allocation,
+    Page(u32),
+    Rule(RuleId),
+    Group(SecurityGroupId),
+}
+
+impl Child {
+    fn parse(name: &str) -> Option<Self> {
+        match name.split_once('.') {
+            None => (name == "place").then_some(Self::Allocation),
+            Some(("page", number)) => number.parse().ok().map(Self::Page),
+            Some(("rule", id)) => id.parse().ok().map(Self::Rule),
+            Some(("group", id)) => id.parse().ok().map(Self::Group),
+            Some(_) => None,
+        }
+    }
+}
+
+fn apply_to_map<K: Ord, T: Record>(
+    map: &mut BTreeMap<K, Versioned<T>>,
+    key: K,
+    znode: Znode<'_>,
+) -> Result<(), serde_json::Error> {
+    match Versioned::decode(znode)? {
+        Some(record) => map.insert(key, record),
+        None => map.remove(&key),
+    };
+    Ok(())
+}
+
+impl Resource for NetworkSpec {
+    type Id = NetworkId;
+    type Spec = Self;
+    type Status = NetworkAllocation;
+    type Entry = NetworkEntry;
+
+    const DIRECTORY: Directory = Directory::Zone("nets");
+}
+
+impl Entry<NetworkSpec, NetworkAllocation> for NetworkEntry {
+    const CHILDREN: &'static [&'static str] = &["place"];
+
+    fn has_child(name: &str) -> bool {
+        Child::parse(name).is_some()
+    }
+
+    fn spec(&self) -> Option<&Versioned<NetworkSpec>> {
+        self.spec.as_ref()
+    }
+
+    fn status(&self) -> Option<&Versioned<NetworkAllocation>> {
+        self.status.as_ref()
+    }
+
+    fn version(&self, child: Option<&str>) -> Option<i32> {
+        let Some(child) = child else { return version_of(&self.spec) };
+        match Child::parse(child)? {
+            Child::Allocation => version_of(&self.status),
+            Child::Page(number) => Some(self.pages.get(&number)?.version),
+            Child::Rule(id) => Some(self.rules.get(&id)?.version),
+            Child::Group(id) => Some(self.groups.get(&id)?.version),
+        }
+    }
+
+    fn apply(
+        slot: &mut Option<Self>,
+        child: Option<&str>,
+        znode: Znode<'_>,
+    ) -> Result<(), serde_json::Error> {
+        update(slot, |entry| {
+            match child.map(Child::parse) {
+                None => entry.spec = Versioned::decode(znode)?,
+                Some(Some(Child::Allocation)) => entry.status = Versioned::decode(znode)?,
+                Some(Some(Child::Page(number))) => apply_to_map(&mut entry.pages, number, znode)?,
+                Some(Some(Child::Rule(id))) => apply_to_map(&mut entry.rules, id, znode)?,
+                Some(Some(Child::Group(id))) => apply_to_map(&mut entry.groups, id, znode)?,
+                Some(None) => {}
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,73 @@
+//! Public addresses, through which clients outside the cloud reach a network's gateway.
+
+use core::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cidr::Cidr;
+use crate::id::{AccountId, NetworkId, PublicAddressId, PublicRangeId, VmId};
+use crate::notes::Notes;
+use crate::resource::{Directory, Managed, Resource, plain_resource};
+
+plain_resource!(PublicRange, PublicRangeId, Directory::Catalog("publicranges"));
+
+/// Addresses on the hosts' uplink that an administrator has made available as public addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublicRange {
+    /// The subnet of the uplink.
+    pub subnet: Cidr,
+    /// The router of that subnet, which gateways use as their default route.
+    pub router: Ipv4Addr,
+    /// The lowest address that may be allocated.
+    pub first: Ipv4Addr,
+    /// The highest address that may be allocated.
+    pub last: Ipv4Addr,
+}
+
+/// An account's request for a public address. The API writes this record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublicAddress {
+    /// The account that owns the address.
+    pub account: AccountId,
+    /// The network whose gateway holds the address.
+    pub network: NetworkId,
+    /// The specific address that the user asked for, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested: Option<Ipv4Addr>,
+    /// Whether the network's outgoing connections use this address as their source.
+    pub source_nat: bool,
+    /// The VM to which static NAT forwards all connections that the firewall allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub static_nat: Option<VmId>,
+    /// Whether the user has released the address. The controller deletes it once no gateway holds it.
+    #[serde(default)]
+    pub released: bool,
+    /// The creation time, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// Tags and other data that only the API uses.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
+}
+
+/// The address that the controller allocated for a [`PublicAddress`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublicAllocation {
+    /// The allocated address.
+    pub address: Ipv4Addr,
+    /// The subnet that contains the address.
+    pub subnet: Cidr,
+    /// The router of that subnet.
+    pub router: Ipv4Addr,
+    /// The range on the uplink that the address is from, or `None` if it is from the zone's shared network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub range: Option<PublicRangeId>,
+}
+
+impl Resource for PublicAddress {
+    type Id = PublicAddressId;
+    type Spec = Self;
+    type Status = PublicAllocation;
+    type Entry = Managed<Self, PublicAllocation>;
+
+    const DIRECTORY: Directory = Directory::Zone("public");
+}

@@ -1,0 +1,229 @@
+//! The rules of a network's gateway (firewall, egress, port forwarding and load balancing), and security groups.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cidr::Cidr;
+use crate::id::{AccountId, PublicAddressId, RuleId, SecurityGroupId, VmId};
+use crate::notes::Notes;
+
+/// An inclusive range of TCP or UDP ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Ports {
+    /// The lowest port of the range.
+    pub first: u16,
+    /// The highest port of the range.
+    pub last: u16,
+}
+
+/// A transport protocol that has ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Transport {
+    /// The TCP protocol.
+    Tcp,
+    /// The UDP protocol.
+    Udp,
+}
+
+/// The protocol, and the ports or ICMP messages, that a filtering rule matches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Traffic {
+    /// Packets of every protocol.
+    All,
+    /// TCP or UDP packets.
+    Ports {
+        /// The protocol of the matching packets.
+        transport: Transport,
+        /// The destination ports, or `None` for all ports.
+        ports: Option<Ports>,
+    },
+    /// ICMP messages.
+    Icmp {
+        /// The ICMP type, or `None` for all types.
+        kind: Option<u8>,
+        /// The ICMP code, or `None` for all codes.
+        code: Option<u8>,
+    },
+}
+
+/// A rule that a network's gateway applies. The API writes this record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rule {
+    /// The account that owns the rule.
+    pub account: AccountId,
+    /// The kind of the rule and its parameters.
+    pub action: RuleAction,
+    /// The creation time, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// Tags and other data that only the API uses.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
+}
+
+/// The kind of a gateway rule, with its parameters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleAction {
+    /// Allows incoming connections to a public address. Without such a rule, all its ports are closed.
+    Firewall(FirewallRule),
+    /// Makes an exception to the network's default policy for outgoing connections.
+    Egress(EgressRule),
+    /// Forwards ports of a public address to a VM.
+    Forward(ForwardRule),
+    /// Distributes the connections to a port of a public address among VMs.
+    Balance(Balancer),
+}
+
+/// The parameters of [`RuleAction::Firewall`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FirewallRule {
+    /// The public address that the rule opens.
+    pub address: PublicAddressId,
+    /// The allowed protocol and ports.
+    pub traffic: Traffic,
+    /// The ranges from which connections are allowed.
+    pub sources: Vec<Cidr>,
+    /// The forwarding or load balancer rule that created this rule through `openfirewall`. Both are deleted together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opened_by: Option<RuleId>,
+}
+
+/// The parameters of [`RuleAction::Egress`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EgressRule {
+    /// The matching protocol and ports.
+    pub traffic: Traffic,
+    /// The matching ranges of VM addresses. An empty list matches the whole network.
+    pub sources: Vec<Cidr>,
+    /// The matching destination ranges. An empty list matches every destination.
+    pub destinations: Vec<Cidr>,
+}
+
+/// The parameters of [`RuleAction::Forward`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardRule {
+    /// The public address that receives the connections.
+    pub address: PublicAddressId,
+    /// The forwarded protocol.
+    pub transport: Transport,
+    /// The ports on the public address.
+    pub public: Ports,
+    /// The ports on the VM. This range is as long as `public`.
+    pub private: Ports,
+    /// The VM whose NIC in this network receives the connections.
+    pub vm: VmId,
+}
+
+/// The parameters of [`RuleAction::Balance`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Balancer {
+    /// The load balancer's name.
+    pub name: String,
+    /// The description shown to users.
+    pub description: String,
+    /// The public address that receives the connections.
+    pub address: PublicAddressId,
+    /// The protocol that clients and members speak.
+    pub protocol: BalancerProtocol,
+    /// The port on the public address.
+    pub public_port: u16,
+    /// The port on the members.
+    pub private_port: u16,
+    /// The method of choosing a member for each connection.
+    pub algorithm: Algorithm,
+    /// The ranges from which connections are accepted. An empty list accepts every source.
+    pub sources: Vec<Cidr>,
+    /// The assigned VMs. Only those that are running receive connections.
+    pub members: BTreeSet<VmId>,
+    /// The HTTP health check. Without one, a TCP member is healthy while it accepts connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_check: Option<HealthCheck>,
+}
+
+/// The protocol of a load balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BalancerProtocol {
+    /// Plain TCP connections.
+    Tcp,
+    /// TCP, with the client's address sent to the member in a PROXY protocol header.
+    TcpProxy,
+    /// UDP datagrams.
+    Udp,
+}
+
+/// The method by which a load balancer chooses a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Algorithm {
+    /// Chooses each member in turn.
+    RoundRobin,
+    /// Chooses the member with the fewest open connections.
+    LeastConnections,
+    /// Chooses a member by a hash of the client's address.
+    Source,
+}
+
+/// An HTTP health check of a load balancer's members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthCheck {
+    /// The id of the health check policy in the API.
+    pub id: RuleId,
+    /// The description shown to users.
+    pub description: String,
+    /// The URL path that the check requests.
+    pub path: String,
+    /// The time between two checks, in seconds.
+    pub interval_s: u32,
+    /// The time after which an unanswered check fails, in seconds.
+    pub timeout_s: u32,
+    /// The number of consecutive successful checks after which a member counts as healthy.
+    pub rise: u32,
+    /// The number of consecutive failed checks after which a member counts as unhealthy.
+    pub fall: u32,
+}
+
+/// A set of filtering rules for VMs on the zone's shared network. The API writes this record.
+///
+/// A VM without security groups is not filtered. A VM with security groups accepts only the connections that one of their
+/// ingress rules allows. Its outgoing connections are restricted only if one of its groups has an egress rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecurityGroup {
+    /// The group's name, unique within its account.
+    pub name: String,
+    /// The description shown to users.
+    pub description: String,
+    /// The account that owns the group.
+    pub account: AccountId,
+    /// The rules that allow incoming connections.
+    pub ingress: BTreeMap<RuleId, GroupRule>,
+    /// The rules that allow outgoing connections.
+    pub egress: BTreeMap<RuleId, GroupRule>,
+    /// Tags and other data that only the API uses.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
+}
+
+/// One rule of a security group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupRule {
+    /// The allowed protocol and ports.
+    pub traffic: Traffic,
+    /// The allowed addresses at the other end of the connection.
+    pub remote: Remote,
+}
+
+/// The other end of the connections that a security group rule allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Remote {
+    /// Any address in the range.
+    Range(Cidr),
+    /// Any VM in the security group.
+    Group(SecurityGroupId),
+}
