@@ -386,6 +386,7 @@ mod tests {
             zone: ZONE,
             address: [10, 77, 0, 0].into(),
             prefix: 24,
+            router: [10, 77, 0, 1].into(),
         };
         let xml = network(&small, "nat");
         assert_eq!(xml.matches("<host ").count(), 253);

@@ -66,7 +66,7 @@ pub(crate) async fn bootstrap(
     }
     let existing = cache.world().cloud.clone();
     if let Some(cloud) = existing {
-        return if cloud.layout == Cloud::LAYOUT {
+        return if cloud.is_supported() {
             Ok(store.ensure_directories(cloud.zone).await?)
         } else {
             Err(Failure::Local(format!(
@@ -108,7 +108,11 @@ pub(crate) async fn bootstrap(
             .create(path::offering(id), &offering)
     });
     // Create the cloud record last, so that a cloud is visible only once it is complete.
-    store.commit(&records.create(path::CLOUD.into(), &Cloud { layout: Cloud::LAYOUT, zone })).await?;
+    store
+        .commit(
+            &records.create(path::CLOUD.into(), &Cloud { layout: Cloud::layout_for(&here.networking), zone }),
+        )
+        .await?;
     Ok(cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?)
 }
 

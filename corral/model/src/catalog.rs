@@ -49,11 +49,11 @@ pub struct Tombstone {
     pub removed_ms: i64,
 }
 
-/// The root record of the cloud. It is written once, when the cloud is created.
+/// The root record of the cloud.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cloud {
     /// The version of the format in which the cluster state is stored. A Corral process refuses to start
-    /// unless this equals the [`LAYOUT`](Self::LAYOUT) that it was built with.
+    /// unless it [supports](Self::is_supported) this version.
     pub layout: u32,
     /// The cloud's zone.
     pub zone: ZoneId,
@@ -63,13 +63,27 @@ impl Cloud {
     /// The znode path of the cloud's root record.
     pub const PATH: &str = "/cloud";
 
-    /// The version of the storage format that this build reads and writes.
+    /// The latest version of the storage format that this build reads and writes. Version 3 adds networks
+    /// that span hosts, and encryption.
     ///
     /// Two kinds of change need no new version: a new directory, which earlier builds ignore, and a new
     /// optional field that can safely be lost. (The release at commit `e200f0f` drops unknown fields when it
     /// rewrites a record; later ones keep them.) Any other change, such as a new enum variant, may be written
     /// only after an operator has raised the cloud's `layout` version.
-    pub const LAYOUT: u32 = 2;
+    pub const LAYOUT: u32 = 3;
+
+    /// The earliest version of the storage format that this build reads and writes.
+    pub const OLDEST_LAYOUT: u32 = 2;
+
+    /// Returns the lowest format version that allows these settings.
+    pub const fn layout_for(networking: &ZoneNetworking) -> u32 {
+        if networking.overlay || networking.encrypted { 3 } else { Self::OLDEST_LAYOUT }
+    }
+
+    /// Returns whether this build can open the cloud.
+    pub fn is_supported(&self) -> bool {
+        (Self::OLDEST_LAYOUT..=Self::LAYOUT).contains(&self.layout)
+    }
 }
 
 /// A zone: a set of hosts that share a network and a controller.

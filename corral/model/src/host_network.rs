@@ -30,6 +30,12 @@ pub struct HostNetworkPlan {
     pub nics: BTreeMap<VmId, Vec<AllocatedNic>>,
     /// The gateways that the host must run, with their epochs.
     pub gateways: BTreeMap<NetworkId, Epoch>,
+    /// The host's own address in the shared network, if it asked for one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<Lease>,
+    /// The number of gateways that were withdrawn from the host. The agent copies it into its report.
+    #[serde(default)]
+    pub serial: u64,
 }
 
 impl HostNetworkPlan {
@@ -50,6 +56,13 @@ pub struct HostNetworkReport {
     pub gateways: BTreeMap<NetworkId, GatewayReport>,
     /// The reasons why networks do not work on this host, as messages for an administrator.
     pub troubles: BTreeMap<NetworkId, String>,
+    /// The [serial](HostNetworkPlan::serial) of the plan that `gateways` reflects. It distinguishes a gateway
+    /// that was removed from one that a late agent has yet to build.
+    #[serde(default)]
+    pub serial: u64,
+    /// The gateways that the host knows with a higher epoch than the pages name, as after a restore from a backup.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub newer_gateways: BTreeMap<NetworkId, Epoch>,
 }
 
 impl HostNetworkReport {

@@ -38,6 +38,10 @@ pub struct Job {
     /// controller begins the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun: Option<Epoch>,
+    /// The time at which the controller stops waiting for hosts and fails the job, in milliseconds since 1970.
+    /// Only jobs that wait for networks have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<i64>,
     /// The job's result, or `None` while the job is pending or running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<JobOutcome>,
@@ -53,7 +57,7 @@ impl Job {
         created_ms: i64,
     ) -> Self {
         let (target, command) = (Target::new(target), encode_command(command));
-        Self { target, command, account, user, created_ms, begun: None, outcome: None }
+        Self { target, command, account, user, created_ms, begun: None, deadline_ms: None, outcome: None }
     }
 
     /// Decodes the job's target id and command. Returns `None` if the job does not hold a command of type

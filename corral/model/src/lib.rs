@@ -65,8 +65,8 @@ pub use job::{Failure, FailureKind, Job, JobOutcome, Receipt, RemovedVm};
 pub use migration::{Departure, Destination, Migration, MigrationRole, MigrationState};
 pub use network::{Lease, Network};
 pub use network_records::{
-    Endpoint, EndpointOwner, Gateway, GatewayAddress, NetworkAllocation, NetworkCommand, NetworkEntry,
-    NetworkSpec, Page,
+    Endpoint, EndpointOwner, Gateway, GatewayAddress, NetworkAllocation, NetworkCommand, NetworkCounters,
+    NetworkEntry, NetworkSpec, Page,
 };
 pub use nic::Nic;
 pub use notes::Notes;
@@ -85,7 +85,8 @@ pub use target::{JobCommand, Target};
 pub use transaction::{Transaction, Write};
 pub use usage::Usage;
 pub use vm::{
-    NicRequest, Restore, Seed, SshKey, TargetState, USER_DATA_MAX, Vm, VmAllocation, VmCommand, VmEntry,
+    Drain, NicRequest, Restore, Seed, SshKey, TargetState, USER_DATA_MAX, Vm, VmAllocation, VmCommand,
+    VmEntry,
 };
 pub use volume::{Volume, VolumeLocation};
 pub use world::World;

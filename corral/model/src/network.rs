@@ -1,4 +1,4 @@
-//! Guest networks. Each zone has one, which is derived from the zone's record.
+//! The address ranges of guest networks, and the addresses in them.
 
 use alloc::format;
 use alloc::string::String;
@@ -7,6 +7,7 @@ use core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Zone;
+use crate::cidr::Cidr;
 use crate::id::{NetworkId, ZoneId, derive};
 
 impl NetworkId {
@@ -25,34 +26,47 @@ pub struct Network {
     pub zone: ZoneId,
     /// The network address.
     pub address: Ipv4Addr,
-    /// The prefix length, from 16 to 24.
+    /// The prefix length. That of the shared network is from 16 to 24.
     pub prefix: u8,
+    /// The default route of the guests.
+    pub router: Ipv4Addr,
 }
 
 impl Network {
     /// Returns the network that all VMs of a zone share.
-    pub const fn default_of(id: ZoneId, zone: &Zone) -> Self {
-        Self { id: NetworkId::default_of(id), zone: id, address: zone.network, prefix: zone.prefix }
+    pub fn default_of(id: ZoneId, zone: &Zone) -> Self {
+        let range = Cidr::new(zone.network, zone.prefix.clamp(16, 24));
+        let (address, prefix) = (range.address(), range.prefix());
+        let router = address | Ipv4Addr::from_bits(1);
+        Self { id: NetworkId::default_of(id), zone: id, address, prefix, router }
     }
 
-    /// The address of the host on this network, which is the guests' default route.
-    pub fn gateway(&self) -> Ipv4Addr {
-        self.nth(1)
+    /// Returns the guests' default route: the host in the shared network, and the gateway in an isolated one.
+    pub const fn gateway(&self) -> Ipv4Addr {
+        self.router
+    }
+
+    /// Returns the network's address range.
+    pub fn range(&self) -> Cidr {
+        Cidr::new(self.address, self.prefix)
     }
 
     /// The addresses that NICs can have, in ascending order.
-    pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> + use<> {
-        let network = *self;
-        (2..!self.netmask().to_bits()).map(move |number| network.nth(number))
+    pub fn addresses(&self) -> impl DoubleEndedIterator<Item = Ipv4Addr> + use<> {
+        let (first, router) = (self.range().address(), self.router);
+        let all = (1..!self.netmask().to_bits()).map(move |number| first | Ipv4Addr::from_bits(number));
+        all.filter(move |address| *address != router)
+    }
+
+    /// Returns whether `address` is one of the [`addresses`](Self::addresses) that NICs can have.
+    pub fn offers(&self, address: Ipv4Addr) -> bool {
+        let first = self.range().address();
+        self.range().contains(address) && ![first, first | !self.netmask(), self.router].contains(&address)
     }
 
     /// Returns the network's subnet mask, such as `255.255.255.0` for a prefix length of 24.
     pub fn netmask(&self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(u32::MAX << (32 - self.prefix.clamp(16, 24)))
-    }
-
-    fn nth(&self, number: u32) -> Ipv4Addr {
-        self.address & self.netmask() | Ipv4Addr::from_bits(number)
+        self.range().netmask()
     }
 }
 

@@ -22,7 +22,7 @@ use crate::network::Lease;
 use crate::notes::Notes;
 use crate::public_address::PublicAllocation;
 use crate::record::{Record, Versioned, Znode};
-use crate::resource::{Directory, Entry, Resource, update, version_of};
+use crate::resource::{Directory, Entry, Resource, plain_resource, update, version_of};
 use crate::rule::{Rule, SecurityGroup};
 use crate::target::JobCommand;
 
@@ -89,9 +89,23 @@ pub struct NetworkAllocation {
     /// The public addresses that the gateway must hold.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: BTreeMap<PublicAddressId, GatewayAddress>,
+    /// The number of changes to `addresses`. It keeps a gateway's report from matching a later, equal list.
+    #[serde(default)]
+    pub address_changes: u64,
     /// The reason why the network is not ready, as a message for the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
+}
+
+plain_resource!(NetworkCounters, ZoneId, Directory::Zone("counters"));
+
+/// The numbers that the controller has handed out in a zone. None of them is used again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkCounters {
+    /// The highest VXLAN network identifier.
+    pub vni: u32,
+    /// The highest gateway epoch.
+    pub epoch: Epoch,
 }
 
 /// The placement of a network's gateway, which provides DHCP, DNS, NAT, the firewall and load balancers.
@@ -153,6 +167,21 @@ pub struct Endpoint {
     /// Whether load balancers must stop sending new connections, because the VM is about to stop or migrate.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub draining: bool,
+}
+
+impl Endpoint {
+    /// Returns an endpoint without a name or security groups.
+    pub const fn new(owner: EndpointOwner, host: Option<HostId>, epoch: Epoch) -> Self {
+        Self {
+            owner,
+            name: String::new(),
+            host,
+            epoch,
+            secondary: false,
+            groups: BTreeSet::new(),
+            draining: false,
+        }
+    }
 }
 
 /// The resource that has an address in a network.
@@ -218,7 +247,7 @@ impl NetworkEntry {
         let rules = self.rules.iter().map(|(id, rule)| (id, &rule.action));
         let inputs = (
             self.spec.as_ref().map(|spec| (&spec.domain, spec.egress_allowed)),
-            self.status.as_ref().map(|status| &status.addresses),
+            self.status.as_ref().map(|status| (&status.addresses, status.address_changes)),
             rules.collect::<BTreeMap<_, _>>(),
         );
         let bytes = serde_json::to_vec(&inputs).unwrap_or_default();

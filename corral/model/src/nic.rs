@@ -1,8 +1,9 @@
-//! NICs. Each deployed VM has one, which is derived from the VM's allocation.
+//! NICs, which are derived from the spec and the allocation of their VM.
 
+use crate::host_network::AllocatedNic;
 use crate::id::{NetworkId, NicId, VmId, ZoneId, derive};
 use crate::network::Lease;
-use crate::vm::VmAllocation;
+use crate::vm::{NicRequest, Vm, VmAllocation};
 
 impl NicId {
     /// Returns the id of a VM's first NIC.
@@ -25,8 +26,33 @@ pub struct Nic {
 }
 
 impl Nic {
-    /// Returns a VM's first NIC, which is attached to the zone's default network.
-    pub const fn primary(zone: ZoneId, vm: VmId, allocation: &VmAllocation) -> Self {
-        Self { id: NicId::primary_of(vm), vm, network: NetworkId::default_of(zone), lease: allocation.lease }
+    /// Returns a VM's default NIC.
+    pub fn primary(zone: ZoneId, vm: VmId, allocation: &VmAllocation) -> Self {
+        Self::new(vm, allocation.nics.first().copied().unwrap_or_else(|| implicit_nic(zone, vm, allocation)))
+    }
+
+    pub(crate) const fn new(vm: VmId, AllocatedNic { id, network, lease }: AllocatedNic) -> Self {
+        Self { id, vm, network, lease }
+    }
+}
+
+const fn implicit_nic(zone: ZoneId, vm: VmId, allocation: &VmAllocation) -> AllocatedNic {
+    AllocatedNic { id: NicId::primary_of(vm), network: NetworkId::default_of(zone), lease: allocation.lease }
+}
+
+impl Vm {
+    /// Iterates over the requested NICs, the default NIC first. There is at least one.
+    pub fn requested_nics(&self, zone: ZoneId, vm: VmId) -> impl Iterator<Item = NicRequest> + Clone {
+        let implicit =
+            NicRequest { id: NicId::primary_of(vm), network: NetworkId::default_of(zone), address: None };
+        self.nics.is_empty().then_some(implicit).into_iter().chain(self.nics.iter().copied())
+    }
+}
+
+impl VmAllocation {
+    /// Iterates over the allocated NICs, the default NIC first. There is at least one.
+    pub fn allocated_nics(&self, zone: ZoneId, vm: VmId) -> impl Iterator<Item = AllocatedNic> + Clone {
+        let implicit = self.nics.is_empty().then(|| implicit_nic(zone, vm, self));
+        implicit.into_iter().chain(self.nics.iter().copied())
     }
 }

@@ -19,6 +19,13 @@
 //! /ZONE/pools/ID                             Pool
 //! /ZONE/pools/ID/alive                       ephemeral: the pool's agent is connected
 //! /ZONE/pools/ID/plan|report                 PoolPlan, PoolReport
+//! /ZONE/nets/ID                              NetworkSpec
+//! /ZONE/nets/ID/place|page.N                 NetworkAllocation, Page
+//! /ZONE/nets/ID/rule.ID|group.ID             Rule, SecurityGroup
+//! /ZONE/public/ID                            PublicAddress
+//! /ZONE/public/ID/place                      PublicAllocation
+//! /ZONE/peers/ID                             PeerPage
+//! /ZONE/counters/ZONE                        NetworkCounters
 //! /ZONE/excerpts/HOST/POOL                   the part of a PoolReport that concerns one host
 //! /ZONE/mail/VM.EPOCH.HOST.STEP              ephemeral: a message between agents during a live migration
 //! /ZONE/mail/HOST/ID                         ephemeral: a usage query, then the Usage of each VM on the host
@@ -44,6 +51,7 @@ use crate::job::Receipt;
 use crate::migration::Destination;
 use crate::network::Lease;
 use crate::pool::Pool;
+use crate::public_address::PublicRange;
 use crate::resource::Resource;
 use crate::vm::Vm;
 use crate::world::World;
@@ -59,6 +67,11 @@ fn in_catalog<R: Resource>(id: R::Id) -> String {
 /// Returns the path of a zone's record.
 pub fn zone(zone: ZoneId) -> String {
     in_catalog::<Zone>(zone)
+}
+
+/// Returns the parent path of the ranges of public addresses.
+pub fn public_ranges() -> String {
+    PublicRange::DIRECTORY.path(ZoneId::from_bytes([0; 16]))
 }
 
 /// Returns the path of an offering.

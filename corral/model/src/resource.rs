@@ -83,7 +83,8 @@ pub enum Directory {
 }
 
 impl Directory {
-    fn path(self, zone: ZoneId) -> String {
+    /// Returns the path of the directory's own znode.
+    pub fn path(self, zone: ZoneId) -> String {
         match self {
             Self::Catalog(name) => format!("/catalog/{name}"),
             Self::Zone(name) | Self::Sharded(name) => format!("/{zone}/{name}"),

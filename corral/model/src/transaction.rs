@@ -98,6 +98,13 @@ impl Transaction {
         self
     }
 
+    /// Deletes a record if its znode still has the version in `read`.
+    #[must_use]
+    pub fn delete_unchanged<T>(mut self, path: String, read: &Versioned<T>) -> Self {
+        self.writes.push(Write::Delete { path, version: read.version });
+        self
+    }
+
     /// Requires that a znode does not exist, by creating and deleting it. Its parent must exist.
     #[must_use]
     pub fn check_absent(mut self, path: String) -> Self {

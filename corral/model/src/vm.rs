@@ -137,9 +137,33 @@ pub struct VmAllocation {
     /// The VM's NICs, the default NIC first. An empty list means one NIC in the shared network, with the address `lease`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<AllocatedNic>,
+    /// The latest request that load balancers stop sending connections to the VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Drain>,
+}
+
+/// A request that load balancers stop sending new connections to a VM, before it stops or migrates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    /// The epoch of the VM instance that is drained.
+    pub epoch: Epoch,
+    /// The time at which the drain began, in milliseconds since 1970.
+    pub since_ms: i64,
+    /// The host to which the VM migrates afterwards, unless a job asked for the drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<HostId>,
+    /// Whether this instance was drained before. A gateway's report may then be about the earlier drain.
+    pub is_repeated: bool,
+    /// Whether the drain has ended although the instance keeps running.
+    pub is_over: bool,
 }
 
 impl VmAllocation {
+    /// Returns the drain in progress, if there is one.
+    pub fn active_drain(&self) -> Option<Drain> {
+        self.drain.filter(|drain| !drain.is_over)
+    }
+
     /// Returns the destination of the live migration in progress, if there is one.
     pub fn destination(&self) -> Option<Destination> {
         let migration = self.migration.as_ref()?;
@@ -224,6 +248,8 @@ pub enum VmCommand {
     Recover,
     /// Deletes the volume and the records of a destroyed VM.
     Expunge,
+    /// Attaches and detaches NICs until the VM has those of its spec. Needs format version 3.
+    UpdateNics,
 }
 
 /// The parameters of [`VmCommand::Restore`].

@@ -2,11 +2,12 @@
 
 use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
+use crate::host_network::{GatewayReport, HostNetworkPlan, HostNetworkReport};
 use crate::id::{NetworkId, OfferingId, TemplateId, VmId, VolumeId, ZoneId};
 use crate::identity::{Account, Domain, User};
 use crate::job::{Job, Receipt};
 use crate::network::Network;
-use crate::network_records::NetworkSpec;
+use crate::network_records::{EndpointOwner, NetworkCounters, NetworkSpec};
 use crate::nic::Nic;
 use crate::peer::PeerPage;
 use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
@@ -52,6 +53,8 @@ define_world! {
     pools: Pool,
     /// Networks that span hosts, with their addresses, rules and security groups.
     nets: NetworkSpec,
+    /// The highest VXLAN identifier and gateway epoch of each zone.
+    network_counters: NetworkCounters,
     /// Public addresses.
     public_addresses: PublicAddress,
     /// The ranges from which public addresses are allocated.
@@ -132,20 +135,36 @@ impl World {
         Some((id, &self.zones.get(&id)?.record))
     }
 
-    /// Iterates over all networks.
+    /// Iterates over all networks that are not deleted, the shared network first.
     pub fn networks(&self) -> impl Iterator<Item = Network> {
-        self.zones.specs().map(|(id, zone)| Network::default_of(id, zone))
+        let shared = self.zones.specs().map(|(id, zone)| Network::default_of(id, zone));
+        shared.chain(self.nets.keys().filter_map(|&id| self.isolated_network(id)))
     }
 
-    /// Looks up a network.
+    /// Looks up a network that is not deleted.
     pub fn network(&self, id: NetworkId) -> Option<Network> {
-        self.networks().find(|network| network.id == id)
+        let shared = self.zones.specs().find(|(zone, _)| NetworkId::default_of(*zone) == id);
+        shared.map(|(id, zone)| Network::default_of(id, zone)).or_else(|| self.isolated_network(id))
     }
 
-    /// Iterates over the NICs of a VM. A VM has none until the controller has allocated its address.
+    fn isolated_network(&self, id: NetworkId) -> Option<Network> {
+        let zone = self.cloud.as_ref()?.zone;
+        let spec = self.nets.spec(id).filter(|spec| !spec.deleted && id != NetworkId::default_of(zone))?;
+        Some(Network {
+            id,
+            zone,
+            address: spec.range.address(),
+            prefix: spec.range.prefix(),
+            router: spec.router,
+        })
+    }
+
+    /// Iterates over the NICs of a VM, the default NIC first. A VM has none until the controller has allocated
+    /// its addresses.
     pub fn nics_of(&self, vm: VmId) -> impl Iterator<Item = Nic> {
-        let known = self.cloud.as_ref().zip(self.vms.status(vm));
-        known.map(|(cloud, allocation)| Nic::primary(cloud.zone, vm, allocation)).into_iter()
+        let known = self.cloud.as_ref().zip(self.vms.status(vm)).into_iter();
+        let nics = known.flat_map(move |(cloud, allocation)| allocation.allocated_nics(cloud.zone, vm));
+        nics.map(move |nic| Nic::new(vm, nic))
     }
 
     /// Iterates over the NICs of all VMs.
@@ -215,5 +234,36 @@ impl World {
         allocation.host.is_none()
             || reported.is_some_and(|told| told.state != GuestState::Running)
             || self.root_volume_report(vm).is_some_and(is_over)
+    }
+}
+
+impl HostNetworkReport {
+    /// Returns the report of a host that has applied `plan`, as far as `world` holds its networks, and whose load
+    /// balancers have no connections. Hosts with simulated VMs report it.
+    pub fn all_applied(world: &World, plan: &HostNetworkPlan) -> Self {
+        let is_loaded = |network: &NetworkId| world.nets.status(*network).is_some();
+        let gateway = |(&id, &epoch): (&NetworkId, &_)| {
+            let entry = world.nets.get(&id)?;
+            let addresses = entry.status.as_ref()?.addresses.keys().copied().collect();
+            let drained = entry.endpoints().filter_map(|(_, endpoint)| match endpoint.owner {
+                EndpointOwner::Vm(vm) if endpoint.draining => Some((vm, endpoint.epoch)),
+                _ => None,
+            });
+            let (revision, drained) = (entry.gateway_revision(), drained.collect());
+            Some((id, GatewayReport { epoch, revision, addresses, drained, ..GatewayReport::default() }))
+        };
+        Self {
+            networks: plan.networks.iter().copied().filter(is_loaded).collect(),
+            nics: plan
+                .nics
+                .values()
+                .flatten()
+                .filter(|nic| is_loaded(&nic.network))
+                .map(|nic| nic.id)
+                .collect(),
+            gateways: plan.gateways.iter().filter_map(gateway).collect(),
+            serial: plan.serial,
+            ..Self::default()
+        }
     }
 }

@@ -3,6 +3,8 @@
 //! - [`controller::plan`] reads a [`World`](corral_model::World) and returns the controller's next transactions.
 //! - [`host::reconcile`] compares a host's plan with its guests and returns the agent's next actions.
 //! - [`pool::admit`] does the same for a storage pool, and enforces that a volume has one writer.
+//! - [`fence::Fence`] decides which addresses an agent accepts from which hosts.
+//! - [`settings::change`] checks a change to the network settings.
 //!
 //! The same input always gives the same output, and no state is kept between calls. Any process can therefore make the next
 //! call, and a lost result is simply computed again. This crate has no I/O, reads no clock and uses no randomness.
@@ -11,10 +13,12 @@
 extern crate alloc;
 
 pub mod controller;
+pub mod fence;
 pub mod host;
 mod ledger;
 pub mod pool;
 mod schedule;
+pub mod settings;
 
 pub use ledger::capacity;
 pub use schedule::{Refusals, overhead_mib};

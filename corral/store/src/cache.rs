@@ -15,7 +15,7 @@ use crate::store::{Error, Store, apply_or_log};
 const OUTAGE_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// The maximum number of events that are applied before waiting tasks are notified.
-const EVENT_BATCH_MAX: usize = 4096;
+pub(crate) const EVENT_BATCH_MAX: usize = 4096;
 
 /// The state of a cache's connection to the ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) enum SyncState {
 /// A cache of all or part of the cluster state, kept in sync with the ensemble. Clones share the same data.
 #[derive(Clone, Debug)]
 pub struct StateCache {
-    world: watch::Receiver<World>,
+    pub(crate) world: watch::Receiver<World>,
     pub(crate) sync_state: watch::Receiver<SyncState>,
 }
 
@@ -66,7 +66,11 @@ impl StateCache {
         Self::of_subtrees(store, &[&path::pool(zone, pool)], false).await
     }
 
-    async fn of_subtrees(store: &Store, roots: &[&str], with_excerpts: bool) -> Result<Self, Error> {
+    pub(crate) async fn of_subtrees(
+        store: &Store,
+        roots: &[&str],
+        with_excerpts: bool,
+    ) -> Result<Self, Error> {
         // Skip the subtrees that hold no cached records. All other znodes are watched, because even an empty
         // one may be the parent of a record.
         let is_needed = move |path: &str| match path.split('/').nth(2) {
@@ -189,7 +193,7 @@ impl CacheUpdater {
     }
 }
 
-fn apply_cached_node(world: &mut World, node: &CachedNode) {
+pub(crate) fn apply_cached_node(world: &mut World, node: &CachedNode) {
     // For an ephemeral znode, the relevant data is the id of the session that owns it.
     let session = node.stat.ephemeral_owner;
     let number = session.to_string();

@@ -215,7 +215,12 @@ impl Store {
         });
         match all.commit().await {
             Ok(_) => Ok(()),
-            Err(error) if error.is_bad_version() || error.is_no_node() || error.is_node_exists() => {
+            Err(error)
+                if error.is_bad_version()
+                    || error.is_no_node()
+                    || error.is_node_exists()
+                    || error.is_not_empty() =>
+            {
                 Err(Error::Changed(error))
             }
             Err(error) => Err(error.into()),

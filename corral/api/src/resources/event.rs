@@ -135,6 +135,7 @@ fn of_job<'a>(id: JobId, job: &'a Job, command: VmCommand, vm_id: VmId, vm: Opti
         VmCommand::Restore { .. } => ("VM.RESTORE", "restoring"),
         VmCommand::Migrate { .. } => ("VM.MIGRATE", "migrating"),
         VmCommand::Destroy { .. } => ("VM.DESTROY", "destroying"),
+        VmCommand::UpdateNics => ("NIC.UPDATE", "changing the NICs of"),
         VmCommand::Recover => ("VM.RECOVER", "recovering"),
         VmCommand::Expunge => ("VM.EXPUNGE", "expunging"),
     };

@@ -255,6 +255,7 @@ fn command_name(job: &Job) -> Option<&'static str> {
         VmCommand::Restore(_) => "restoreVirtualMachine",
         VmCommand::Migrate { .. } => "migrateVirtualMachine",
         VmCommand::Destroy { .. } => "destroyVirtualMachine",
+        VmCommand::UpdateNics => "addNicToVirtualMachine",
         VmCommand::Recover => "recoverVirtualMachine",
         VmCommand::Expunge => "expungeVirtualMachine",
     })

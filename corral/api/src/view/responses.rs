@@ -277,6 +277,7 @@ fn command_verb(command: VmCommand) -> &'static str {
         VmCommand::Restore { .. } => "restore",
         VmCommand::Migrate { .. } => "move",
         VmCommand::Destroy { .. } => "destroy",
+        VmCommand::UpdateNics => "update",
         VmCommand::Recover => "recover",
         VmCommand::Expunge => "remove",
     }

@@ -44,6 +44,7 @@ impl VmPlanner<'_, '_> {
             migration: None,
             history: History::default(),
             nics: Vec::new(),
+            drain: None,
         };
         if !start {
             return job.finish(self.round, guard.create(allocation_path, &stopped), None);
@@ -142,9 +143,10 @@ impl VmPlanner<'_, '_> {
             VmCommand::Destroy { expunge: true } | VmCommand::Expunge => {
                 self.await_erasure(job, vm, reported)
             }
-            VmCommand::Stop { .. } | VmCommand::Destroy { expunge: false } | VmCommand::Recover => {
-                self.await_stop(job, vm)
-            }
+            VmCommand::Stop { .. }
+            | VmCommand::Destroy { expunge: false }
+            | VmCommand::Recover
+            | VmCommand::UpdateNics => self.await_stop(job, vm),
         }
     }
 
@@ -412,7 +414,7 @@ const fn is_overruled(command: VmCommand, wanted: TargetState) -> bool {
             matches!(wanted, TargetState::Running | TargetState::Stopped)
         }
         VmCommand::Destroy { expunge: true } | VmCommand::Expunge => !matches!(wanted, TargetState::Expunged),
-        VmCommand::Recover => false,
+        VmCommand::Recover | VmCommand::UpdateNics => false,
     }
 }
 
@@ -427,6 +429,7 @@ const fn remedy(command: VmCommand) -> &'static str {
         VmCommand::Migrate { .. } => "only a running VM can be migrated",
         VmCommand::Destroy { .. } => "it is already being deleted",
         VmCommand::Recover => "only a destroyed VM can be recovered",
+        VmCommand::UpdateNics => "only a running or stopped VM can gain or lose a NIC",
         VmCommand::Expunge => "destroy it first",
     }
 }

@@ -1,0 +1,173 @@
+//! The cache from which an agent programs its host's networks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use corral_model::{HostId, NetworkId, NetworkSpec, PeerPage, Resource as _, World, ZoneId, path};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use zabra_recipes::cache::{Cache, CacheEvent, CacheState};
+
+use crate::cache::{EVENT_BATCH_MAX, StateCache, apply_cached_node};
+use crate::store::{Error, Store, apply_or_log};
+
+impl StateCache {
+    /// Caches the zone, its public ranges, the peers, one host's plan, and the networks that the plan names.
+    /// Returns once all of them are loaded.
+    ///
+    /// A network is in [`World::nets`] only while it is completely loaded and has a spec and an allocation.
+    /// An agent must leave a planned network alone while it is missing there.
+    ///
+    /// # Errors
+    /// The ensemble cannot be reached.
+    pub async fn of_networks(store: &Store, zone: ZoneId, host: HostId) -> Result<Self, Error> {
+        // A restarted agent may be connected to a server that lags. It must not undo what it applied earlier.
+        store.client().sync("/").await?;
+        let (peers, plan) = (PeerPage::DIRECTORY.path(zone), path::plan(zone, host));
+        let roots = [path::CLOUD, &path::zone(zone), &path::public_ranges(), &peers, &plan];
+        let base = Self::of_subtrees(store, &roots, false).await?;
+        let (output, world) = watch::channel(World::default());
+        let (loaded, is_loaded) = oneshot::channel();
+        let cache = Self { world, sync_state: base.sync_state.clone() };
+        let follower = Follower { store: store.clone(), zone, host, output, networks: BTreeMap::new() };
+        tokio::spawn(async move {
+            if let Err(error) = follower.run(base, loaded).await {
+                tracing::debug!(%error, "stopped watching the host's networks");
+            }
+        });
+        is_loaded.await.map_err(|_| zabra_recipes::Error::Closed)?;
+        Ok(cache)
+    }
+}
+
+/// Starts and stops one znode cache for each network of a host's plan, and merges their contents.
+struct Follower {
+    store: Store,
+    zone: ZoneId,
+    host: HostId,
+    output: watch::Sender<World>,
+    networks: BTreeMap<NetworkId, WatchedNetwork>,
+}
+
+struct WatchedNetwork {
+    cache: Cache,
+    forwarder: AbortHandle,
+    is_loaded: bool,
+    /// Holds the network's records while they must not be visible.
+    hidden: World,
+}
+
+/// Consecutive events of one network's cache, or none if that cache has closed.
+struct Events {
+    network: NetworkId,
+    /// The task that sent the events. A network that leaves the plan and returns has a new task.
+    sender: tokio::task::Id,
+    events: Vec<CacheEvent>,
+}
+
+impl Follower {
+    /// Runs until all clones of the [`StateCache`] are dropped, or the session is closed.
+    async fn run(mut self, mut base: StateCache, loaded: oneshot::Sender<()>) -> Result<(), Error> {
+        let (sender, mut receiver) = mpsc::channel(1);
+        let (mut forwarders, mut loaded) = (JoinSet::new(), Some(loaded));
+        let mut has_changed = true;
+        loop {
+            if take(&mut has_changed) {
+                let world = base.world_and_mark_seen().clone();
+                self.follow_plan(world, &mut forwarders, &sender)?;
+            }
+            if self.networks.values().all(|network| network.is_loaded) {
+                // The caller may have stopped waiting.
+                let _ = loaded.take().map(|loaded| loaded.send(()));
+            }
+            tokio::select! {
+                changed = base.changed() => has_changed = changed.map(|()| true)?,
+                Some(events) = receiver.recv() => self.apply(events)?,
+                Some(_) = forwarders.join_next() => {}
+                () = self.output.closed() => return Ok(()),
+            }
+        }
+    }
+
+    /// Publishes `base`, and watches exactly the networks of its plan.
+    fn follow_plan(
+        &mut self,
+        mut base: World,
+        forwarders: &mut JoinSet<()>,
+        sender: &mpsc::Sender<Events>,
+    ) -> Result<(), Error> {
+        let plan = base.hosts.get(&self.host).and_then(|host| host.plan.as_ref());
+        let planned: BTreeSet<_> = plan.map(|plan| plan.network.networks.clone()).unwrap_or_default();
+        for (_, network) in self.networks.iter().filter(|(id, _)| !planned.contains(id)) {
+            network.forwarder.abort();
+        }
+        self.networks.retain(|id, _| planned.contains(id));
+        for &id in &planned {
+            if !self.networks.contains_key(&id) {
+                let cache = Cache::tree(self.store.client(), &NetworkSpec::path(self.zone, id)).start()?;
+                let forwarder = forwarders.spawn(forward(id, cache.clone(), sender.clone()));
+                let network = WatchedNetwork { cache, forwarder, is_loaded: false, hidden: World::default() };
+                self.networks.extend([(id, network)]);
+            }
+        }
+        self.output.send_modify(|world| {
+            base.nets = take(&mut world.nets);
+            base.nets.retain(|id, _| planned.contains(id));
+            *world = base;
+        });
+        Ok(())
+    }
+
+    fn apply(&mut self, Events { network: id, sender, events }: Events) -> Result<(), Error> {
+        let Some(network) = self.networks.get_mut(&id).filter(|network| network.forwarder.id() == sender)
+        else {
+            return Ok(());
+        };
+        if events.is_empty() {
+            return Err(zabra_recipes::Error::Closed.into());
+        }
+        self.output.send_if_modified(|world| {
+            let visible = world.nets.remove(&id);
+            let was_visible = visible.is_some();
+            network.hidden.nets.extend(visible.map(|entry| (id, entry)));
+            events.iter().for_each(|event| network.apply(event));
+            let nets = &mut network.hidden.nets;
+            let is_visible = network.is_loaded && nets.spec(id).is_some() && nets.status(id).is_some();
+            if is_visible {
+                world.nets.extend(nets.remove_entry(&id));
+            }
+            was_visible || is_visible
+        });
+        Ok(())
+    }
+}
+
+impl WatchedNetwork {
+    fn apply(&mut self, event: &CacheEvent) {
+        match event {
+            CacheEvent::Created(node) | CacheEvent::Changed { new: node, .. } => {
+                apply_cached_node(&mut self.hidden, node);
+            }
+            CacheEvent::Deleted(node) => apply_or_log(&mut self.hidden, &node.path, None),
+            CacheEvent::Initialized | CacheEvent::Resumed => self.is_loaded = true,
+            CacheEvent::Missed(_) => {
+                self.is_loaded |= matches!(self.cache.state(), CacheState::InStep);
+                self.hidden = World::default();
+                self.cache.nodes().iter().for_each(|node| apply_cached_node(&mut self.hidden, node));
+            }
+            _ => {}
+        }
+    }
+}
+
+async fn forward(network: NetworkId, cache: Cache, follower: mpsc::Sender<Events>) {
+    let mut stream = cache.events();
+    loop {
+        let mut events = Vec::from_iter(stream.next().await);
+        events.extend(std::iter::from_fn(|| stream.try_next()).take(EVENT_BATCH_MAX));
+        let is_closed = events.is_empty();
+        if follower.send(Events { network, sender: tokio::task::id(), events }).await.is_err() || is_closed {
+            return;
+        }
+    }
+}
