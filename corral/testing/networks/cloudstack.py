@@ -1,0 +1,56 @@
+"""A minimal client of the CloudStack API, for a server on a host's loopback interface."""
+
+import base64
+import hmac
+import http.client
+import json
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlsplit
+
+from node import Node, until
+
+Json = dict[str, Any]
+
+
+class ApiError(Exception):
+    """The API refused a command, or its job failed."""
+
+
+class Client:
+    def __init__(self, host: Node, data: Path) -> None:
+        api = json.loads((data / "api.json").read_text())
+        self.host, self.url, self.key, self.secret = host, urlsplit(api["endpoint"]), api["key"], api["secret"]
+
+    def send(self, command: str, **parameters: object) -> Json:
+        """Sends a command and returns the response, without waiting for its job."""
+        fields = {"command": command, "apikey": self.key, "response": "json", **parameters}
+        texts = {name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in fields.items()}
+        query = "&".join(f"{name}={quote(value, safe='*')}" for name, value in sorted(texts.items()))
+        signature = base64.b64encode(hmac.digest(self.secret.encode(), query.lower().encode(), "sha1"))
+        connection = http.client.HTTPConnection(self.url.netloc)
+        connection.sock = self.host.connect("127.0.0.1", self.url.port or 80, timeout=60)
+        try:
+            connection.request("GET", f"{self.url.path}?{query}&signature={quote(signature, safe='')}")
+            (response,) = json.load(connection.getresponse()).values()
+        finally:
+            connection.close()
+        if "errortext" in response:
+            raise ApiError(f"{command}: {response['errortext']}")
+        return response
+
+    def __call__(self, command: str, **parameters: object) -> Any:
+        """Runs a command to its end. Returns the rows of a list command, and otherwise the resource."""
+        response = self.send(command, **parameters)
+        if job := response.get("jobid"):
+
+            def finished() -> Json | None:
+                status = self.send("queryAsyncJobResult", jobid=job)
+                return status if status["jobstatus"] else None
+
+            response = until(finished, f"the job of {command} ends", timeout=90, interval=0.05)["jobresult"]
+            if "errortext" in response:
+                raise ApiError(f"{command}: {response['errortext']}")
+        if command.startswith("list"):
+            return next((rows for rows in response.values() if isinstance(rows, list)), [])
+        return next((value for value in response.values() if isinstance(value, dict)), response)
