@@ -130,14 +130,14 @@ class Host(Node):
 
         until(is_ready, f"corral up is ready on {self.name}", timeout=120)
 
-    def signal(self, number: int) -> None:
+    def send_signal(self, number: int) -> None:
         assert self.process
         self.process.send_signal(number)
 
     def stop(self, number: int = signal.SIGTERM) -> None:
         """Ends `corral up`. Guests, networks and gateways keep running."""
         assert self.process
-        self.signal(number)
+        self.send_signal(number)
         self.process.wait(60)
 
     def corral(self, *arguments: str, check: bool = True) -> str:
