@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corral_model::{
-    Destination, Epoch, Facts, Host, HostId, HostPlan, HostReport, Nic, Transaction, Versioned, VmId, Volume,
-    World, ZoneId, path,
+    Destination, Epoch, Facts, Host, HostId, HostPlan, HostReport, NetworkFacts, NetworkId, Nic, Transaction,
+    Versioned, VmId, Volume, World, ZoneId, path,
 };
 use corral_planner::host::{Decision, HostAction, ObservedHost, reconcile, volumes};
 use corral_store::{StateCache, Store};
@@ -17,7 +17,7 @@ use crate::compute::{CALL_RETRY_DELAY, Call, ComputeReconciler, TransferTasks};
 use crate::drivers::Drivers;
 use crate::error::Error;
 use crate::guest::GuestSpec;
-use crate::network::NetworkReconciler;
+use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
 use crate::storage::{Images, StorageReconciler};
 
@@ -41,6 +41,10 @@ pub struct HostSetup {
     /// A handle to the live migration tasks, which may outlive an agent. Pass the same handle when restarting
     /// the agent within a process.
     pub transfers: TransferTasks,
+    /// A handle to the network task, which also outlives an agent.
+    pub network: NetworkTask,
+    /// Whether the host needs its own address in the shared network, to reach VMs on other hosts.
+    pub wants_address: bool,
 }
 
 /// The agent that runs the VMs assigned to one host and reports their state to the ensemble.
@@ -70,12 +74,14 @@ impl Agent {
         images: Images,
         kept: Option<Presence>,
     ) -> Result<Self, Error> {
-        let (Drivers { hypervisor, disks, network }, zone, id) = (drivers, setup.zone, setup.id);
+        let (Drivers { hypervisor, disks, network, backend }, zone, id) = (drivers, setup.zone, setup.id);
         let mut facts = Facts { disk_mib: disks.capacity_mib()?, ..hypervisor.facts().await? };
         if let Some(address) = setup.address {
             facts.address = address.ip().to_string();
             facts.exports = hypervisor.is_real().then(|| address.to_string());
         }
+        let wants_address = setup.wants_address;
+        facts.network = Some(NetworkFacts { wants_address, ..setup.network.facts(&backend).await });
         let migration_address =
             setup.address.and_then(|own| Some(SocketAddr::new(own.ip(), own.port().checked_add(1)?)));
         let mut storage = StorageReconciler::open(id, &setup.directory, disks, images)?;
@@ -89,7 +95,6 @@ impl Agent {
             tasks,
         )
         .await?;
-        let network = NetworkReconciler::new(network, store.clone(), zone);
 
         let cache = register_host(&setup, &store).await?;
         // Acquire the host's ephemeral znode before updating its other znodes, so that no second agent writes
@@ -99,6 +104,9 @@ impl Agent {
             None => Presence::acquire(&store, &path::alive(zone, id), &setup.name, &setup.directory).await?,
         };
         publish_facts(&setup, &store, &cache, &facts).await?;
+        let (directory, has_peers) = (setup.directory.clone(), setup.address.is_some());
+        let task = NetworkSetup { backend, store: store.clone(), zone, host: id, directory, has_peers };
+        let network = NetworkReconciler::new(network, store.clone(), zone, setup.network.start(task).await);
         let reported = cache.world().hosts.status(id).cloned();
         let reported = reported.unwrap_or_else(|| Versioned::new(HostReport::default(), 0));
         storage.resume_from(&reported);
@@ -120,9 +128,15 @@ impl Agent {
         let (store, meter) = (self.store.clone(), self.compute.meter());
         let queries = path::usage_queries(self.setup.zone, self.setup.id);
         let Some(meter) = meter else { return self.control_loop().await };
+        let (network, cache, id) = (self.network.task.clone(), self.cache.clone(), self.setup.id);
+        let measure = || async {
+            let plan =
+                cache.world().hosts.get(&id).and_then(|host| Some(host.plan.as_ref()?.network.clone()));
+            meter.read(&network.traffic(&plan.unwrap_or_default()).await).await
+        };
         tokio::select! {
             result = self.control_loop() => result,
-            error = store.serve_queries(&queries, || meter.read()) => Err(error.into()),
+            error = store.serve_queries(&queries, measure) => Err(error.into()),
         }
     }
 
@@ -160,6 +174,11 @@ impl Agent {
             for action in decision.actions {
                 acted |= self.act(&plan, action).await?;
             }
+            for vm in self.compute.outdated_nics(&plan) {
+                let nics = self.network.prepare_nics(&plan.network.nics[&vm], true).await;
+                self.compute.update_nics(vm, nics, &self.network.task.wiring);
+                acted = true;
+            }
             if !acted {
                 let is_idle = !has_actions && observed.busy.is_empty() && observed.troubles.is_empty();
                 self.wait(observed, if is_idle { POLL_INTERVAL } else { CALL_RETRY_DELAY }).await?;
@@ -185,6 +204,7 @@ impl Agent {
     fn decide(&self, plan: &HostPlan, observed: &ObservedHost) -> Decision {
         let mut decision = reconcile(plan, observed, &self.reported);
         decision.report.session = self.store.session().or(self.reported.session);
+        decision.report.network = self.network.task.report(&self.reported.network);
         decision
     }
 
@@ -202,13 +222,14 @@ impl Agent {
             HostAction::Start { vm, epoch } if !self.compute.may_start(vm, epoch) => return Ok(false),
             HostAction::Start { vm, epoch } => {
                 if let Some(guest) = self.prepare(plan, vm, epoch).await? {
-                    self.compute.start(&guest, &self.storage.files(vm));
+                    self.compute.start(&guest, &self.storage.files(vm), &self.network.task.wiring);
                 }
             }
             HostAction::Receive { vm, epoch } => {
                 let to = Destination { host: self.setup.id, epoch };
-                if self.prepare(plan, vm, epoch).await?.is_some()
-                    && let Err(error) = self.compute.receive(vm, to, self.storage.host_specifics(vm, epoch))
+                let own = self.storage.host_specifics(vm, epoch);
+                if let Some(guest) = self.prepare(plan, vm, epoch).await?
+                    && let Err(error) = self.compute.receive(to, own, guest, &self.network.task.wiring)
                 {
                     self.compute.record_failed_start(vm, epoch, &error);
                 }
@@ -256,7 +277,16 @@ impl Agent {
             self.storage.prepare_files(vm, spec)?;
         }
         let lease = Nic::primary(self.setup.zone, vm, allocation).lease;
-        let guest = GuestSpec { vm, name: spec.name.clone(), epoch, size: spec.size, lease, disk };
+        let planned = plan.network.nics.get(&vm).map_or(&[][..], Vec::as_slice);
+        let shared = NetworkId::default_of(self.setup.zone);
+        let is_restricted =
+            !spec.security_groups.is_empty() || allocation.nics.iter().any(|nic| nic.network != shared);
+        if planned.is_empty() && is_restricted {
+            // libvirt's network would connect the VM to the wrong network, or without its security groups.
+            return Err(Error::Network("the controller has not assigned the VM's NICs to this host".into()));
+        }
+        let nics = self.network.prepare_nics(planned, self.compute.has_guests()).await?;
+        let guest = GuestSpec { vm, name: spec.name.clone(), epoch, size: spec.size, lease, nics, disk };
         self.network.prepare(&guest, plan, self.compute.has_guests()).await?;
         Ok(guest)
     }
@@ -271,13 +301,15 @@ impl Agent {
         loop {
             tokio::select! {
                 changed = self.cache.changed() => changed?,
+                () = self.network.task.changed() => {}
                 event = self.compute.next_event(&self.reported) => return event,
                 () = &mut timeout => return Ok(()),
             }
             let plan = self.plan();
             observed.volumes = volumes(&self.cache.world(), self.setup.id, &plan, &observed.guests);
             let decision = self.decide(&plan, &observed);
-            if !decision.actions.is_empty() || decision.report != self.reported.record {
+            let has_actions = !decision.actions.is_empty() || !self.compute.outdated_nics(&plan).is_empty();
+            if has_actions || decision.report != self.reported.record {
                 return Ok(());
             }
         }

@@ -7,7 +7,7 @@ use corral_model::Network;
 use crate::compute::{HypervisorDriver, Libvirt, SimulatedHypervisor};
 use crate::connection::LibvirtOptions;
 use crate::error::Error;
-use crate::network::NetworkDriver;
+use crate::network::{Backend, NetworkDriver};
 use crate::storage::Disks;
 
 /// The compute, storage and network drivers of a host.
@@ -17,6 +17,8 @@ pub struct Drivers {
     pub(crate) disks: Disks,
     /// The driver for the VMs' libvirt network, or `None` for simulated VMs, which have no network.
     pub(crate) network: Option<NetworkDriver>,
+    /// The implementation of networks that span hosts.
+    pub(crate) backend: Backend,
 }
 
 impl Drivers {
@@ -30,7 +32,15 @@ impl Drivers {
             hypervisor: HypervisorDriver::Simulated(SimulatedHypervisor::open(directory)?),
             disks,
             network: None,
+            backend: Backend::Simulated,
         })
+    }
+
+    /// Makes simulated VMs use the kernel's bridges, for tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_kernel_networks(self) -> Self {
+        Self { backend: Backend::Kernel(None), ..self }
     }
 
     /// Connects to libvirt and creates the guest network, unless it exists.
@@ -39,6 +49,8 @@ impl Drivers {
     /// The daemon cannot be reached or refuses, or another cloud uses the network.
     pub async fn libvirt(options: LibvirtOptions, network: Network, disks: Disks) -> Result<Self, Error> {
         let is_real = options.is_real();
+        let backend =
+            if is_real { Backend::Kernel(Some((options.clone(), network))) } else { Backend::Simulated };
         let mut libvirt = Libvirt::open(options, network).await?;
         // The test driver keeps its state per connection, so both drivers must use the same one.
         let network = NetworkDriver::new(libvirt.connection(), network, is_real);
@@ -51,6 +63,6 @@ impl Drivers {
             ensured => drop(ensured?),
         }
         libvirt.is_filtered = is_real && network.define_filter().await?;
-        Ok(Self { hypervisor: HypervisorDriver::Libvirt(libvirt), disks, network: Some(network) })
+        Ok(Self { hypervisor: HypervisorDriver::Libvirt(libvirt), disks, network: Some(network), backend })
     }
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use corral_model::{Epoch, Lease, Size, VmId};
+use corral_model::{Epoch, Lease, NetworkId, NicId, Size, VmId};
 use serde::{Deserialize, Serialize};
 
 /// The parameters for one start of a VM.
@@ -13,8 +13,40 @@ pub(crate) struct GuestSpec {
     pub(crate) name: String,
     pub(crate) epoch: Epoch,
     pub(crate) size: Size,
+    /// The address of the default NIC.
     pub(crate) lease: Lease,
+    /// The NICs in networks that span hosts. If there are none, the VM has one NIC on libvirt's network.
+    pub(crate) nics: Vec<GuestNic>,
     pub(crate) disk: GuestDisk,
+}
+
+/// The start of the name of every tap that [`tap_name`] returns.
+pub(crate) const TAP_PREFIX: &str = "cnic";
+
+/// Returns the name of a NIC's tap, which is the same on every host. The kernel allows 15 characters.
+pub(crate) fn tap_name(nic: NicId) -> String {
+    // FNV-1a, because the ids of one VM's NICs may have most of their bytes in common.
+    let step = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = nic.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, step);
+    format!("{TAP_PREFIX}{:011x}", (hash ^ hash >> 44) & ((1 << 44) - 1))
+}
+
+/// A NIC in a network that spans hosts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct GuestNic {
+    pub(crate) id: NicId,
+    pub(crate) network: NetworkId,
+    /// Whether `network` is the zone's shared network.
+    pub(crate) is_shared: bool,
+    pub(crate) lease: Lease,
+    pub(crate) mtu: u16,
+}
+
+impl GuestNic {
+    /// Returns the name of the device that the hypervisor must create in the agent's namespace.
+    pub(crate) fn tap(&self) -> String {
+        tap_name(self.id)
+    }
 }
 
 /// The way a VM accesses its root volume.

@@ -1,13 +1,13 @@
 //! The agents that apply the controller's plans on a host.
 //!
 //! [`Agent::run`] observes its host, asks `corral-planner` for the next actions, reports to the ensemble and carries out the
-//! actions through three reconcilers. The reconcilers do not import each other; they exchange the types in `guest`.
+//! actions through three reconcilers. The reconcilers do not import each other; they exchange the types in `guest` and `wiring`.
 //!
 //! | Module | Manages | Driver |
 //! |---|---|---|
 //! | `compute` | VMs and live migrations | libvirt, or a simulated hypervisor |
 //! | `storage` | volumes, seed disks, serial logs and [`Images`] | qcow2 files ([`Disks`]) |
-//! | `network` | the guest network, DHCP and DNS | a libvirt network, or none for simulated VMs |
+//! | `network` | networks, gateways, DHCP and DNS | the kernel and a libvirt network, or none for simulated VMs |
 //!
 //! [`PoolAgent::run`] is the same loop for a storage pool, whose volumes VMs reach through [`Exports`].
 //!
@@ -23,6 +23,7 @@ mod network;
 mod presence;
 mod saved;
 mod storage;
+mod wiring;
 mod xml;
 
 pub use agent::{Agent, HostSetup};
@@ -30,7 +31,7 @@ pub use compute::TransferTasks;
 pub use connection::LibvirtOptions;
 pub use drivers::Drivers;
 pub use error::Error;
-pub use network::{block_guest_access, remove_unused_network};
+pub use network::{NetworkTask, block_guest_access, detect_network_facts, remove_unused_network};
 pub use presence::Presence;
 #[doc(hidden)]
 pub use storage::fuzz_image;

@@ -1,14 +1,16 @@
 //! The XML descriptions of domains, networks and packet filters that Corral exchanges with libvirt.
 
 mod element;
+mod nics;
 
 use std::path::Path;
 
 use corral_model::{Epoch, Hypervisor, Lease, Network, VmId, ZoneId};
 
 use self::element::{Element, element};
+pub(crate) use self::nics::nic_changes;
 use crate::error::Error;
-use crate::guest::{GuestDisk, GuestFiles, GuestSpec, HostSpecifics};
+use crate::guest::{GuestDisk, GuestFiles, GuestNic, GuestSpec, HostSpecifics};
 
 /// The name of the network that guests share, and of its bridge.
 pub(crate) const NETWORK: &str = "corral0";
@@ -54,7 +56,8 @@ pub(crate) fn domain(
     let devices = element("devices")
         .child(root_disk(&guest.disk, &files.disk))
         .child(seed_disk(&files.seed))
-        .child(interface(guest.lease, is_filtered))
+        .children(guest.nics.is_empty().then(|| interface(guest.lease, is_filtered)))
+        .children(nics::devices(&guest.nics, is_pc))
         .child(serial_port(&files.log))
         .child(rng)
         .children(is_pc.then(pc_devices).into_iter().flatten());
@@ -159,12 +162,13 @@ fn serial_port(log: &Path) -> Element {
 /// export name and file paths in `old` with those in `new`.
 ///
 /// If `is_filtered` is false, the destination cannot apply Corral's anti-spoofing packet filter, so the
-/// reference to it is removed.
+/// reference to it is removed. If the VM's networks span hosts, `nics` are its NICs.
 pub(crate) fn for_destination(
     description: &str,
     old: &HostSpecifics,
     new: &HostSpecifics,
     is_filtered: bool,
+    nics: &[GuestNic],
 ) -> Result<String, Error> {
     let mut domain = Element::parse(description)
         .ok_or_else(|| Error::Migration("libvirt's description of the VM is not valid XML".into()))?;
@@ -182,6 +186,9 @@ pub(crate) fn for_destination(
     }
     if !is_filtered {
         domain.remove("filterref", |reference| reference.attribute("filter") == Some(FILTER));
+    }
+    if !nics.is_empty() {
+        nics::leave_libvirt_network(&mut domain, nics);
     }
     Ok(domain.to_string())
 }
@@ -313,6 +320,7 @@ mod tests {
             epoch,
             size: Size { cpus: 1, mhz: 500, memory_mib: 128, disk_mib: 100 },
             lease: LEASE,
+            nics: Vec::new(),
             disk: GuestDisk::Volume { address: ([10, 0, 0, 9], 8094).into(), name: volume },
         };
         let files = GuestFiles { disk: "/local".into(), seed: seed.into(), log: log.into() };
@@ -341,10 +349,11 @@ mod tests {
     fn migration_rewrites_only_host_paths_epoch_and_network_filter_in_domain_xml() {
         let offered = sample_domain(7, true).replace('"', "'");
         for is_filtered in [true, false] {
-            let adapted = for_destination(&offered, &specifics(7), &specifics(8), is_filtered).unwrap();
+            let adapted = for_destination(&offered, &specifics(7), &specifics(8), is_filtered, &[]).unwrap();
             assert_eq!(adapted, sample_domain(8, is_filtered));
         }
-        let error = for_destination(&offered, &specifics(6), &specifics(8), true).unwrap_err().to_string();
+        let error =
+            for_destination(&offered, &specifics(6), &specifics(8), true, &[]).unwrap_err().to_string();
         assert!(error.contains("lacks epoch='6'"), "{error}");
     }
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use corral_agent::{
-    Agent, Disks, Drivers, Exports, HostSetup, Images, PoolAgent, PoolSetup, Presence, TransferTasks,
-    block_guest_access, remove_unused_network,
+    Agent, Disks, Drivers, Exports, HostSetup, Images, NetworkTask, PoolAgent, PoolSetup, Presence,
+    TransferTasks, block_guest_access, remove_unused_network,
 };
 use corral_api::Api;
 use corral_model::{HostId, PoolId, Zone, ZoneId, path};
@@ -200,6 +200,7 @@ struct ThisHost<'a> {
     /// The server that exports images and volumes to other hosts.
     exports: Exports,
     transfers: TransferTasks,
+    network: NetworkTask,
 }
 
 impl<'a> ThisHost<'a> {
@@ -235,6 +236,7 @@ impl<'a> ThisHost<'a> {
             address: disks,
             exports,
             transfers: TransferTasks::default(),
+            network: NetworkTask::default(),
         })
     }
 
@@ -270,6 +272,8 @@ impl<'a> ThisHost<'a> {
             directory: self.data.to_path_buf(),
             address: self.address,
             transfers: self.transfers.clone(),
+            network: self.network.clone(),
+            wants_address: self.address.is_some() && self.parts.has_role(HostRole::Api),
         };
         Ok(Some(Agent::start(setup, self.store.clone(), drivers, self.images()?, kept).await?))
     }
@@ -339,8 +343,11 @@ impl<'a> ThisHost<'a> {
         }
     }
 
-    /// Removes the libvirt network if no VM is still running.
+    /// Removes this host's networks, unless a running VM depends on them.
     async fn remove_unused_network(&self) {
+        if self.network.stop().await {
+            return;
+        }
         if let HypervisorChoice::Qemu(how) = &self.hypervisor
             && self.parts.has_role(HostRole::Agent)
             && let Ok(Err(error)) = timeout(SHUTDOWN_TIMEOUT, remove_unused_network(how, self.zone_id)).await

@@ -3,8 +3,10 @@
 pub(crate) const OPEN: i32 = 1;
 pub(crate) const GET_VERSION: i32 = 4;
 pub(crate) const NODE_GET_INFO: i32 = 6;
+pub(crate) const DOMAIN_ATTACH_DEVICE: i32 = 8;
 pub(crate) const DOMAIN_CREATE_XML: i32 = 10;
 pub(crate) const DOMAIN_DESTROY: i32 = 12;
+pub(crate) const DOMAIN_DETACH_DEVICE: i32 = 13;
 pub(crate) const DOMAIN_GET_XML_DESC: i32 = 14;
 pub(crate) const DOMAIN_LOOKUP_BY_UUID: i32 = 24;
 pub(crate) const DOMAIN_RESUME: i32 = 28;

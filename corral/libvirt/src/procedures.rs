@@ -115,6 +115,25 @@ impl Connection {
         decode_domain(&mut Decoder::new(&answer))
     }
 
+    /// Hot-plugs the device that `xml` describes. This call has no timeout.
+    ///
+    /// # Errors
+    /// Fails if the domain no longer exists, the daemon rejects the call, or the connection breaks.
+    pub async fn attach_device(&self, domain: &Domain, xml: &str) -> Result<(), Error> {
+        let arguments = encode_domain(domain).string(xml);
+        self.call_without_timeout(procedure_ids::DOMAIN_ATTACH_DEVICE, arguments).await.map(drop)
+    }
+
+    /// Asks the guest to release the device that `xml` describes. The daemon waits a few seconds for the guest,
+    /// and then succeeds even if the device is still attached. This call has no timeout.
+    ///
+    /// # Errors
+    /// Fails if the domain no longer exists, the daemon rejects the call, or the connection breaks.
+    pub async fn detach_device(&self, domain: &Domain, xml: &str) -> Result<(), Error> {
+        let arguments = encode_domain(domain).string(xml);
+        self.call_without_timeout(procedure_ids::DOMAIN_DETACH_DEVICE, arguments).await.map(drop)
+    }
+
     /// Returns why a domain is paused, or `None` if it is not.
     ///
     /// # Errors

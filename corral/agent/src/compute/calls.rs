@@ -104,6 +104,10 @@ impl Calls {
         // Tasks are cancelled only when `self` is dropped, so a join error is a panic.
         let returned = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.pending.remove(&(returned.vm, returned.call));
+        if returned.call == Call::UpdateNics && returned.result.is_ok() {
+            // The next such call is a new change, not a retry.
+            self.recent.remove(&(returned.vm, returned.epoch, returned.call));
+        }
         returned
     }
 }

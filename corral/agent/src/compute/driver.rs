@@ -13,7 +13,8 @@ use super::transfer::Transfer;
 use super::transfers::TransferSide;
 use super::types::{Call, GuestEnd, RunningGuest, Work};
 use crate::error::Error;
-use crate::guest::{GuestFiles, GuestSpec, HostSpecifics};
+use crate::guest::{GuestFiles, GuestNic, GuestSpec, HostSpecifics};
+use crate::wiring::Wiring;
 
 /// The hypervisor of this host.
 #[derive(Debug)]
@@ -89,6 +90,14 @@ impl HypervisorDriver {
         }
     }
 
+    /// Returns a future that gives a running VM exactly the NICs `nics`.
+    pub(crate) fn set_nics(&mut self, vm: VmId, nics: &[GuestNic]) -> Work {
+        match self {
+            Self::Libvirt(libvirt) if libvirt.options.is_real() => libvirt.set_nics(vm, nics.to_vec()),
+            Self::Libvirt(_) | Self::Simulated(_) => Box::pin(ready(Ok(()))),
+        }
+    }
+
     /// Returns a future that live-migrates a VM to another host.
     pub(crate) fn send(&self, transfer: Transfer, own: HostSpecifics) -> Work {
         let Self::Libvirt(libvirt) = self else {
@@ -99,12 +108,20 @@ impl HypervisorDriver {
     }
 
     /// Returns a future that receives a migrating VM on `address`.
-    pub(crate) fn receive(&self, transfer: Transfer, own: HostSpecifics, address: SocketAddr) -> Work {
+    pub(crate) fn receive(
+        &self,
+        transfer: Transfer,
+        own: HostSpecifics,
+        address: SocketAddr,
+        (nics, wiring): (Vec<GuestNic>, Wiring),
+    ) -> Work {
         let Self::Libvirt(libvirt) = self else {
             return Box::pin(async move { transfer.receive_simulated().await });
         };
         let (options, is_filtered) = (libvirt.options.clone(), libvirt.is_filtered);
-        Box::pin(async move { transfer.receive(&options.connect().await?, &own, address, is_filtered).await })
+        Box::pin(async move {
+            transfer.receive(&options.connect().await?, &own, address, is_filtered, (&nics, &wiring)).await
+        })
     }
 
     /// Updates the simulated hypervisor after a successful live migration, by removing or adding the VM. Does

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::types::{Call, GuestEnd, RunningGuest, Work};
 use crate::connection::LibvirtOptions;
 use crate::error::Error;
-use crate::guest::{GuestFiles, GuestSpec};
+use crate::guest::{GuestFiles, GuestNic, GuestSpec};
 use crate::xml;
 
 /// Runs the VMs of one zone as transient libvirt domains.
@@ -152,7 +152,7 @@ impl Libvirt {
             // libvirt finds a domain by its UUID.
             let domain = Domain { name: xml::name(vm), uuid: *vm.as_bytes(), id: -1 };
             let changed = match call {
-                Call::Start => unreachable!("VM starts should go through `start`, which has the domain XML"),
+                Call::Start | Call::UpdateNics => unreachable!("the call to {call} has its own method"),
                 Call::Resume => connection.resume(&domain).await,
                 Call::ShutDown => connection.shut_down(&domain).await,
                 Call::PowerOff => connection.destroy(&domain).await,
@@ -161,6 +161,30 @@ impl Libvirt {
                 Err(error) if error.is(Refusal::NO_DOMAIN) || error.is(Refusal::INVALID_OPERATION) => Ok(()),
                 changed => Ok(changed?),
             }
+        })
+    }
+
+    /// Returns a future that attaches and detaches NICs until a running VM has `nics`.
+    pub(crate) fn set_nics(&self, vm: VmId, nics: Vec<GuestNic>) -> Work {
+        let connection = self.connection_for_call();
+        Box::pin(async move {
+            let connection = connection.await?;
+            let domain = Domain { name: xml::name(vm), uuid: *vm.as_bytes(), id: -1 };
+            let description = match connection.describe(&domain).await {
+                Err(error) if error.is(Refusal::NO_DOMAIN) => return Ok(()),
+                description => description?,
+            };
+            let changes = xml::nic_changes(&description, &nics)?;
+            for device in &changes.detach {
+                // The tap is already disconnected, so a guest that keeps the device gains nothing.
+                if let Err(error) = connection.detach_device(&domain, device).await {
+                    tracing::warn!(%vm, %error, "failed to detach a NIC; the guest keeps it until it is restarted");
+                }
+            }
+            for device in &changes.attach {
+                connection.attach_device(&domain, device).await?;
+            }
+            Ok(())
         })
     }
 

@@ -19,13 +19,18 @@ const CPU_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Meter(pub(crate) LibvirtOptions);
 
 impl Meter {
-    /// Returns the usage of each VM that can be measured, as JSON.
-    pub(crate) async fn read(&self) -> Vec<u8> {
+    /// Returns the usage of each VM that can be measured, as JSON. `traffic` has the received and sent bytes of the
+    /// VMs whose taps libvirt cannot see.
+    pub(crate) async fn read(&self, traffic: &BTreeMap<VmId, (u64, u64)>) -> Vec<u8> {
         let measured = self
             .measure()
             .await
             .inspect_err(|error| tracing::warn!(%error, "failed to measure the resource usage of VMs"));
-        serde_json::to_vec(&measured.unwrap_or_default()).expect("VM ids should serialize as strings")
+        let mut measured = measured.unwrap_or_default();
+        for (vm, usage) in &mut measured {
+            (usage.received, usage.sent) = traffic.get(vm).copied().unwrap_or((usage.received, usage.sent));
+        }
+        serde_json::to_vec(&measured).expect("VM ids should serialize as strings")
     }
 
     async fn measure(&self) -> Result<BTreeMap<VmId, Usage>, Error> {

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use corral_model::{
-    Departure, DesiredState, Destination, Ending, Epoch, GuestState, HostPlan, HostReport, VmId, ZoneId,
+    Departure, DesiredState, Destination, Ending, Epoch, GuestState, HostPlan, HostReport, MigrationRole,
+    NicId, VmId, ZoneId,
 };
 use corral_planner::host::{Guest, ObservedHost};
 use corral_store::Store;
@@ -17,10 +18,11 @@ use super::driver::HypervisorDriver;
 use super::meter::Meter;
 use super::transfer::Transfer;
 use super::transfers::{FinishedTransfer, TransferSide, TransferTasks, Transfers};
-use super::types::{Call, GuestEnd, RunningGuest};
+use super::types::{Call, GuestEnd, RunningGuest, Work};
 use crate::error::Error;
-use crate::guest::{GuestFiles, GuestSpec, HostSpecifics};
+use crate::guest::{GuestFiles, GuestNic, GuestSpec, HostSpecifics};
 use crate::saved::Saved;
+use crate::wiring::Wiring;
 
 /// How long a VM's problem, such as a disk error, stays in the host's status report after it was last seen. A
 /// VM with a full disk runs briefly after each resume, so the problem would otherwise keep appearing and
@@ -43,6 +45,8 @@ pub(crate) struct ComputeReconciler {
     tried: Saved<BTreeMap<VmId, Epoch>>,
     /// The VMs that were running at the last hypervisor query, plus those started since.
     seen: BTreeMap<VmId, RunningGuest>,
+    /// The NICs that each running VM is known to have, or is being given, with the VM's epoch.
+    nics: BTreeMap<VmId, (Epoch, BTreeSet<NicId>)>,
     calls: Calls,
     transfers: Transfers,
     /// The time of the first shutdown request for each VM.
@@ -72,6 +76,7 @@ impl ComputeReconciler {
             migration_address,
             tried: Saved::open(directory.join("tried.json"))?,
             seen: BTreeMap::new(),
+            nics: BTreeMap::new(),
             calls: Calls::default(),
             transfers: Transfers::open(directory, tasks).await?,
             shutdown_since: BTreeMap::new(),
@@ -116,6 +121,7 @@ impl ComputeReconciler {
         // A running VM must have been started again after its recorded stop.
         self.endings.retain(|vm, _| !running.contains_key(vm));
         self.await_end_events(plan, reported, &running).await;
+        self.nics.retain(|vm, (epoch, _)| running.get(vm).is_some_and(|guest| guest.epoch == *epoch));
         self.shutdown_since.retain(|vm, _| running.contains_key(vm));
         let describe = |vm, guest: &RunningGuest| Guest {
             epoch: guest.epoch,
@@ -167,10 +173,42 @@ impl ComputeReconciler {
         self.failures.insert(vm, (epoch, error.to_string()));
     }
 
-    /// Starts a VM in the background. Its volume and network must be ready.
-    pub(crate) fn start(&mut self, guest: &GuestSpec, files: &GuestFiles) {
+    /// Starts a VM in the background. Its volume must be ready.
+    pub(crate) fn start(&mut self, guest: &GuestSpec, files: &GuestFiles, wiring: &Wiring) {
         self.seen.insert(guest.vm, RunningGuest::of(guest.epoch));
-        self.calls.begin(guest.vm, guest.epoch, Call::Start, self.driver.start(guest, files));
+        self.nics.insert(guest.vm, (guest.epoch, guest.nics.iter().map(|nic| nic.id).collect()));
+        let work = wired(self.driver.start(guest, files), guest.nics.clone(), wiring.clone());
+        self.calls.begin(guest.vm, guest.epoch, Call::Start, work);
+    }
+
+    /// Returns the running VMs whose NICs may differ from the plan and can be changed now.
+    pub(crate) fn outdated_nics(&self, plan: &HostPlan) -> Vec<VmId> {
+        let (now, transfers) = (Instant::now(), self.transfers.in_progress());
+        let outdated = plan.network.nics.iter().filter(|&(vm, nics)| {
+            let Some((guest, assignment)) = self.seen.get(vm).zip(plan.guests.get(vm)) else { return false };
+            let wanted = nics.iter().map(|nic| nic.id).collect();
+            guest.epoch == assignment.epoch
+                && !guest.is_paused
+                && matches!(assignment.wish, DesiredState::Run { .. })
+                && !matches!(assignment.duty, Some(MigrationRole::Send(_)))
+                && !transfers.contains_key(vm)
+                && self.nics.get(vm) != Some(&(guest.epoch, wanted))
+                && self.calls.allows(*vm, guest.epoch, Call::UpdateNics, now)
+        });
+        outdated.map(|(&vm, _)| vm).collect()
+    }
+
+    /// Gives a running VM the NICs `nics` in the background, or reports why they could not be prepared.
+    pub(crate) fn update_nics(&mut self, vm: VmId, nics: Result<Vec<GuestNic>, Error>, wiring: &Wiring) {
+        let Some(epoch) = self.seen.get(&vm).map(|guest| guest.epoch) else { return };
+        let work = match nics {
+            Ok(nics) => {
+                self.nics.insert(vm, (epoch, nics.iter().map(|nic| nic.id).collect()));
+                wired(self.driver.set_nics(vm, &nics), nics, wiring.clone())
+            }
+            Err(error) => Box::pin(async { Err(error) }),
+        };
+        self.calls.begin(vm, epoch, Call::UpdateNics, work);
     }
 
     /// Begins a hypervisor call on a running VM in the background. Returns `false` if it must wait for a
@@ -201,12 +239,26 @@ impl ComputeReconciler {
 
     /// Begins to receive a VM that is live-migrating to this host. The VM stays paused until the controller
     /// assigns it to this host.
-    pub(crate) fn receive(&mut self, vm: VmId, to: Destination, own: HostSpecifics) -> Result<(), Error> {
+    pub(crate) fn receive(
+        &mut self,
+        to: Destination,
+        own: HostSpecifics,
+        guest: GuestSpec,
+        wiring: &Wiring,
+    ) -> Result<(), Error> {
+        let GuestSpec { vm, nics, .. } = guest;
         self.transfers.begin(TransferSide { vm, from: None, to }, |wanted| {
             let transfer =
                 Transfer { store: self.store.clone(), zone: self.zone, vm, to, cancellation: wanted };
             match self.migration_address {
-                Some(address) => self.driver.receive(transfer, own, address),
+                Some(address) => {
+                    let work = self.driver.receive(transfer, own, address, (nics.clone(), wiring.clone()));
+                    let wiring = wiring.clone();
+                    Box::pin(async move {
+                        wiring.await_networks(&nics).await?;
+                        work.await
+                    })
+                }
                 None => Box::pin(async {
                     Err(Error::Migration(
                         "the host has no migration address; start Corral on it with --address".into(),
@@ -298,6 +350,9 @@ impl ComputeReconciler {
         if call == Call::Start {
             return self.record_failed_start(vm, epoch, &error);
         }
+        if call == Call::UpdateNics {
+            self.nics.remove(&vm);
+        }
         tracing::warn!(%vm, %error, "the hypervisor failed to {call}");
         self.troubles.insert(
             vm,
@@ -316,4 +371,16 @@ impl ComputeReconciler {
         }
         self.transfers.record(ended)
     }
+}
+
+/// Extends `work`, which creates the taps of `nics`, to wait for their networks first and to connect the taps afterwards.
+/// The guest runs meanwhile. A tap carries nothing until it is connected, and the network task also finds it if the agent
+/// is killed in between.
+fn wired(work: Work, nics: Vec<GuestNic>, wiring: Wiring) -> Work {
+    Box::pin(async move {
+        wiring.await_networks(&nics).await?;
+        work.await?;
+        wiring.connect_nics(&nics).await;
+        Ok(())
+    })
 }

@@ -20,7 +20,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
-use crate::guest::HostSpecifics;
+use crate::guest::{GuestNic, HostSpecifics};
+use crate::wiring::Wiring;
 use crate::xml;
 
 /// How long each host in a live migration waits for the other host to start its side. The VM keeps running in
@@ -105,18 +106,21 @@ impl Transfer {
     }
 
     /// Receives a live-migrating VM, listening for its memory on `address`. The VM stays paused. Its
-    /// anti-spoofing network filter is removed unless `is_filtered` is set.
+    /// anti-spoofing network filter is removed unless `is_filtered` is set. The taps of `nics` are attached
+    /// before the memory is sent, so that the handover only changes tables.
     pub(crate) async fn receive(
         &self,
         libvirt: &Connection,
         own: &HostSpecifics,
         address: SocketAddr,
         is_filtered: bool,
+        (nics, wiring): (&[GuestNic], &Wiring),
     ) -> Result<(), Error> {
         let offered: OfferMessage = self.await_message("offer", BEGIN_TIMEOUT).await?;
-        let xml = xml::for_destination(&offered.xml, &offered.belongings, own, is_filtered)?;
+        let xml = xml::for_destination(&offered.xml, &offered.belongings, own, is_filtered, nics)?;
         let cookie =
             libvirt.prepare_migration(&Offer { xml, cookie: Cookie(offered.cookie) }, address).await?;
+        wiring.connect_nics(nics).await;
         let sent =
             self.exchange("ready", &ReadyMessage { address, cookie: cookie.0 }, "sent", SEND_TIMEOUT).await?;
         let finished = libvirt.finish_migration(&xml::name(self.vm), &Cookie(sent)).await?;

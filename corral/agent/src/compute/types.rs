@@ -38,6 +38,8 @@ pub(crate) enum Call {
     /// Asks the guest OS to shut down, by sending an ACPI power button event.
     ShutDown,
     PowerOff,
+    /// Attaches and detaches NICs.
+    UpdateNics,
 }
 
 impl fmt::Display for Call {
@@ -47,6 +49,7 @@ impl fmt::Display for Call {
             Self::Resume => "resume the VM",
             Self::ShutDown => "shut down the VM",
             Self::PowerOff => "power off the VM",
+            Self::UpdateNics => "change the VM's NICs",
         })
     }
 }

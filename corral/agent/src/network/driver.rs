@@ -68,6 +68,18 @@ impl NetworkDriver {
         self.create().await
     }
 
+    /// Returns the libvirt network if it exists and serves this zone's addresses.
+    pub(super) async fn own_network(&self) -> Result<Option<Network>, Error> {
+        let Some(network) = self.connection.network(NETWORK).await? else { return Ok(None) };
+        let is_ours = network.uuid == *self.spec.zone.as_bytes();
+        // A network of an earlier release or of the administrator has another UUID.
+        let is_adopted = !is_ours && {
+            let description = self.connection.describe_network(&network).await?;
+            xml::has_addresses_of(&description, &self.spec)
+        };
+        Ok((is_ours || is_adopted).then_some(network))
+    }
+
     async fn create(&self) -> Result<Network, Error> {
         match self.connection.create_network(&xml::network(&self.spec, "nat")).await {
             Err(error @ corral_libvirt::Error::Refused(_)) => {

@@ -1,40 +1,97 @@
-//! The network reconciler, which connects VMs to their network on this host.
+//! The network reconciler, which connects VMs to their networks on this host.
+//!
+//! Without networks that span hosts, a VM's NIC is a port of libvirt's `corral0` (`driver`, `dns`). Otherwise `task`
+//! maintains a namespace for each network:
+//!
+//! | Modules | Job |
+//! |---|---|
+//! | `watcher`, `view`, `layout` | Turn the records into the desired state |
+//! | `fence`, `filter`, `groups`, `forwarding`, `devices`, `host_address` | Render the commands for one part of it |
+//! | `data_plane`, `segment`, `program` | Run those commands in a safe order |
 
+mod data_plane;
+mod devices;
 mod dns;
 mod driver;
 mod ebtables;
+mod facts;
+mod fence;
+mod filter;
 mod firewall;
+mod forwarding;
+mod gateway;
+mod groups;
+mod host_address;
+mod layout;
+mod links;
+mod mac;
+mod names;
+mod program;
+mod segment;
+mod shared_dns;
+mod task;
+mod view;
+mod watcher;
 
-use corral_model::{HostPlan, ZoneId};
+use corral_model::{AllocatedNic, HostPlan, NetworkId, NetworkSpec, Resource as _, ZoneId};
 use corral_store::Store;
 
 pub(crate) use self::driver::NetworkDriver;
 pub use self::driver::remove_unused_network;
+pub use self::facts::detect_network_facts;
 pub use self::firewall::block_guest_access;
+pub use self::task::NetworkTask;
+pub(crate) use self::task::{Backend, NetworkHandle, NetworkSetup};
 use crate::error::Error;
-use crate::guest::GuestSpec;
+use crate::guest::{GuestNic, GuestSpec};
 
 #[derive(Debug)]
 pub(crate) struct NetworkReconciler {
     driver: Option<NetworkDriver>,
     store: Store,
     zone: ZoneId,
+    pub(crate) task: NetworkHandle,
 }
 
 impl NetworkReconciler {
-    pub(crate) const fn new(driver: Option<NetworkDriver>, store: Store, zone: ZoneId) -> Self {
-        Self { driver, store, zone }
+    pub(crate) const fn new(
+        driver: Option<NetworkDriver>,
+        store: Store,
+        zone: ZoneId,
+        task: NetworkHandle,
+    ) -> Self {
+        Self { driver, store, zone, task }
+    }
+
+    /// Prepares the NICs of a VM in networks that span hosts. `has_guests` is as for [`prepare`](Self::prepare).
+    pub(crate) async fn prepare_nics(
+        &self,
+        nics: &[AllocatedNic],
+        has_guests: bool,
+    ) -> Result<Vec<GuestNic>, Error> {
+        let records =
+            self.store.read(nics.iter().map(|nic| NetworkSpec::path(self.zone, nic.network))).await?;
+        let shared = nics.iter().find(|nic| nic.network == NetworkId::default_of(self.zone));
+        if let Some((driver, nic)) = self.driver.as_ref().zip(shared) {
+            driver.reserve(&driver.ensure_network(has_guests).await?, nic.lease).await?;
+        }
+        let describe = |&AllocatedNic { id, network, lease }: &AllocatedNic| {
+            let mtu = records.nets.spec(network).ok_or_else(Error::records_gone)?.mtu;
+            Ok(GuestNic { id, network, lease, mtu, is_shared: network == NetworkId::default_of(self.zone) })
+        };
+        nics.iter().map(describe).collect()
     }
 
     /// Ensures that the network, the VM's DHCP reservation and its DNS name exist. `has_guests` says whether
-    /// other VMs run on this host, in which case the network must not be replaced.
+    /// other VMs run on this host, in which case the network must not be replaced. Does nothing for a VM
+    /// whose networks span hosts.
     pub(crate) async fn prepare(
         &self,
         guest: &GuestSpec,
         plan: &HostPlan,
         has_guests: bool,
     ) -> Result<(), Error> {
-        let Some(driver) = &self.driver else { return Ok(()) };
+        let Some(driver) = self.driver.as_ref().filter(|_| guest.nics.is_empty()) else { return Ok(()) };
         let network = driver.ensure_network(has_guests).await?;
         driver.reserve(&network, guest.lease).await?;
         if driver.has_dns()

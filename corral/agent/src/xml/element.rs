@@ -116,6 +116,14 @@ impl Element {
         })
     }
 
+    /// Like [`find`](Self::find), for changing the children.
+    pub(super) fn find_mut<'a>(&'a mut self, name: &'a str) -> impl Iterator<Item = &'a mut Self> {
+        self.content.iter_mut().filter_map(move |node| match node {
+            Node::Element(child) if child.name == name => Some(child),
+            _ => None,
+        })
+    }
+
     /// Changes every attribute `name` in the tree from `old` to `new`. Returns whether there was one.
     pub(super) fn replace_attribute(&mut self, name: &str, old: &str, new: &str) -> bool {
         let mut found = false;

@@ -1,0 +1,169 @@
+//! Applies the records of all networks to this host's kernel.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use corral_model::NetworkId;
+
+use super::fence::{self, Fence, Speaker};
+use super::mac::Mac;
+use super::names::Names;
+use super::program;
+use super::segment::Segment;
+use super::view::View;
+use crate::error::Error;
+use crate::wiring::NetworkStatus;
+
+/// A part of the kernel's state that is due for a comparison with the records.
+#[derive(Clone, Copy, Debug)]
+enum Audit {
+    Fence,
+    Network(NetworkId),
+}
+
+/// The fence and the namespaces of this host's networks. A host without networks runs no program.
+#[derive(Debug)]
+pub(super) struct DataPlane {
+    names: Names,
+    has_peers: bool,
+    segments: BTreeMap<NetworkId, Segment>,
+    /// The contents of the fence's table, if they are known.
+    fence: Option<Fence>,
+    is_fence_current: bool,
+    last_view: Option<View>,
+    audits: Vec<Audit>,
+    troubles: BTreeMap<NetworkId, String>,
+}
+
+impl DataPlane {
+    /// Takes over the namespaces that an earlier agent has left. `has_peers` says whether to use VXLAN.
+    pub(super) fn new(names: Names, has_peers: bool) -> Self {
+        Self {
+            segments: names.networks().into_iter().map(|id| (id, Segment::new(names.network(id)))).collect(),
+            names,
+            has_peers,
+            fence: None,
+            is_fence_current: false,
+            last_view: None,
+            audits: Vec::new(),
+            troubles: BTreeMap::new(),
+        }
+    }
+
+    /// Applies the differences between `view` and the known state of the kernel, and looks for new devices of the
+    /// networks in `rescans`. The fence changes first, then obsolete networks are removed.
+    pub(super) async fn apply(&mut self, view: &View, rescans: &BTreeSet<NetworkId>) -> NetworkStatus {
+        let obsolete = self.plan(view, rescans);
+        if self.segments.is_empty() {
+            return NetworkStatus::default();
+        }
+        let fenced = self.apply_fence().await;
+        let mut troubles = BTreeMap::new();
+        for id in obsolete {
+            let Some(mut segment) = self.segments.remove(&id) else { continue };
+            if let Err(error) = segment.remove(id == NetworkId::default_of(view.zone)).await {
+                troubles.insert(id, format!("the network cannot be removed: {error}"));
+                self.segments.insert(id, segment);
+            }
+        }
+        for (&id, segment) in &mut self.segments {
+            let applied = segment.apply(fenced.is_ok()).await.map_err(|error| error.to_string());
+            let fenced = fenced.as_ref().map_err(|error| {
+                format!(
+                    "the network is cut off from other hosts, because its fence cannot be loaded: {error}"
+                )
+            });
+            troubles.extend(fenced.and(applied).err().map(|trouble| (id, trouble)));
+        }
+        if self.segments.is_empty() {
+            (self.fence, self.is_fence_current) = (None, false);
+            if let Err(error) = program::nft(None, &fence::removal()).await {
+                tracing::warn!(%error, "failed to delete the nftables table corral_fence");
+            }
+        }
+        for (network, trouble) in troubles.iter().filter(|(id, new)| self.troubles.get(id) != Some(new)) {
+            tracing::warn!(%network, trouble, "failed to configure a network");
+        }
+        self.troubles.clone_from(&troubles);
+        NetworkStatus {
+            present: self.segments.keys().copied().collect(),
+            ready: self
+                .segments
+                .iter()
+                .filter(|(_, segment)| segment.is_ready())
+                .map(|(&id, _)| id)
+                .collect(),
+            nics: self.segments.values().flat_map(Segment::nics).collect(),
+            troubles,
+        }
+    }
+
+    /// Updates the desired state of each network, and returns the networks that must be removed.
+    fn plan(&mut self, view: &View, rescans: &BTreeSet<NetworkId>) -> Vec<NetworkId> {
+        let is_host_changed = self
+            .last_view
+            .replace(view.clone())
+            .is_none_or(|last| last.plan != view.plan || !Arc::ptr_eq(&last.peers, &view.peers));
+        self.is_fence_current &= !is_host_changed;
+        for &id in view.networks.keys() {
+            let segment = self.segments.entry(id).or_insert_with(|| Segment::new(self.names.network(id)));
+            self.is_fence_current &= !segment.plan(view, id, self.has_peers, is_host_changed);
+            if rescans.contains(&id) {
+                segment.rescan();
+            }
+        }
+        let obsolete = self.segments.iter_mut().filter(|(id, _)| !view.plan.networks.contains(id));
+        obsolete
+            .map(|(&id, segment)| {
+                *segment = Segment::new(self.names.network(id));
+                id
+            })
+            .collect()
+    }
+
+    async fn apply_fence(&mut self) -> Result<(), Error> {
+        if self.is_fence_current {
+            return Ok(());
+        }
+        let layouts = self.segments.values().filter_map(|segment| segment.layout.as_ref());
+        let speakers = layouts.flat_map(|layout| {
+            layout.remotes.iter().map(|(&lease, &host)| Speaker {
+                vni: layout.vni,
+                mac: Mac::of(lease),
+                host,
+            })
+        });
+        let fence = Fence::new(speakers.collect());
+        if program::nft(None, &fence.script(self.fence.take().as_ref())).await.is_err() {
+            // Another program may have changed or deleted the table.
+            program::nft(None, &fence.script(None)).await?;
+        }
+        (self.fence, self.is_fence_current) = (Some(fence), true);
+        Ok(())
+    }
+
+    /// Schedules a comparison of the kernel's state with the records.
+    pub(super) fn begin_audit(&mut self) {
+        self.audits = self.segments.keys().copied().map(Audit::Network).collect();
+        self.audits.extend((!self.segments.is_empty()).then_some(Audit::Fence));
+    }
+
+    pub(super) const fn is_auditing(&self) -> bool {
+        !self.audits.is_empty()
+    }
+
+    /// Reads the next part of the kernel's state, which the next [`apply`](Self::apply) repairs. This method is cancel
+    /// safe, so a change of the records need not wait for a long listing.
+    pub(super) async fn audit_step(&mut self) {
+        match self.audits.last() {
+            Some(Audit::Fence) => (self.fence, self.is_fence_current) = (Fence::read().await, false),
+            Some(Audit::Network(id)) => {
+                if let Some(segment) = self.segments.get_mut(id) {
+                    segment.audit().await;
+                }
+            }
+            None => {}
+        }
+        self.audits.pop();
+    }
+}

@@ -1,0 +1,162 @@
+//! Decides which devices to create, move and attach for one network.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use super::layout::{Layout, Port, Role};
+use super::links::{Link, Links};
+use super::mac::Mac;
+use super::names::{BRIDGE, HOST_INTERFACE, HOST_PORT, NAT_INTERFACE, NAT_PORT, VXLAN, VXLAN_PORT};
+use crate::xml::NETWORK;
+
+/// The bridge's own address. Without a fixed one, the bridge takes the address of a new port, and the kernel then
+/// drops all neighbor entries.
+const BRIDGE_MAC: &str = "02:00:00:00:00:01";
+
+/// Three batches of `ip` commands, to be run in this order.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct DeviceChanges {
+    /// Removes devices, in the network's namespace.
+    pub(super) removals: String,
+    /// Creates devices and moves them into the network's namespace, in the host's namespace.
+    pub(super) additions: String,
+    /// Attaches devices to the bridge, in the network's namespace.
+    pub(super) attachments: String,
+    /// The ports that are attached afterwards.
+    pub(super) attached: BTreeSet<String>,
+    /// Those of the attached ports that keep their forwarding entries.
+    pub(super) kept: BTreeSet<String>,
+}
+
+/// The devices of a network's namespace and of the host's.
+pub(super) struct Observed<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) inner: &'a Links,
+    pub(super) outer: &'a Links,
+    /// The id of the agent's process, which identifies the host's namespace.
+    pub(super) process: u32,
+}
+
+impl Observed<'_> {
+    /// Returns the commands that empty the namespace.
+    pub(super) fn teardown(&self) -> String {
+        self.removals(|_| false)
+    }
+
+    /// Returns the commands that remove Corral's devices, except those that `is_wanted` accepts. A tap goes back to the
+    /// host's namespace, where it carries nothing, because deleting it would break the VM's NIC for good.
+    fn removals(&self, is_wanted: impl Fn(&Link) -> bool) -> String {
+        let command = |link: &Link| match link.ifname.as_str() {
+            name if link.is_tap() => Some(format!("link set dev {name} netns {}\n", self.process)),
+            name @ (VXLAN | NAT_PORT | HOST_PORT) => Some(format!("link delete dev {name}\n")),
+            _ => None,
+        };
+        self.inner.values().filter(|link| !is_wanted(link)).filter_map(command).collect()
+    }
+
+    pub(super) fn changes(&self, layout: &Layout) -> DeviceChanges {
+        let is_wanted = |link: &Link| self.is_wanted(layout, link);
+        let mut changes = DeviceChanges { removals: self.removals(is_wanted), ..DeviceChanges::default() };
+        match self.inner.get(BRIDGE) {
+            Some(bridge) if bridge.is_up() => {}
+            Some(_) => changes.attachments = format!("link set dev {BRIDGE} up\n"),
+            None => {
+                changes.attachments =
+                    format!("link add {BRIDGE} up address {BRIDGE_MAC} type bridge mcast_snooping 0\n");
+            }
+        }
+        let vxlan = layout.underlay.map(|_| (VXLAN, None));
+        let ports = layout.ports.iter().map(|(name, port)| (name.as_str(), Some(port)));
+        for (name, port) in vxlan.into_iter().chain(ports) {
+            match self.inner.get(name).filter(|link| is_wanted(link)) {
+                Some(link) if is_attached(link, layout) => {
+                    changes.kept.insert(name.to_owned());
+                }
+                Some(_) => changes.attachments += &attach(name, layout),
+                None => {
+                    let Some(addition) = self.addition(layout, name, port) else { continue };
+                    changes.additions += &addition;
+                    changes.attachments += &attach(name, layout);
+                }
+            }
+            changes.attached.insert(name.to_owned());
+        }
+        changes
+    }
+
+    fn is_wanted(&self, layout: &Layout, link: &Link) -> bool {
+        let outer = |name| self.outer.get(name).filter(|link| link.is_up());
+        match (link.ifname.as_str(), layout.ports.get(&link.ifname)) {
+            (VXLAN, _) => layout.underlay.is_some_and(|address| {
+                let settings = &link.linkinfo["info_data"];
+                let local = settings["local"].as_str().or_else(|| settings["local6"].as_str());
+                settings["id"] == layout.vni && local.and_then(|text| text.parse().ok()) == Some(address)
+            }),
+            (_, None) => false,
+            (NAT_PORT, _) => outer(NAT_INTERFACE).is_some_and(|end| end.master.as_deref() == Some(NETWORK)),
+            (HOST_PORT, Some(port)) => {
+                outer(HOST_INTERFACE).is_some_and(|end| end.mac() == Some(Mac::of(port.lease)))
+            }
+            _ => true,
+        }
+    }
+
+    /// Returns the commands that bring a port into the namespace, or `None` if its device does not exist yet.
+    fn addition(&self, layout: &Layout, name: &str, port: Option<&Port>) -> Option<String> {
+        let (namespace, mtu) = (self.namespace, layout.mtu);
+        let Some(port) = port else {
+            // The device's UDP socket stays in the namespace in which the device was created. With `learning`, the kernel
+            // drops frames that contradict a permanent entry, which is a second fence.
+            return Some(format!(
+                "link add {VXLAN} netns {namespace} type vxlan id {} local {} dstport {VXLAN_PORT} learning\n",
+                layout.vni, layout.underlay?
+            ));
+        };
+        let veth = |end: &str, settings: String| {
+            // A lost namespace leaves this end behind until the kernel has cleaned up.
+            let is_left_over = self.outer.contains_key(end) && !self.inner.contains_key(name);
+            let mut commands = if is_left_over { format!("link delete dev {end}\n") } else { String::new() };
+            let _ =
+                writeln!(commands, "link add {end} mtu {mtu} type veth peer name {name} netns {namespace}");
+            commands + &format!("link set dev {end} {settings} up\n")
+        };
+        match port.role {
+            Role::Nic(..) => {
+                // A VM that was started before networks spanned hosts has a tap on libvirt's bridge.
+                let is_libvirts = |link: &&Link| {
+                    layout.is_shared
+                        && link.master.as_deref() == Some(NETWORK)
+                        && link.mac() == Some(Mac::of(port.lease).of_tap())
+                };
+                let tap = self.outer.get(name).or_else(|| self.outer.values().find(is_libvirts))?;
+                Some(format!("link set dev {} netns {namespace} name {name}\n", tap.ifname))
+            }
+            Role::Router if name == NAT_PORT && self.outer.contains_key(NETWORK) => {
+                Some(veth(NAT_INTERFACE, format!("master {NETWORK}")))
+            }
+            Role::Host => Some(veth(HOST_INTERFACE, format!("address {}", Mac::of(port.lease)))),
+            // A gateway creates its own ports.
+            Role::Router | Role::Gateway => None,
+        }
+    }
+}
+
+fn is_attached(link: &Link, layout: &Layout) -> bool {
+    let settings = &link.linkinfo["info_slave_data"];
+    link.master.as_deref() == Some(BRIDGE)
+        && link.is_up()
+        && link.mtu == u32::from(layout.mtu)
+        && settings["learning"] == false
+        && settings["flood"] == false
+}
+
+fn attach(name: &str, layout: &Layout) -> String {
+    let arp = if name == VXLAN { "neigh_suppress" } else { "proxy_arp" };
+    format!(
+        "link set dev {name} mtu {} master {BRIDGE}
+link set dev {name} type bridge_slave learning off flood off mcast_flood off {arp} on
+link set dev {name} up
+",
+        layout.mtu
+    )
+}

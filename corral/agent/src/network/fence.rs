@@ -1,0 +1,158 @@
+//! The fence: the table in the host's namespace that accepts a NIC's frames only from the host that the records name.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::net::IpAddr;
+
+use super::mac::Mac;
+use super::names::{HOST_INTERFACE, TUNNEL_PORT, VXLAN_PORT};
+use super::program;
+use crate::guest::TAP_PREFIX;
+use crate::xml::NETWORK;
+
+const TABLE: &str = "inet corral_fence";
+
+/// The VNI and the inner source MAC address of a VXLAN packet.
+const INNER: &str = "@th,96,24 . @th,176,48";
+
+/// A host's permission to send frames with one source address into one network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Speaker {
+    pub(super) vni: u32,
+    pub(super) mac: Mac,
+    pub(super) host: IpAddr,
+}
+
+/// The contents of the fence's table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Fence {
+    /// Whether the table's rules must be written again, because another program may have changed them.
+    needs_rules: bool,
+    speakers: BTreeSet<Speaker>,
+}
+
+impl Fence {
+    pub(super) const fn new(speakers: BTreeSet<Speaker>) -> Self {
+        Self { needs_rules: false, speakers }
+    }
+
+    /// Reads the speakers from the kernel. Returns `None` if the table is missing.
+    pub(super) async fn read() -> Option<Self> {
+        let listing = program::run("nft", &["list", "table", "inet", "corral_fence"], "").await.ok()?;
+        Some(Self { needs_rules: true, speakers: parse_speakers(&listing) })
+    }
+
+    /// Returns the script that turns `old` into this fence. Without `old`, the script replaces the whole table.
+    pub(super) fn script(&self, old: Option<&Self>) -> String {
+        let mut script = if old.is_none() { removal() } else { String::new() };
+        if old.is_none_or(|old| old.needs_rules) {
+            script += &rules();
+        }
+        let none = BTreeSet::new();
+        let old = old.map_or(&none, |old| &old.speakers);
+        write_elements(&mut script, "delete", old.difference(&self.speakers));
+        write_elements(&mut script, "add", self.speakers.difference(old));
+        script
+    }
+}
+
+/// Returns the script that deletes the table, if it exists.
+pub(super) fn removal() -> String {
+    format!("add table {TABLE}\ndelete table {TABLE}\n")
+}
+
+/// Returns the script that replaces the table's rules and keeps the elements of its sets.
+fn rules() -> String {
+    // A tap is in the host's namespace from its creation until it is connected. A guest's packet to the tunnel ports
+    // would leave through NAT with this host's address, which other hosts trust.
+    format!(
+        r#"add table {TABLE}
+flush table {TABLE}
+table {TABLE} {{
+  set speakers {{ typeof ip saddr . {INNER}; }}
+  set speakers6 {{ typeof ip6 saddr . {INNER}; }}
+  chain from_guests {{
+    type filter hook prerouting priority -300;
+    iifname "{TAP_PREFIX}*" drop
+    iifname {{ "{NETWORK}", "{HOST_INTERFACE}" }} udp dport {{ {VXLAN_PORT}, {TUNNEL_PORT} }} drop
+  }}
+  chain to_this_host {{
+    type filter hook input priority -1;
+    iifname "{HOST_INTERFACE}" ct state {{ new, invalid, untracked }} drop
+    udp dport {VXLAN_PORT} ip saddr . {INNER} @speakers accept
+    udp dport {VXLAN_PORT} ip6 saddr . {INNER} @speakers6 accept
+    udp dport {VXLAN_PORT} drop
+  }}
+}}
+"#
+    )
+}
+
+fn write_elements<'a>(script: &mut String, verb: &str, speakers: impl Iterator<Item = &'a Speaker>) {
+    let (mut v4, mut v6) = (String::new(), String::new());
+    for Speaker { vni, mac, host } in speakers {
+        let _ = write!(if host.is_ipv4() { &mut v4 } else { &mut v6 }, " {host} . {vni} . {mac:#x},");
+    }
+    for (set, elements) in [("speakers", v4), ("speakers6", v6)] {
+        if !elements.is_empty() {
+            let _ = writeln!(script, "{verb} element {TABLE} {set} {{{elements} }}");
+        }
+    }
+}
+
+fn parse_speakers(listing: &str) -> BTreeSet<Speaker> {
+    let number = |text: &str| match text.strip_prefix("0x") {
+        Some(digits) => u64::from_str_radix(digits, 16).ok(),
+        None => text.parse().ok(),
+    };
+    let speaker = |element: &str| {
+        let mut fields = element.trim().split(" . ");
+        let (host, vni) = (fields.next()?.parse().ok()?, number(fields.next()?)?.try_into().ok()?);
+        Some(Speaker { host, vni, mac: Mac(number(fields.next()?)?) })
+    };
+    listing.split([',', '{', '}']).filter_map(speaker).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fence(hosts: impl IntoIterator<Item = u8>) -> Fence {
+        let speaker = |(host, mac)| Speaker { vni: 5, mac: Mac(mac), host: [10, 0, 0, host].into() };
+        Fence::new(hosts.into_iter().zip(1..).map(speaker).collect())
+    }
+
+    #[test]
+    fn migration_among_10000_nics_changes_one_element_and_removes_first() {
+        let before = fence(std::iter::repeat_n(1, 10_000));
+        let after = fence([2].into_iter().chain(std::iter::repeat_n(1, 9_999)));
+        assert_eq!(
+            after.script(Some(&before)),
+            "delete element inet corral_fence speakers { 10.0.0.1 . 5 . 0x1, }\n\
+             add element inet corral_fence speakers { 10.0.0.2 . 5 . 0x1, }\n"
+        );
+        assert_eq!(after.script(Some(&after)), "");
+    }
+
+    #[test]
+    fn audit_rewrites_the_rules_without_reloading_the_set() {
+        let script = fence([1]).script(Some(&Fence { needs_rules: true, ..fence([1]) }));
+        assert_eq!(script, rules());
+    }
+
+    #[test]
+    fn speakers_are_parsed_from_nft_listing() {
+        let listing = "table inet f {\n\tset speakers {\n\t\ttypeof ip saddr . @th,96,24 . @th,176,48\n\t\t\
+                       elements = { 10.0.0.1 . 0x5 . 0x1,\n\t\t\t     10.0.0.2 . 0x5 . 0x2 }\n\t}\n}";
+        assert_eq!(parse_speakers(listing), fence([1, 2]).speakers);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn rendered_speakers_round_trip(speakers: Vec<(u32, u32, IpAddr)>) {
+            let speakers = speakers.into_iter().map(|(vni, mac, host)| Speaker { vni, mac: Mac(mac.into()), host });
+            let fence = Fence::new(speakers.collect());
+            proptest::prop_assert_eq!(parse_speakers(&fence.script(None)), fence.speakers);
+        }
+    }
+}

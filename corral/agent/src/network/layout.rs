@@ -1,0 +1,105 @@
+//! Derives the desired state of one network on this host from the records.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use corral_model::{Cidr, EndpointOwner, Lease, NetworkEntry, NetworkId, NicId, VmId};
+
+use super::names::{HOST_PORT, NAT_PORT, gateway_port};
+use super::view::View;
+use crate::guest::tap_name;
+
+/// The user of a bridge port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Nic(VmId, NicId),
+    /// The network's default route, which forwards packets from and to any address and serves DHCP.
+    Router,
+    /// A gateway's address in the shared network.
+    Gateway,
+    /// The host's own address in the shared network.
+    Host,
+}
+
+/// A port of a network's bridge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Port {
+    pub(super) role: Role,
+    pub(super) lease: Lease,
+    /// Whether the records place the address on this host. The tap of a migrating VM is attached before that, and
+    /// carries nothing until then.
+    pub(super) is_admitted: bool,
+}
+
+/// The desired state of one network on this host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Layout {
+    pub(super) is_shared: bool,
+    pub(super) vni: u32,
+    pub(super) mtu: u16,
+    pub(super) range: Cidr,
+    pub(super) router: Ipv4Addr,
+    /// The source address of VXLAN packets, or `None` if this host exchanges none.
+    pub(super) underlay: Option<IpAddr>,
+    /// The local ports, by device name.
+    pub(super) ports: BTreeMap<String, Port>,
+    /// The addresses on other hosts, with the VXLAN address of each host.
+    pub(super) remotes: BTreeMap<Lease, IpAddr>,
+}
+
+impl Layout {
+    /// Returns `None` if the network's records are incomplete. `has_peers` says whether to use VXLAN.
+    pub(super) fn new(
+        view: &View,
+        (id, network): (NetworkId, &NetworkEntry),
+        has_peers: bool,
+    ) -> Option<Self> {
+        let (spec, allocation) = (network.spec.as_ref()?, network.status.as_ref()?);
+        let address_of = |host| view.peers.get(&host).map(|peer| peer.address);
+        let underlay = address_of(view.host).filter(|_| has_peers);
+        let is_shared = id == NetworkId::default_of(view.zone);
+        let (mut ports, mut remotes, mut local_vms) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut admit =
+            |name: String, role, lease| ports.insert(name, Port { role, lease, is_admitted: true });
+        if is_shared {
+            admit(NAT_PORT.into(), Role::Router, Lease(spec.router));
+        }
+        for (lease, endpoint) in network.endpoints() {
+            let is_router = lease.0 == spec.router;
+            let Some(host) = endpoint.host else { continue };
+            match endpoint.owner {
+                // Each host has its own router for the shared network.
+                _ if is_shared && is_router => {}
+                _ if host != view.host => {
+                    let is_reachable =
+                        |far: &IpAddr| underlay.is_some_and(|own| own.is_ipv4() == far.is_ipv4());
+                    remotes.extend(address_of(host).filter(is_reachable).map(|address| (lease, address)));
+                }
+                EndpointOwner::Vm(vm) => local_vms.extend([(lease, vm)]),
+                EndpointOwner::Gateway(_) => {
+                    admit(gateway_port(lease), if is_router { Role::Router } else { Role::Gateway }, lease);
+                }
+                EndpointOwner::Host(_) if is_shared => {
+                    admit(HOST_PORT.into(), Role::Host, lease);
+                }
+                EndpointOwner::Host(_) => {}
+            }
+        }
+        for (&vm, nics) in &view.plan.nics {
+            for nic in nics.iter().filter(|nic| nic.network == id) {
+                let is_admitted = local_vms.get(&nic.lease) == Some(&vm);
+                ports.insert(
+                    tap_name(nic.id),
+                    Port { role: Role::Nic(vm, nic.id), lease: nic.lease, is_admitted },
+                );
+            }
+        }
+        let (vni, mtu, range, router) = (allocation.vni, spec.mtu, spec.range, spec.router);
+        Some(Self { is_shared, vni, mtu, range, router, underlay, ports, remotes })
+    }
+
+    /// Iterates over the ports that may carry traffic.
+    pub(super) fn admitted(&self) -> impl Iterator<Item = (&str, Port)> {
+        self.ports.iter().filter(|(_, port)| port.is_admitted).map(|(name, &port)| (name.as_str(), port))
+    }
+}

@@ -1,0 +1,82 @@
+//! Reads the network devices of a namespace.
+
+use std::collections::BTreeMap;
+
+use corral_model::{HostNetworkPlan, VmId};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::mac::Mac;
+use super::names::Names;
+use super::program;
+use crate::error::Error;
+use crate::guest::{TAP_PREFIX, tap_name};
+
+/// A device, as `ip -json -details link show` describes it.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Link {
+    pub(super) ifname: String,
+    pub(super) master: Option<String>,
+    pub(super) mtu: u32,
+    address: String,
+    flags: Vec<String>,
+    pub(super) linkinfo: Value,
+    stats64: Value,
+}
+
+impl Link {
+    pub(super) fn mac(&self) -> Option<Mac> {
+        Mac::parse(&self.address)
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.flags.iter().any(|flag| flag == "UP")
+    }
+
+    pub(super) fn is_tap(&self) -> bool {
+        self.ifname.starts_with(TAP_PREFIX)
+    }
+}
+
+/// The devices of one namespace, by name.
+pub(super) type Links = BTreeMap<String, Link>;
+
+pub(super) async fn read(namespace: Option<&str>) -> Result<Links, Error> {
+    parse(&program::run_in(namespace, "ip", &["-json", "-details", "-stats", "link", "show"], "").await?)
+}
+
+pub(super) fn parse(listing: &str) -> Result<Links, Error> {
+    let links: Vec<Link> = serde_json::from_str(listing)
+        .map_err(|error| Error::Program { program: "ip", reason: format!("unexpected output: {error}") })?;
+    Ok(links.into_iter().map(|link| (link.ifname.clone(), link)).collect())
+}
+
+/// Returns whether a VM is attached to one of this host's networks. A network that cannot be read counts as used.
+pub(super) async fn has_taps(names: &Names) -> bool {
+    for id in names.networks() {
+        if !read(Some(&names.network(id))).await.is_ok_and(|links| !links.values().any(Link::is_tap)) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns the bytes that each VM has received and sent on all its NICs.
+pub(super) async fn traffic(names: &Names, plan: &HostNetworkPlan) -> BTreeMap<VmId, (u64, u64)> {
+    let mut links = Links::new();
+    for &id in &plan.networks {
+        links.append(&mut read(Some(&names.network(id))).await.unwrap_or_default());
+    }
+    let mut traffic = BTreeMap::new();
+    for (&vm, nics) in &plan.nics {
+        for tap in nics.iter().filter_map(|nic| links.get(&tap_name(nic.id))) {
+            let bytes = |direction: &str| tap.stats64[direction]["bytes"].as_u64().unwrap_or(0);
+            let (received, sent) = traffic.entry(vm).or_insert((0, 0));
+            // The guest receives what its tap transmits.
+            *received += bytes("tx");
+            *sent += bytes("rx");
+        }
+    }
+    traffic
+}

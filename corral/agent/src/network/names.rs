@@ -1,0 +1,72 @@
+//! The names of the namespaces and devices that Corral creates, and the UDP ports that it uses.
+
+use corral_model::{HostId, Lease, NetworkId};
+
+use super::program;
+
+/// The UDP port of VXLAN.
+pub(super) const VXLAN_PORT: u16 = 8096;
+
+/// The UDP port of WireGuard.
+pub(super) const TUNNEL_PORT: u16 = 8097;
+
+/// The bridge in a network's namespace.
+pub(super) const BRIDGE: &str = "br0";
+
+/// The bridge port that leads to other hosts.
+pub(super) const VXLAN: &str = "vx";
+
+/// The bridge port of the shared network that leads to libvirt's `corral0`.
+pub(super) const NAT_PORT: &str = "nat";
+
+/// The other end of [`NAT_PORT`], which is a port of `corral0`.
+pub(super) const NAT_INTERFACE: &str = "corral-nat";
+
+/// The bridge port of the shared network that carries the host's own address.
+pub(super) const HOST_PORT: &str = "host";
+
+/// The other end of [`HOST_PORT`], in the host's namespace.
+pub(super) const HOST_INTERFACE: &str = "corral1";
+
+/// Returns the name of the bridge port through which a gateway uses the address `lease`.
+pub(super) fn gateway_port(lease: Lease) -> String {
+    format!("gw{:08x}", lease.0.to_bits())
+}
+
+/// The names of one host's namespaces. They include the host's id, because several agents may share `/run/netns`.
+#[derive(Clone, Debug)]
+pub(super) struct Names {
+    prefix: String,
+}
+
+impl Names {
+    pub(super) fn new(host: HostId) -> Self {
+        let short: String = host.as_bytes()[..6].iter().map(|byte| format!("{byte:02x}")).collect();
+        Self { prefix: format!("corral-{short}") }
+    }
+
+    /// Returns the name of the namespace that holds a network's bridge.
+    pub(super) fn network(&self, id: NetworkId) -> String {
+        format!("{}-net-{id}", self.prefix)
+    }
+
+    /// Returns the name of the namespace of a network's gateway.
+    pub(super) fn gateway(&self, id: NetworkId) -> String {
+        format!("{}-gw-{id}", self.prefix)
+    }
+
+    /// Lists the networks that have a namespace on this host.
+    pub(super) fn networks(&self) -> Vec<NetworkId> {
+        self.existing("net")
+    }
+
+    /// Lists the networks whose gateway has a namespace on this host.
+    pub(super) fn gateways(&self) -> Vec<NetworkId> {
+        self.existing("gw")
+    }
+
+    fn existing(&self, kind: &str) -> Vec<NetworkId> {
+        let prefix = format!("{}-{kind}-", self.prefix);
+        program::namespaces().iter().filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect()
+    }
+}

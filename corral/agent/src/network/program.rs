@@ -1,0 +1,196 @@
+//! Runs the programs that configure the kernel's networking.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::error::Error;
+
+/// The directories that are searched after `PATH`, which often lacks some of them.
+const DIRECTORIES: [&str; 6] =
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+
+/// The directory in which `ip netns` mounts named namespaces.
+const NAMESPACES: &str = "/run/netns";
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns the path of an installed program.
+pub(super) fn find(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let directories = std::env::split_paths(&path).chain(DIRECTORIES.map(PathBuf::from));
+    directories.map(|directory| directory.join(program)).find(|file| file.is_absolute() && file.is_file())
+}
+
+/// Returns a message that names those of `programs` that are not installed, with the command that installs them.
+pub(super) fn missing(programs: &[&str]) -> Option<String> {
+    let absent: Vec<_> = programs.iter().copied().filter(|program| find(program).is_none()).collect();
+    (!absent.is_empty()).then(|| install_advice(&absent, find("dnf").is_some()))
+}
+
+fn install_advice(programs: &[&str], has_dnf: bool) -> String {
+    let package = |program| match (program, has_dnf) {
+        ("ip" | "bridge", false) => "iproute2",
+        ("ip" | "bridge", true) => "iproute",
+        ("nft", _) => "nftables",
+        ("dnsmasq", false) => "dnsmasq-base",
+        ("arping", false) => "iputils-arping",
+        ("arping", true) => "iputils",
+        ("conntrack", true) => "conntrack-tools",
+        ("wg", _) => "wireguard-tools",
+        ("modprobe", _) => "kmod",
+        ("tee", _) => "coreutils",
+        (other, _) => other,
+    };
+    let mut packages: Vec<_> = programs.iter().copied().map(package).collect();
+    packages.dedup();
+    format!(
+        "{} {} not installed; run `sudo {} install {}`",
+        programs.join(", "),
+        if programs.len() == 1 { "is" } else { "are" },
+        if has_dnf { "dnf" } else { "apt" },
+        packages.join(" ")
+    )
+}
+
+/// Runs a program with `input` on its stdin, and returns its stdout. Dropping the future kills the program.
+pub(super) async fn run(program: &'static str, arguments: &[&str], input: &str) -> Result<String, Error> {
+    run_in(None, program, arguments, input).await
+}
+
+/// Like [`run`], in a named network namespace. `None` stands for the agent's own namespace.
+pub(super) async fn run_in(
+    namespace: Option<&str>,
+    program: &'static str,
+    arguments: &[&str],
+    input: &str,
+) -> Result<String, Error> {
+    let failed = |reason| Error::Program { program, reason };
+    let locate = |name| find(name).ok_or_else(|| Error::Network(missing(&[name]).unwrap_or_default()));
+    let mut command = Command::new(locate(program)?);
+    match namespace {
+        Some(namespace) if matches!(program, "ip" | "bridge") => drop(command.args(["-n", namespace])),
+        Some(namespace) => {
+            command = Command::new(locate("ip")?);
+            command.args(["netns", "exec", namespace]).arg(locate(program)?);
+        }
+        None => {}
+    }
+    command.args(arguments).env("LC_ALL", "C").kill_on_drop(true);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
+    let stdin = child.stdin.take();
+    let write = async {
+        if let Some(mut stdin) = stdin {
+            // If the program exits without reading its input, the reason is on its stderr.
+            let _ = stdin.write_all(input.as_bytes()).await;
+        }
+    };
+    let finished = timeout(TIMEOUT, async { tokio::join!(write, child.wait_with_output()).1 }).await;
+    let output = finished
+        .map_err(|_| failed(format!("timed out after {} s", TIMEOUT.as_secs())))?
+        .map_err(|error| failed(error.to_string()))?;
+    if !output.status.success() {
+        let message = String::from_utf8_lossy(&output.stderr);
+        tracing::debug!(program, namespace, %message, "a program failed");
+        let first = message.lines().find(|line| !line.trim().is_empty());
+        return Err(failed(first.map_or_else(|| output.status.to_string(), str::to_owned)));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Runs `ip` commands, one on each line, up to the first that fails.
+pub(super) async fn ip(namespace: Option<&str>, batch: &str) -> Result<(), Error> {
+    run_script(namespace, "ip", &["-batch", "-"], batch).await
+}
+
+/// Runs `bridge` commands, one on each line, up to the first that fails.
+pub(super) async fn bridge(namespace: Option<&str>, batch: &str) -> Result<(), Error> {
+    run_script(namespace, "bridge", &["-batch", "-"], batch).await
+}
+
+/// Applies an nftables script as one transaction.
+pub(super) async fn nft(namespace: Option<&str>, script: &str) -> Result<(), Error> {
+    run_script(namespace, "nft", &["-f", "-"], script).await
+}
+
+async fn run_script(
+    namespace: Option<&str>,
+    program: &'static str,
+    arguments: &[&str],
+    script: &str,
+) -> Result<(), Error> {
+    if script.is_empty() {
+        return Ok(());
+    }
+    run_in(namespace, program, arguments, script).await.map(drop)
+}
+
+/// Sets a kernel parameter. `key` is its path below `/proc/sys`.
+pub(super) async fn sysctl(namespace: Option<&str>, key: &str, value: &str) -> Result<(), Error> {
+    run_in(namespace, "tee", &[&format!("/proc/sys/{key}")], value).await.map(drop)
+}
+
+/// Lists the named network namespaces.
+pub(super) fn namespaces() -> Vec<String> {
+    let entries = std::fs::read_dir(NAMESPACES).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+}
+
+/// Returns whether a namespace can be entered. Its file remains as an ordinary file if its mount is lost.
+pub(super) fn is_mounted(name: &str) -> bool {
+    /// The file system type of namespace files, `NSFS_MAGIC`.
+    const NSFS: u64 = 0x6e73_6673;
+    let found = rustix::fs::statfs(Path::new(NAMESPACES).join(name));
+    found.is_ok_and(|system| u64::try_from(system.f_type).is_ok_and(|kind| kind == NSFS))
+}
+
+/// Creates a network namespace without IPv6, unless it exists.
+pub(super) async fn ensure_namespace(name: &str) -> Result<(), Error> {
+    if is_mounted(name) {
+        return Ok(());
+    }
+    delete_namespace(name).await?;
+    run("ip", &["netns", "add", name], "").await?;
+    if Path::new("/proc/sys/net/ipv6").exists() {
+        sysctl(Some(name), "net/ipv6/conf/default/disable_ipv6", "1").await?;
+    }
+    Ok(())
+}
+
+/// Deletes a network namespace, if it exists. The kernel destroys its devices once no process is left in it.
+pub(super) async fn delete_namespace(name: &str) -> Result<(), Error> {
+    if Path::new(NAMESPACES).join(name).exists() {
+        run("ip", &["netns", "delete", name], "").await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_programs_are_named_with_their_install_command() {
+        assert_eq!(
+            install_advice(&["ip", "bridge", "nft"], false),
+            "ip, bridge, nft are not installed; run `sudo apt install iproute2 nftables`"
+        );
+        assert_eq!(install_advice(&["ip"], true), "ip is not installed; run `sudo dnf install iproute`");
+        assert_eq!(missing(&["sh"]), None);
+    }
+
+    #[tokio::test]
+    async fn large_input_is_piped_and_failure_reports_first_line_of_stderr() {
+        let input = "x".repeat(1 << 20);
+        assert_eq!(run("cat", &[], &input).await.unwrap(), input);
+        let error = run("sh", &["-c", "echo one >&2; echo two >&2; exit 1"], &input).await.unwrap_err();
+        assert_eq!(error.to_string(), "sh: one");
+        let error = run("corral-no-such-program", &[], "").await.unwrap_err();
+        assert!(error.to_string().contains("is not installed"), "{error}");
+    }
+}

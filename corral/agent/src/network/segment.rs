@@ -1,0 +1,237 @@
+//! One network's namespace on this host, with its bridge, filters and forwarding tables.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use corral_model::{Lease, NetworkEntry, NetworkId, NicId};
+
+use super::devices::Observed;
+use super::forwarding::Forwarding;
+use super::groups::{self, Groups};
+use super::layout::{Layout, Role};
+use super::links::{self, Links};
+use super::mac::Mac;
+use super::names::{BRIDGE, HOST_PORT, VXLAN};
+use super::view::View;
+use super::{filter, host_address, program};
+use crate::error::Error;
+use crate::xml::NETWORK;
+
+/// The known contents of a namespace. Tables that are `None` are unknown, and are replaced as a whole.
+#[derive(Debug, Default)]
+struct Applied {
+    forwarding: Forwarding,
+    filter: Option<String>,
+    groups: Option<Groups>,
+    /// The layout's ports when the devices were last read, or `None` if they must be read again.
+    scanned_for: Option<ScanKey>,
+    attached: BTreeSet<String>,
+    /// The address of libvirt's bridge, which is the shared network's router.
+    nat_mac: Option<Mac>,
+}
+
+type ScanKey = (Vec<(String, Lease)>, Option<std::net::IpAddr>, u32, u16);
+
+#[derive(Debug)]
+pub(super) struct Segment {
+    namespace: String,
+    /// The records from which the layout was derived.
+    source: Option<Arc<NetworkEntry>>,
+    pub(super) layout: Option<Layout>,
+    groups: Groups,
+    /// The addresses of migrated VMs whose grace period must begin.
+    arrived: BTreeSet<Lease>,
+    /// `None` if the namespace must be read first.
+    applied: Option<Applied>,
+    is_current: bool,
+}
+
+impl Segment {
+    pub(super) fn new(namespace: String) -> Self {
+        Self {
+            namespace,
+            source: None,
+            layout: None,
+            groups: Groups::default(),
+            arrived: BTreeSet::new(),
+            applied: None,
+            is_current: false,
+        }
+    }
+
+    /// Updates the desired state. `is_host_changed` says whether records other than the network's own have changed.
+    /// Returns whether the layout has changed.
+    pub(super) fn plan(
+        &mut self,
+        view: &View,
+        id: NetworkId,
+        has_peers: bool,
+        is_host_changed: bool,
+    ) -> bool {
+        let Some(network) = view.networks.get(&id) else { return false };
+        if !is_host_changed && self.source.as_ref().is_some_and(|source| Arc::ptr_eq(source, network)) {
+            return false;
+        }
+        let Some(layout) = Layout::new(view, (id, network), has_peers) else {
+            return false;
+        };
+        let groups = Groups::new(&layout, network);
+        for (name, port) in layout.admitted() {
+            let before = self.layout.as_ref().and_then(|old| old.ports.get(name));
+            let is_migrated = matches!(port.role, Role::Nic(vm, _) if view.arrivals.contains(&vm));
+            if is_migrated && before.is_some_and(|before| !before.is_admitted) {
+                self.arrived.insert(port.lease);
+            }
+        }
+        let is_changed = self.layout.as_ref() != Some(&layout);
+        self.is_current &= !is_changed && groups == self.groups;
+        (self.source, self.layout, self.groups) = (Some(Arc::clone(network)), Some(layout), groups);
+        is_changed
+    }
+
+    /// Makes the next [`apply`](Self::apply) look for new devices.
+    pub(super) fn rescan(&mut self) {
+        self.is_current = false;
+        if let Some(applied) = &mut self.applied {
+            applied.scanned_for = None;
+        }
+    }
+
+    /// Replaces the known state with the kernel's, so that the next [`apply`](Self::apply) repairs any difference.
+    /// This method is cancel safe.
+    pub(super) async fn audit(&mut self) {
+        let forwarding = Forwarding::read(&self.namespace).await.ok();
+        self.applied = forwarding.map(|forwarding| Applied { forwarding, ..Applied::default() });
+        self.is_current = false;
+    }
+
+    /// Whether devices can be connected.
+    pub(super) const fn is_ready(&self) -> bool {
+        self.applied.is_some()
+    }
+
+    /// Iterates over the NICs whose taps are attached.
+    pub(super) fn nics(&self) -> impl Iterator<Item = NicId> {
+        let attached = self.applied.iter().flat_map(|applied| &applied.attached);
+        attached.filter_map(|name| match self.layout.as_ref()?.ports.get(name)?.role {
+            Role::Nic(_, nic) => Some(nic),
+            _ => None,
+        })
+    }
+
+    /// Brings the kernel in line with the layout. Unless `is_fenced` is set, the network is cut off from other hosts.
+    pub(super) async fn apply(&mut self, is_fenced: bool) -> Result<(), Error> {
+        let Some(layout) = self.layout.as_ref().filter(|_| !self.is_current || !is_fenced) else {
+            return Ok(());
+        };
+        let isolated = (!is_fenced).then(|| Layout { underlay: None, ..layout.clone() });
+        let target = Target {
+            namespace: &self.namespace,
+            layout: isolated.as_ref().unwrap_or(layout),
+            groups: &self.groups,
+            arrived: &self.arrived,
+        };
+        // A tap disappears at any time when its VM stops, so a failure first leads to a fresh look.
+        let (applied, trouble) = match target.apply(self.applied.take()).await {
+            Ok(done) => done,
+            Err(_) => target.apply(None).await?,
+        };
+        self.applied = Some(applied);
+        self.arrived.clear();
+        self.is_current = is_fenced && trouble.is_none();
+        trouble.map_or(Ok(()), Err)
+    }
+
+    /// Removes the namespace.
+    pub(super) async fn remove(&mut self, is_shared: bool) -> Result<(), Error> {
+        (self.applied, self.is_current) = (None, false);
+        let namespace = self.namespace.as_str();
+        if program::is_mounted(namespace) {
+            let (inner, outer) = (&links::read(Some(namespace)).await?, &Links::new());
+            let observed = Observed { namespace, inner, outer, process: std::process::id() };
+            program::ip(Some(namespace), &observed.teardown()).await?;
+        }
+        if is_shared {
+            host_address::configure(None).await?;
+        }
+        program::delete_namespace(namespace).await
+    }
+}
+
+/// The desired state of a namespace.
+struct Target<'a> {
+    namespace: &'a str,
+    layout: &'a Layout,
+    groups: &'a Groups,
+    arrived: &'a BTreeSet<Lease>,
+}
+
+impl Target<'_> {
+    /// Returns the new state, and the reason if VMs with security groups had to be disconnected. The filters change
+    /// first, so a port has its rules before it carries a frame.
+    async fn apply(&self, applied: Option<Applied>) -> Result<(Applied, Option<Error>), Error> {
+        let Self { namespace, layout, .. } = *self;
+        let mut applied = match applied {
+            Some(applied) => applied,
+            None => {
+                program::ensure_namespace(namespace).await?;
+                Applied { forwarding: Forwarding::read(namespace).await?, ..Applied::default() }
+            }
+        };
+        let ports = layout.ports.iter().map(|(name, port)| (name.clone(), port.lease)).collect();
+        let key = Some((ports, layout.underlay, layout.vni, layout.mtu));
+        let mut changes = None;
+        if applied.scanned_for != key {
+            let (inner, outer) = &tokio::try_join!(links::read(Some(namespace)), links::read(None))?;
+            applied.nat_mac = outer.get(NETWORK).filter(|_| layout.is_shared).and_then(|link| link.mac());
+            if !inner.contains_key(BRIDGE) || !inner[BRIDGE].is_up() {
+                applied.forwarding = Forwarding::default();
+            }
+            changes = Some(Observed { namespace, inner, outer, process: std::process::id() }.changes(layout));
+        }
+        let router_mac = applied.nat_mac.unwrap_or_else(|| Mac::of(Lease(layout.router)));
+
+        let is_first = applied.groups.as_ref().is_none_or(Groups::is_empty) && !self.groups.is_empty();
+        let trouble = if is_first { groups::enable(namespace).await.err() } else { None };
+        let groups = if trouble.is_some() { &Groups::default() } else { self.groups };
+        let mut ports: Vec<_> = layout.admitted().collect();
+        ports.retain(|(_, port)| trouble.is_none() || !self.groups.filtered.contains(&port.lease));
+        let filter = filter::script(layout, &ports, router_mac);
+        let mut script = groups.script(applied.groups.as_ref());
+        script.extend(self.arrived.intersection(&groups.filtered).copied().map(groups::grace));
+        if applied.filter.as_ref() != Some(&filter) {
+            script += &filter;
+        }
+        program::nft(Some(namespace), &script).await?;
+        (applied.filter, applied.groups) = (Some(filter), Some(groups.clone()));
+        if is_first && trouble.is_none() {
+            groups::relax_tracking(namespace).await?;
+        }
+
+        let is_rescanned = changes.is_some();
+        if let Some(changes) = changes {
+            program::ip(Some(namespace), &changes.removals).await?;
+            program::ip(None, &changes.additions).await?;
+            program::ip(Some(namespace), &changes.attachments).await?;
+            applied.forwarding.retain_ports(|name| changes.kept.contains(name));
+            (applied.attached, applied.scanned_for) = (changes.attached, key);
+        }
+
+        ports.retain(|(name, _)| applied.attached.contains(*name));
+        let forwarding = Forwarding::new(layout, &ports, router_mac, applied.attached.contains(VXLAN));
+        let (entries, neighbors) = forwarding.commands(&applied.forwarding);
+        program::bridge(Some(namespace), &entries).await?;
+        program::ip(Some(namespace), &neighbors).await?;
+        applied.forwarding = forwarding;
+
+        let mut trouble = trouble;
+        if is_rescanned && layout.is_shared {
+            let own = layout.ports.get(HOST_PORT).map(|port| (port.lease, layout.range));
+            if let Err(error) = host_address::configure(own).await {
+                applied.scanned_for = None;
+                trouble = Some(Error::Network(format!("this host cannot reach VMs on other hosts: {error}")));
+            }
+        }
+        Ok((applied, trouble))
+    }
+}

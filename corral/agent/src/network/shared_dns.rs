@@ -1,0 +1,123 @@
+//! Publishes the names of the shared network's VMs, on all hosts, in the DNS server of this host's libvirt network.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corral_libvirt::NetworkChange;
+use corral_model::{HostId, Lease, Network, NetworkEntry};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::driver::NetworkDriver;
+use super::view::View;
+use crate::connection::LibvirtOptions;
+use crate::error::Error;
+
+/// How often libvirt's entries are compared with the records.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The number of entries that are changed before the records are read again. libvirt changes one entry per call.
+const BATCH_MAX: usize = 64;
+
+/// The name of each address, and whether its VM runs on this host.
+type Wanted = BTreeMap<Lease, (String, bool)>;
+
+pub(super) async fn run(options: LibvirtOptions, network: Network, mut views: watch::Receiver<Option<View>>) {
+    let (mut driver, mut published, mut last_error) = (None, None, None);
+    let mut audit_at = Instant::now() + AUDIT_INTERVAL;
+    loop {
+        let view = views.borrow_and_update().clone();
+        let wanted = view.and_then(|view| Some(wanted(view.networks.get(&network.id)?, view.host)));
+        if let Some(wanted) = wanted.filter(|wanted| published.as_ref() != Some(wanted)) {
+            match publish(&mut driver, &options, network, &wanted).await {
+                Ok(false) => continue,
+                Ok(true) => last_error = None,
+                Err(error) => {
+                    driver = None;
+                    if last_error.replace(error.to_string()) != last_error {
+                        tracing::warn!(%error, "failed to publish the DNS names of VMs; guests may not resolve them");
+                    }
+                }
+            }
+            published = Some(wanted);
+        }
+        match timeout_at(audit_at, views.changed()).await {
+            Ok(Ok(())) if Instant::now() < audit_at => {}
+            Ok(Err(_)) => return,
+            _ => (published, audit_at) = (None, Instant::now() + AUDIT_INTERVAL),
+        }
+    }
+}
+
+fn wanted(network: &NetworkEntry, host: HostId) -> Wanted {
+    let is_label = |name: &str| {
+        (1..=63).contains(&name.len())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    let named = network.endpoints().filter(|(_, endpoint)| is_label(&endpoint.name));
+    named.map(|(lease, at)| (lease, (at.name.to_ascii_lowercase(), at.host == Some(host)))).collect()
+}
+
+/// Applies one batch of changes, and returns whether it was the last.
+async fn publish(
+    driver: &mut Option<NetworkDriver>,
+    options: &LibvirtOptions,
+    spec: Network,
+    wanted: &Wanted,
+) -> Result<bool, Error> {
+    let driver = match driver {
+        Some(driver) => driver,
+        None => driver.insert(NetworkDriver::new(Arc::new(options.connect().await?), spec, true)),
+    };
+    let Some(network) = driver.own_network().await? else { return Ok(true) };
+    let changes = changes(&driver.names(&network).await?, wanted);
+    for (change, lease, name) in changes.iter().take(BATCH_MAX) {
+        driver.change_name(&network, *change, *lease, name).await?;
+    }
+    Ok(changes.len() <= BATCH_MAX)
+}
+
+/// Returns the removals, then the additions for this host's VMs, then the other additions. If two VMs have one name, it
+/// stays with the VM that has it already.
+fn changes(present: &[(Lease, String)], wanted: &Wanted) -> Vec<(NetworkChange, Lease, String)> {
+    let (mut changes, mut owners) = (Vec::new(), BTreeMap::new());
+    for (lease, name) in present {
+        if wanted.get(lease).is_some_and(|(current, _)| current == name) {
+            owners.insert(name, *lease);
+        } else {
+            changes.push((NetworkChange::RemoveDnsHost, *lease, name.clone()));
+        }
+    }
+    let mut additions = Vec::new();
+    for (&lease, (name, is_local)) in wanted {
+        owners.entry(name).or_insert_with(|| {
+            additions.push((!is_local, lease, name.clone()));
+            lease
+        });
+    }
+    additions.sort();
+    changes.extend(additions.into_iter().map(|(_, lease, name)| (NetworkChange::AddDnsHost, lease, name)));
+    changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_stays_with_its_first_vm_and_local_names_are_added_first() {
+        let lease = |number| Lease([10, 77, 0, number].into());
+        let wanted = [(2, "web", true), (3, "far", false), (4, "near", true), (5, "web", false)];
+        let wanted = wanted.map(|(number, name, is_local)| (lease(number), (name.to_owned(), is_local)));
+        let present = [(lease(5), "web".to_owned()), (lease(3), "renamed".to_owned())];
+        assert_eq!(
+            changes(&present, &wanted.into()),
+            [
+                (NetworkChange::RemoveDnsHost, lease(3), "renamed".to_owned()),
+                (NetworkChange::AddDnsHost, lease(4), "near".to_owned()),
+                (NetworkChange::AddDnsHost, lease(3), "far".to_owned()),
+            ]
+        );
+    }
+}

@@ -1,0 +1,311 @@
+//! The network task, which keeps the kernel's tables, the gateways and the DNS names in line with the cluster state.
+//!
+//! Each of the three has its own loop, so a slow program or a hung libvirt call delays no table change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corral_model::{
+    EndpointOwner, HostId, HostNetworkPlan, HostNetworkReport, Network, NetworkFacts, VmId, ZoneId,
+};
+use corral_store::Store;
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::data_plane::DataPlane;
+use super::gateway::Gateways;
+use super::names::Names;
+use super::view::View;
+use super::watcher::Watcher;
+use super::{facts, links, shared_dns};
+use crate::connection::LibvirtOptions;
+use crate::wiring::{NetworkStatus, Rescan, Wiring};
+
+/// How often the kernel's state is compared with the records.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long changes of the records may keep interrupting that comparison.
+const AUDIT_DELAY_MAX: Duration = Duration::from_secs(3);
+
+/// The delay before a failed change is tried again.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// The implementation of a host's networks.
+#[derive(Clone, Debug)]
+pub(crate) enum Backend {
+    Simulated,
+    /// The kernel's bridges. The value identifies the libvirt network that serves DNS to the shared network.
+    Kernel(Option<(LibvirtOptions, Network)>),
+}
+
+/// The inputs of the network task.
+pub(crate) struct NetworkSetup {
+    pub(crate) backend: Backend,
+    pub(crate) store: Store,
+    pub(crate) zone: ZoneId,
+    pub(crate) host: HostId,
+    pub(crate) directory: PathBuf,
+    /// Whether the cloud can have other hosts. Otherwise no VXLAN port is opened.
+    pub(crate) has_peers: bool,
+}
+
+/// The task that maintains a host's networks. It outlives the agent that started it, so the host keeps following
+/// the other hosts' VMs while libvirt is down.
+#[derive(Clone, Debug, Default)]
+pub struct NetworkTask(Arc<Mutex<Slot>>);
+
+#[derive(Debug, Default)]
+struct Slot {
+    facts: Option<NetworkFacts>,
+    running: Option<Running>,
+}
+
+#[derive(Debug)]
+struct Running {
+    handle: NetworkHandle,
+    loops: JoinSet<()>,
+    views: watch::Receiver<Option<View>>,
+    directory: PathBuf,
+}
+
+impl NetworkTask {
+    /// Returns the host's networking abilities, which are detected once for each process.
+    pub(crate) async fn facts(&self, backend: &Backend) -> NetworkFacts {
+        let mut slot = self.0.lock().await;
+        if slot.facts.is_none() && matches!(backend, Backend::Kernel(_)) {
+            slot.facts = Some(facts::detect_network_facts().await);
+        }
+        slot.facts.clone().unwrap_or_default()
+    }
+
+    /// Starts the task, unless it is running.
+    pub(crate) async fn start(&self, setup: NetworkSetup) -> NetworkHandle {
+        let problem = self.facts(&setup.backend).await.overlay_problem;
+        let mut slot = self.0.lock().await;
+        // A loop ends only if it panics.
+        slot.running.take_if(|running| running.loops.try_join_next().is_some());
+        slot.running.get_or_insert_with(|| Running::start(setup, problem)).handle.clone()
+    }
+
+    /// Stops the task, and removes the host's networks and gateways unless a running VM depends on them. Returns
+    /// whether any remain.
+    pub async fn stop(&self) -> bool {
+        let Some(mut running) = self.0.lock().await.running.take() else { return false };
+        running.loops.shutdown().await;
+        let Some(names) = running.handle.names else { return false };
+        let view = running.views.borrow().clone();
+        let Some(view) = view else { return !names.networks().is_empty() };
+        if serves_other_hosts(&view) || links::has_taps(&names).await {
+            return true;
+        }
+        Gateways::new(names.clone(), running.directory, running.handle.wiring).remove_all().await;
+        let status =
+            DataPlane::new(names, false).apply(&View::new(view.zone, view.host), &BTreeSet::new()).await;
+        !status.present.is_empty()
+    }
+}
+
+/// Returns whether this host runs the gateway of a network in which another host runs a VM.
+fn serves_other_hosts(view: &View) -> bool {
+    let networks = view.plan.gateways.keys().filter_map(|id| view.networks.get(id));
+    networks.flat_map(|network| network.endpoints()).any(|(_, endpoint)| {
+        matches!(endpoint.owner, EndpointOwner::Vm(_)) && endpoint.host.is_some_and(|host| host != view.host)
+    })
+}
+
+impl Running {
+    fn start(setup: NetworkSetup, problem: Option<String>) -> Self {
+        let NetworkSetup { backend, store, zone, host, directory, has_peers } = setup;
+        let (rescans, requests) = mpsc::unbounded_channel();
+        let (status_sender, status) = watch::channel(None);
+        let (gateway_sender, gateways) = watch::channel(None);
+        let (view_sender, views) = watch::channel(None);
+        let (wiring, mut loops) = (Wiring { rescans, status }, JoinSet::new());
+        let tables = Tables { store, zone, host, requests, status: status_sender, views: view_sender };
+        let names = match (backend, problem) {
+            (Backend::Kernel(libvirt), None) => {
+                facts::check_mount_namespace();
+                let names = Names::new(host);
+                loops.spawn(tables.run(DataPlane::new(names.clone(), has_peers)));
+                let manager = Gateways::new(names.clone(), directory.clone(), wiring.clone());
+                loops.spawn(run_gateways(manager, views.clone(), gateway_sender));
+                if let Some((options, network)) = libvirt {
+                    loops.spawn(shared_dns::run(options, network, views.clone()));
+                }
+                Some(names)
+            }
+            (_, problem) => {
+                loops.spawn(tables.run_without_kernel(problem, gateway_sender));
+                None
+            }
+        };
+        Self { handle: NetworkHandle { wiring, gateways, names }, loops, views, directory }
+    }
+}
+
+/// The channels of the loop that maintains the kernel's tables.
+struct Tables {
+    store: Store,
+    zone: ZoneId,
+    host: HostId,
+    requests: mpsc::UnboundedReceiver<Rescan>,
+    status: watch::Sender<Option<NetworkStatus>>,
+    views: watch::Sender<Option<View>>,
+}
+
+impl Tables {
+    async fn run(mut self, mut plane: DataPlane) {
+        let mut watcher = Watcher::load(&self.store, self.zone, self.host).await;
+        let (mut rescans, mut audit_at) = (Vec::new(), Instant::now() + AUDIT_INTERVAL);
+        let mut audit_deadline = audit_at;
+        loop {
+            rescans.extend(std::iter::from_fn(|| self.requests.try_recv().ok()));
+            let view = watcher.view();
+            let status = plane.apply(&view, &rescans.iter().map(|rescan| rescan.network).collect()).await;
+            let has_troubles = !status.troubles.is_empty();
+            let view = View { ready: status.ready.clone(), ..view };
+            publish(&self.status, status);
+            self.views.send_if_modified(|known| {
+                let is_new = known.as_ref().is_none_or(|known| !known.is_same(&view));
+                *known = Some(view);
+                is_new
+            });
+            rescans.clear();
+            if plane.is_auditing() && Instant::now() >= audit_deadline {
+                plane.audit_step().await;
+                // Repair this part now, but let the next one wait for changes again.
+                audit_deadline = Instant::now() + AUDIT_DELAY_MAX;
+                continue;
+            }
+            let is_auditing = plane.is_auditing();
+            tokio::select! {
+                biased;
+                () = sleep_until(audit_at), if !is_auditing => {
+                    plane.begin_audit();
+                    (audit_at, audit_deadline) = (Instant::now() + AUDIT_INTERVAL, Instant::now() + AUDIT_DELAY_MAX);
+                }
+                () = watcher.changed() => {}
+                Some(rescan) = self.requests.recv() => rescans.push(rescan),
+                () = plane.audit_step(), if is_auditing => {}
+                () = sleep(RETRY_DELAY), if has_troubles && !is_auditing => {}
+            }
+        }
+    }
+
+    /// Reports every plan as applied, or as failed if the host has a `problem`.
+    async fn run_without_kernel(
+        mut self,
+        problem: Option<String>,
+        gateways: watch::Sender<Option<HostNetworkReport>>,
+    ) {
+        let mut watcher = Watcher::load(&self.store, self.zone, self.host).await;
+        loop {
+            let plan = watcher.view().plan;
+            let report = match &problem {
+                None => watcher.all_applied(),
+                Some(problem) => HostNetworkReport {
+                    troubles: plan.networks.iter().map(|&id| (id, problem.clone())).collect(),
+                    serial: plan.serial,
+                    ..HostNetworkReport::default()
+                },
+            };
+            let HostNetworkReport { networks, nics, troubles, .. } = report.clone();
+            publish(
+                &self.status,
+                NetworkStatus { present: networks.clone(), ready: networks, nics, troubles },
+            );
+            publish(&gateways, report);
+            tokio::select! {
+                () = watcher.changed() => {}
+                Some(_) = self.requests.recv() => {}
+            }
+        }
+    }
+}
+
+async fn run_gateways(
+    mut gateways: Gateways,
+    mut views: watch::Receiver<Option<View>>,
+    reports: watch::Sender<Option<HostNetworkReport>>,
+) {
+    let mut audit_at = Instant::now();
+    loop {
+        let view = views.borrow_and_update().clone();
+        let is_full = Instant::now() >= audit_at;
+        if is_full {
+            audit_at = Instant::now() + AUDIT_INTERVAL;
+        }
+        let mut wake_at = audit_at;
+        if let Some(view) = view {
+            let outcome = gateways.reconcile(&view, is_full).await;
+            wake_at = outcome.again_in.map_or(audit_at, |delay| audit_at.min(Instant::now() + delay));
+            let report = HostNetworkReport {
+                gateways: outcome.reports,
+                troubles: outcome.troubles,
+                serial: view.plan.serial,
+                newer_gateways: view.newer_gateways,
+                ..HostNetworkReport::default()
+            };
+            publish(&reports, report);
+        }
+        tokio::select! {
+            Ok(()) = views.changed() => {}
+            () = gateways.changed() => {}
+            () = sleep_until(wake_at) => {}
+        }
+    }
+}
+
+fn publish<T: PartialEq>(sender: &watch::Sender<Option<T>>, value: T) {
+    let value = Some(value);
+    if *sender.borrow() != value {
+        sender.send_replace(value);
+    }
+}
+
+/// An agent's access to the network task.
+#[derive(Clone, Debug)]
+pub(crate) struct NetworkHandle {
+    pub(crate) wiring: Wiring,
+    /// The parts of the report that concern gateways.
+    gateways: watch::Receiver<Option<HostNetworkReport>>,
+    /// `None` if the task does not use the kernel.
+    names: Option<Names>,
+}
+
+impl NetworkHandle {
+    /// Returns the host's report. Parts that a restarted agent has not observed yet are copied from `previous`, because
+    /// the controller would take a missing gateway for a removed one.
+    pub(crate) fn report(&self, previous: &HostNetworkReport) -> HostNetworkReport {
+        let (Some(status), Some(gateways)) = (&*self.wiring.status.borrow(), &*self.gateways.borrow()) else {
+            return previous.clone();
+        };
+        HostNetworkReport {
+            networks: status.present.clone(),
+            nics: status.nics.clone(),
+            troubles: gateways.troubles.clone().into_iter().chain(status.troubles.clone()).collect(),
+            ..gateways.clone()
+        }
+    }
+
+    /// Waits until the report may have changed. This method is cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        tokio::select! {
+            Ok(()) = self.wiring.status.changed() => {}
+            Ok(()) = self.gateways.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Returns the bytes that each VM of `plan` has received and sent. libvirt cannot count them, because the taps are
+    /// in other namespaces.
+    pub(crate) async fn traffic(&self, plan: &HostNetworkPlan) -> BTreeMap<VmId, (u64, u64)> {
+        match &self.names {
+            Some(names) => links::traffic(names, plan).await,
+            None => BTreeMap::new(),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The part of the cluster state that determines a host's networks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use corral_model::{
+    Epoch, HostId, HostNetworkPlan, NetworkEntry, NetworkId, Peer, VmId, ZoneId, ZoneNetworking,
+};
+
+/// A snapshot of the records that a host's networks depend on. The records may be from slightly different moments.
+#[derive(Clone, Debug)]
+pub(super) struct View {
+    pub(super) zone: ZoneId,
+    pub(super) host: HostId,
+    pub(super) networking: ZoneNetworking,
+    pub(super) plan: HostNetworkPlan,
+    /// The VMs that are migrating to this host, or have migrated to it.
+    pub(super) arrivals: BTreeSet<VmId>,
+    /// The planned networks that have been loaded. Their endpoints never go back to a lower epoch.
+    pub(super) networks: BTreeMap<NetworkId, Arc<NetworkEntry>>,
+    pub(super) peers: Arc<BTreeMap<HostId, Peer>>,
+    /// The gateways that this host has seen with a higher epoch than the records name.
+    pub(super) newer_gateways: BTreeMap<NetworkId, Epoch>,
+    /// The networks whose namespace and bridge exist on this host.
+    pub(super) ready: BTreeSet<NetworkId>,
+}
+
+impl View {
+    /// Returns the view of a host that has no networks.
+    pub(super) fn new(zone: ZoneId, host: HostId) -> Self {
+        Self {
+            zone,
+            host,
+            networking: ZoneNetworking::default(),
+            plan: HostNetworkPlan::default(),
+            arrivals: BTreeSet::new(),
+            networks: BTreeMap::new(),
+            peers: Arc::default(),
+            newer_gateways: BTreeMap::new(),
+            ready: BTreeSet::new(),
+        }
+    }
+
+    /// Returns whether `other` has the same records, without comparing the contents of networks.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        (&self.networking, &self.plan, &self.ready) == (&other.networking, &other.plan, &other.ready)
+            && self.newer_gateways == other.newer_gateways
+            && Arc::ptr_eq(&self.peers, &other.peers)
+            && self.networks.keys().eq(other.networks.keys())
+            && self.networks.values().zip(other.networks.values()).all(|(a, b)| Arc::ptr_eq(a, b))
+    }
+}

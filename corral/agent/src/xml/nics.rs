@@ -1,0 +1,162 @@
+//! The XML of NICs in networks that span hosts. libvirt only creates their taps, and the agent connects them.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use super::element::{Element, element};
+use crate::error::Error;
+use crate::guest::{GuestNic, TAP_PREFIX};
+
+/// The PCI buses of additional NICs. libvirt assigns lower ones to the other devices, so an additional NIC does not
+/// move a disk, and a hot-plugged NIC has the same name in the guest after a restart.
+const EXTRA_BUSES: RangeInclusive<u8> = 8..=14;
+
+/// Returns the interfaces of a new domain, and PCIe ports for hot-plugging more if `is_pc` is set.
+pub(super) fn devices(nics: &[GuestNic], is_pc: bool) -> Vec<Element> {
+    let Some((first, others)) = nics.split_first() else { return Vec::new() };
+    let port = |index| {
+        element("controller").attr("type", "pci").attr("index", index).attr("model", "pcie-root-port")
+    };
+    let mut buses = EXTRA_BUSES.filter(|_| is_pc);
+    let mut devices = vec![interface(first, None)];
+    devices.extend(others.iter().map(|nic| interface(nic, buses.next())));
+    devices.extend((1..=*EXTRA_BUSES.end()).filter(|_| is_pc).map(port));
+    devices
+}
+
+fn interface(nic: &GuestNic, bus: Option<u8>) -> Element {
+    let address = |bus| {
+        element("address")
+            .attr("type", "pci")
+            .attr("domain", 0)
+            .attr("bus", bus)
+            .attr("slot", 0)
+            .attr("function", 0)
+    };
+    element("interface")
+        .attr("type", "ethernet")
+        .child(element("mac").attr("address", nic.lease.mac()))
+        .child(element("target").attr("dev", nic.tap()))
+        .child(element("model").attr("type", "virtio"))
+        .child(element("mtu").attr("size", nic.mtu))
+        .children(bus.map(address))
+}
+
+fn child_attribute<'a>(parent: &'a Element, child: &'a str, name: &str) -> Option<&'a str> {
+    parent.find(child).next()?.attribute(name)
+}
+
+/// Returns whether an interface belongs to libvirt's network, because its VM started before networks spanned hosts.
+fn is_libvirts(interface: &Element) -> bool {
+    interface.attribute("type") != Some("ethernet")
+}
+
+fn is_interface_of(interface: &Element, nic: &GuestNic) -> bool {
+    if is_libvirts(interface) {
+        nic.is_shared && child_attribute(interface, "mac", "address") == Some(&nic.lease.mac())
+    } else {
+        child_attribute(interface, "target", "dev") == Some(&nic.tap())
+    }
+}
+
+/// Turns the interfaces on libvirt's network into plain taps, without a change that the guest could see.
+pub(super) fn leave_libvirt_network(domain: &mut Element, nics: &[GuestNic]) {
+    let interfaces = domain.find_mut("devices").flat_map(|devices| devices.find_mut("interface"));
+    for interface in interfaces.filter(|interface| is_libvirts(interface)) {
+        // A removed NIC that the guest has not released gets a tap that is never connected.
+        let mac = child_attribute(interface, "mac", "address").unwrap_or_default().replace(':', "");
+        let unused = || format!("{TAP_PREFIX}x{}", mac.get(6..).unwrap_or_default());
+        let tap = nics.iter().find(|nic| is_interface_of(interface, nic)).map_or_else(unused, GuestNic::tap);
+        let kept = ["mac", "model", "driver", "mtu", "alias", "rom", "address"];
+        *interface = element("interface")
+            .attr("type", "ethernet")
+            .child(element("target").attr("dev", tap))
+            .children(kept.into_iter().flat_map(|name| interface.find(name).cloned()));
+    }
+}
+
+/// The XML of the interfaces to remove from and add to a running domain.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct NicChanges {
+    pub(crate) detach: Vec<String>,
+    pub(crate) attach: Vec<String>,
+}
+
+/// Compares the interfaces in a running domain's XML with `nics`.
+pub(crate) fn nic_changes(description: &str, nics: &[GuestNic]) -> Result<NicChanges, Error> {
+    let domain = Element::parse(description)
+        .ok_or_else(|| Error::Network("libvirt's description of the VM is not valid XML".into()))?;
+    let devices = |kind| domain.find("devices").flat_map(move |devices| devices.find(kind));
+    let bus =
+        |device| u8::from_str_radix(child_attribute(device, "address", "bus")?.strip_prefix("0x")?, 16).ok();
+    let used: BTreeSet<_> = devices("interface").filter_map(bus).collect();
+    let ports =
+        devices("controller").filter(|controller| controller.attribute("model") == Some("pcie-root-port"));
+    // A VM that started on libvirt's network lacks these ports. libvirt then uses the one spare port that it added.
+    let mut free = ports
+        .filter_map(|port| port.attribute("index")?.parse().ok())
+        .filter(|index| EXTRA_BUSES.contains(index) && !used.contains(index));
+    let obsolete = devices("interface").filter(|known| !nics.iter().any(|nic| is_interface_of(known, nic)));
+    let missing = nics.iter().filter(|nic| !devices("interface").any(|known| is_interface_of(known, nic)));
+    Ok(NicChanges {
+        detach: obsolete.map(Element::to_string).collect(),
+        attach: missing.map(|nic| interface(nic, free.next()).to_string()).collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use corral_model::{Lease, NetworkId, NicId};
+
+    use super::*;
+
+    const ON_LIBVIRT: &str = "<domain><devices><interface type='network'><mac address='52:54:00:4d:00:01'/>\
+        <source network='corral0'/><target dev='vnet3'/><model type='virtio'/><filterref filter='corral-guest'/>\
+        <address type='pci' bus='0x01'/></interface></devices></domain>";
+
+    fn nic(number: u8) -> GuestNic {
+        GuestNic {
+            id: NicId::from_bytes([number; 16]),
+            network: NetworkId::from_bytes([number; 16]),
+            is_shared: number == 1,
+            lease: Lease([10, 77, 0, number].into()),
+            mtu: 1370,
+        }
+    }
+
+    fn domain(nics: &[GuestNic]) -> String {
+        let xml = element("domain").child(element("devices").children(devices(nics, true))).to_string();
+        xml.replace("bus=\"", "bus=\"0x")
+    }
+
+    #[test]
+    fn only_changed_nics_are_detached_and_attached() {
+        let running = domain(&[nic(1), nic(2)]);
+        assert_eq!(nic_changes(&running, &[nic(2), nic(1)]).unwrap(), NicChanges::default());
+        let changes = nic_changes(&running, &[nic(1), nic(3)]).unwrap();
+        assert!(matches!(&changes.detach[..], [only] if only.contains(&nic(2).tap())), "{changes:?}");
+        assert_eq!(changes.attach, [interface(&nic(3), Some(9)).to_string()]);
+        assert_eq!(nic(3).tap().len(), 15);
+    }
+
+    #[test]
+    fn adopted_nic_is_kept_unless_only_a_nic_of_another_network_has_its_mac() {
+        assert_eq!(nic_changes(ON_LIBVIRT, &[nic(1)]).unwrap(), NicChanges::default());
+        let twin = GuestNic { lease: nic(1).lease, ..nic(2) };
+        let changes = nic_changes(ON_LIBVIRT, &[twin]).unwrap();
+        assert_eq!((changes.detach.len(), changes.attach), (1, vec![interface(&twin, None).to_string()]));
+    }
+
+    #[test]
+    fn migrating_adopted_nic_becomes_a_plain_tap_with_the_same_hardware() {
+        for (nics, tap) in [([nic(1)], nic(1).tap()), ([nic(2)], "cnicx4d0001".into())] {
+            let mut domain = Element::parse(ON_LIBVIRT).unwrap();
+            leave_libvirt_network(&mut domain, &nics);
+            let expected = format!(
+                "<domain><devices><interface type='ethernet'><target dev='{tap}'/><mac address='52:54:00:4d:00:01'/>\
+                 <model type='virtio'/><address type='pci' bus='0x01'/></interface></devices></domain>"
+            );
+            assert_eq!(domain.to_string(), expected.replace('\'', "\""));
+        }
+    }
+}
