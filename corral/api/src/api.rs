@@ -1,7 +1,10 @@
 //! The state that all commands share.
 
+use std::sync::Arc;
+
 use corral_model::HostId;
 use corral_store::{StateCache, Store};
+use tokio::sync::Mutex;
 
 /// The CloudStack API, backed by the cluster state. All clones serve the same state.
 #[derive(Clone, Debug)]
@@ -11,12 +14,14 @@ pub struct Api {
     /// The host that downloads images registered through this API. Local file paths refer to the host that
     /// the API runs on.
     pub(crate) host: Option<HostId>,
+    /// The lock that [serialized](crate::command::Command::serialized) commands hold.
+    pub(crate) serial: Arc<Mutex<()>>,
 }
 
 impl Api {
     /// Creates an API that writes to `store` and reads from the state cache.
-    pub const fn new(store: Store, cache: StateCache) -> Self {
-        Self { store, cache, host: None }
+    pub fn new(store: Store, cache: StateCache) -> Self {
+        Self { store, cache, host: None, serial: Arc::default() }
     }
 
     /// Sets the host that downloads images registered through this API. If it is not set, every host attempts

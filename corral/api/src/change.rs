@@ -3,9 +3,11 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corral_model::{JobId, Receipt, Transaction, World, path};
+use md5::{Digest as _, Md5};
 use serde::Serialize;
+use tokio::sync::MutexGuard;
 use tokio::time::timeout;
-use uuid::Uuid;
+use uuid::{Builder, Uuid};
 
 use crate::answer::Answer;
 use crate::api::Api;
@@ -53,7 +55,14 @@ impl Change {
         let (zone, _) = request.zone()?;
         let (id, command, account): (JobId, _, _) =
             (Uuid::new_v4().into(), command.into(), request.caller.account);
-        let receipt = Receipt { command, account, at_ms: now_ms(), result: result.into_fields().into() };
+        let receipt = Receipt {
+            command,
+            account,
+            at_ms: now_ms(),
+            result: result.into_fields().into(),
+            has_job: false,
+            event: None,
+        };
         let transaction = transaction.create(path::receipt(zone, id), &receipt);
         Ok(Self { transaction, answer: Answer::named("jobid", &id) })
     }
@@ -70,7 +79,24 @@ pub(crate) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
+/// Derives an ID from `content`, so that every server computes the same one.
+pub(crate) fn derived_id(content: &str) -> Uuid {
+    Builder::from_md5_bytes(Md5::digest(content).into()).into_uuid()
+}
+
 impl Api {
+    /// Waits until this server runs no other serialized command.
+    pub(crate) async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
+        timeout(WRITE_TIMEOUT, self.serial.lock()).await.map_err(|_| {
+            let reason = if self.cache.is_disconnected() {
+                ENSEMBLE_UNREACHABLE
+            } else {
+                "the server is busy; try again"
+            };
+            ApiError::internal(format_args!("nothing was changed: {reason}"))
+        })
+    }
+
     /// Builds a transaction by calling `plan` on the cached cluster state, commits it, and retries on
     /// conflict. Waits for the write to reach the state cache, so that later commands to this server see it.
     pub(crate) async fn change(

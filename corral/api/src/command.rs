@@ -18,6 +18,7 @@ pub(crate) struct Command {
     pub(crate) description: &'static str,
     pub(crate) action: Action,
     pub(crate) is_async: bool,
+    pub(crate) is_serialized: bool,
     /// The lowest role that may call the command.
     pub(crate) role: Role,
     pub(crate) parameters: &'static [Parameter],
@@ -49,7 +50,16 @@ pub(crate) enum Action {
 
 impl Command {
     const fn new(name: &'static str, description: &'static str, action: Action) -> Self {
-        Self { name, description, action, is_async: false, role: Role::User, parameters: &[], common: &[] }
+        Self {
+            name,
+            description,
+            action,
+            is_async: false,
+            is_serialized: false,
+            role: Role::User,
+            parameters: &[],
+            common: &[],
+        }
     }
 
     /// Declares a read-only command.
@@ -84,6 +94,13 @@ impl Command {
     /// Marks the command as asynchronous: it responds with a job ID.
     pub(crate) const fn asynchronous(mut self) -> Self {
         self.is_async = true;
+        self
+    }
+
+    /// Makes a server run the command only while it runs no other serialized command. Use this for commands that often
+    /// change the same record, such as the rules of one address, so that parallel requests do not use up their retries.
+    pub(crate) const fn serialized(mut self) -> Self {
+        self.is_serialized = true;
         self
     }
 

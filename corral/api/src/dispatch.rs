@@ -42,6 +42,7 @@ pub(crate) async fn run(
             read(&Request { host: api.host, world: &api.cache.world(), caller, parameters })
         }
         Action::Change(plan) => {
+            let _turn = if command.is_serialized { Some(api.wait_for_turn().await?) } else { None };
             api.change(|world| plan(&Request { host: api.host, world, caller, parameters })).await
         }
         Action::Wait(wait) => wait(api, caller, parameters).await,

@@ -59,6 +59,21 @@ impl ApiError {
         Self { code: 531, text: text.to_string() }
     }
 
+    /// The account or resource has reached a limit.
+    pub(crate) fn limit(text: impl fmt::Display) -> Self {
+        Self { code: 532, text: text.to_string() }
+    }
+
+    /// The requested address is taken, or no address is free.
+    pub(crate) fn no_capacity(text: impl fmt::Display) -> Self {
+        Self { code: 533, text: text.to_string() }
+    }
+
+    /// A network rule conflicts with an existing one.
+    pub(crate) fn conflict(text: impl fmt::Display) -> Self {
+        Self { code: 537, text: text.to_string() }
+    }
+
     /// The resource is still in use.
     pub(crate) fn in_use(text: impl fmt::Display) -> Self {
         Self { code: 536, text: text.to_string() }

@@ -119,7 +119,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_command_parameters_never_cause_a_panic(
-            command in 0..128_u8,
+            command in 0..=u8::MAX,
             values in prop::collection::vec("|@.|-?[0-9]{1,20}|true|tags\\[[0-9]\\]\\.key=.|.{0,8}", 0..12),
         ) {
             super::fuzz_commands(&[&[0, command], values.join("\0").as_bytes()].concat());

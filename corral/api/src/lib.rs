@@ -6,6 +6,7 @@
 //!
 //! This crate never talks to hypervisors and never decides VM placement.
 
+mod addressing;
 mod answer;
 mod api;
 mod caller;
@@ -18,6 +19,8 @@ mod fields;
 mod fuzz;
 mod lenient_base64;
 mod limits;
+mod networks;
+mod operation;
 mod parameters;
 mod password;
 mod public_key;

@@ -110,6 +110,30 @@ impl Parameters {
     /// Reads a map parameter, which clients send in one of two forms: `x[0].key=a&x[0].value=1` or
     /// `x[0].a=1`.
     pub(crate) fn pairs(&self, name: &str) -> Result<BTreeMap<String, String>, ApiError> {
+        let rows = self.raw_rows(name)?;
+        let mut pairs = BTreeMap::new();
+        for row in rows.values() {
+            match row.get("key") {
+                Some(key) => {
+                    pairs.insert((*key).into(), row.get("value").copied().unwrap_or_default().into());
+                }
+                None => pairs.extend(row.iter().map(|(key, value)| ((*key).into(), (*value).into()))),
+            }
+        }
+        Ok(pairs)
+    }
+
+    /// Reads a map parameter whose rows have fixed fields, such as `x[0].networkid=a&x[0].ip=b`. Returns the rows in the
+    /// order of their indexes, with lower-case field names and without empty values.
+    pub(crate) fn rows(&self, name: &str) -> Result<Vec<BTreeMap<String, &str>>, ApiError> {
+        let rows = self.raw_rows(name)?.into_values().map(|row| {
+            let fields = row.into_iter().filter(|(_, value)| !value.is_empty());
+            fields.map(|(field, value)| (field.to_lowercase(), value)).collect()
+        });
+        Ok(rows.collect())
+    }
+
+    fn raw_rows(&self, name: &str) -> Result<BTreeMap<u32, BTreeMap<&str, &str>>, ApiError> {
         let mut rows: BTreeMap<u32, BTreeMap<&str, &str>> = BTreeMap::new();
         for (key, given) in &self.values {
             if !key.strip_prefix(name).is_some_and(|rest| rest.starts_with('[')) {
@@ -129,16 +153,16 @@ impl Parameters {
             }
             rows.entry(index).or_default().insert(field, &given.value);
         }
-        let mut pairs = BTreeMap::new();
-        for row in rows.values() {
-            match row.get("key") {
-                Some(key) => {
-                    pairs.insert((*key).into(), row.get("value").copied().unwrap_or_default().into());
-                }
-                None => pairs.extend(row.iter().map(|(key, value)| ((*key).into(), (*value).into()))),
-            }
+        Ok(rows)
+    }
+
+    /// Parses a comma-separated list of at most `max` IDs.
+    pub(crate) fn ids<T: FromStr>(&self, name: &str, max: usize) -> Result<Vec<T>, ApiError> {
+        let ids = self.list(name);
+        if ids.len() > max {
+            return Err(ApiError::parameter(format_args!("{name} can have at most {max} items")));
         }
-        Ok(pairs)
+        ids.into_iter().map(|id| id.parse().map_err(|_| ApiError::no_such(name, id))).collect()
     }
 
     /// Returns whether the parameter was sent with a non-empty value, as text or as a map.

@@ -2,7 +2,7 @@
 
 use corral_model::{
     Account, AccountId, DomainId, HostId, Job, JobCommand, JobId, Transaction, Versioned, Vm, VmId, World,
-    Zone, ZoneId,
+    Zone, ZoneId, path,
 };
 use uuid::Uuid;
 
@@ -62,6 +62,11 @@ impl<'a> Request<'a> {
         } else {
             Err(ApiError::denied("the resource belongs to another account, which you may not manage"))
         }
+    }
+
+    /// Returns a transaction that fails if `account` has been deleted.
+    pub(crate) fn check_account_exists(account: AccountId) -> Transaction {
+        Transaction::default().check_exists(path::account(account))
     }
 
     /// Looks up the VM whose ID is in parameter `name`, and checks that the caller may access it.

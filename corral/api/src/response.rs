@@ -53,6 +53,7 @@ fn root(command: &str, error: Option<&ApiError>) -> String {
     let is_name = command.chars().all(|letter| letter.is_ascii_alphanumeric());
     match error {
         Some(error) if error.code == 432 || !is_name => "errorresponse".into(),
+        _ if command == "listLdapConfigurations" => "ldapconfigurationresponse".into(),
         _ if command == "restoreVirtualMachine" => "restorevmresponse".into(),
         _ => format!("{}response", command.to_lowercase()),
     }

@@ -29,6 +29,9 @@ pub const BODY_MAX: usize = 160 * 1024;
 /// The route of the CloudStack API.
 const PATH: &str = "/client/api";
 
+/// The same route as CloudStack's web UI requests it.
+const PATH_WITH_SLASH: &str = "/client/api/";
+
 /// The HTTP header that marks a response as possibly stale. The header's value explains why the data may be
 /// out of date.
 pub const STALE: &str = "corral-stale";
@@ -38,7 +41,7 @@ impl Api {
     pub fn router(self) -> Router {
         let answer = get(answer).post(answer).layer(DefaultBodyLimit::max(BODY_MAX));
         let view = view::router(self.clone());
-        Router::new().route(PATH, answer).with_state(self).merge(view)
+        Router::new().route(PATH, answer.clone()).route(PATH_WITH_SLASH, answer).with_state(self).merge(view)
     }
 
     /// Verifies the request's signature and returns the user who signed it.
@@ -140,7 +143,7 @@ async fn answer(
 /// body, and `code` is an HTTP status.
 pub fn refusal(uri: &Uri, body: &[u8], code: u16, text: String) -> Response {
     let error = ApiError { code, text };
-    if uri.path() != PATH {
+    if ![PATH, PATH_WITH_SLASH].contains(&uri.path()) {
         return view::respond::<()>(Err(error));
     }
     let all = form_urlencoded::parse(body)

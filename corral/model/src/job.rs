@@ -5,6 +5,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use uuid::Uuid;
 
 use crate::fencing::Epoch;
 use crate::id::{AccountId, JobId, VmId, ZoneId};
@@ -113,6 +114,30 @@ pub struct Receipt {
     pub at_ms: i64,
     /// The result, as the API returns it.
     pub result: Value,
+    /// Whether a [`Job`] with the same id must succeed before the result is valid.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub has_job: bool,
+    /// The event that describes the command. The receipt of a synchronous command has only this event, and a null result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<ReceiptEvent>,
+}
+
+/// The entry that a [`Receipt`] adds to the list of events.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceiptEvent {
+    /// The event type in the API, such as `LB.CREATE`.
+    pub kind: String,
+    /// The type of the changed resource in the API.
+    pub resource_type: String,
+    /// The id of the changed resource.
+    pub resource: Uuid,
+    /// The account that owns the resource.
+    pub owner: AccountId,
+    /// The name of the user who issued the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// A description of the change.
+    pub description: String,
 }
 
 /// The result of a finished job.

@@ -61,7 +61,7 @@ pub use id::{
     ZoneId,
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
-pub use job::{Failure, FailureKind, Job, JobOutcome, Receipt, RemovedVm};
+pub use job::{Failure, FailureKind, Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
 pub use migration::{Departure, Destination, Migration, MigrationRole, MigrationState};
 pub use network::{Lease, Network};
 pub use network_records::{

@@ -1,11 +1,12 @@
 //! Public addresses, through which clients outside the cloud reach a network's gateway.
 
+use alloc::collections::BTreeSet;
 use core::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::cidr::Cidr;
-use crate::id::{AccountId, NetworkId, PublicAddressId, PublicRangeId, VmId};
+use crate::id::{AccountId, NetworkId, PublicAddressId, PublicRangeId, RuleId, VmId};
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource, plain_resource};
 
@@ -47,6 +48,10 @@ pub struct PublicAddress {
     /// Tags and other data that only the API uses.
     #[serde(default, skip_serializing_if = "Notes::is_empty")]
     pub notes: Notes,
+    /// The rules that the API has created for the address. Only the API uses this list, to detect concurrent changes. It
+    /// can name rules that the controller has deleted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub rules: BTreeSet<RuleId>,
 }
 
 /// The address that the controller allocated for a [`PublicAddress`].

@@ -112,6 +112,13 @@ impl Transaction {
         self.delete(path)
     }
 
+    /// Requires that a znode exists, whatever its version.
+    #[must_use]
+    pub fn check_exists(mut self, path: String) -> Self {
+        self.writes.push(Write::Check { path, version: -1 });
+        self
+    }
+
     /// Requires that a record has not changed since it was read.
     #[must_use]
     pub fn check<T>(mut self, path: String, read: &Versioned<T>) -> Self {

@@ -5,6 +5,7 @@ use serde::Serialize;
 use crate::answer::Answer;
 use crate::command::{Command, PAGE, flag, id, list, text};
 use crate::error::ApiError;
+use crate::networks::has_overlay;
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
 
@@ -13,7 +14,7 @@ pub(super) const OS_TYPE: &str = "00000000-0000-4000-8000-000000000002";
 pub(super) const OS_NAME: &str = "Other Linux (64-bit)";
 
 /// The CloudStack release that this API is compatible with.
-const RELEASE: &str = "4.22.0.0";
+pub(super) const RELEASE: &str = "4.22.0.0";
 
 pub(super) const CAPABILITIES: &[Command] =
     &[Command::read("listCapabilities", "Lists the capabilities of this cloud", capabilities)];
@@ -32,28 +33,24 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::empty_list("listAutoScaleVmGroups"),
     Command::empty_list("listClusters"),
     Command::empty_list("listDiskOfferings"),
-    Command::empty_list("listEgressFirewallRules"),
-    Command::empty_list("listFirewallRules"),
     Command::empty_list("listIpForwardingRules"),
     Command::empty_list("listIsos"),
-    Command::empty_list("listLoadBalancerRules"),
+    Command::empty_list("listLBStickinessPolicies"),
+    Command::empty_list("listLdapConfigurations"),
     Command::empty_list("listNetworkACLLists"),
     Command::empty_list("listPhysicalNetworks"),
     Command::empty_list("listPods"),
-    Command::empty_list("listPortForwardingRules"),
     Command::empty_list("listProjects"),
-    Command::empty_list("listPublicIpAddresses"),
     Command::empty_list("listResourceLimits"),
     Command::empty_list("listRouters"),
-    Command::empty_list("listSecurityGroups"),
     Command::empty_list("listSnapshots"),
     Command::empty_list("listUserData"),
     Command::empty_list("listVPCOfferings"),
     Command::empty_list("listVPCs"),
 ];
 
-fn capabilities(_: &Request<'_>) -> Result<Answer, ApiError> {
-    Ok(Answer::named("capability", &CapabilitiesAnswer::new()))
+fn capabilities(request: &Request<'_>) -> Result<Answer, ApiError> {
+    Ok(Answer::named("capability", &CapabilitiesAnswer::new(has_overlay(request.world))))
 }
 
 fn hypervisors(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -85,10 +82,10 @@ struct CapabilitiesAnswer {
 }
 
 impl CapabilitiesAnswer {
-    fn new() -> Self {
+    fn new(has_security_groups: bool) -> Self {
         Self {
             cloudstackversion: RELEASE,
-            securitygroupsenabled: false,
+            securitygroupsenabled: has_security_groups,
             dynamicrolesenabled: false,
             allowuserviewdestroyedvm: true,
             allowuserexpungerecovervm: true,

@@ -1,17 +1,18 @@
-//! VM events: jobs, changes to settings, and actions taken by the controller.
+//! Events: the jobs of VMs, changes to their settings, actions taken by the controller, and changes to networks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use corral_model::{AccountId, Event, EventKind, History, Job, JobId, Vm, VmCommand, VmId, World};
-use md5::{Digest as _, Md5};
+use corral_model::{
+    AccountId, Event, EventKind, History, Job, JobId, Receipt, ResourceId as _, Vm, VmCommand, VmId, World,
+};
 use serde::Serialize;
-use uuid::{Builder, Uuid};
+use uuid::Uuid;
 
 use super::job::is_vm_type;
 use crate::answer::Answer;
-use crate::change::now_ms;
+use crate::change::{derived_id, now_ms};
 use crate::command::{Command, OWNERS, PAGE, flag, id, number, parameter, text};
 use crate::error::ApiError;
 use crate::fields::Owner;
@@ -22,7 +23,7 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 
 pub(super) const COMMANDS: &[Command] =
-    &[Command::read("listEvents", "Lists the VM events of the last day, newest first", events)
+    &[Command::read("listEvents", "Lists the events of the last day, newest first", events)
         .takes(&[
             id("id"),
             id("startid"),
@@ -46,11 +47,12 @@ const SYSTEM: &str = "system";
 struct Row<'a> {
     id: Uuid,
     at_ms: i64,
-    vm: VmId,
-    vm_name: Option<&'a str>,
+    resource: Uuid,
+    resource_type: &'a str,
+    resource_name: Option<&'a str>,
     owner: AccountId,
     user: Option<&'a str>,
-    kind: &'static str,
+    kind: &'a str,
     state: &'static str,
     level: &'static str,
     description: String,
@@ -60,11 +62,13 @@ fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     let (owners, now_ms) = (request.owners_by(&["id", "startid", "resourceid"])?, now_ms());
     let vms = known_vms(world);
-    let jobs = world.jobs.iter().filter_map(|(&id, job)| {
-        let (vm_id, command) = job.decode::<VmCommand>()?;
-        Some(of_job(id, job, command, vm_id, vms.get(&vm_id).map(|(vm, _)| *vm)))
-    });
-    let mut rows: Vec<_> = jobs.filter(|row| owners.include(row.owner)).collect();
+    let jobs =
+        world.jobs.iter().filter(|(id, _)| !world.receipts.contains_key(id)).filter_map(|(&id, job)| {
+            let (vm_id, command) = job.decode::<VmCommand>()?;
+            Some(of_job(id, job, command, vm_id, vms.get(&vm_id).map(|(vm, _)| *vm)))
+        });
+    let receipts = world.receipts.specs().filter_map(|(id, receipt)| of_receipt(world, id, receipt));
+    let mut rows: Vec<_> = jobs.chain(receipts).filter(|row| owners.include(row.owner)).collect();
     for (&id, &(vm, history)) in vms.iter().filter(|(_, (vm, _))| owners.include(vm.account)) {
         let events =
             history.into_iter().chain([&vm.notes.changes]).flat_map(|history| history.recent(now_ms));
@@ -80,18 +84,19 @@ fn filter(rows: &mut Vec<Row<'_>>, parameters: &Parameters, now_ms: i64) -> Resu
     // CloudStack's `startid` selects all events of one operation. Corral has one event per operation, so it
     // acts like `id`.
     let ids: [Option<Uuid>; 2] = [parameters.id("id")?, parameters.id("startid")?];
-    let (vm, wants_vms) =
-        (parameters.text("resourceid")?, parameters.text("resourcetype")?.is_none_or(is_vm_type));
+    let resource = parameters.text("resourceid")?;
+    let resource_type =
+        parameters.text("resourcetype")?.map(|kind| if is_vm_type(kind) { VmId::KIND } else { kind });
     let keyword = parameters.text("keyword")?.map(str::to_lowercase);
     rows.retain(|row| {
         let mentions = |keyword: &String| {
             [row.kind, row.level, &row.description].iter().any(|text| text.to_lowercase().contains(keyword))
         };
-        wants_vms
+        resource_type.is_none_or(|kind| kind.eq_ignore_ascii_case(row.resource_type))
             && period.contains(&row.at_ms)
             && pending.as_ref().is_none_or(|pending| row.state != "Completed" && pending.contains(&row.at_ms))
             && ids.iter().flatten().all(|id| *id == row.id)
-            && vm.is_none_or(|vm| vm.eq_ignore_ascii_case(&row.vm.to_string()))
+            && resource.is_none_or(|id| id.eq_ignore_ascii_case(&row.resource.to_string()))
             && parameters.allows("type", row.kind)
             && parameters.allows("level", row.level)
             && parameters.allows("state", row.state)
@@ -139,27 +144,51 @@ fn of_job<'a>(id: JobId, job: &'a Job, command: VmCommand, vm_id: VmId, vm: Opti
         VmCommand::Recover => ("VM.RECOVER", "recovering"),
         VmCommand::Expunge => ("VM.EXPUNGE", "expunging"),
     };
-    let state = match (&job.outcome, job.begun) {
-        (Some(_), _) => "Completed",
-        (None, Some(_)) => "Started",
-        (None, None) => "Scheduled",
-    };
     let name = vm.map_or_else(|| vm_id.to_string(), |vm| vm.name.clone());
-    let (level, description) = match job.outcome.as_ref().and_then(|outcome| outcome.failure.as_ref()) {
-        Some(failure) => ("ERROR", format!("{doing} {name} failed: {}", failure.text)),
-        None => ("INFO", format!("{doing} {name}")),
-    };
+    let (state, level, description) = progress(Some(job), format!("{doing} {name}"));
     Row {
         id: Uuid::from_bytes(*id.as_bytes()),
         at_ms: job.created_ms,
-        vm: vm_id,
-        vm_name: vm.map(|vm| vm.name.as_str()),
+        resource: vm_id.into(),
+        resource_type: VmId::KIND,
+        resource_name: vm.map(|vm| vm.name.as_str()),
         owner: vm.map_or(job.account, |vm| vm.account),
         user: job.user.as_deref(),
         kind,
         state,
         level,
         description,
+    }
+}
+
+fn of_receipt<'a>(world: &World, id: JobId, receipt: &'a Receipt) -> Option<Row<'a>> {
+    let event = receipt.event.as_ref()?;
+    let (state, level, description) =
+        progress(world.jobs.get(&id).map(|job| &job.record), event.description.clone());
+    Some(Row {
+        id: id.into(),
+        at_ms: receipt.at_ms,
+        resource: event.resource,
+        resource_type: &event.resource_type,
+        resource_name: None,
+        owner: event.owner,
+        user: event.user.as_deref(),
+        kind: &event.kind,
+        state,
+        level,
+        description,
+    })
+}
+
+/// Returns the state, level and description of the event for an `action` that `job` performs. An action without a job is
+/// complete.
+fn progress(job: Option<&Job>, action: String) -> (&'static str, &'static str, String) {
+    let Some(job) = job else { return ("Completed", "INFO", action) };
+    match (job.outcome.as_ref().map(|outcome| &outcome.failure), job.begun) {
+        (Some(Some(failure)), _) => ("Completed", "ERROR", format!("{action} failed: {}", failure.text)),
+        (Some(None), _) => ("Completed", "INFO", action),
+        (None, Some(_)) => ("Started", "INFO", action),
+        (None, None) => ("Scheduled", "INFO", action),
     }
 }
 
@@ -174,10 +203,11 @@ fn of_history<'a>(id: VmId, vm: &'a Vm, event: &'a Event) -> Row<'a> {
     };
     Row {
         // Derive the ID from the event's contents, so that every host gives the event the same ID.
-        id: Builder::from_md5_bytes(Md5::digest(format!("{id} {kind} {}", event.at_ms)).into()).into_uuid(),
+        id: derived_id(&format!("{id} {kind} {}", event.at_ms)),
         at_ms: event.at_ms,
-        vm: id,
-        vm_name: Some(&vm.name),
+        resource: id.into(),
+        resource_type: VmId::KIND,
+        resource_name: Some(&vm.name),
         owner: vm.account,
         user: Some(event.user.as_deref().unwrap_or(SYSTEM)),
         kind,
@@ -191,14 +221,14 @@ fn of_history<'a>(id: VmId, vm: &'a Vm, event: &'a Event) -> Row<'a> {
 struct EventAnswer {
     id: String,
     #[serde(rename = "type")]
-    kind: &'static str,
+    kind: String,
     state: &'static str,
     level: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     username: Option<String>,
     description: String,
-    resourceid: VmId,
-    resourcetype: &'static str,
+    resourceid: Uuid,
+    resourcetype: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     resourcename: Option<String>,
     created: String,
@@ -211,14 +241,14 @@ impl EventAnswer {
     fn new(world: &World, row: Row<'_>) -> Self {
         Self {
             id: row.id.to_string(),
-            kind: row.kind,
+            kind: row.kind.into(),
             state: row.state,
             level: row.level,
             username: row.user.map(Into::into),
             description: row.description,
-            resourceid: row.vm,
-            resourcetype: "VirtualMachine",
-            resourcename: row.vm_name.map(Into::into),
+            resourceid: row.resource,
+            resourcetype: row.resource_type.into(),
+            resourcename: row.resource_name.map(Into::into),
             created: time(row.at_ms),
             archived: false,
             owner: Owner::new(world, row.owner),

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use corral_model::{AccountId, Job, JobId, Receipt, ResourceId, VmCommand, VmId, VmState, World, path};
+use corral_model::{
+    AccountId, Job, JobId, NetworkCommand, NetworkId, Receipt, ResourceId, VmCommand, VmId, VmState, World,
+    path,
+};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use super::public_address;
 use super::vm::VmAnswer;
 use crate::answer::Answer;
 use crate::api::Api;
@@ -61,7 +65,11 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
             request.check_access(job.account)?;
             return Ok(Answer::new(&JobAnswer::new(world, caller, id, job)));
         }
-        let receipt = world.receipts.get(&id).ok_or_else(|| ApiError::no_such("jobid", id))?;
+        let receipt = world
+            .receipts
+            .get(&id)
+            .filter(|receipt| is_finished_job(receipt))
+            .ok_or_else(|| ApiError::no_such("jobid", id))?;
         request.check_access(receipt.account)?;
         Ok(Answer::new(&JobAnswer::of_receipt(id, receipt)))
     })
@@ -70,7 +78,11 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
 /// Waits for job `id` to appear in this server's state cache, if it exists in the ensemble but is not cached
 /// yet. This happens when another API server has just created the job.
 async fn catch_up(api: &Api, id: JobId) -> Result<(), ApiError> {
-    let is_known = |world: &World| world.jobs.contains_key(&id) || world.receipts.contains_key(&id);
+    // A job on a network and its receipt are written together, but can reach the cache separately.
+    let is_known = |world: &World| match (world.jobs.get(&id), world.receipts.get(&id)) {
+        (Some(job), receipt) => receipt.is_some() || job.target.id::<NetworkId>().is_none(),
+        (None, receipt) => receipt.is_some_and(|receipt| !receipt.has_job),
+    };
     let zone = {
         let world = api.cache.world();
         world.zone().filter(|_| !is_known(&world)).map(|(zone, _)| zone)
@@ -108,10 +120,18 @@ pub(super) fn is_vm_type(kind: &str) -> bool {
     ["VirtualMachine", "UserVm"].iter().any(|name| name.eq_ignore_ascii_case(kind))
 }
 
+/// Returns whether a receipt stands for a job by itself, rather than holding the result of a real job or only an event.
+fn is_finished_job(receipt: &Receipt) -> bool {
+    !receipt.has_job && !receipt.result.is_null()
+}
+
 fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners()?);
     let jobs = world.jobs.iter().filter(|(_, job)| owners.include(job.account));
-    let receipts = world.receipts.iter().filter(|(_, receipt)| owners.include(receipt.account));
+    let receipts = world
+        .receipts
+        .iter()
+        .filter(|(_, receipt)| is_finished_job(receipt) && owners.include(receipt.account));
     let mut ids: Vec<_> = jobs.map(|(id, job)| (job.created_ms, *id)).collect();
     ids.extend(receipts.map(|(id, receipt)| (receipt.at_ms, *id)));
     let period = period(request.parameters)?;
@@ -120,7 +140,7 @@ fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     ids.retain(|(_, id)| is_wanted(*id));
     if let Some(keyword) = request.parameters.text("keyword")?.map(str::to_lowercase) {
         let command = |id: &JobId| match world.jobs.get(id) {
-            Some(job) => command_name(job).unwrap_or_default().to_lowercase(),
+            Some(job) => command_name(world, *id, job).unwrap_or_default().to_lowercase(),
             None => world.receipts[id].command.to_lowercase(),
         };
         ids.retain(|(_, id)| command(id).contains(&keyword));
@@ -160,7 +180,7 @@ struct JobAnswer {
 
 impl JobAnswer {
     fn new(world: &World, caller: Caller, id: JobId, job: &Job) -> Self {
-        let result = JobResult::new(world, caller, job);
+        let result = JobResult::new(world, caller, id, job);
         let failed = matches!(result, Some(JobResult::Failed { .. }));
         Self {
             jobid: id,
@@ -169,7 +189,7 @@ impl JobAnswer {
             jobresultcode: if failed { 530 } else { 0 },
             jobresulttype: result.is_some().then_some("object"),
             jobresult: result,
-            cmd: command_name(job).map(Into::into),
+            cmd: command_name(world, id, job).map(Into::into),
             jobinstancetype: Some(job.target.kind().into()),
             jobinstanceid: Some(instance_id(world, job).to_string()),
             accountid: job.account,
@@ -211,17 +231,28 @@ enum JobResult {
     Succeeded {
         success: bool,
     },
-    /// The stored result of a command that completed immediately.
+    /// The result that a receipt holds.
     Stored(Value),
 }
 
 impl JobResult {
     /// Builds the API representation of a job's result. Returns `None` while the job is still running.
-    fn new(world: &World, caller: Caller, job: &Job) -> Option<Self> {
+    fn new(world: &World, caller: Caller, id: JobId, job: &Job) -> Option<Self> {
         let outcome = job.outcome.as_ref()?;
         if let Some(failure) = &outcome.failure {
             let ApiError { code, text } = failure.into();
             return Some(Self::Failed { errorcode: code, errortext: text });
+        }
+        if let Some(((_, command), receipt)) = job.decode::<NetworkCommand>().zip(world.receipts.get(&id)) {
+            let current = match (command, &receipt.event) {
+                (NetworkCommand::Associate(address), Some(event)) => {
+                    public_address::job_result(world, address, event.owner)
+                }
+                _ => None,
+            };
+            return Some(Self::Stored(
+                current.map_or_else(|| receipt.result.clone(), |answer| answer.into_fields().into()),
+            ));
         }
         let vm = match (&outcome.remains, job.decode::<VmCommand>()) {
             (Some(remains), Some((id, VmCommand::Destroy { .. }))) => Some(VmAnswer::in_state(
@@ -246,7 +277,10 @@ fn instance_id(world: &World, job: &Job) -> Uuid {
 
 /// Returns the name of the API command that created a job, or `None` if this version of Corral does not know
 /// it.
-fn command_name(job: &Job) -> Option<&'static str> {
+fn command_name<'a>(world: &'a World, id: JobId, job: &Job) -> Option<&'a str> {
+    if let Some(receipt) = world.receipts.get(&id) {
+        return Some(&receipt.command);
+    }
     Some(match job.decode::<VmCommand>()?.1 {
         VmCommand::Deploy { .. } => "deployVirtualMachine",
         VmCommand::Start { .. } => "startVirtualMachine",

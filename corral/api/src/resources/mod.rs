@@ -3,19 +3,29 @@
 //! To add a resource, write its module and add its `COMMANDS` to [`TABLES`]. A command that is in no table is refused.
 
 mod account;
+mod balancer;
 mod catalog;
 mod domain;
 mod event;
+mod firewall;
 mod group;
+mod health_check;
 mod host;
 mod job;
 mod key_pair;
+mod management_server;
 mod network;
+mod network_offering;
 mod nic;
 mod offering;
 mod pool;
+mod port_forward;
+mod public_address;
+mod public_range;
 mod recorded;
 mod role;
+mod rule;
+mod security_group;
 mod setting;
 mod tag;
 mod template;
@@ -33,6 +43,7 @@ pub(crate) const TABLES: &[&[Command]] = &[
     catalog::CAPABILITIES,
     zone::COMMANDS,
     network::COMMANDS,
+    network_offering::COMMANDS,
     host::LIST,
     pool::COMMANDS,
     catalog::COMMANDS,
@@ -56,4 +67,12 @@ pub(crate) const TABLES: &[&[Command]] = &[
     account::COMMANDS,
     role::COMMANDS,
     user::COMMANDS,
+    public_range::COMMANDS,
+    public_address::COMMANDS,
+    firewall::COMMANDS,
+    port_forward::COMMANDS,
+    balancer::COMMANDS,
+    health_check::COMMANDS,
+    security_group::COMMANDS,
+    management_server::COMMANDS,
 ];

@@ -1,19 +1,35 @@
-//! Guest networks and their offering.
+//! The zone's shared network, and the isolated networks of accounts.
 
 use std::net::Ipv4Addr;
 
-use corral_model::{Network, NetworkId, Zone, ZoneId};
+use corral_model::{
+    AccountId, Cidr, NetworkCommand, NetworkId, NetworkSpec, Notes, PublicAddress, Resource as _, Role,
+    RuleAction, Transaction, Versioned, World, ZoneId,
+};
 use serde::Serialize;
+use uuid::Uuid;
 
+use super::network_offering::{NetworkOffering, Service};
+use super::public_address;
+use super::tag::{TagAnswer, TagFilter};
+use crate::addressing;
 use crate::answer::Answer;
-use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, flag, id, list, map, text};
+use crate::change::{Change, now_ms};
+use crate::command::{COUNT_ONLY, Command, OWNER, OWNERS, PAGE, flag, id, list, map, text};
 use crate::error::ApiError;
-use crate::fields::EmptyList;
+use crate::fields::Owner;
+use crate::networks::{NetworkView, has_overlay, is_attached};
+use crate::operation::Operation;
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
+use crate::time::time;
 
-/// The id of the only network offering.
-const NETWORK_OFFERING: &str = "00000000-0000-4000-8000-000000000003";
+/// The DNS suffix of a network that was created without one.
+const DEFAULT_DOMAIN: &str = "corral.internal";
+
+/// The ranges that an isolated network may be part of: those of RFC 1918 and RFC 6598.
+const PRIVATE_RANGES: [([u8; 4], u8); 4] =
+    [([10, 0, 0, 0], 8), ([172, 16, 0, 0], 12), ([192, 168, 0, 0], 16), ([100, 64, 0, 0], 10)];
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listNetworks", "Lists networks", networks)
@@ -25,168 +41,363 @@ pub(super) const COMMANDS: &[Command] = &[
             text("traffictype"),
             text("networkfilter"),
             COUNT_ONLY,
-            text("acltype").always("Domain"),
+            text("acltype"),
             flag("canusefordeploy").always("true"),
+            id("networkofferingid"),
+            list("supportedservices"),
+            map("tags"),
             flag("displaynetwork").always("true"),
             flag("forvpc").always("false"),
             flag("issystem").always("false"),
-            id("networkofferingid").always(NETWORK_OFFERING),
             flag("restartrequired").always("false"),
             flag("specifyipranges").always("false"),
             id("associatednetworkid").never(),
             id("physicalnetworkid").never(),
-            list("supportedservices").never(),
-            map("tags").never(),
             text("vlan").never(),
             id("vpcid").never(),
         ])
         .shares(&[OWNERS, PAGE]),
-    Command::read("listNetworkOfferings", "Lists network offerings", network_offerings)
+    Command::change("createNetwork", "Creates an isolated network with a source NAT address", create)
         .takes(&[
-            id("id"),
+            text("name").required(),
+            id("networkofferingid").required(),
+            id("zoneid").required(),
+            text("displaytext"),
+            text("gateway"),
+            text("netmask"),
+            text("networkdomain"),
+            text("sourcenatipaddress"),
+        ])
+        .shares(&[OWNER])
+        .serialized(),
+    Command::change("updateNetwork", "Changes the name, DNS suffix or offering of a network", update)
+        .takes(&[
+            id("id").required(),
             text("name"),
             text("displaytext"),
-            id("domainid"),
-            id("networkid"),
-            id("zoneid"),
-            text("availability").always("Required"),
-            flag("forvpc").always("false"),
-            text("guestiptype").always("Shared"),
-            flag("isdefault").always("true"),
-            flag("istagged").always("false"),
-            flag("sourcenatsupported").always("false"),
-            flag("specifyipranges").always("false"),
-            flag("specifyvlan").always("false"),
-            text("state").always("Enabled"),
-            text("traffictype").always("Guest"),
-            text("routingmode").never(),
-            list("supportedservices").never(),
-            text("tags").never(),
+            text("networkdomain"),
+            id("networkofferingid"),
         ])
-        .shares(&[PAGE]),
+        .serialized()
+        .asynchronous(),
+    Command::change("restartNetwork", "Replaces a network's gateway; its open connections break", restart)
+        .takes(&[id("id").required()])
+        .asynchronous(),
+    Command::change("deleteNetwork", "Deletes a network without VMs, and its addresses and rules", delete)
+        .takes(&[id("id").required()])
+        .serialized()
+        .asynchronous(),
 ];
 
 fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let parameters = request.parameters;
-    // All accounts share the network, so the owner parameters are validated but do not filter anything.
-    request.owners()?;
-    let world = request.world;
-    let rows = world
-        .networks()
-        .filter_map(|network| Some(NetworkAnswer::new(&network, world.zones.get(&network.zone)?)));
-    let mut rows = to_rows(rows);
-    match parameters.text("networkfilter")?.unwrap_or("all").to_lowercase().as_str() {
-        "all" | "domain" | "accountdomain" => {}
-        // The network belongs to the root domain, not to an account that could share it.
-        "account" | "shared" => rows.clear(),
-        other => {
-            return Err(ApiError::parameter(format_args!(
-                "networkfilter={other} must be one of account, domain, accountdomain, shared, all"
-            )));
-        }
-    }
+    let (world, parameters, owners) = (request.world, request.parameters, request.owners()?);
+    let (shows_shared, shows_isolated) =
+        match parameters.text("networkfilter")?.unwrap_or("all").to_lowercase().as_str() {
+            "all" | "accountdomain" => (true, true),
+            "domain" => (true, false),
+            "account" => (false, true),
+            // This filter selects networks that one account shares with another, which Corral does not allow.
+            "shared" => (false, false),
+            other => {
+                return Err(ApiError::parameter(format_args!(
+                    "networkfilter={other} must be one of account, domain, accountdomain, shared, all"
+                )));
+            }
+        };
+    let is_shown = |owner| shows_isolated && owners.include(owner);
+    let mut found: Vec<_> =
+        NetworkView::all_isolated(world).filter(|network| network.account.is_some_and(is_shown)).collect();
+    found.sort_by_key(|network| (network.spec().map(|spec| spec.created_ms), network.id));
+    // All accounts can use the shared network, so the owner parameters do not filter it.
+    let shared = NetworkView::shared(world).filter(|_| shows_shared);
+    let (tags, no_notes) = (TagFilter::new(parameters)?, Notes::default());
+    let found = shared.into_iter().chain(found).filter(|network| {
+        let offering = NetworkOffering::of(network, network.spec().is_none_or(|spec| spec.egress_allowed));
+        tags.matches(network.spec().map_or(&no_notes, |spec| &spec.notes))
+            && offering.has_requested_services(parameters, has_overlay(world))
+    });
+    let describe = |network| NetworkAnswer::new(request, &network, network.spec().map(|spec| &spec.record));
+    let mut rows = to_rows(found.map(describe));
     if !parameters.allows("type", "all") {
         keep(&mut rows, parameters, &["type"])?;
     }
-    keep(&mut rows, parameters, &["zoneid", "traffictype"])?;
+    keep(&mut rows, parameters, &["zoneid", "traffictype", "acltype", "networkofferingid"])?;
     filtered("network", rows, parameters)
 }
 
-fn network_offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
-    request.owners()?;
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_overlay("isolated networks")?;
     request.check_zone()?;
-    let network = NetworkId::default_of(request.zone()?.0).to_string();
-    if let Some(other) = request.parameters.text("networkid")?.filter(|id| *id != network) {
-        return Err(ApiError::no_such("networkid", other));
-    }
-    let mut rows = to_rows([NetworkOfferingAnswer::new()]);
-    keep(&mut rows, request.parameters, &["displaytext"])?;
-    filtered("networkoffering", rows, request.parameters)
+    let (parameters, (zone, _), account) = (request.parameters, request.zone()?, request.owner()?);
+    let (name, offering) = (parameters.required("name")?, NetworkOffering::requested(parameters)?);
+    let (range, router) = match addressing::subnet(parameters, 16..=29)? {
+        Some((range, router)) => check_range(request.world, range).map(|()| (range, router))?,
+        None => unused_range(request.world, account)?,
+    };
+    let spec = NetworkSpec {
+        name: name.into(),
+        display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
+        account: Some(account),
+        range,
+        router,
+        domain: addressing::dns_suffix(parameters)?.unwrap_or_else(|| DEFAULT_DOMAIN.into()),
+        mtu: NetworkSpec::MTU,
+        egress_allowed: offering.egress_allowed,
+        deleted: false,
+        created_ms: now_ms(),
+        notes: Notes::default(),
+    };
+    let id: NetworkId = Uuid::new_v4().into();
+    let network = NetworkView::isolated(zone, id, &spec);
+    // Every network has a source NAT address, so the limit on addresses also limits the number of networks.
+    let (address_id, address) = public_address::new(request, account, &network, "sourcenatipaddress")?;
+    let transaction = Request::check_account_exists(account)
+        .create(NetworkSpec::path(zone, id), &spec)
+        .create(PublicAddress::path(zone, address_id), &PublicAddress { source_nat: true, ..address });
+    let answer = Answer::named("network", &NetworkAnswer::new(request, &network, Some(&spec)));
+    operation(request, &network, "createNetwork", "NETWORK.CREATE", "creating").respond(
+        request,
+        transaction,
+        answer,
+    )
 }
 
-pub(super) fn cidr(network: &Network) -> String {
-    format!("{}/{}", network.address, network.prefix)
+/// Fails unless an isolated network can use `range`. Its gateway could not route between overlapping inner and outer
+/// subnets.
+fn check_range(world: &World, range: Cidr) -> Result<(), ApiError> {
+    if !PRIVATE_RANGES
+        .iter()
+        .any(|&(address, prefix)| Cidr::new(address.into(), prefix).contains(range.address()))
+    {
+        return Err(ApiError::parameter(format_args!(
+            "{range} is not a private range; choose one within 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10"
+        )));
+    }
+    let shared = NetworkView::shared(world).map(|shared| (shared.range, "the shared network"));
+    let public = world.public_ranges.values().map(|public| (public.subnet, "the public subnet"));
+    match shared.into_iter().chain(public).find(|(other, _)| other.overlaps(range)) {
+        Some((other, name)) => {
+            Err(ApiError::parameter(format_args!("{range} overlaps {name} {other}; choose another range")))
+        }
+        None => Ok(()),
+    }
 }
+
+/// Chooses a range and router that no other network of `account` uses, so that one VM can join all those networks.
+fn unused_range(world: &World, account: AccountId) -> Result<(Cidr, Ipv4Addr), ApiError> {
+    let own = NetworkView::all_isolated(world).filter(|network| network.account == Some(account));
+    let used: Vec<_> = own.map(|network| network.range).collect();
+    let routers = (1..=16).flat_map(|second| (1..=255).map(move |third| Ipv4Addr::new(10, second, third, 1)));
+    routers
+        .map(|router| (Cidr::new(router, 24), router))
+        .find(|(range, _)| {
+            !used.iter().any(|used| used.overlaps(*range)) && check_range(world, *range).is_ok()
+        })
+        .ok_or_else(|| ApiError::parameter("no default range is free; pass gateway and netmask"))
+}
+
+/// Looks up the isolated network given by the `id` parameter.
+fn isolated<'a>(request: &Request<'a>) -> Result<(NetworkView<'a>, &'a Versioned<NetworkSpec>), ApiError> {
+    let network = request.network("id")?;
+    let spec = network.spec().filter(|_| network.account.is_some());
+    Ok((network, spec.ok_or_else(|| ApiError::parameter("the shared network cannot be changed or deleted"))?))
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((network, known), parameters) = (isolated(request)?, request.parameters);
+    let mut spec = known.record.clone();
+    spec.name = parameters.text("name")?.map_or(spec.name, Into::into);
+    spec.display_text = parameters.text("displaytext")?.map_or(spec.display_text, Into::into);
+    spec.domain = addressing::dns_suffix(parameters)?.unwrap_or(spec.domain);
+    if parameters.is_set("networkofferingid") {
+        spec.egress_allowed = NetworkOffering::requested(parameters)?.egress_allowed;
+    }
+    if spec.egress_allowed != known.egress_allowed
+        && network.rules().any(|(_, rule)| matches!(rule.action, RuleAction::Egress(_)))
+    {
+        return Err(ApiError::parameter(
+            "the new offering would reverse the meaning of the network's egress rules; delete them first",
+        ));
+    }
+    let transaction = Transaction::default().set(NetworkSpec::path(network.zone, network.id), known, &spec);
+    let renamed = NetworkView { name: &spec.name, ..network };
+    let result = Answer::named("network", &NetworkAnswer::new(request, &renamed, Some(&spec)));
+    let operation = operation(request, &network, "updateNetwork", "NETWORK.UPDATE", "updating");
+    if (&spec.domain, spec.egress_allowed) == (&known.domain, known.egress_allowed) {
+        return operation.complete(request, transaction, result);
+    }
+    operation.apply(request, network.id, transaction, result)
+}
+
+fn restart(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_overlay("gateways")?;
+    let network = request.network("id")?;
+    if network.account.is_none() && request.caller.role != Role::Admin {
+        return Err(ApiError::denied("only root administrators can restart the shared network"));
+    }
+    let transaction = network.check_unchanged(Transaction::default());
+    operation(request, &network, "restartNetwork", "NETWORK.RESTART", "restarting").queue(
+        request,
+        network.id,
+        &NetworkCommand::Restart,
+        transaction,
+        Answer::success(),
+    )
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (network, known) = isolated(request)?;
+    let world = request.world;
+    let mut own = world.vms.specs().filter(|(_, vm)| Some(vm.account) == network.account);
+    if let Some((_, vm)) = own.find(|(id, _)| is_attached(world, *id, network.id)) {
+        return Err(ApiError::internal(format_args!(
+            "the VM {} has a NIC in the network {}; remove the NIC or expunge the VM first",
+            vm.name, network.name
+        )));
+    }
+    let spec = NetworkSpec { deleted: true, ..known.record.clone() };
+    let transaction = Transaction::default().set(NetworkSpec::path(network.zone, network.id), known, &spec);
+    operation(request, &network, "deleteNetwork", "NETWORK.DELETE", "deleting").queue(
+        request,
+        network.id,
+        &NetworkCommand::Delete,
+        transaction,
+        Answer::success(),
+    )
+}
+
+fn operation(
+    request: &Request<'_>,
+    network: &NetworkView<'_>,
+    command: &'static str,
+    event: &'static str,
+    doing: &str,
+) -> Operation {
+    Operation {
+        command,
+        event,
+        resource: ("Network", network.id.into()),
+        owner: network.account.unwrap_or(request.caller.account),
+        description: format!("{doing} the network {}", network.name),
+    }
+}
+
+/// Returns the reason why a network is not ready. The full reason can name hosts, which only root administrators see.
+fn obstacle(request: &Request<'_>, network: &NetworkView<'_>) -> Option<String> {
+    if !has_overlay(request.world) || network.entry.is_none() && network.account.is_some() {
+        return None;
+    }
+    let reason = network.entry?.status.as_ref()?.remark.clone()?;
+    Some(if request.caller.role == Role::Admin { reason } else { HIDDEN_REASON.into() })
+}
+
+const HIDDEN_REASON: &str = "the network is not ready; a root administrator can see the reason";
 
 #[derive(Serialize)]
 struct NetworkAnswer {
     id: NetworkId,
-    name: &'static str,
-    displaytext: &'static str,
+    name: String,
+    displaytext: String,
     #[serde(rename = "type")]
     kind: &'static str,
     traffictype: &'static str,
     state: &'static str,
     gateway: Ipv4Addr,
     netmask: Ipv4Addr,
-    cidr: String,
+    cidr: Cidr,
     zoneid: ZoneId,
-    zonename: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zonename: Option<String>,
     canusefordeploy: bool,
     networkofferingid: &'static str,
     networkofferingname: &'static str,
     issystem: bool,
     isdefault: bool,
     acltype: &'static str,
-    service: EmptyList,
-    tags: EmptyList,
+    service: Vec<Service>,
+    tags: Vec<TagAnswer>,
+    #[serde(flatten)]
+    overlay: Option<OverlayFields>,
+    #[serde(flatten)]
+    owner: Option<Owner>,
+    /// The reason why the network is not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralreason: Option<String>,
+    /// The name of the host that runs the network's gateway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gatewayhostname: Option<String>,
+}
+
+/// The fields that only a network that spans hosts has.
+#[derive(Serialize)]
+struct OverlayFields {
+    networkdomain: String,
+    networkofferingdisplaytext: &'static str,
+    networkofferingavailability: &'static str,
+    egressdefaultpolicy: bool,
+    privatemtu: u16,
+    dns1: Ipv4Addr,
+    related: NetworkId,
+    broadcastdomaintype: &'static str,
+    ispersistent: bool,
+    restartrequired: bool,
+    specifyipranges: bool,
+    created: String,
 }
 
 impl NetworkAnswer {
-    fn new(network: &Network, zone: &Zone) -> Self {
+    /// Describes a network with the given `spec`, which does not have to be in the cluster state yet.
+    fn new(request: &Request<'_>, network: &NetworkView<'_>, spec: Option<&NetworkSpec>) -> Self {
+        let world = request.world;
+        let offering = NetworkOffering::of(network, spec.is_none_or(|spec| spec.egress_allowed));
+        let state = match (network.account, network.gateway()) {
+            (None, _) => "Implemented",
+            (_, None) => "Allocated",
+            _ if network.gateway_report(world).is_none() => "Implementing",
+            _ => "Implemented",
+        };
+        let host = network.gateway().filter(|_| request.caller.role == Role::Admin);
+        let tags = spec
+            .map(|spec| TagAnswer::all(world, spec.account, "Network", &network.id.to_string(), &spec.notes));
+        let overlay = spec.map(|spec| OverlayFields {
+            networkdomain: spec.domain.clone(),
+            networkofferingdisplaytext: offering.display_text,
+            networkofferingavailability: offering.availability(),
+            egressdefaultpolicy: offering.egress_allowed,
+            privatemtu: spec.mtu,
+            dns1: network.router,
+            related: network.id,
+            broadcastdomaintype: "Vxlan",
+            ispersistent: true,
+            restartrequired: false,
+            specifyipranges: false,
+            created: time(spec.created_ms),
+        });
+        let isolated = spec.filter(|_| offering.is_isolated);
         Self {
             id: network.id,
-            name: "guests",
-            displaytext: "All guests of the zone",
-            kind: "Shared",
+            name: network.name.into(),
+            displaytext: isolated.map_or("All guests of the zone", |spec| &spec.display_text).into(),
+            kind: offering.guest_type(),
             traffictype: "Guest",
-            state: "Implemented",
-            gateway: network.gateway(),
-            netmask: network.netmask(),
-            cidr: cidr(network),
+            state,
+            gateway: network.router,
+            netmask: network.range.netmask(),
+            cidr: network.range,
             zoneid: network.zone,
-            zonename: zone.name.clone(),
+            zonename: world.zone().map(|(_, zone)| zone.name.clone()),
             canusefordeploy: true,
-            networkofferingid: NETWORK_OFFERING,
-            networkofferingname: "guests",
+            networkofferingid: offering.id,
+            networkofferingname: offering.name,
             issystem: false,
-            isdefault: true,
-            acltype: "Domain",
-            service: [],
-            tags: [],
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct NetworkOfferingAnswer {
-    id: &'static str,
-    name: &'static str,
-    displaytext: &'static str,
-    guestiptype: &'static str,
-    traffictype: &'static str,
-    state: &'static str,
-    availability: &'static str,
-    isdefault: bool,
-    forvpc: bool,
-    serviceofferingid: &'static str,
-    service: EmptyList,
-}
-
-impl NetworkOfferingAnswer {
-    fn new() -> Self {
-        Self {
-            id: NETWORK_OFFERING,
-            name: "guests",
-            displaytext: "The network of all guests",
-            guestiptype: "Shared",
-            traffictype: "Guest",
-            state: "Enabled",
-            availability: "Required",
-            isdefault: true,
-            forvpc: false,
-            serviceofferingid: "",
-            service: [],
+            isdefault: !offering.is_isolated,
+            acltype: if offering.is_isolated { "Account" } else { "Domain" },
+            service: offering.services(has_overlay(world)),
+            tags: tags.unwrap_or_default(),
+            overlay,
+            owner: network.account.and_then(|account| Owner::new(world, account)),
+            corralreason: obstacle(request, network),
+            gatewayhostname: host.and_then(|gateway| Some(world.hosts.spec(gateway.host)?.name.clone())),
         }
     }
 }

@@ -2,33 +2,223 @@
 
 use std::net::Ipv4Addr;
 
-use corral_model::{NetworkId, Nic, NicId, VmId, World};
+use corral_model::{
+    AccountId, Cidr, Lease, NetworkId, NicId, NicRequest, RuleAction, Transaction, Versioned, Vm,
+    VmAllocation, VmCommand, VmId, VmState, World, path,
+};
 use serde::Serialize;
+use uuid::Uuid;
 
+use crate::addressing;
 use crate::answer::Answer;
-use crate::command::{Command, PAGE, flag, id};
+use crate::change::Change;
+use crate::command::{Command, PAGE, flag, id, text};
 use crate::error::ApiError;
 use crate::fields::EmptyList;
+use crate::networks::NetworkView;
+use crate::operation::Operation;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
 
-pub(super) const COMMANDS: &[Command] = &[Command::read("listNics", "Lists the NICs of a VM", nics)
-    .takes(&[
-        id("virtualmachineid").required(),
-        id("networkid"),
-        id("nicid"),
-        flag("fordisplay").always("true"),
-    ])
-    .shares(&[PAGE])];
+/// The maximum number of NICs of one VM.
+const NICS_MAX: usize = 8;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listNics", "Lists the NICs of a VM", nics)
+        .takes(&[
+            id("virtualmachineid").required(),
+            id("networkid"),
+            id("nicid"),
+            flag("fordisplay").always("true"),
+        ])
+        .shares(&[PAGE]),
+    Command::change("addNicToVirtualMachine", "Attaches a VM to another network", add)
+        .takes(&[id("virtualmachineid").required(), id("networkid").required(), text("ipaddress")])
+        .serialized()
+        .asynchronous(),
+    Command::change("removeNicFromVirtualMachine", "Removes a NIC other than the default NIC", remove)
+        .takes(&[id("virtualmachineid").required(), id("nicid").required()])
+        .serialized()
+        .asynchronous(),
+];
 
 fn nics(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (id, _) = request.vm("virtualmachineid")?;
-    let nics = request.world.nics_of(id).filter_map(|nic| NicAnswer::new(request.world, &nic));
+    let nics = request.world.vms.status(id).map(|allocation| NicAnswer::all(request.world, id, allocation));
     let wanted = request.parameters.text("nicid")?;
-    let mut rows = to_rows(nics.filter(|nic| wanted.is_none_or(|id| nic.id.to_string() == id)));
+    let mut rows =
+        to_rows(nics.into_iter().flatten().filter(|nic| wanted.is_none_or(|id| nic.id.to_string() == id)));
     keep(&mut rows, request.parameters, &["networkid"])?;
     search(&mut rows, request.parameters, &["ipaddress", "macaddress"])?;
     Ok(Page::from_parameters(request.parameters)?.of("nic", rows))
+}
+
+/// Reads the networks of a deployment from `networkids` or `iptonetworklist`, each with its requested address.
+fn requested_networks<'a>(
+    request: &Request<'a>,
+) -> Result<Vec<(NetworkView<'a>, Option<Ipv4Addr>)>, ApiError> {
+    let parameters = request.parameters;
+    let (ids, rows) = (parameters.ids("networkids", NICS_MAX)?, parameters.rows("iptonetworklist")?);
+    let default_address = addressing::address(parameters, "ipaddress")?;
+    if !rows.is_empty() && (!ids.is_empty() || default_address.is_some()) {
+        return Err(ApiError::parameter("iptonetworklist cannot be combined with networkids or ipaddress"));
+    }
+    let mut networks = Vec::new();
+    for id in ids {
+        networks.push((request.network_by_id("networkids", id)?, None));
+    }
+    for row in rows {
+        if let Some(field) = row.keys().find(|field| !["networkid", "ip"].contains(&field.as_str())) {
+            return Err(ApiError::parameter(format_args!(
+                "Corral does not support {field} in iptonetworklist; omit it"
+            )));
+        }
+        let id = row
+            .get("networkid")
+            .ok_or_else(|| ApiError::parameter("each row of iptonetworklist needs a networkid"))?;
+        let id = id.parse().map_err(|_| ApiError::no_such("networkid", id))?;
+        let address = row.get("ip").map(|ip| addressing::parse_address("ip", ip)).transpose()?;
+        networks.push((request.network_by_id("networkid", id)?, address));
+    }
+    if networks.is_empty() {
+        networks.push((request.shared_network()?, None));
+    }
+    networks[0].1 = networks[0].1.or(default_address);
+    Ok(networks)
+}
+
+/// Returns the NICs that a deployment requests for the VM `vm` of `account`, and a transaction that fails if one of their
+/// networks is deleted concurrently.
+pub(super) fn for_deployment(
+    request: &Request<'_>,
+    account: AccountId,
+    vm: VmId,
+) -> Result<(Vec<NicRequest>, Transaction), ApiError> {
+    let (networks, mut nics, mut transaction) =
+        (requested_networks(request)?, Vec::new(), Transaction::default());
+    // An empty list means one NIC in the shared network, and is the only form that earlier versions can read.
+    if matches!(networks[..], [(NetworkView { account: None, .. }, None)]) {
+        return Ok((nics, transaction));
+    }
+    request.require_overlay("fixed addresses and additional NICs")?;
+    for (network, address) in networks {
+        check_new_nic(request.world, account, &nics, &network, address)?;
+        let id = if nics.is_empty() { NicId::primary_of(vm) } else { Uuid::new_v4().into() };
+        nics.push(NicRequest { id, network: network.id, address: address.map(Lease) });
+        transaction = network.check_unchanged(transaction);
+    }
+    Ok((nics, transaction))
+}
+
+/// Fails unless a VM of `account` that has the NICs `existing` can get another one in `network`.
+fn check_new_nic(
+    world: &World,
+    account: AccountId,
+    existing: &[NicRequest],
+    network: &NetworkView<'_>,
+    address: Option<Ipv4Addr>,
+) -> Result<(), ApiError> {
+    network.check_usable_by(account)?;
+    if existing.len() >= NICS_MAX {
+        return Err(ApiError::limit(format_args!("a VM can have at most {NICS_MAX} NICs")));
+    }
+    // A MAC address consists of the last three bytes of the IP address, so the ranges must differ in those bytes.
+    let last_bytes =
+        |range: Cidr| Cidr::new(range.address() & Ipv4Addr::new(0, 255, 255, 255), range.prefix());
+    for other in existing.iter().filter_map(|nic| NetworkView::find(world, nic.network)) {
+        if other.id == network.id {
+            return Err(ApiError::parameter(format_args!(
+                "a VM can have only one NIC in the network {}",
+                network.name
+            )));
+        }
+        if last_bytes(other.range).overlaps(last_bytes(network.range)) {
+            return Err(ApiError::parameter(format_args!(
+                "one VM cannot be in both {} ({}) and {} ({}), because their addresses overlap in the last three bytes",
+                other.name, other.range, network.name, network.range
+            )));
+        }
+    }
+    match address {
+        Some(address) if !network.is_assignable(address) => Err(ApiError::parameter(format_args!(
+            "{address} is not an address for VMs in the network {} ({})",
+            network.name, network.range
+        ))),
+        Some(address) if network.is_in_use(address) => Err(ApiError::no_capacity(format_args!(
+            "{address} is already in use in the network {}; choose another address",
+            network.name
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Looks up the VM whose NICs are to change, and returns it with its requested NICs.
+fn changeable_vm<'a>(request: &Request<'a>) -> Result<(VmId, &'a Versioned<Vm>, Vec<NicRequest>), ApiError> {
+    request.require_overlay("additional NICs")?;
+    let (id, vm) = request.vm("virtualmachineid")?;
+    match VmState::of(request.world, id) {
+        state @ (VmState::Destroyed | VmState::Expunging | VmState::Error) => Err(ApiError::parameter(
+            format_args!("the NICs of {} cannot change while it is in the state {state}", vm.name),
+        )),
+        _ => Ok((id, vm, vm.requested_nics(request.zone()?.0, id).collect())),
+    }
+}
+
+fn add(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((id, vm, mut nics), network) = (changeable_vm(request)?, request.network("networkid")?);
+    let address = addressing::address(request.parameters, "ipaddress")?;
+    check_new_nic(request.world, vm.account, &nics, &network, address)?;
+    nics.push(NicRequest { id: Uuid::new_v4().into(), network: network.id, address: address.map(Lease) });
+    let changed =
+        Transaction::default().set(path::vm(network.zone, id), vm, &Vm { nics, ..vm.record.clone() });
+    let operation = Operation {
+        command: "addNicToVirtualMachine",
+        event: "NIC.CREATE",
+        resource: ("VirtualMachine", id.into()),
+        owner: vm.account,
+        description: format!("attaching {} to the network {}", vm.name, network.name),
+    };
+    operation.queue(request, id, &VmCommand::UpdateNics, network.check_unchanged(changed), Answer::success())
+}
+
+fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (id, vm, mut nics) = changeable_vm(request)?;
+    let nic: NicId = request.parameters.required_id("nicid")?;
+    let removed = match nics.iter().position(|known| known.id == nic) {
+        None => return Err(ApiError::no_such("nicid", nic)),
+        Some(0) => return Err(ApiError::parameter("the default NIC of a VM cannot be removed")),
+        Some(index) => nics.remove(index),
+    };
+    if is_target(request.world, id, removed.network) {
+        return Err(ApiError::parameter(
+            "port forwarding, static NAT or a load balancer uses this NIC; remove the VM from them first",
+        ));
+    }
+    let changed =
+        Transaction::default().set(path::vm(request.zone()?.0, id), vm, &Vm { nics, ..vm.record.clone() });
+    let operation = Operation {
+        command: "removeNicFromVirtualMachine",
+        event: "NIC.DELETE",
+        resource: ("VirtualMachine", id.into()),
+        owner: vm.account,
+        description: format!("removing a NIC from {}", vm.name),
+    };
+    operation.queue(request, id, &VmCommand::UpdateNics, changed, Answer::success())
+}
+
+/// Returns whether the gateway of `network` forwards connections to `vm`.
+fn is_target(world: &World, vm: VmId, network: NetworkId) -> bool {
+    let mut rules = world.nets.get(&network).into_iter().flat_map(|entry| entry.rules.values());
+    let has_rule = rules.any(|rule| match &rule.action {
+        RuleAction::Forward(forward) => forward.vm == vm,
+        RuleAction::Balance(balancer) => balancer.members.contains(&vm),
+        RuleAction::Firewall(_) | RuleAction::Egress(_) => false,
+    });
+    has_rule
+        || world
+            .public_addresses
+            .specs()
+            .any(|(_, spec)| spec.network == network && spec.static_nat == Some(vm))
 }
 
 #[derive(Serialize)]
@@ -36,7 +226,7 @@ pub(super) struct NicAnswer {
     id: NicId,
     virtualmachineid: VmId,
     networkid: NetworkId,
-    networkname: &'static str,
+    networkname: String,
     ipaddress: Ipv4Addr,
     netmask: Ipv4Addr,
     gateway: Ipv4Addr,
@@ -45,29 +235,32 @@ pub(super) struct NicAnswer {
     traffictype: &'static str,
     #[serde(rename = "type")]
     kind: &'static str,
-    deviceid: &'static str,
+    deviceid: String,
     secondaryip: EmptyList,
 }
 
 impl NicAnswer {
-    /// Builds the API response for a VM's network interface. Returns `None` if its network is not in the
-    /// cluster state.
-    pub(super) fn new(world: &World, nic: &Nic) -> Option<Self> {
-        let network = world.network(nic.network)?;
-        Some(Self {
-            id: nic.id,
-            virtualmachineid: nic.vm,
-            networkid: network.id,
-            networkname: "guests",
-            ipaddress: nic.lease.0,
-            netmask: network.netmask(),
-            gateway: network.gateway(),
-            macaddress: nic.lease.mac(),
-            isdefault: true,
-            traffictype: "Guest",
-            kind: "Shared",
-            deviceid: "0",
-            secondaryip: [],
-        })
+    /// Describes the NICs in a VM's `allocation`, except those whose network is not in the cluster state.
+    pub(super) fn all(world: &World, vm: VmId, allocation: &VmAllocation) -> Vec<Self> {
+        let nics = world.zone().into_iter().flat_map(|(zone, _)| allocation.allocated_nics(zone, vm));
+        let described = nics.enumerate().filter_map(|(index, nic)| {
+            let network = NetworkView::find(world, nic.network)?;
+            Some(Self {
+                id: nic.id,
+                virtualmachineid: vm,
+                networkid: network.id,
+                networkname: network.name.into(),
+                ipaddress: nic.lease.0,
+                netmask: network.range.netmask(),
+                gateway: network.router,
+                macaddress: nic.lease.mac(),
+                isdefault: index == 0,
+                traffictype: "Guest",
+                kind: if network.account.is_some() { "Isolated" } else { "Shared" },
+                deviceid: index.to_string(),
+                secondaryip: [],
+            })
+        });
+        described.collect()
     }
 }

@@ -1,6 +1,7 @@
-//! Configuration settings that control VM placement in the zone.
+//! Configuration settings for VM placement and networking in the zone.
 
-use corral_model::{Placement, Role, Strategy, Transaction, ZoneId, path};
+use corral_model::{Placement, Role, Strategy, Transaction, Zone, ZoneId, ZoneNetworking, path};
+use corral_planner::settings::{self, NetworkSetting};
 use serde::Serialize;
 
 use crate::answer::Answer;
@@ -23,7 +24,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[PAGE])
         .only_for(Role::Admin),
     Command::change("updateConfiguration", "Changes a setting", update)
-        .takes(&[text("name").required(), text("value").required(), id("zoneid")])
+        .takes(&[text("name").required(), text("value"), id("zoneid")])
         .only_for(Role::Admin),
 ];
 
@@ -33,48 +34,80 @@ struct Setting {
     description: &'static str,
     /// A description of the accepted values, for error messages.
     accepted_values: &'static str,
-    get: fn(Placement) -> String,
-    /// Returns the placement configuration with this setting changed to the given value, or `None` if the
-    /// value is invalid.
-    set: fn(Placement, &str) -> Option<Placement>,
+    get: fn(&Zone) -> String,
+    /// Returns the change that gives the setting a value, or `None` if the value is invalid.
+    set: fn(Placement, &str) -> Option<Update>,
 }
 
-const SETTINGS: [Setting; 4] = [
+/// The change to a zone's record that a new value of a setting requires.
+enum Update {
+    Placement(Placement),
+    Network(NetworkSetting),
+}
+
+const SETTINGS: &[Setting] = &[
     Setting {
         name: "cpu.overprovisioning.factor",
         kind: "Decimal",
         description: "CPU a host may allocate to VMs, as a multiple of its physical CPU",
         accepted_values: ACCEPTED_FACTORS,
-        get: |placement| factor(placement.cpu_percent),
-        set: |placement, value| Some(Placement { cpu_percent: percent(value)?, ..placement }),
+        get: |zone| factor(zone.placement.cpu_percent),
+        set: |placement, value| {
+            Some(Update::Placement(Placement { cpu_percent: percent(value)?, ..placement }))
+        },
     },
     Setting {
         name: "drs.automatic.enable",
         kind: "Boolean",
         description: "Whether running VMs are live-migrated from busy hosts to idle ones",
         accepted_values: "true or false",
-        get: |placement| placement.balance.to_string(),
-        set: |placement, value| Some(Placement { balance: value.to_lowercase().parse().ok()?, ..placement }),
+        get: |zone| zone.placement.balance.to_string(),
+        set: |placement, value| {
+            Some(Update::Placement(Placement { balance: value.to_lowercase().parse().ok()?, ..placement }))
+        },
     },
     Setting {
         name: "mem.overprovisioning.factor",
         kind: "Decimal",
         description: "Memory a host may allocate to VMs, as a multiple of its physical memory",
         accepted_values: ACCEPTED_FACTORS,
-        get: |placement| factor(placement.memory_percent),
-        set: |placement, value| Some(Placement { memory_percent: percent(value)?, ..placement }),
+        get: |zone| factor(zone.placement.memory_percent),
+        set: |placement, value| {
+            Some(Update::Placement(Placement { memory_percent: percent(value)?, ..placement }))
+        },
     },
     Setting {
         name: "placement.strategy",
         kind: "String",
         description: "Whether a VM is placed on the emptiest host (spread) or the fullest (pack)",
         accepted_values: "spread or pack",
-        get: |placement| match placement.strategy {
+        get: |zone| match zone.placement.strategy {
             Strategy::Spread => "spread".into(),
             Strategy::Pack => "pack".into(),
         },
         set: |placement, value| {
-            Some(Placement { strategy: serde_json::from_value(value.into()).ok()?, ..placement })
+            Some(Update::Placement(Placement {
+                strategy: serde_json::from_value(value.into()).ok()?,
+                ..placement
+            }))
+        },
+    },
+    Setting {
+        name: "network.overlay",
+        kind: "Boolean",
+        description: "Whether networks span hosts, which isolated networks and load balancers need; cannot be turned off",
+        accepted_values: "true or false",
+        get: |zone| zone.networking.overlay.to_string(),
+        set: |_, value| Some(Update::Network(NetworkSetting::Overlay(value.to_lowercase().parse().ok()?))),
+    },
+    Setting {
+        name: "network.uplink",
+        kind: "String",
+        description: "The hosts' network interface for public addresses; if empty, they are addresses of the shared network",
+        accepted_values: "the name of a network interface",
+        get: |zone| zone.networking.uplink.clone().unwrap_or_default(),
+        set: |_, value| {
+            Some(Update::Network(NetworkSetting::Uplink((!value.is_empty()).then(|| value.into()))))
         },
     },
 ];
@@ -100,28 +133,45 @@ fn scope(request: &Request<'_>) -> Result<ZoneId, ApiError> {
 }
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let placement = request.world.zones[&scope(request)?].placement;
+    let zone = &request.world.zones[&scope(request)?];
     let parts = [request.parameters.text("name")?, request.parameters.text("keyword")?];
     let found =
         SETTINGS.iter().filter(|setting| parts.iter().flatten().all(|part| setting.name.contains(part)));
     Ok(Page::from_parameters(request.parameters)?
-        .of("configuration", found.map(|setting| SettingAnswer::new(setting, placement)).collect()))
+        .of("configuration", found.map(|setting| SettingAnswer::new(setting, zone)).collect()))
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
-    let (name, value) = (request.parameters.required("name")?, request.parameters.required("value")?);
+    let (name, value) =
+        (request.parameters.required("name")?, request.parameters.text("value")?.unwrap_or_default());
+    // An empty value clears a setting, but a missing one is a mistake.
+    if !request.parameters.has("value") {
+        request.parameters.require("value")?;
+    }
     let setting = SETTINGS.iter().find(|setting| setting.name == name).ok_or_else(|| {
-        let names = SETTINGS.map(|setting| setting.name).join(", ");
+        let names = SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>().join(", ");
         ApiError::parameter(format_args!("there is no setting {name}; available settings: {names}"))
     })?;
     let id = scope(request)?;
     let known = &request.world.zones[&id];
     let mut zone = known.record.clone();
-    zone.placement = (setting.set)(zone.placement, value).ok_or_else(|| {
+    let update = (setting.set)(zone.placement, value).ok_or_else(|| {
         ApiError::parameter(format_args!("{name} takes {}, not {value:?}", setting.accepted_values))
     })?;
-    let answer = Answer::named("configuration", &SettingAnswer::new(setting, zone.placement));
-    Ok(Change { transaction: Transaction::default().set(path::zone(id), known, &zone), answer })
+    let transaction = match update {
+        Update::Placement(placement) => {
+            zone.placement = placement;
+            Transaction::default().set(path::zone(id), known, &zone)
+        }
+        Update::Network(change) => {
+            match &change {
+                NetworkSetting::Overlay(is_on) => zone.networking.overlay = *is_on,
+                NetworkSetting::Uplink(name) => zone.networking.uplink.clone_from(name),
+            }
+            settings::change(request.world, change).map_err(ApiError::parameter)?
+        }
+    };
+    Ok(Change { transaction, answer: Answer::named("configuration", &SettingAnswer::new(setting, &zone)) })
 }
 
 #[derive(Serialize)]
@@ -138,11 +188,13 @@ struct SettingAnswer {
 }
 
 impl SettingAnswer {
-    fn new(setting: &Setting, placement: Placement) -> Self {
+    fn new(setting: &Setting, zone: &Zone) -> Self {
+        let defaults =
+            Zone { placement: Placement::default(), networking: ZoneNetworking::default(), ..zone.clone() };
         Self {
             name: setting.name,
-            value: (setting.get)(placement),
-            defaultvalue: (setting.get)(Placement::default()),
+            value: (setting.get)(zone),
+            defaultvalue: (setting.get)(&defaults),
             kind: setting.kind,
             description: setting.description,
             category: "Advanced",

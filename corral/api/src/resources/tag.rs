@@ -1,15 +1,21 @@
-//! Tags: key-value pairs that owners attach to VMs and templates.
+//! Tags: key-value pairs that owners attach to VMs, templates and networking resources.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use corral_model::{AccountId, Notes, Template, TemplateId, Transaction, Vm, VmId, World, path};
+use corral_model::{
+    AccountId, NetworkSpec, Notes, PublicAddress, Record, Resource as _, Role, Rule, RuleAction, RuleId,
+    Transaction, Versioned, World, path,
+};
 use serde::Serialize;
+use uuid::Uuid;
 
 use crate::answer::Answer;
 use crate::change::Change;
 use crate::command::{Command, OWNERS, PAGE, list, map, text};
 use crate::error::ApiError;
 use crate::fields::Owner;
+use crate::networks::{NetworkView, security_groups};
+use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
 
@@ -20,7 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::read("listTags", "Lists tags", tags)
         .takes(&[text("key"), text("value"), text("resourceid"), text("resourcetype"), text("customer")])
         .shares(&[OWNERS, PAGE]),
-    Command::change("createTags", "Adds tags to VMs or templates", create)
+    Command::change("createTags", "Adds tags to resources", create)
         .takes(&[
             list("resourceids").required(),
             text("resourcetype").required(),
@@ -42,10 +48,37 @@ fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
     let templates = templates.map(|(id, template)| {
         TagAnswer::all(world, template.account, "Template", &id.to_string(), &template.notes)
     });
-    let mut rows = to_rows(vms.chain(templates).flatten());
+    let networking =
+        networking_notes(world).filter(|(owner, ..)| owner.is_none_or(|owner| owners.include(owner)));
+    let networking =
+        networking.map(|(owner, kind, id, notes)| TagAnswer::all(world, owner, kind, &id.to_string(), notes));
+    let mut rows = to_rows(vms.chain(templates).chain(networking).flatten());
     keep(&mut rows, request.parameters, &["key", "value", "resourceid", "resourcetype", "customer"])?;
     search(&mut rows, request.parameters, &["key", "value"])?;
     Ok(Page::from_parameters(request.parameters)?.of("tag", rows))
+}
+
+/// Iterates over the owner, resource type, ID and notes of all networking resources.
+fn networking_notes(world: &World) -> impl Iterator<Item = (Option<AccountId>, &'static str, Uuid, &Notes)> {
+    let networks = || world.nets.keys().filter_map(|&id| NetworkView::find(world, id));
+    let own = networks()
+        .filter_map(|network| Some((network.account, "Network", network.id.into(), &network.spec()?.notes)));
+    let rules = networks().flat_map(|network| network.rules());
+    let rules = rules.map(|(id, rule)| (Some(rule.account), rule_type(rule), id.into(), &rule.notes));
+    let addresses = world.public_addresses.specs().filter(|(_, address)| !address.released);
+    let addresses =
+        addresses.map(|(id, address)| (Some(address.account), "PublicIpAddress", id.into(), &address.notes));
+    let groups = security_groups(world)
+        .map(|(id, group)| (Some(group.account), "SecurityGroup", id.into(), &group.notes));
+    own.chain(rules).chain(addresses).chain(groups)
+}
+
+const fn rule_type(rule: &Rule) -> &'static str {
+    match rule.action {
+        RuleAction::Firewall(_) | RuleAction::Egress(_) => "FirewallRule",
+        RuleAction::Forward(_) => "PortForwardingRule",
+        RuleAction::Balance(_) => "LoadBalancer",
+    }
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -86,45 +119,118 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     })
 }
 
-/// Applies the `change` callback to the tags of every VM or template listed in the `resourceids` parameter.
+/// Applies the `change` callback to the tags of every resource listed in the `resourceids` parameter.
 fn change(
     request: &Request<'_>,
     command: &str,
     change: impl Fn(&mut Notes) -> Result<(), ApiError>,
 ) -> Result<Change, ApiError> {
-    let (world, (zone, _)) = (request.world, request.zone()?);
-    let changed = |notes: &Notes| {
-        let mut notes = notes.clone();
-        change(&mut notes).map(|()| notes)
-    };
     let kind = request.parameters.required("resourcetype")?.to_lowercase();
-    let mut transaction = Transaction::default();
-    let ids: BTreeSet<_> = request.parameters.list("resourceids").into_iter().collect();
-    for id in ids {
-        let no_such = || ApiError::no_such("resourceids", id);
-        transaction = match kind.as_str() {
+    let mut edit = TagEdit { request, change: &change, transaction: Transaction::default() };
+    for id in request.parameters.list("resourceids").into_iter().collect::<BTreeSet<_>>() {
+        edit.resource(&kind, id)?;
+    }
+    Change::with_receipt(request, command, edit.transaction, Answer::success())
+}
+
+/// Builds the transaction that applies one change to the tags of several resources.
+struct TagEdit<'a> {
+    request: &'a Request<'a>,
+    change: &'a dyn Fn(&mut Notes) -> Result<(), ApiError>,
+    transaction: Transaction,
+}
+
+impl TagEdit<'_> {
+    /// Changes the tags of one resource. `kind` is its resource type in lower case.
+    fn resource(&mut self, kind: &str, text: &str) -> Result<(), ApiError> {
+        let (world, (zone, _)) = (self.request.world, self.request.zone()?);
+        let no_such = || ApiError::no_such("resourceids", text);
+        let id = Uuid::try_parse(text).map_err(|_| no_such())?;
+        match kind {
             "uservm" => {
-                let id: VmId = id.parse().map_err(|_| no_such())?;
-                let vm = world.vms.spec(id).ok_or_else(no_such)?;
-                request.check_access(vm.account)?;
-                let notes = changed(&vm.notes)?;
-                transaction.set(path::vm(zone, id), vm, &Vm { notes, ..vm.record.clone() })
+                let vm = world.vms.spec(id.into()).ok_or_else(no_such)?;
+                self.record(path::vm(zone, id.into()), Some(vm.account), vm, |vm| &mut vm.notes)
             }
             "template" => {
-                let id: TemplateId = id.parse().map_err(|_| no_such())?;
-                let template = world.templates.get(&id).ok_or_else(no_such)?;
-                request.check_access(template.account)?;
-                let notes = changed(&template.notes)?;
-                transaction.set(path::template(id), template, &Template { notes, ..template.record.clone() })
+                let template = world.templates.spec(id.into()).ok_or_else(no_such)?;
+                self.record(path::template(id.into()), Some(template.account), template, |template| {
+                    &mut template.notes
+                })
             }
-            other => {
-                let text =
-                    format_args!("resourcetype={other}: only UserVm and Template resources can have tags");
-                return Err(ApiError::parameter(text));
+            "network" => {
+                let spec = NetworkView::find(world, id.into())
+                    .and_then(|network| network.spec())
+                    .ok_or_else(no_such)?;
+                self.record(NetworkSpec::path(zone, id.into()), spec.account, spec, |spec| &mut spec.notes)
             }
-        };
+            "publicipaddress" => {
+                let spec = world
+                    .public_addresses
+                    .spec(id.into())
+                    .filter(|spec| !spec.released)
+                    .ok_or_else(no_such)?;
+                self.record(PublicAddress::path(zone, id.into()), Some(spec.account), spec, |spec| {
+                    &mut spec.notes
+                })
+            }
+            "securitygroup" => {
+                let (id, group) =
+                    security_groups(world).find(|(known, _)| *known == id.into()).ok_or_else(no_such)?;
+                self.record(NetworkSpec::group_path(zone, id), Some(group.account), group, |group| {
+                    &mut group.notes
+                })
+            }
+            "firewallrule" | "portforwardingrule" | "loadbalancer" => {
+                let found = world
+                    .nets
+                    .iter()
+                    .find_map(|(&network, entry)| Some((network, entry.rules.get(&id.into())?)));
+                let found = found.filter(|(_, rule)| rule_type(rule).eq_ignore_ascii_case(kind));
+                let (network, rule) = found.ok_or_else(no_such)?;
+                self.record(
+                    NetworkSpec::rule_path(zone, network, id.into()),
+                    Some(rule.account),
+                    rule,
+                    |rule| &mut rule.notes,
+                )
+            }
+            other => Err(ApiError::parameter(format_args!(
+                "resourcetype={other}: only UserVm, Template, Network, PublicIpAddress, FirewallRule, PortForwardingRule, \
+                 LoadBalancer and SecurityGroup resources can have tags"
+            ))),
+        }
     }
-    Change::with_receipt(request, command, transaction, Answer::success())
+
+    fn record<T: Record + Clone>(
+        &mut self,
+        path: String,
+        owner: Option<AccountId>,
+        known: &Versioned<T>,
+        notes: fn(&mut T) -> &mut Notes,
+    ) -> Result<(), ApiError> {
+        match owner {
+            Some(owner) => self.request.check_access(owner)?,
+            None if self.request.caller.role == Role::Admin => {}
+            None => return Err(ApiError::denied("only root administrators can tag the shared network")),
+        }
+        let mut record = known.record.clone();
+        (self.change)(notes(&mut record))?;
+        self.transaction = std::mem::take(&mut self.transaction).set(path, known, &record);
+        Ok(())
+    }
+}
+
+/// The `tags` parameter of a list command.
+pub(super) struct TagFilter(BTreeMap<String, String>);
+
+impl TagFilter {
+    pub(super) fn new(parameters: &Parameters) -> Result<Self, ApiError> {
+        parameters.pairs("tags").map(Self)
+    }
+
+    pub(super) fn matches(&self, notes: &Notes) -> bool {
+        self.0.iter().all(|(key, value)| notes.tags.get(key) == Some(value))
+    }
 }
 
 #[derive(Serialize)]
@@ -140,21 +246,26 @@ pub(super) struct TagAnswer {
 }
 
 impl TagAnswer {
+    pub(super) fn of_rule(world: &World, id: RuleId, rule: &Rule) -> Vec<Self> {
+        Self::all(world, rule.account, rule_type(rule), &id.to_string(), &rule.notes)
+    }
+
     /// Returns the API representation of each tag on one resource.
     pub(super) fn all(
         world: &World,
-        owner: AccountId,
+        owner: impl Into<Option<AccountId>>,
         kind: &'static str,
         id: &str,
         notes: &Notes,
     ) -> Vec<Self> {
+        let owner = owner.into();
         let tag = |(key, value): (&String, &String)| Self {
             key: key.clone(),
             value: value.clone(),
             resourcetype: kind,
             resourceid: id.into(),
             customer: notes.customers.get(key).cloned(),
-            owner: Owner::new(world, owner),
+            owner: owner.and_then(|owner| Owner::new(world, owner)),
         };
         notes.tags.iter().map(tag).collect()
     }

@@ -5,34 +5,40 @@ use serde::Serialize;
 
 use super::vm::list::Location;
 use crate::answer::Answer;
-use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, flag, id, list, map, text};
+use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, list, map, text};
 use crate::error::ApiError;
 use crate::fields::{EmptyList, Owner};
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
 use crate::time::time;
 
-pub(super) const COMMANDS: &[Command] = &[Command::read("listVolumes", "Lists volumes", volumes)
-    .takes(&[
-        id("id"),
-        list("ids"),
-        text("name"),
-        text("type"),
-        text("state"),
-        id("virtualmachineid"),
-        id("zoneid"),
-        id("hostid"),
-        text("storageid"),
-        id("serviceofferingid"),
-        COUNT_ONLY,
-        flag("displayvolume").always("true"),
-        flag("isencrypted").always("false"),
-        id("clusterid").never(),
-        id("diskofferingid").never(),
-        id("podid").never(),
-        map("tags").never(),
-    ])
-    .shares(&[OWNERS, PAGE])];
+const FILTERS: &[Parameter] = &[
+    id("id"),
+    list("ids"),
+    text("name"),
+    text("type"),
+    text("state"),
+    id("virtualmachineid"),
+    id("zoneid"),
+    id("hostid"),
+    text("storageid"),
+    id("serviceofferingid"),
+    COUNT_ONLY,
+    flag("displayvolume").always("true"),
+    flag("isencrypted").always("false"),
+    id("clusterid").never(),
+    id("diskofferingid").never(),
+    id("podid").never(),
+    map("tags").never(),
+];
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listVolumes", "Lists volumes", volumes).takes(FILTERS).shares(&[OWNERS, PAGE]),
+    // CloudStack's web UI shows its page of volumes only if this command exists.
+    Command::read("listVolumesMetrics", "Lists volumes, without metrics", volumes)
+        .takes(FILTERS)
+        .shares(&[OWNERS, PAGE]),
+];
 
 fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);

@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 use corral_model::{Network, Role, Versioned, World, Zone, ZoneId};
 use serde::Serialize;
 
-use super::network::cidr;
 use crate::answer::Answer;
 use crate::command::{Command, PAGE, flag, id, list, map, text};
 use crate::error::ApiError;
@@ -71,7 +70,7 @@ impl ZoneAnswer {
             allocationstate: "Enabled",
             dns1: network.gateway(),
             internaldns1: network.gateway(),
-            guestcidraddress: cidr(&network),
+            guestcidraddress: format!("{}/{}", network.address, network.prefix),
             localstorageenabled: true,
             securitygroupsenabled: false,
             dhcpprovider: "VirtualRouter",

@@ -2,16 +2,15 @@
 
 use std::net::Ipv4Addr;
 
-use corral_model::{
-    HostId, Nic, OfferingId, Role, TemplateId, Vm, VmAllocation, VmId, VmState, World, ZoneId,
-};
+use corral_model::{HostId, OfferingId, Role, TemplateId, Vm, VmAllocation, VmId, VmState, World, ZoneId};
 use serde::Serialize;
 
 use crate::caller::Caller;
-use crate::fields::{EmptyList, Owner, Settings};
+use crate::fields::{Owner, Settings};
 use crate::resources::catalog::{OS_NAME, OS_TYPE};
 use crate::resources::group::GroupAnswer;
 use crate::resources::nic::NicAnswer;
+use crate::resources::security_group::GroupSummary;
 use crate::resources::tag::TagAnswer;
 use crate::time::time;
 
@@ -64,7 +63,7 @@ pub(crate) struct VmAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     keypairs: Option<String>,
     nic: Vec<NicAnswer>,
-    securitygroup: EmptyList,
+    securitygroup: Vec<GroupSummary>,
     affinitygroup: Vec<GroupAnswer>,
     tags: Vec<TagAnswer>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,7 +110,7 @@ impl VmAnswer {
         let keys: Vec<_> = vm.seed.keys.iter().map(|key| key.name.as_str()).collect();
         let remark = allocation.and_then(|allocation| allocation.remark.clone());
         // The allocation of an expunged VM comes from its job, so the NIC cannot be looked up in `world`.
-        let nic = zone.zip(allocation).map(|((zone, _), allocation)| Nic::primary(zone, id, allocation));
+        let nics = allocation.map(|allocation| NicAnswer::all(world, id, allocation));
         Self {
             id,
             name: vm.name.clone(),
@@ -146,8 +145,8 @@ impl VmAnswer {
             group: vm.notes.group.clone(),
             keypair: keys.first().map(|&name| name.into()),
             keypairs: (!keys.is_empty()).then(|| keys.join(",")),
-            nic: nic.and_then(|nic| NicAnswer::new(world, &nic)).into_iter().collect(),
-            securitygroup: [],
+            nic: nics.unwrap_or_default(),
+            securitygroup: GroupSummary::of_vm(world, vm),
             affinitygroup: groups.collect(),
             tags: TagAnswer::all(world, vm.account, "UserVm", &id.to_string(), &vm.notes),
             details: remark.map(|why| Details { why: Some(why), waits: None }),

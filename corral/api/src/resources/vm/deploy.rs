@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use corral_model::{
-    AccountId, GroupId, HostId, JobId, NetworkId, Notes, Offering, OfferingId, Role, Seed, Size, SshKey,
-    TemplateId, TemplateState, Transaction, Vm, VmCommand, VmId, World, ZoneId, path,
+    AccountId, GroupId, HostId, JobId, Notes, Offering, OfferingId, Role, Seed, Size, SshKey, TemplateId,
+    TemplateState, Vm, VmCommand, VmId, World, ZoneId, path,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -15,6 +15,7 @@ use crate::change::{Change, now_ms};
 use crate::error::ApiError;
 use crate::parameters::Parameters;
 use crate::request::Request;
+use crate::resources::{nic, security_group};
 use crate::user_data;
 
 /// The validated template, offering and size for a new VM. Host placement happens later.
@@ -40,6 +41,8 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     let copied =
         request.world.templates.get(&chosen.template).filter(|_| parameters.flag("copyimagetags", false));
     let tags = copied.map(|template| template.notes.tags.clone());
+    let (nics, mut checks) = nic::for_deployment(request, account, id)?;
+    let security_groups = security_group::for_vm(request, account, &mut checks)?;
     let vm = Vm {
         display_name: parameters.text("displayname")?.unwrap_or(&name).to_owned(),
         name,
@@ -58,11 +61,12 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
             settings: [("userid".into(), request.caller.user.to_string().into())].into(),
             ..Notes::default()
         },
-        nics: Vec::new(),
-        security_groups: Default::default(),
+        nics,
+        security_groups,
     };
+    security_group::check_applicable(zone, id, &vm)?;
     let command = VmCommand::Deploy { start: parameters.flag("startvm", true), host: chosen_host(request)? };
-    let created = Transaction::default().create(guard, &id).create(path::vm(zone, id), &vm);
+    let created = checks.create(guard, &id).create(path::vm(zone, id), &vm);
     let (job_id, transaction) = request.add_job(created, id, &command, created_ms)?;
     Ok(Change { transaction, answer: Answer::new(&DeployAnswer { id, jobid: job_id }) })
 }
@@ -88,11 +92,6 @@ fn choose(request: &Request<'_>) -> Result<DeployOptions, ApiError> {
     );
     if !world.zones.contains_key(&zone) {
         return Err(ApiError::no_such("zoneid", zone));
-    }
-    if let Some(networks) = parameters.text("networkids")?
-        && networks != NetworkId::default_of(zone).to_string()
-    {
-        return Err(ApiError::no_such("networkids", networks));
     }
     let offered =
         world.offerings.get(&offering).ok_or_else(|| ApiError::no_such("serviceofferingid", offering))?;

@@ -35,6 +35,10 @@ pub(crate) const COMMANDS: &[Command] = &[
             flag("copyimagetags"),
             id("hostid"),
             list("networkids"),
+            text("ipaddress"),
+            map("iptonetworklist"),
+            list("securitygroupids"),
+            list("securitygroupnames"),
         ])
         .shares(&[OWNER])
         .asynchronous(),

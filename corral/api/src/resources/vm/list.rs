@@ -8,6 +8,7 @@ use crate::answer::Answer;
 use crate::change::now_ms;
 use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, list, map, text};
 use crate::error::ApiError;
+use crate::networks::is_attached;
 use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::Page;
@@ -29,6 +30,7 @@ pub(super) const FILTERS: &[Parameter] = &[
     map("tags"),
     flag("haenable"),
     id("networkid"),
+    id("securitygroupid"),
     flag("userdata"),
     COUNT_ONLY,
     text("arch").always("x86_64"),
@@ -45,7 +47,6 @@ pub(super) const FILTERS: &[Parameter] = &[
     id("groupid").never(),
     id("isoid").never(),
     id("podid").never(),
-    id("securitygroupid").never(),
     id("userdataid").never(),
     id("vpcid").never(),
 ];
@@ -88,6 +89,7 @@ struct Filter<'a> {
     tags: Vec<(String, String)>,
     restart: Option<bool>,
     network: Option<&'a str>,
+    security_group: Option<&'a str>,
 }
 
 impl<'a> Filter<'a> {
@@ -98,6 +100,7 @@ impl<'a> Filter<'a> {
         Ok(Self {
             restart: parameters.maybe_flag("haenable"),
             network: parameters.text("networkid")?,
+            security_group: parameters.text("securitygroupid")?,
             ids: ids.collect::<Result<_, _>>()?,
             name: parameters.text("name")?,
             keyword: parameters.text("keyword")?.map(str::to_lowercase),
@@ -128,7 +131,10 @@ impl<'a> Filter<'a> {
             && self.restart.is_none_or(|restart| restart == vm.restart)
             && self
                 .network
-                .is_none_or(|network| world.networks().any(|known| known.id.to_string() == network))
+                .is_none_or(|network| network.parse().is_ok_and(|network| is_attached(world, id, network)))
+            && self
+                .security_group
+                .is_none_or(|group| group.parse().is_ok_and(|group| vm.security_groups.contains(&group)))
             && self.name.is_none_or(|name| name == vm.name)
             && self.keyword.as_ref().is_none_or(mentions)
             && self.state.is_none_or(state)

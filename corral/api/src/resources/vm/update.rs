@@ -12,7 +12,7 @@ use crate::command::{Command, Parameter, flag, id, list, text};
 use crate::error::ApiError;
 use crate::request::Request;
 use crate::resources::catalog::OS_TYPE;
-use crate::resources::recorded;
+use crate::resources::{recorded, security_group};
 use crate::user_data;
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -25,6 +25,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             flag("haenable"),
             text("userdata"),
             id("ostypeid"),
+            list("securitygroupids"),
+            list("securitygroupnames"),
         ])
         .shares(&[RECORDED]),
     Command::change(
@@ -61,19 +63,24 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     vm.restart = parameters.flag("haenable", vm.restart);
     recorded::store(&mut vm.notes, RECORDED, parameters)?;
+    let (mut checks, (zone, _)) = (Transaction::default(), request.zone()?);
+    if parameters.has("securitygroupids") || parameters.has("securitygroupnames") {
+        vm.security_groups = security_group::for_vm(request, vm.account, &mut checks)?;
+        security_group::check_applicable(zone, id, &vm)?;
+    }
     let name = parameters.text("name")?.filter(|name| *name != known.name);
     if name.is_some() || vm != known.record {
         add_event(request, &mut vm, EventKind::Updated, "its settings were changed");
     }
     let Some(name) = name else {
-        return Ok(Change {
-            transaction: replace(request, id, known, &vm)?,
-            answer: answer(request, id, &vm),
-        });
+        // Connections that are already open would bypass the new security groups.
+        let replace = if vm.security_groups == known.security_groups { replace } else { replace_stopped };
+        checks.writes.extend(replace(request, id, known, &vm)?.writes);
+        return Ok(Change { transaction: checks, answer: answer(request, id, &vm) });
     };
     vm.name = deploy::check_vm_name(request, vm.account, name)?.into();
-    let (zone, _) = request.zone()?;
-    let named = replace_stopped(request, id, known, &vm)?.create(path::name(zone, vm.account, &vm.name), &id);
+    checks.writes.extend(replace_stopped(request, id, known, &vm)?.writes);
+    let named = checks.create(path::name(zone, vm.account, &vm.name), &id);
     let place = request.world.vms.status(id);
     let transaction = match place.filter(|place| place.nameless) {
         // The old name was released and may now belong to another VM.

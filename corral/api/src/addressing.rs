@@ -1,0 +1,290 @@
+//! Parses and validates addresses, ranges, ports and protocols. Hosts render these values into their configuration.
+
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+
+use corral_model::{Cidr, Ports, Traffic, Transport};
+use serde::Serialize;
+
+use crate::error::ApiError;
+use crate::parameters::Parameters;
+
+/// The maximum number of ranges in one parameter.
+const RANGES_MAX: usize = 50;
+
+/// Parses an IPv4 address. `name` is the parameter to name in an error.
+pub(crate) fn parse_address(name: &str, text: &str) -> Result<Ipv4Addr, ApiError> {
+    let invalid = |_| ApiError::parameter(format_args!("{name}={text} is not an IPv4 address like 10.1.1.5"));
+    text.trim().parse().map_err(invalid)
+}
+
+pub(crate) fn address(parameters: &Parameters, name: &str) -> Result<Option<Ipv4Addr>, ApiError> {
+    parameters.text(name)?.map(|text| parse_address(name, text)).transpose()
+}
+
+/// Returns whether `address` is in `range`, and is neither its network address nor its broadcast address.
+pub(crate) fn is_host_address(range: Cidr, address: Ipv4Addr) -> bool {
+    range.contains(address) && address != range.address() && address != range.address() | !range.netmask()
+}
+
+/// Reads the `gateway` and `netmask` parameters, and returns the subnet and its router.
+pub(crate) fn subnet(
+    parameters: &Parameters,
+    prefixes: RangeInclusive<u8>,
+) -> Result<Option<(Cidr, Ipv4Addr)>, ApiError> {
+    let (router, netmask) = match (address(parameters, "gateway")?, address(parameters, "netmask")?) {
+        (Some(router), Some(netmask)) => (router, netmask),
+        (None, None) => return Ok(None),
+        _ => return Err(ApiError::parameter("gateway and netmask must be passed together")),
+    };
+    let range = Cidr::new(router, netmask.to_bits().leading_ones() as u8);
+    if range.netmask() != netmask || !prefixes.contains(&range.prefix()) {
+        let [widest, narrowest] =
+            [prefixes.start(), prefixes.end()].map(|&bits| Cidr::new(router, bits).netmask());
+        return Err(ApiError::parameter(format_args!(
+            "netmask={netmask} must be a subnet mask from {widest} to {narrowest}"
+        )));
+    }
+    if !is_host_address(range, router) {
+        return Err(ApiError::parameter(format_args!(
+            "gateway={router} is the first or last address of {range}; choose one in between"
+        )));
+    }
+    Ok(Some((range, router)))
+}
+
+/// Reads a comma-separated list of ranges, keeping their order and dropping duplicates.
+pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Vec<Cidr>, ApiError> {
+    let texts = parameters.list(name);
+    if texts.len() > RANGES_MAX {
+        return Err(ApiError::parameter(format_args!("{name} can have at most {RANGES_MAX} ranges")));
+    }
+    let mut ranges = Vec::new();
+    for text in texts {
+        let shown: String = text.chars().take(50).collect();
+        let range: Cidr = text.parse().map_err(|_| {
+            ApiError::parameter(format_args!("{name}: {shown:?} is not an IPv4 range like 10.1.0.0/16"))
+        })?;
+        // `10.0.0.5/24` may mean one address or 256. Guessing could open more than the user intended, and clients that
+        // compare the text would create the rule again on every run.
+        if range.to_string() != text {
+            return Err(ApiError::parameter(format_args!(
+                "{name}: write {shown:?} as {range}, or use /32 for a single address"
+            )));
+        }
+        if !ranges.contains(&range) {
+            ranges.push(range);
+        }
+    }
+    Ok(ranges)
+}
+
+pub(crate) fn join_ranges(ranges: &[Cidr]) -> String {
+    ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// Reads an integer parameter that must be within `allowed`.
+pub(crate) fn bounded(
+    parameters: &Parameters,
+    name: &str,
+    allowed: RangeInclusive<i64>,
+) -> Result<Option<i64>, ApiError> {
+    match parameters.read::<i64>(name)? {
+        Some(value) if !allowed.contains(&value) => Err(ApiError::parameter(format_args!(
+            "{name}={value} must be from {} to {}",
+            allowed.start(),
+            allowed.end()
+        ))),
+        value => Ok(value),
+    }
+}
+
+pub(crate) fn required_port(parameters: &Parameters, name: &str) -> Result<u16, ApiError> {
+    parameters.require(name)?;
+    Ok(bounded(parameters, name, 1..=65535)?.unwrap_or_default() as u16)
+}
+
+/// Reads a range of ports from the parameters `first` and `last`. Without `last`, the range has one port.
+pub(crate) fn ports(
+    parameters: &Parameters,
+    [first, last]: [&str; 2],
+    lowest: u16,
+) -> Result<Option<Ports>, ApiError> {
+    let port = |name| bounded(parameters, name, lowest.into()..=65535);
+    match (port(first)?, port(last)?) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(ApiError::parameter(format_args!("{last} requires {first}"))),
+        (Some(start), Some(end)) if end < start => {
+            Err(ApiError::parameter(format_args!("{last}={end} is lower than {first}={start}")))
+        }
+        (Some(start), end) => Ok(Some(Ports { first: start as u16, last: end.unwrap_or(start) as u16 })),
+    }
+}
+
+pub(crate) const fn ports_overlap(one: Ports, other: Ports) -> bool {
+    one.first <= other.last && other.first <= one.last
+}
+
+pub(crate) const fn transport_name(transport: Transport) -> &'static str {
+    match transport {
+        Transport::Tcp => "tcp",
+        Transport::Udp => "udp",
+    }
+}
+
+/// Reads the protocol, ports and ICMP parameters of a filtering rule. `lowest` is the lowest valid port.
+pub(crate) fn traffic(parameters: &Parameters, lowest: u16) -> Result<Traffic, ApiError> {
+    let protocol = parameters.text("protocol")?.unwrap_or("all").trim().to_lowercase();
+    let ports = ports(parameters, ["startport", "endport"], lowest)?;
+    // -1 stands for all types or codes.
+    let icmp = |name| {
+        bounded(parameters, name, -1..=255).map(|value| value.and_then(|value| u8::try_from(value).ok()))
+    };
+    let (kind, code) = (icmp("icmptype")?, icmp("icmpcode")?);
+    let traffic = match protocol.as_str() {
+        "tcp" | "6" => Traffic::Ports { transport: Transport::Tcp, ports },
+        "udp" | "17" => Traffic::Ports { transport: Transport::Udp, ports },
+        "icmp" | "1" => Traffic::Icmp { kind, code },
+        "all" => Traffic::All,
+        other => {
+            return Err(ApiError::parameter(format_args!("protocol={other} must be tcp, udp, icmp or all")));
+        }
+    };
+    if ports.is_some() && !matches!(traffic, Traffic::Ports { .. }) {
+        return Err(ApiError::parameter("startport and endport require protocol=tcp or protocol=udp"));
+    }
+    if kind.or(code).is_some() && !matches!(traffic, Traffic::Icmp { .. }) {
+        return Err(ApiError::parameter("icmptype and icmpcode require protocol=icmp"));
+    }
+    if kind.is_none() && code.is_some() {
+        return Err(ApiError::parameter("icmpcode requires a specific icmptype"));
+    }
+    Ok(traffic)
+}
+
+/// Reads the `networkdomain` parameter, which must be a DNS name.
+pub(crate) fn dns_suffix(parameters: &Parameters) -> Result<Option<String>, ApiError> {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+    };
+    // The limit leaves room for a VM's name of 63 characters within the 253 of a DNS name.
+    match parameters.long_text("networkdomain", 189)? {
+        Some(name) if !name.split('.').all(is_label) => Err(ApiError::parameter(format_args!(
+            "networkdomain={name:?} is not a DNS name; use letters, digits, hyphens and dots, as in app.internal"
+        ))),
+        name => Ok(name.map(Into::into)),
+    }
+}
+
+/// The protocol and ports of a filtering rule in a response.
+#[derive(Serialize)]
+pub(crate) struct TrafficAnswer {
+    protocol: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    startport: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    endport: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    icmptype: Option<i16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    icmpcode: Option<i16>,
+}
+
+impl From<Traffic> for TrafficAnswer {
+    fn from(traffic: Traffic) -> Self {
+        let all = Self { protocol: "all", startport: None, endport: None, icmptype: None, icmpcode: None };
+        let or_any = |value: Option<u8>| Some(value.map_or(-1, i16::from));
+        match traffic {
+            Traffic::All => all,
+            Traffic::Ports { transport, ports } => Self {
+                protocol: transport_name(transport),
+                startport: ports.map(|ports| ports.first),
+                endport: ports.map(|ports| ports.last),
+                ..all
+            },
+            Traffic::Icmp { kind, code } => {
+                Self { protocol: "icmp", icmptype: or_any(kind), icmpcode: or_any(code), ..all }
+            }
+        }
+    }
+}
+
+/// Describes a protocol and its ports for an event or an error, as in `tcp 80-81`.
+pub(crate) fn describe(traffic: Traffic) -> String {
+    match traffic {
+        Traffic::All => "all protocols".into(),
+        Traffic::Ports { transport, ports: None } => format!("all {} ports", transport_name(transport)),
+        Traffic::Ports { transport, ports: Some(Ports { first, last }) } if first == last => {
+            format!("{} {first}", transport_name(transport))
+        }
+        Traffic::Ports { transport, ports: Some(Ports { first, last }) } => {
+            format!("{} {first}-{last}", transport_name(transport))
+        }
+        Traffic::Icmp { kind: None, .. } => "icmp".into(),
+        Traffic::Icmp { kind: Some(kind), .. } => format!("icmp type {kind}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parameters(pairs: &[(&str, &str)]) -> Parameters {
+        let pairs: Vec<_> = pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        Parameters::new(&pairs)
+    }
+
+    #[test]
+    fn subnet_needs_a_contiguous_mask_and_a_usable_gateway() {
+        let read =
+            |gateway, netmask| subnet(&parameters(&[("gateway", gateway), ("netmask", netmask)]), 16..=29);
+        let (range, router) = read("10.1.2.9", "255.255.254.0").unwrap().unwrap();
+        assert_eq!((range.to_string(), router), ("10.1.2.0/23".into(), Ipv4Addr::new(10, 1, 2, 9)));
+        for (gateway, netmask) in [
+            ("10.1.1.1", "255.255.0.255"),
+            ("10.1.1.1", "255.0.0.0"),
+            ("10.1.1.1", "255.255.255.252"),
+            ("10.1.1.0", "255.255.255.0"),
+            ("10.1.1.255", "255.255.255.0"),
+            ("10.1.1.1", ""),
+        ] {
+            assert_eq!(read(gateway, netmask).unwrap_err().code, 431, "{gateway} {netmask}");
+        }
+    }
+
+    #[test]
+    fn traffic_rejects_parameters_of_another_protocol() {
+        let any_icmp = [("protocol", "ICMP"), ("icmptype", "-1"), ("icmpcode", "-1")];
+        assert_eq!(traffic(&parameters(&any_icmp), 1), Ok(Traffic::Icmp { kind: None, code: None }));
+        for wrong in [
+            &[("protocol", "all"), ("startport", "22")][..],
+            &[("protocol", "tcp"), ("icmptype", "8")],
+            &[("protocol", "tcp"), ("endport", "22")],
+            &[("protocol", "icmp"), ("icmpcode", "0")],
+            &[("protocol", "icmp"), ("icmptype", "256")],
+        ] {
+            assert_eq!(traffic(&parameters(wrong), 1).unwrap_err().code, 431, "{wrong:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn accepted_range_is_returned_as_it_was_sent(text in "[0-9]{1,3}(\\.(0|[0-9]{1,3})){3}(/[+0]?[0-9]{1,2})?") {
+            if let Ok(found) = ranges(&parameters(&[("cidrlist", &text)]), "cidrlist") {
+                prop_assert_eq!(join_ranges(&found), text);
+            }
+        }
+
+        #[test]
+        fn accepted_dns_suffix_has_no_special_characters(text in "[a-c.\\-/,#= \n]{1,6}") {
+            if let Ok(Some(name)) = dns_suffix(&parameters(&[("networkdomain", &text)])) {
+                prop_assert!(name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)));
+            }
+        }
+    }
+}

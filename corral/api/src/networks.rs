@@ -1,0 +1,172 @@
+//! Looks up networks and NICs, and checks who may use them.
+
+use std::net::Ipv4Addr;
+
+use corral_model::{
+    AccountId, Cidr, Gateway, GatewayReport, Lease, Network, NetworkEntry, NetworkId, NetworkSpec,
+    Resource as _, Rule, RuleId, SecurityGroup, SecurityGroupId, Transaction, Versioned, Vm, VmId, World,
+    ZoneId,
+};
+
+use crate::addressing::is_host_address;
+use crate::error::ApiError;
+use crate::request::Request;
+
+/// The shared network or an isolated network. The shared network exists even if it has no records.
+#[derive(Clone, Copy)]
+pub(crate) struct NetworkView<'a> {
+    pub(crate) id: NetworkId,
+    pub(crate) zone: ZoneId,
+    pub(crate) name: &'a str,
+    /// The owner of an isolated network, or `None` for the shared network.
+    pub(crate) account: Option<AccountId>,
+    pub(crate) range: Cidr,
+    pub(crate) router: Ipv4Addr,
+    pub(crate) entry: Option<&'a NetworkEntry>,
+}
+
+impl<'a> NetworkView<'a> {
+    pub(crate) fn shared(world: &'a World) -> Option<Self> {
+        let (zone, record) = world.zone()?;
+        let id = NetworkId::default_of(zone);
+        Some(Self {
+            id,
+            zone,
+            name: "guests",
+            account: None,
+            range: Cidr::new(record.network, record.prefix),
+            router: Network::default_of(zone, record).gateway(),
+            entry: world.nets.get(&id),
+        })
+    }
+
+    pub(crate) fn isolated(zone: ZoneId, id: NetworkId, spec: &'a NetworkSpec) -> Self {
+        let (account, range, router) = (spec.account, spec.range, spec.router);
+        Self { id, zone, name: &spec.name, account, range, router, entry: None }
+    }
+
+    /// Looks up a network. A deleted network keeps its records until all hosts have removed it, and is not found.
+    pub(crate) fn find(world: &'a World, id: NetworkId) -> Option<Self> {
+        let shared = Self::shared(world)?;
+        if id == shared.id {
+            return Some(shared);
+        }
+        let entry = world.nets.get(&id)?;
+        let spec = entry.spec.as_ref().filter(|spec| !spec.deleted)?;
+        Some(Self { entry: Some(entry), ..Self::isolated(shared.zone, id, spec) })
+    }
+
+    /// Iterates over the isolated networks of all accounts.
+    pub(crate) fn all_isolated(world: &'a World) -> impl Iterator<Item = Self> {
+        let all = world.nets.keys().filter_map(|&id| Self::find(world, id));
+        all.filter(|network| network.account.is_some())
+    }
+
+    pub(crate) fn spec(&self) -> Option<&'a Versioned<NetworkSpec>> {
+        self.entry?.spec.as_ref()
+    }
+
+    pub(crate) fn rules(&self) -> impl Iterator<Item = (RuleId, &'a Versioned<Rule>)> + use<'a> {
+        self.entry.into_iter().flat_map(|entry| &entry.rules).map(|(&id, rule)| (id, rule))
+    }
+
+    pub(crate) fn gateway(&self) -> Option<Gateway> {
+        self.entry?.status.as_ref()?.gateway
+    }
+
+    /// Returns the report of the current gateway, if its host is connected and has started it.
+    pub(crate) fn gateway_report(&self, world: &'a World) -> Option<&'a GatewayReport> {
+        let gateway = self.gateway()?;
+        let host = world.hosts.get(&gateway.host).filter(|host| host.alive)?;
+        host.report.as_ref()?.network.gateways.get(&self.id).filter(|report| report.epoch == gateway.epoch)
+    }
+
+    /// Returns whether `address` is a host address of the network other than the router's.
+    pub(crate) fn is_assignable(&self, address: Ipv4Addr) -> bool {
+        is_host_address(self.range, address) && address != self.router
+    }
+
+    pub(crate) fn is_in_use(&self, address: Ipv4Addr) -> bool {
+        self.entry.is_some_and(|entry| entry.endpoint(Lease(address)).is_some())
+    }
+
+    /// Fails unless `account` may attach its VMs and public addresses to the network. Not even an administrator may
+    /// connect the resources of two accounts.
+    pub(crate) fn check_usable_by(&self, account: AccountId) -> Result<(), ApiError> {
+        if self.account.is_some_and(|owner| owner != account) {
+            return Err(ApiError::denied(format_args!(
+                "the network {} belongs to another account; use a network of the same account",
+                self.name
+            )));
+        }
+        Ok(())
+    }
+
+    /// Makes `transaction` fail if the network is deleted concurrently.
+    pub(crate) fn check_unchanged(&self, transaction: Transaction) -> Transaction {
+        let path = NetworkSpec::path(self.zone, self.id);
+        match self.spec().filter(|_| self.account.is_some()) {
+            Some(spec) => transaction.check(path, spec),
+            // The shared network is never deleted. In a new cloud, this check makes the command retry until the controller
+            // has created the network's record.
+            None => transaction.check_exists(path),
+        }
+    }
+}
+
+/// Iterates over the security groups of all accounts.
+pub(crate) fn security_groups(
+    world: &World,
+) -> impl Iterator<Item = (SecurityGroupId, &Versioned<SecurityGroup>)> {
+    let entry = NetworkView::shared(world).and_then(|shared| shared.entry);
+    entry.into_iter().flat_map(|entry| &entry.groups).map(|(&id, group)| (id, group))
+}
+
+/// Returns whether networks span hosts, which all networking features except the shared network require.
+pub(crate) fn has_overlay(world: &World) -> bool {
+    world.zone().is_some_and(|(_, zone)| zone.networking.overlay)
+}
+
+/// Returns whether a VM has or requests a NIC in `network`.
+pub(crate) fn is_attached(world: &World, vm: VmId, network: NetworkId) -> bool {
+    let requests = |(spec, (zone, _)): (&Versioned<Vm>, _)| {
+        spec.requested_nics(zone, vm).any(|nic| nic.network == network)
+    };
+    world.vms.spec(vm).zip(world.zone()).is_some_and(requests) || address_in(world, vm, network).is_some()
+}
+
+/// Returns the address of a VM's NIC in `network`.
+pub(crate) fn address_in(world: &World, vm: VmId, network: NetworkId) -> Option<Ipv4Addr> {
+    world.nics_of(vm).find(|nic| nic.network == network).map(|nic| nic.lease.0)
+}
+
+impl<'a> Request<'a> {
+    /// Fails unless networks span hosts. `feature` is the plural subject of the error message.
+    pub(crate) fn require_overlay(&self, feature: &str) -> Result<(), ApiError> {
+        if has_overlay(self.world) {
+            return Ok(());
+        }
+        Err(ApiError::parameter(format_args!(
+            "{feature} need networks that span hosts; an administrator enables them with the setting network.overlay=true"
+        )))
+    }
+
+    pub(crate) fn shared_network(&self) -> Result<NetworkView<'a>, ApiError> {
+        self.network_by_id("networkid", NetworkId::default_of(self.zone()?.0))
+    }
+
+    /// Looks up the network whose ID is in parameter `name`, and checks that the caller may use it.
+    pub(crate) fn network(&self, name: &str) -> Result<NetworkView<'a>, ApiError> {
+        self.network_by_id(name, self.parameters.required_id(name)?)
+    }
+
+    /// Looks up a network, and checks that the caller may use it. `name` is the parameter to
+    /// name in an error.
+    pub(crate) fn network_by_id(&self, name: &str, id: NetworkId) -> Result<NetworkView<'a>, ApiError> {
+        let network = NetworkView::find(self.world, id).ok_or_else(|| ApiError::no_such(name, id))?;
+        if let Some(owner) = network.account {
+            self.check_access(owner)?;
+        }
+        Ok(network)
+    }
+}

@@ -1,0 +1,100 @@
+//! Records a change to a networking resource as a receipt, which holds the command's result and its event.
+
+use std::collections::BTreeSet;
+
+use corral_model::{
+    AccountId, JobCommand, JobId, NetworkCommand, NetworkId, Receipt, ReceiptEvent, Transaction, World, path,
+};
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::answer::Answer;
+use crate::change::{Change, now_ms};
+use crate::error::ApiError;
+use crate::request::Request;
+
+/// A change that a user requested.
+pub(crate) struct Operation {
+    /// The name of the API command.
+    pub(crate) command: &'static str,
+    /// CloudStack's event type, such as `LB.CREATE`.
+    pub(crate) event: &'static str,
+    /// CloudStack's type of the changed resource, and the resource's ID.
+    pub(crate) resource: (&'static str, Uuid),
+    /// The owner of the changed resource.
+    pub(crate) owner: AccountId,
+    pub(crate) description: String,
+}
+
+impl Operation {
+    /// Responds with a job that returns `result` once the gateway of `network` has applied the change.
+    pub(crate) fn apply(
+        self,
+        request: &Request<'_>,
+        network: NetworkId,
+        transaction: Transaction,
+        result: Answer,
+    ) -> Result<Change, ApiError> {
+        self.queue(request, network, &NetworkCommand::Apply, transaction, result)
+    }
+
+    /// Responds with a job that returns `result` once the controller has completed `command`.
+    pub(crate) fn queue<C: JobCommand>(
+        self,
+        request: &Request<'_>,
+        target: C::Target,
+        command: &C,
+        transaction: Transaction,
+        result: Answer,
+    ) -> Result<Change, ApiError> {
+        let (id, job) = request.add_job(Transaction::default(), target, command, now_ms())?;
+        let receipt = Receipt { has_job: true, ..self.receipt(request, result.into_fields().into()) };
+        let mut transaction = transaction.create(path::receipt(request.zone()?.0, id), &receipt);
+        // The job comes last, so that the controller sees the change before it sees the job.
+        transaction.writes.extend(job.writes);
+        Ok(Change { transaction, answer: Answer::named("jobid", &id) })
+    }
+
+    /// Responds with a job that has already succeeded with `result`.
+    pub(crate) fn complete(
+        self,
+        request: &Request<'_>,
+        transaction: Transaction,
+        result: Answer,
+    ) -> Result<Change, ApiError> {
+        let id: JobId = Uuid::new_v4().into();
+        let receipt = self.receipt(request, result.into_fields().into());
+        let transaction = transaction.create(path::receipt(request.zone()?.0, id), &receipt);
+        Ok(Change { transaction, answer: Answer::named("jobid", &id) })
+    }
+
+    /// Responds with `answer`, for a command that is synchronous in CloudStack.
+    pub(crate) fn respond(
+        self,
+        request: &Request<'_>,
+        transaction: Transaction,
+        answer: Answer,
+    ) -> Result<Change, ApiError> {
+        let path = path::receipt(request.zone()?.0, Uuid::new_v4().into());
+        Ok(Change { transaction: transaction.create(path, &self.receipt(request, Value::Null)), answer })
+    }
+
+    fn receipt(self, request: &Request<'_>, result: Value) -> Receipt {
+        let event = ReceiptEvent {
+            kind: self.event.into(),
+            resource_type: self.resource.0.into(),
+            resource: self.resource.1,
+            owner: self.owner,
+            user: request.user_name(),
+            description: self.description,
+        };
+        let (command, account) = (self.command.into(), request.caller.account);
+        Receipt { command, account, at_ms: now_ms(), result, has_job: false, event: Some(event) }
+    }
+}
+
+/// Returns the IDs of the resources that an unfinished job is changing.
+pub(crate) fn pending_resources(world: &World) -> BTreeSet<Uuid> {
+    let pending = world.jobs.specs().filter(|(_, job)| job.outcome.is_none());
+    pending.filter_map(|(id, _)| Some(world.receipts.get(&id)?.event.as_ref()?.resource)).collect()
+}

@@ -1,0 +1,427 @@
+//! Load balancer rules and their members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use corral_model::{
+    Algorithm, Balancer, BalancerProtocol, Lease, NetworkId, NetworkSpec, PublicAddressId, Rule, RuleAction,
+    RuleId, Transaction, VmId, VmState, World, ZoneId,
+};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::rule::{ACTIVE, Address, Found, new_rule, public_ip};
+use super::tag::TagAnswer;
+use super::vm::VmAnswer;
+use crate::addressing::{self, join_ranges, required_port};
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, OWNER, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
+use crate::error::ApiError;
+use crate::fields::Owner;
+use crate::networks::{NetworkView, address_in, has_overlay};
+use crate::operation::Operation;
+use crate::parameters::Parameters;
+use crate::request::Request;
+use crate::rows::{Page, filtered, keep, to_rows};
+
+/// The maximum number of members of one load balancer.
+const MEMBERS_MAX: usize = 500;
+
+/// The maximum length of a description in characters, as in CloudStack.
+const DESCRIPTION_MAX: usize = 4096;
+
+const ALGORITHMS: [(&str, Algorithm); 3] = [
+    ("roundrobin", Algorithm::RoundRobin),
+    ("leastconn", Algorithm::LeastConnections),
+    ("source", Algorithm::Source),
+];
+
+const PROTOCOLS: [(&str, BalancerProtocol); 3] = [
+    ("tcp", BalancerProtocol::Tcp),
+    ("tcp-proxy", BalancerProtocol::TcpProxy),
+    ("udp", BalancerProtocol::Udp),
+];
+
+const MEMBERS: &[Parameter] = &[id("id").required(), list("virtualmachineids"), map("vmidipmap")];
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listLoadBalancerRules", "Lists load balancers", list_balancers)
+        .takes(&[
+            id("id"),
+            text("name"),
+            id("networkid"),
+            id("publicipid"),
+            map("tags"),
+            id("virtualmachineid"),
+            id("zoneid"),
+            flag("fordisplay").always("true"),
+        ])
+        .shares(&[OWNERS, PAGE]),
+    Command::change("createLoadBalancerRule", "Creates a load balancer on a public address", create)
+        .takes(&[
+            text("name").required(),
+            text("algorithm").required(),
+            number("publicport").required(),
+            number("privateport").required(),
+            id("publicipid"),
+            text("description"),
+            text("protocol"),
+            list("cidrlist"),
+            flag("openfirewall"),
+            id("networkid"),
+            id("zoneid"),
+        ])
+        .shares(&[OWNER])
+        .serialized()
+        .asynchronous(),
+    Command::change("updateLoadBalancerRule", "Changes the settings of a load balancer", update)
+        .takes(&[
+            id("id").required(),
+            text("name"),
+            text("description"),
+            text("algorithm"),
+            text("protocol"),
+            list("cidrlist"),
+        ])
+        .serialized()
+        .asynchronous(),
+    Command::change("deleteLoadBalancerRule", "Deletes a load balancer", delete)
+        .takes(&[id("id").required()])
+        .serialized()
+        .asynchronous(),
+    Command::change("assignToLoadBalancerRule", "Adds VMs to a load balancer", assign)
+        .takes(MEMBERS)
+        .serialized()
+        .asynchronous(),
+    Command::change("removeFromLoadBalancerRule", "Removes VMs from a load balancer", remove)
+        .takes(MEMBERS)
+        .serialized()
+        .asynchronous(),
+    Command::read("listLoadBalancerRuleInstances", "Lists the members of a load balancer", list_members)
+        .takes(&[id("id").required(), flag("applied"), flag("lbvmips")])
+        .shares(&[PAGE]),
+];
+
+pub(super) const fn balancer(action: &RuleAction) -> Option<&Balancer> {
+    if let RuleAction::Balance(rule) = action { Some(rule) } else { None }
+}
+
+/// Reads a parameter whose value must be one of the names in `choices`.
+fn choice<T: Copy>(
+    parameters: &Parameters,
+    name: &str,
+    choices: &[(&str, T)],
+) -> Result<Option<T>, ApiError> {
+    let Some(text) = parameters.text(name)? else { return Ok(None) };
+    let found = choices.iter().find(|(known, _)| known.eq_ignore_ascii_case(text.trim()));
+    found.map(|(_, value)| Some(*value)).ok_or_else(|| {
+        let names: Vec<_> = choices.iter().map(|(known, _)| *known).collect();
+        ApiError::parameter(format_args!("{name}={text} must be one of {}", names.join(", ")))
+    })
+}
+
+fn name_of<T: PartialEq>(choices: &[(&'static str, T)], value: &T) -> &'static str {
+    choices.iter().find(|(_, known)| known == value).map_or("", |(name, _)| name)
+}
+
+/// Rejects combinations that the gateway cannot provide. It balances UDP in the kernel, which does not check or count
+/// connections.
+pub(super) fn check_supported(balancer: &Balancer) -> Result<(), ApiError> {
+    if balancer.protocol == BalancerProtocol::Udp && balancer.health_check.is_some() {
+        return Err(ApiError::parameter("a UDP load balancer cannot have a health check policy"));
+    }
+    if balancer.protocol == BalancerProtocol::Udp && balancer.algorithm == Algorithm::LeastConnections {
+        return Err(ApiError::parameter(
+            "a UDP load balancer needs algorithm=roundrobin or algorithm=source",
+        ));
+    }
+    Ok(())
+}
+
+fn list_balancers(request: &Request<'_>) -> Result<Answer, ApiError> {
+    if !has_overlay(request.world) {
+        return Ok(Answer::default());
+    }
+    let member: Option<VmId> = request.parameters.id("virtualmachineid")?;
+    let mut found = Found::listed(request, "publicipid", balancer)?;
+    found.retain(|(_, found)| member.is_none_or(|vm| found.action.members.contains(&vm)));
+    let mut rows = to_rows(found.into_iter().map(|(state, found)| BalancerAnswer {
+        state,
+        ..BalancerAnswer::new(request.world, &found.network, found.id, found.rule, found.action)
+    }));
+    keep(&mut rows, request.parameters, &["zoneid"])?;
+    filtered("loadbalancerrule", rows, request.parameters)
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_overlay("load balancers")?;
+    request.check_zone()?;
+    let (address, parameters) = (Address::requested(request, "publicipid")?, request.parameters);
+    if parameters.is_set("account") && request.owner()? != address.spec.account {
+        return Err(ApiError::denied(format_args!("the address {} belongs to another account", address.ip)));
+    }
+    let action = Balancer {
+        name: parameters.required("name")?.into(),
+        description: parameters.long_text("description", DESCRIPTION_MAX)?.unwrap_or_default().into(),
+        address: address.id,
+        protocol: choice(parameters, "protocol", &PROTOCOLS)?.unwrap_or(BalancerProtocol::Tcp),
+        public_port: required_port(parameters, "publicport")?,
+        private_port: required_port(parameters, "privateport")?,
+        algorithm: choice(parameters, "algorithm", &ALGORITHMS)?.unwrap_or(Algorithm::RoundRobin),
+        sources: addressing::ranges(parameters, "cidrlist")?,
+        members: BTreeSet::new(),
+        health_check: None,
+    };
+    check_supported(&action)?;
+    let id: RuleId = Uuid::new_v4().into();
+    let rule = new_rule(address.spec.account, RuleAction::Balance(action.clone()));
+    let transaction = address.create_listener(request, id, &rule, &action.sources)?;
+    let answer = BalancerAnswer::new(request.world, &address.network, id, &rule, &action);
+    let operation = operation(id, &rule, &action, "createLoadBalancerRule", "LB.CREATE", "creating");
+    Ok(operation
+        .apply(request, address.network.id, transaction, Answer::named("loadbalancer", &answer))?
+        .with_id(id))
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (found, parameters) = (Found::requested(request, "id", balancer)?, request.parameters);
+    let address = Address::find(request, "publicipid", found.action.address)?;
+    let mut action = found.action.clone();
+    action.name = parameters.text("name")?.map_or(action.name, Into::into);
+    action.algorithm = choice(parameters, "algorithm", &ALGORITHMS)?.unwrap_or(action.algorithm);
+    action.protocol = choice(parameters, "protocol", &PROTOCOLS)?.unwrap_or(action.protocol);
+    // An empty value clears the setting.
+    if parameters.has("description") {
+        action.description = parameters.long_text("description", DESCRIPTION_MAX)?.unwrap_or_default().into();
+    }
+    if parameters.has("cidrlist") {
+        action.sources = addressing::ranges(parameters, "cidrlist")?;
+    }
+    check_supported(&action)?;
+    let rule = found.with_action(RuleAction::Balance(action.clone()));
+    let unchanged_rules = address.write(address.spec.record.clone(), &[], &BTreeSet::new());
+    let mut transaction = address.check_ports_free(found.id, &rule.action, unchanged_rules)?.set(
+        found.path(),
+        found.rule,
+        &rule,
+    );
+    // The firewall rule that `openfirewall` created follows the protocol and the sources.
+    let opening = address.opening(found.id, &rule.action, &action.sources);
+    for ((id, known, _), opening) in address.opened_by(found.id).zip(opening) {
+        let path = NetworkSpec::rule_path(found.network.zone, found.network.id, id);
+        transaction = transaction.set(
+            path,
+            known,
+            &Rule { action: RuleAction::Firewall(opening), ..known.record.clone() },
+        );
+    }
+    let answer = BalancerAnswer::new(request.world, &found.network, found.id, &rule, &action);
+    operation(found.id, &rule, &action, "updateLoadBalancerRule", "LB.UPDATE", "updating").apply(
+        request,
+        found.network.id,
+        transaction,
+        Answer::named("loadbalancer", &answer),
+    )
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let found = Found::requested(request, "id", balancer)?;
+    let address = Address::find(request, "publicipid", found.action.address)?;
+    operation(found.id, found.rule, found.action, "deleteLoadBalancerRule", "LB.DELETE", "deleting").apply(
+        request,
+        found.network.id,
+        address.delete_rule(found.id),
+        Answer::success(),
+    )
+}
+
+/// Reads the VMs in `virtualmachineids` and `vmidipmap`, each with the address that the client expects it to have.
+fn requested_members(parameters: &Parameters) -> Result<BTreeMap<VmId, Option<Ipv4Addr>>, ApiError> {
+    let mut members = BTreeMap::new();
+    for id in parameters.ids("virtualmachineids", MEMBERS_MAX)? {
+        members.insert(id, None);
+    }
+    for row in parameters.rows("vmidipmap")? {
+        let id = row.get("vmid").ok_or_else(|| ApiError::parameter("each row of vmidipmap needs a vmid"))?;
+        let id = id.parse().map_err(|_| ApiError::no_such("vmidipmap", id))?;
+        let ip = row.get("vmip").map(|ip| addressing::parse_address("vmip", ip)).transpose()?;
+        if members.insert(id, ip).flatten().is_some_and(|earlier| Some(earlier) != ip) {
+            return Err(ApiError::parameter(
+                "a VM has only one address in a network; list it once in vmidipmap",
+            ));
+        }
+    }
+    if members.is_empty() {
+        return Err(ApiError::parameter("virtualmachineids or vmidipmap is required"));
+    }
+    Ok(members)
+}
+
+fn assign(request: &Request<'_>) -> Result<Change, ApiError> {
+    let found = Found::requested(request, "id", balancer)?;
+    let address = Address::find(request, "publicipid", found.action.address)?;
+    let (mut action, mut transaction) = (found.action.clone(), Transaction::default());
+    for (vm, ip) in requested_members(request.parameters)? {
+        transaction = address.check_target(request, ("virtualmachineids", vm), ip, transaction)?;
+        if !action.members.insert(vm) {
+            return Err(ApiError::parameter(format_args!(
+                "the VM {vm} is already a member of {}",
+                action.name
+            )));
+        }
+    }
+    if action.members.len() > MEMBERS_MAX {
+        return Err(ApiError::limit(format_args!("a load balancer can have at most {MEMBERS_MAX} members")));
+    }
+    let transaction =
+        transaction.set(found.path(), found.rule, &found.with_action(RuleAction::Balance(action)));
+    operation(
+        found.id,
+        found.rule,
+        found.action,
+        "assignToLoadBalancerRule",
+        "LB.ASSIGN.TO.RULE",
+        "adding members to",
+    )
+    .apply(request, found.network.id, transaction, Answer::success())
+}
+
+fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
+    let found = Found::requested(request, "id", balancer)?;
+    let mut action = found.action.clone();
+    for vm in requested_members(request.parameters)?.into_keys() {
+        if !action.members.remove(&vm) {
+            return Err(ApiError::parameter(format_args!("the VM {vm} is not a member of {}", action.name)));
+        }
+    }
+    let transaction =
+        Transaction::default().set(found.path(), found.rule, &found.with_action(RuleAction::Balance(action)));
+    let (command, event) = ("removeFromLoadBalancerRule", "LB.REMOVE.FROM.RULE");
+    operation(found.id, found.rule, found.action, command, event, "removing members from").apply(
+        request,
+        found.network.id,
+        transaction,
+        Answer::success(),
+    )
+}
+
+pub(super) fn operation(
+    id: RuleId,
+    rule: &Rule,
+    balancer: &Balancer,
+    command: &'static str,
+    event: &'static str,
+    doing: &str,
+) -> Operation {
+    let description = format!("{doing} the load balancer {}", balancer.name);
+    Operation { command, event, resource: ("LoadBalancerRule", id.into()), owner: rule.account, description }
+}
+
+fn list_members(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (found, world, parameters) =
+        (Found::requested(request, "id", balancer)?, request.world, request.parameters);
+    let (members, lists_members) = (&found.action.members, parameters.flag("applied", true));
+    let mut vms: Vec<_> = if lists_members {
+        members.iter().filter_map(|&id| Some((id, world.vms.spec(id)?))).collect()
+    } else {
+        let address = Address::find(request, "publicipid", found.action.address)?;
+        let others = world.vms.specs().filter(|(id, _)| !members.contains(id));
+        others.filter(|(id, vm)| address.target_address(world, *id, vm).is_some()).collect()
+    };
+    if let Some(keyword) = parameters.text("keyword")?.map(str::to_lowercase) {
+        vms.retain(|(_, vm)| {
+            [&vm.name, &vm.display_name].iter().any(|name| name.to_lowercase().contains(&keyword))
+        });
+    }
+    vms.sort_by_key(|(id, vm)| (vm.created_ms, *id));
+    let member = |id| MemberAnswer {
+        vm: VmAnswer::find(world, request.caller, id),
+        corralstate: lists_members.then(|| member_state(world, &found, id)),
+    };
+    let page = Page::from_parameters(parameters)?;
+    if !parameters.flag("lbvmips", false) {
+        return Ok(page.render("loadbalancerruleinstance", vms, |(id, _)| member(id)));
+    }
+    Ok(page.render("lbrulevmidip", vms, |(id, _)| MemberWithAddresses {
+        loadbalancerruleinstance: member(id),
+        lbvmipaddresses: address_in(world, id, found.network.id).into_iter().collect(),
+    }))
+}
+
+/// Returns whether a member receives new connections (`up`), and otherwise why not.
+fn member_state(world: &World, found: &Found<'_, Balancer>, vm: VmId) -> &'static str {
+    let address = address_in(world, vm, found.network.id);
+    let endpoint =
+        found.network.entry.zip(address).and_then(|(entry, address)| entry.endpoint(Lease(address)));
+    let is_healthy = (found.network.gateway_report(world))
+        .is_some_and(|report| report.unhealthy.get(&found.id).is_none_or(|failing| !failing.contains(&vm)));
+    match VmState::of(world, vm) {
+        VmState::Stopped | VmState::Destroyed | VmState::Expunging | VmState::Error => "stopped",
+        VmState::Stopping => "draining",
+        _ if endpoint.is_some_and(|endpoint| endpoint.draining) => "draining",
+        VmState::Running | VmState::Migrating if is_healthy && endpoint.is_some() => "up",
+        _ => "down",
+    }
+}
+
+#[derive(Serialize)]
+struct MemberAnswer {
+    #[serde(flatten)]
+    vm: Option<VmAnswer>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralstate: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+struct MemberWithAddresses {
+    loadbalancerruleinstance: MemberAnswer,
+    lbvmipaddresses: Vec<Ipv4Addr>,
+}
+
+/// A load balancer rule. As in CloudStack, the ports are text.
+#[derive(Serialize)]
+struct BalancerAnswer {
+    id: RuleId,
+    name: String,
+    description: String,
+    algorithm: &'static str,
+    protocol: &'static str,
+    publicipid: PublicAddressId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    publicip: Option<Ipv4Addr>,
+    publicport: String,
+    privateport: String,
+    cidrlist: String,
+    networkid: NetworkId,
+    zoneid: ZoneId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zonename: Option<String>,
+    state: &'static str,
+    tags: Vec<TagAnswer>,
+    #[serde(flatten)]
+    owner: Option<Owner>,
+}
+
+impl BalancerAnswer {
+    fn new(world: &World, network: &NetworkView<'_>, id: RuleId, rule: &Rule, action: &Balancer) -> Self {
+        Self {
+            id,
+            name: action.name.clone(),
+            description: action.description.clone(),
+            algorithm: name_of(&ALGORITHMS, &action.algorithm),
+            protocol: name_of(&PROTOCOLS, &action.protocol),
+            publicipid: action.address,
+            publicip: public_ip(world, action.address),
+            publicport: action.public_port.to_string(),
+            privateport: action.private_port.to_string(),
+            cidrlist: join_ranges(&action.sources),
+            networkid: network.id,
+            zoneid: network.zone,
+            zonename: world.zone().map(|(_, zone)| zone.name.clone()),
+            state: ACTIVE,
+            tags: TagAnswer::of_rule(world, id, rule),
+            owner: Owner::new(world, rule.account),
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Firewall rules, which open ports of a public address, and egress rules, which filter a network's outgoing connections.
+
+use std::net::Ipv4Addr;
+
+use corral_model::{
+    Cidr, EgressRule, FirewallRule, NetworkId, NetworkSpec, PublicAddressId, Rule, RuleAction, RuleId,
+    Traffic, Transaction, World,
+};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::rule::{ACTIVE, Address, Found, check_rule_count, new_rule, public_ip};
+use super::tag::TagAnswer;
+use crate::addressing::{self, TrafficAnswer, describe, join_ranges, ports_overlap};
+use crate::answer::Answer;
+use crate::change::{Change, derived_id};
+use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
+use crate::error::ApiError;
+use crate::networks::{NetworkView, has_overlay};
+use crate::operation::Operation;
+use crate::request::Request;
+use crate::rows::{Page, keep, search, to_rows};
+
+const FILTERS: &[Parameter] =
+    &[id("id"), id("ipaddressid"), id("networkid"), map("tags"), flag("fordisplay").always("true")];
+
+const MATCH: &[Parameter] =
+    &[list("cidrlist"), number("startport"), number("endport"), number("icmptype"), number("icmpcode")];
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listFirewallRules", "Lists the firewall rules of public addresses", list_ingress)
+        .takes(FILTERS)
+        .shares(&[OWNERS, PAGE]),
+    Command::change("createFirewallRule", "Allows incoming connections to a public address", create_ingress)
+        .takes(&[id("ipaddressid").required(), text("protocol").required()])
+        .shares(&[MATCH])
+        .serialized()
+        .asynchronous(),
+    Command::change("deleteFirewallRule", "Deletes a firewall rule", delete_ingress)
+        .takes(&[id("id").required()])
+        .serialized()
+        .asynchronous(),
+    Command::read("listEgressFirewallRules", "Lists the egress rules of isolated networks", list_egress)
+        .takes(FILTERS)
+        .shares(&[OWNERS, PAGE]),
+    Command::change(
+        "createEgressFirewallRule",
+        "Makes an exception to a network's egress policy",
+        create_egress,
+    )
+    .takes(&[id("networkid").required(), text("protocol").required(), list("destcidrlist")])
+    .shares(&[MATCH])
+    .serialized()
+    .asynchronous(),
+    Command::change("deleteEgressFirewallRule", "Deletes an egress rule", delete_egress)
+        .takes(&[id("id").required()])
+        .asynchronous(),
+];
+
+const fn ingress(action: &RuleAction) -> Option<&FirewallRule> {
+    if let RuleAction::Firewall(rule) = action { Some(rule) } else { None }
+}
+
+const fn egress(action: &RuleAction) -> Option<&EgressRule> {
+    if let RuleAction::Egress(rule) = action { Some(rule) } else { None }
+}
+
+fn list_ingress(request: &Request<'_>) -> Result<Answer, ApiError> {
+    list_rules(request, ingress, FirewallAnswer::ingress)
+}
+
+fn list_egress(request: &Request<'_>) -> Result<Answer, ApiError> {
+    list_rules(request, egress, FirewallAnswer::egress)
+}
+
+fn list_rules<T>(
+    request: &Request<'_>,
+    kind: fn(&RuleAction) -> Option<&T>,
+    answer: fn(&World, &NetworkView<'_>, RuleId, &Rule, &T) -> FirewallAnswer,
+) -> Result<Answer, ApiError> {
+    if !has_overlay(request.world) {
+        return Ok(Answer::default());
+    }
+    let found = Found::listed(request, "ipaddressid", kind)?.into_iter();
+    let mut rows = to_rows(found.map(|(state, found)| FirewallAnswer {
+        state,
+        ..answer(request.world, &found.network, found.id, found.rule, found.action)
+    }));
+    keep(&mut rows, request.parameters, &["id"])?;
+    search(&mut rows, request.parameters, &["protocol", "cidrlist", "ipaddress"])?;
+    Ok(Page::from_parameters(request.parameters)?.of("firewallrule", rows))
+}
+
+/// Returns whether two rules have the same protocol, and overlapping ports or the same ICMP type and code.
+fn traffic_conflicts(one: Traffic, other: Traffic) -> bool {
+    match (one, other) {
+        (
+            Traffic::Ports { transport, ports: Some(one) },
+            Traffic::Ports { transport: same, ports: Some(other) },
+        ) => transport == same && ports_overlap(one, other),
+        _ => one == other,
+    }
+}
+
+fn have_common_range(one: &[Cidr], other: &[Cidr]) -> bool {
+    one == other || one.iter().any(|range| other.contains(range))
+}
+
+/// Cluster API's provider ignores an error with the text `conflicts with rule` when it creates its rules again.
+fn conflict(new: Traffic, id: RuleId, existing: Traffic) -> ApiError {
+    ApiError::conflict(format_args!(
+        "the rule for {} conflicts with rule {id}, which has {} for the same addresses",
+        describe(new),
+        describe(existing)
+    ))
+}
+
+fn create_ingress(request: &Request<'_>) -> Result<Change, ApiError> {
+    let address = Address::requested(request, "ipaddressid")?;
+    let traffic = addressing::traffic(request.parameters, 1)?;
+    let mut sources = addressing::ranges(request.parameters, "cidrlist")?;
+    if sources.is_empty() {
+        sources.push(Cidr::ALL);
+    }
+    for (id, other) in address.rules().filter_map(|(id, rule)| Some((id, ingress(&rule.action)?))) {
+        if traffic_conflicts(traffic, other.traffic) && have_common_range(&sources, &other.sources) {
+            return Err(conflict(traffic, id, other.traffic));
+        }
+    }
+    let action = FirewallRule { address: address.id, traffic, sources, opened_by: None };
+    let id: RuleId = Uuid::new_v4().into();
+    let rule = new_rule(address.spec.account, RuleAction::Firewall(action.clone()));
+    let answer = FirewallAnswer::ingress(request.world, &address.network, id, &rule, &action);
+    let description = format!("opening {} on {}", describe(traffic), address.ip);
+    let operation = operation(id, &rule, "createFirewallRule", "FIREWALL.OPEN", description);
+    let transaction = address.create_rules(&[(id, rule)])?;
+    Ok(operation
+        .apply(request, address.network.id, transaction, Answer::named("firewallrule", &answer))?
+        .with_id(id))
+}
+
+fn delete_ingress(request: &Request<'_>) -> Result<Change, ApiError> {
+    let found = Found::requested(request, "id", ingress)?;
+    let address = Address::find(request, "ipaddressid", found.action.address)?;
+    let description = format!("closing {} on {}", describe(found.action.traffic), address.ip);
+    operation(found.id, found.rule, "deleteFirewallRule", "FIREWALL.CLOSE", description).apply(
+        request,
+        found.network.id,
+        address.delete_rule(found.id),
+        Answer::success(),
+    )
+}
+
+fn create_egress(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (network, parameters) = (request.network("networkid")?, request.parameters);
+    let account = network.account.ok_or_else(|| {
+        ApiError::parameter(
+            "the shared network has no egress rules; use authorizeSecurityGroupEgress instead",
+        )
+    })?;
+    let action = EgressRule {
+        traffic: addressing::traffic(parameters, 1)?,
+        sources: addressing::ranges(parameters, "cidrlist")?,
+        destinations: addressing::ranges(parameters, "destcidrlist")?,
+    };
+    if let Some(outside) = action.sources.iter().find(|source| !source.overlaps(network.range)) {
+        return Err(ApiError::parameter(format_args!(
+            "cidrlist selects VMs, but {outside} is outside the network {}; pass destinations as destcidrlist",
+            network.range
+        )));
+    }
+    for (id, other) in network.rules().filter_map(|(id, rule)| Some((id, egress(&rule.action)?))) {
+        if traffic_conflicts(action.traffic, other.traffic)
+            && have_common_range(&action.sources, &other.sources)
+            && have_common_range(&action.destinations, &other.destinations)
+        {
+            return Err(conflict(action.traffic, id, other.traffic));
+        }
+    }
+    check_rule_count(&network, account, 1)?;
+    // Identical rules get the same ID, so two servers cannot both create one.
+    let id: RuleId = derived_id(&format!("{} {}", network.id, serde_json::json!(action))).into();
+    let rule = new_rule(account, RuleAction::Egress(action.clone()));
+    let transaction = network
+        .check_unchanged(Transaction::default())
+        .create(NetworkSpec::rule_path(network.zone, network.id, id), &rule);
+    let result =
+        Answer::named("firewallrule", &FirewallAnswer::egress(request.world, &network, id, &rule, &action));
+    let description = format!("adding an egress rule for {} to {}", describe(action.traffic), network.name);
+    let operation = operation(id, &rule, "createEgressFirewallRule", "FIREWALL.EGRESS.OPEN", description);
+    Ok(operation.apply(request, network.id, transaction, result)?.with_id(id))
+}
+
+fn delete_egress(request: &Request<'_>) -> Result<Change, ApiError> {
+    let found = Found::requested(request, "id", egress)?;
+    let description = format!(
+        "deleting the egress rule for {} from {}",
+        describe(found.action.traffic),
+        found.network.name
+    );
+    operation(found.id, found.rule, "deleteEgressFirewallRule", "FIREWALL.EGRESS.CLOSE", description).apply(
+        request,
+        found.network.id,
+        Transaction::default().delete(found.path()),
+        Answer::success(),
+    )
+}
+
+fn operation(
+    id: RuleId,
+    rule: &Rule,
+    command: &'static str,
+    event: &'static str,
+    description: String,
+) -> Operation {
+    Operation { command, event, resource: ("FirewallRule", id.into()), owner: rule.account, description }
+}
+
+#[derive(Serialize)]
+struct FirewallAnswer {
+    id: RuleId,
+    #[serde(flatten)]
+    traffic: TrafficAnswer,
+    cidrlist: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    destcidrlist: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ipaddressid: Option<PublicAddressId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ipaddress: Option<Ipv4Addr>,
+    networkid: NetworkId,
+    traffictype: &'static str,
+    state: &'static str,
+    tags: Vec<TagAnswer>,
+}
+
+impl FirewallAnswer {
+    fn ingress(
+        world: &World,
+        network: &NetworkView<'_>,
+        id: RuleId,
+        rule: &Rule,
+        action: &FirewallRule,
+    ) -> Self {
+        Self {
+            id,
+            traffic: action.traffic.into(),
+            cidrlist: join_ranges(&action.sources),
+            destcidrlist: None,
+            ipaddressid: Some(action.address),
+            ipaddress: public_ip(world, action.address),
+            networkid: network.id,
+            traffictype: "Ingress",
+            state: ACTIVE,
+            tags: TagAnswer::of_rule(world, id, rule),
+        }
+    }
+
+    fn egress(
+        world: &World,
+        network: &NetworkView<'_>,
+        id: RuleId,
+        rule: &Rule,
+        action: &EgressRule,
+    ) -> Self {
+        Self {
+            id,
+            traffic: action.traffic.into(),
+            cidrlist: if action.sources.is_empty() {
+                network.range.to_string()
+            } else {
+                join_ranges(&action.sources)
+            },
+            destcidrlist: Some(join_ranges(&action.destinations)),
+            ipaddressid: None,
+            ipaddress: None,
+            networkid: network.id,
+            traffictype: "Egress",
+            state: ACTIVE,
+            tags: TagAnswer::of_rule(world, id, rule),
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The HTTP health checks of load balancers. CloudStack calls them health check policies.
+
+use corral_model::{Balancer, HealthCheck, RuleAction, RuleId, Transaction, World, ZoneId};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::balancer::{balancer, check_supported, operation};
+use super::rule::{ACTIVE, Found};
+use crate::addressing::bounded;
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, PAGE, flag, id, number, text};
+use crate::error::ApiError;
+use crate::fields::Owner;
+use crate::parameters::Parameters;
+use crate::request::Request;
+use crate::rows::Page;
+
+/// The characters that a path may have in addition to letters and digits. None is special in HAProxy's configuration.
+const PATH_PUNCTUATION: &str = "/._~?=&%+,:@-";
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listLBHealthCheckPolicies", "Lists the health check of a load balancer", list)
+        .takes(&[id("id"), id("lbruleid"), flag("fordisplay").always("true")])
+        .shares(&[PAGE]),
+    Command::change("createLBHealthCheckPolicy", "Adds an HTTP health check to a load balancer", create)
+        .takes(&[
+            id("lbruleid").required(),
+            text("description"),
+            text("pingpath"),
+            number("intervaltime"),
+            number("responsetimeout"),
+            number("healthythreshold"),
+            number("unhealthythreshold"),
+        ])
+        .serialized()
+        .asynchronous(),
+    Command::change("deleteLBHealthCheckPolicy", "Deletes the health check of a load balancer", delete)
+        .takes(&[id("id").required()])
+        .serialized()
+        .asynchronous(),
+];
+
+/// Looks up the load balancer that has the health check given by the `id` parameter.
+fn balancer_of_check<'a>(request: &Request<'a>) -> Result<Found<'a, Balancer>, ApiError> {
+    let id: RuleId = request.parameters.required_id("id")?;
+    let found = Found::all(request.world, balancer)
+        .find(|found| found.action.health_check.as_ref().is_some_and(|check| check.id == id))
+        .ok_or_else(|| ApiError::no_such("id", id))?;
+    request.check_access(found.rule.account)?;
+    Ok(found)
+}
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let parameters = request.parameters;
+    let found = match (parameters.is_set("lbruleid"), parameters.is_set("id")) {
+        (true, _) => Found::requested(request, "lbruleid", balancer)?,
+        (false, true) => balancer_of_check(request)?,
+        (false, false) => return Err(ApiError::parameter("lbruleid or id is required")),
+    };
+    let (id, keyword) = (parameters.id::<RuleId>("id")?, parameters.text("keyword")?.unwrap_or_default());
+    let checks = found.action.health_check.iter().filter(|check| {
+        id.is_none_or(|id| id == check.id)
+            && (check.path.contains(keyword) || check.description.contains(keyword))
+    });
+    let rows = checks.map(|check| PoliciesAnswer::new(request.world, &found, check)).collect();
+    Ok(Page::from_parameters(parameters)?.of("healthcheckpolicies", rows))
+}
+
+fn requested_check(parameters: &Parameters) -> Result<HealthCheck, ApiError> {
+    let path = parameters.text("pingpath")?.unwrap_or("/");
+    let is_allowed =
+        |character: char| character.is_ascii_alphanumeric() || PATH_PUNCTUATION.contains(character);
+    if !path.starts_with('/') || !path.chars().all(is_allowed) {
+        return Err(ApiError::parameter(format_args!(
+            "pingpath={path:?} must begin with / and have only letters, digits and {PATH_PUNCTUATION}"
+        )));
+    }
+    // As in CloudStack, 0 selects the default.
+    let number = |name, max, default| {
+        bounded(parameters, name, 0..=max)
+            .map(|value| value.filter(|&value| value > 0).map_or(default, |value| value as u32))
+    };
+    Ok(HealthCheck {
+        id: Uuid::new_v4().into(),
+        description: parameters.text("description")?.unwrap_or_default().into(),
+        path: path.into(),
+        interval_s: number("intervaltime", 20_940, 5)?,
+        timeout_s: number("responsetimeout", 60, 2)?,
+        rise: number("healthythreshold", 100, 2)?,
+        fall: number("unhealthythreshold", 100, 1)?,
+    })
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (found, check) =
+        (Found::requested(request, "lbruleid", balancer)?, requested_check(request.parameters)?);
+    if found.action.health_check.is_some() {
+        return Err(ApiError::parameter(format_args!(
+            "the load balancer {} already has a health check policy; delete it first",
+            found.action.name
+        )));
+    }
+    let result = Answer::named("healthcheckpolicies", &PoliciesAnswer::new(request.world, &found, &check));
+    let (id, transaction) = (check.id, replace(&found, Some(check))?);
+    let (command, event) = ("createLBHealthCheckPolicy", "LB.HEALTHCHECKPOLICY.CREATE");
+    let operation = operation(found.id, found.rule, found.action, command, event, "adding a health check to");
+    Ok(operation.apply(request, found.network.id, transaction, result)?.with_id(id))
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let found = balancer_of_check(request)?;
+    let (command, event) = ("deleteLBHealthCheckPolicy", "LB.HEALTHCHECKPOLICY.DELETE");
+    operation(found.id, found.rule, found.action, command, event, "deleting the health check of").apply(
+        request,
+        found.network.id,
+        replace(&found, None)?,
+        Answer::success(),
+    )
+}
+
+fn replace(found: &Found<'_, Balancer>, health_check: Option<HealthCheck>) -> Result<Transaction, ApiError> {
+    let action = Balancer { health_check, ..found.action.clone() };
+    check_supported(&action)?;
+    Ok(Transaction::default().set(found.path(), found.rule, &found.with_action(RuleAction::Balance(action))))
+}
+
+#[derive(Serialize)]
+struct PoliciesAnswer {
+    lbruleid: RuleId,
+    zoneid: ZoneId,
+    healthcheckpolicy: [PolicyAnswer; 1],
+    #[serde(flatten)]
+    owner: Option<Owner>,
+}
+
+/// A health check. The misspelled field names are CloudStack's.
+#[derive(Serialize)]
+struct PolicyAnswer {
+    id: RuleId,
+    description: String,
+    pingpath: String,
+    healthcheckinterval: u32,
+    responsetime: u32,
+    healthcheckthresshold: u32,
+    unhealthcheckthresshold: u32,
+    state: &'static str,
+}
+
+impl PoliciesAnswer {
+    fn new(world: &World, found: &Found<'_, Balancer>, check: &HealthCheck) -> Self {
+        let policy = PolicyAnswer {
+            id: check.id,
+            description: check.description.clone(),
+            pingpath: check.path.clone(),
+            healthcheckinterval: check.interval_s,
+            responsetime: check.timeout_s,
+            healthcheckthresshold: check.rise,
+            unhealthcheckthresshold: check.fall,
+            state: ACTIVE,
+        };
+        let owner = Owner::new(world, found.rule.account);
+        Self { lbruleid: found.id, zoneid: found.network.zone, healthcheckpolicy: [policy], owner }
+    }
+}

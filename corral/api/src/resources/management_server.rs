@@ -1,0 +1,38 @@
+//! Management servers. Every host with the `api` role serves the same state, so the cloud appears as one server.
+
+use corral_model::ZoneId;
+use serde::Serialize;
+
+use super::catalog::RELEASE;
+use crate::answer::Answer;
+use crate::command::{Command, PAGE, Parameter, flag, id, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::rows::{filtered, keep, to_rows};
+
+const FILTERS: &[Parameter] = &[id("id"), text("name"), text("version"), flag("peers")];
+
+/// Every role may call these commands, because CloudStack's Kubernetes provider does not start until it has read the version.
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listManagementServers", "Lists the cloud as one management server", list)
+        .takes(FILTERS)
+        .shares(&[PAGE]),
+    Command::read("listManagementServersMetrics", "Lists the cloud as one management server", list)
+        .takes(FILTERS)
+        .shares(&[PAGE]),
+];
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let mut rows =
+        to_rows([ServerAnswer { id: request.zone()?.0, name: "corral", state: "Up", version: RELEASE }]);
+    keep(&mut rows, request.parameters, &["version"])?;
+    filtered("managementserver", rows, request.parameters)
+}
+
+#[derive(Serialize)]
+struct ServerAnswer {
+    id: ZoneId,
+    name: &'static str,
+    state: &'static str,
+    version: &'static str,
+}

@@ -1,0 +1,211 @@
+//! Port forwarding rules, which send the connections to ports of a public address to one VM.
+
+use std::net::Ipv4Addr;
+
+use corral_model::{
+    ForwardRule, NetworkId, Ports, PublicAddressId, Rule, RuleAction, RuleId, Traffic, Transaction,
+    Transport, VmId, World,
+};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::rule::{ACTIVE, Address, Found, new_rule, public_ip};
+use super::tag::TagAnswer;
+use crate::addressing::{self, describe, transport_name};
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, OWNERS, PAGE, flag, id, map, number, text};
+use crate::error::ApiError;
+use crate::networks::{address_in, has_overlay};
+use crate::operation::Operation;
+use crate::parameters::Parameters;
+use crate::request::Request;
+use crate::rows::{Page, keep, search, to_rows};
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listPortForwardingRules", "Lists port forwarding rules", list)
+        .takes(&[
+            id("id"),
+            id("ipaddressid"),
+            id("networkid"),
+            map("tags"),
+            flag("fordisplay").always("true"),
+        ])
+        .shares(&[OWNERS, PAGE]),
+    Command::change("createPortForwardingRule", "Forwards ports of a public address to a VM", create)
+        .takes(&[
+            id("ipaddressid").required(),
+            text("protocol").required(),
+            number("publicport").required(),
+            number("privateport").required(),
+            id("virtualmachineid").required(),
+            number("publicendport"),
+            number("privateendport"),
+            text("vmguestip"),
+            id("networkid"),
+            flag("openfirewall"),
+        ])
+        .serialized()
+        .asynchronous(),
+    Command::change("updatePortForwardingRule", "Changes the VM or private ports of a rule", update)
+        .takes(&[
+            id("id").required(),
+            number("privateport"),
+            number("privateendport"),
+            id("virtualmachineid"),
+            text("vmguestip"),
+        ])
+        .serialized()
+        .asynchronous(),
+    Command::change("deletePortForwardingRule", "Deletes a port forwarding rule", delete)
+        .takes(&[id("id").required()])
+        .serialized()
+        .asynchronous(),
+];
+
+const fn forward(action: &RuleAction) -> Option<&ForwardRule> {
+    if let RuleAction::Forward(rule) = action { Some(rule) } else { None }
+}
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    if !has_overlay(request.world) {
+        return Ok(Answer::default());
+    }
+    let found = Found::listed(request, "ipaddressid", forward)?.into_iter();
+    let mut rows = to_rows(found.map(|(state, found)| ForwardAnswer {
+        state,
+        ..ForwardAnswer::new(request.world, found.network.id, found.id, found.rule, found.action)
+    }));
+    keep(&mut rows, request.parameters, &["id"])?;
+    search(&mut rows, request.parameters, &["protocol", "ipaddress", "virtualmachinename"])?;
+    Ok(Page::from_parameters(request.parameters)?.of("portforwardingrule", rows))
+}
+
+/// Reads the private ports, which must be as many as the `public` ones.
+fn private_ports(parameters: &Parameters, public: Ports) -> Result<Option<Ports>, ApiError> {
+    match addressing::ports(parameters, ["privateport", "privateendport"], 1)? {
+        Some(private) if private.last - private.first != public.last - public.first => {
+            Err(ApiError::parameter(
+                "the public and private port ranges must have the same length; check publicendport and privateendport",
+            ))
+        }
+        private => Ok(private),
+    }
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (address, parameters) = (Address::requested(request, "ipaddressid")?, request.parameters);
+    let transport = match parameters.required("protocol")?.trim().to_lowercase().as_str() {
+        "tcp" => Transport::Tcp,
+        "udp" => Transport::Udp,
+        other => return Err(ApiError::parameter(format_args!("protocol={other} must be tcp or udp"))),
+    };
+    let missing = || ApiError::parameter("publicport and privateport are required");
+    let public = addressing::ports(parameters, ["publicport", "publicendport"], 1)?.ok_or_else(missing)?;
+    let private = private_ports(parameters, public)?.ok_or_else(missing)?;
+    let vm = parameters.required_id("virtualmachineid")?;
+    let action = ForwardRule { address: address.id, transport, public, private, vm };
+    let id: RuleId = Uuid::new_v4().into();
+    let rule = new_rule(address.spec.account, RuleAction::Forward(action.clone()));
+    let transaction =
+        address.check_requested_target(request, vm, address.create_listener(request, id, &rule, &[])?)?;
+    let answer = ForwardAnswer::new(request.world, address.network.id, id, &rule, &action);
+    let operation = operation(&address, id, &action, "createPortForwardingRule", "NET.RULEADD", "adding");
+    let result = Answer::named("portforwardingrule", &answer);
+    Ok(operation.apply(request, address.network.id, transaction, result)?.with_id(id))
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (found, parameters) = (Found::requested(request, "id", forward)?, request.parameters);
+    let address = Address::find(request, "ipaddressid", found.action.address)?;
+    let action = ForwardRule {
+        private: private_ports(parameters, found.action.public)?.unwrap_or(found.action.private),
+        vm: parameters.id("virtualmachineid")?.unwrap_or(found.action.vm),
+        ..found.action.clone()
+    };
+    let rule = found.with_action(RuleAction::Forward(action.clone()));
+    let changed = Transaction::default().set(found.path(), found.rule, &rule);
+    let transaction = address.check_requested_target(request, action.vm, changed)?;
+    let answer = ForwardAnswer::new(request.world, found.network.id, found.id, &rule, &action);
+    operation(&address, found.id, &action, "updatePortForwardingRule", "NET.RULEMODIFY", "updating").apply(
+        request,
+        found.network.id,
+        transaction,
+        Answer::named("portforwardingrule", &answer),
+    )
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let found = Found::requested(request, "id", forward)?;
+    let address = Address::find(request, "ipaddressid", found.action.address)?;
+    operation(&address, found.id, found.action, "deletePortForwardingRule", "NET.RULEDELETE", "deleting")
+        .apply(request, found.network.id, address.delete_rule(found.id), Answer::success())
+}
+
+fn operation(
+    address: &Address<'_>,
+    id: RuleId,
+    action: &ForwardRule,
+    command: &'static str,
+    event: &'static str,
+    doing: &str,
+) -> Operation {
+    let ports = describe(Traffic::Ports { transport: action.transport, ports: Some(action.public) });
+    let description = format!("{doing} the port forwarding of {ports} on {}", address.ip);
+    Operation {
+        command,
+        event,
+        resource: ("FirewallRule", id.into()),
+        owner: address.spec.account,
+        description,
+    }
+}
+
+/// A port forwarding rule. As in CloudStack, the ports are text.
+#[derive(Serialize)]
+struct ForwardAnswer {
+    id: RuleId,
+    protocol: &'static str,
+    publicport: String,
+    publicendport: String,
+    privateport: String,
+    privateendport: String,
+    ipaddressid: PublicAddressId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ipaddress: Option<Ipv4Addr>,
+    virtualmachineid: VmId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    virtualmachinename: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    virtualmachinedisplayname: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    vmguestip: Option<Ipv4Addr>,
+    networkid: NetworkId,
+    cidrlist: &'static str,
+    state: &'static str,
+    tags: Vec<TagAnswer>,
+}
+
+impl ForwardAnswer {
+    fn new(world: &World, network: NetworkId, id: RuleId, rule: &Rule, action: &ForwardRule) -> Self {
+        let vm = world.vms.spec(action.vm);
+        Self {
+            id,
+            protocol: transport_name(action.transport),
+            publicport: action.public.first.to_string(),
+            publicendport: action.public.last.to_string(),
+            privateport: action.private.first.to_string(),
+            privateendport: action.private.last.to_string(),
+            ipaddressid: action.address,
+            ipaddress: public_ip(world, action.address),
+            virtualmachineid: action.vm,
+            virtualmachinename: vm.map(|vm| vm.name.clone()),
+            virtualmachinedisplayname: vm.map(|vm| vm.display_name.clone()),
+            vmguestip: address_in(world, action.vm, network),
+            networkid: network,
+            cidrlist: "",
+            state: ACTIVE,
+            tags: TagAnswer::of_rule(world, id, rule),
+        }
+    }
+}

@@ -1,0 +1,424 @@
+//! Public addresses and static NAT.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use corral_model::{
+    AccountId, NetworkCommand, NetworkId, Notes, PublicAddress, PublicAddressId, PublicRangeId,
+    Resource as _, Role, VmId, World, ZoneId,
+};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::rule::{Address, address_of, public_ports};
+use super::tag::{TagAnswer, TagFilter};
+use crate::addressing;
+use crate::answer::Answer;
+use crate::change::{Change, derived_id, now_ms};
+use crate::command::{COUNT_ONLY, Command, OWNER, OWNERS, PAGE, flag, id, map, text};
+use crate::error::ApiError;
+use crate::fields::Owner;
+use crate::networks::{NetworkView, address_in, has_overlay};
+use crate::operation::Operation;
+use crate::request::Request;
+use crate::rows::{Page, keep, search, to_rows};
+use crate::time::time;
+
+/// The maximum number of addresses of an account that is not a root administrator. This is CloudStack's default.
+const ACCOUNT_ADDRESSES_MAX: usize = 20;
+
+/// The maximum number of addresses of one network. They are stored in one znode.
+const NETWORK_ADDRESSES_MAX: usize = 1000;
+
+/// The maximum number of free addresses in a list.
+const FREE_LISTED_MAX: usize = 256;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listPublicIpAddresses", "Lists public addresses", list)
+        .takes(&[
+            id("id"),
+            text("ipaddress"),
+            flag("allocatedonly"),
+            id("associatednetworkid"),
+            id("networkid"),
+            flag("forloadbalancing"),
+            flag("issourcenat"),
+            flag("isstaticnat"),
+            text("state"),
+            map("tags"),
+            id("vlanid"),
+            id("zoneid"),
+            COUNT_ONLY,
+            flag("fordisplay").always("true"),
+            flag("forprovider").always("false"),
+            flag("forsystemvms").always("false"),
+            flag("forvirtualnetwork").always("true"),
+            id("physicalnetworkid").never(),
+            id("vpcid").never(),
+        ])
+        .shares(&[OWNERS, PAGE]),
+    Command::change("associateIpAddress", "Acquires a public address for a network", associate)
+        .takes(&[id("networkid"), id("zoneid"), text("ipaddress")])
+        .shares(&[OWNER])
+        .serialized()
+        .asynchronous(),
+    Command::change("disassociateIpAddress", "Releases a public address and deletes its rules", disassociate)
+        .takes(&[id("id"), text("ipaddress")])
+        .serialized()
+        .asynchronous(),
+    Command::change(
+        "enableStaticNat",
+        "Forwards all allowed connections to an address to one VM",
+        enable_nat,
+    )
+    .takes(&[
+        id("ipaddressid").required(),
+        id("virtualmachineid").required(),
+        text("vmguestip"),
+        id("networkid"),
+    ])
+    .serialized(),
+    Command::change(
+        "disableStaticNat",
+        "Ends static NAT and deletes the address's firewall rules",
+        disable_nat,
+    )
+    .takes(&[id("ipaddressid").required()])
+    .serialized()
+    .asynchronous(),
+];
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    if !has_overlay(world) {
+        return Ok(Answer::default());
+    }
+    let (owners, tags) = (request.owners()?, TagFilter::new(parameters)?);
+    let mut found: Vec<_> = (world.public_addresses.specs())
+        .filter(|(id, spec)| {
+            !spec.released && owners.include(spec.account)
+                && tags.matches(&spec.notes)
+                && !(parameters.flag("forloadbalancing", false) && spec.static_nat.is_some())
+                // Clients expect every row to have an `ipaddress`.
+                && (world.public_addresses.status(*id).is_some() || parameters.is_set("id"))
+        })
+        .collect();
+    found.sort_by_key(|(id, spec)| (spec.created_ms, *id));
+    let mut rows = to_rows(found.into_iter().map(|(id, spec)| AddressAnswer::new(world, zone, id, spec)));
+    let wants_free = parameters.text("state")?.is_some_and(|state| state.eq_ignore_ascii_case("Free"));
+    if !parameters.flag("allocatedonly", !wants_free) && tags.matches(&Notes::default()) {
+        let wanted = addressing::address(parameters, "ipaddress")?;
+        let free = free_addresses(world).filter(|(ip, _)| wanted.is_none_or(|wanted| wanted == *ip));
+        let free = free.take(FREE_LISTED_MAX).map(|(ip, range)| AddressAnswer::free(world, zone, ip, range));
+        rows.extend(to_rows(free));
+    }
+    let filters = [
+        "id",
+        "ipaddress",
+        "associatednetworkid",
+        "networkid",
+        "issourcenat",
+        "isstaticnat",
+        "state",
+        "vlanid",
+        "zoneid",
+    ];
+    keep(&mut rows, parameters, &filters)?;
+    search(&mut rows, parameters, &["ipaddress"])?;
+    Ok(Page::from_parameters(parameters)?.of("publicipaddress", rows))
+}
+
+/// Iterates over the addresses that can be acquired, each with its range. Without an uplink, they are addresses of the
+/// shared network, highest first, because VMs get the lowest ones.
+fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<PublicRangeId>)> {
+    let addresses = &world.public_addresses;
+    let requested = addresses.specs().filter_map(|(_, spec)| spec.requested);
+    let used: BTreeSet<_> = addresses.statuses().map(|(_, used)| used.address).chain(requested).collect();
+    let has_uplink = world.zone().is_some_and(|(_, zone)| zone.networking.uplink.is_some());
+    let on_uplink = (world.public_ranges.specs().filter(move |_| has_uplink))
+        .flat_map(|(id, range)| (range.first..=range.last).map(move |ip| (ip, Some(id))));
+    let on_shared = NetworkView::shared(world).filter(|_| !has_uplink).into_iter().flat_map(|shared| {
+        let all = shared.range.address()..=shared.range.address() | !shared.range.netmask();
+        all.rev().filter(move |&ip| shared.is_assignable(ip) && !shared.is_in_use(ip)).map(|ip| (ip, None))
+    });
+    on_uplink.chain(on_shared).filter(move |(ip, _)| !used.contains(ip))
+}
+
+/// Returns the ID of a free address. The address keeps this ID if it is acquired by value, because Cluster API's provider
+/// reads the ID before it acquires the address. Two concurrent requests for one address also collide on this ID.
+fn id_of_free(zone: ZoneId, ip: Ipv4Addr) -> PublicAddressId {
+    derived_id(&format!("{zone} public address {ip}")).into()
+}
+
+/// Builds the request for a new address of `account` in `network`. The parameter `name` may ask for a specific address.
+pub(super) fn new(
+    request: &Request<'_>,
+    account: AccountId,
+    network: &NetworkView<'_>,
+    name: &str,
+) -> Result<(PublicAddressId, PublicAddress), ApiError> {
+    let world = request.world;
+    let all = || world.public_addresses.specs().map(|(_, spec)| spec).filter(|spec| !spec.released);
+    let is_root = world.accounts.get(&account).is_some_and(|account| account.role == Role::Admin);
+    if !is_root && all().filter(|spec| spec.account == account).count() >= ACCOUNT_ADDRESSES_MAX {
+        return Err(ApiError::limit(format_args!(
+            "an account can have at most {ACCOUNT_ADDRESSES_MAX} public addresses, including one for each isolated network"
+        )));
+    }
+    if all().filter(|spec| spec.network == network.id).count() >= NETWORK_ADDRESSES_MAX {
+        return Err(ApiError::limit(format_args!(
+            "a network can have at most {NETWORK_ADDRESSES_MAX} public addresses"
+        )));
+    }
+    let requested = addressing::address(request.parameters, name)?;
+    if !free_addresses(world).any(|(ip, _)| requested.is_none_or(|requested| requested == ip)) {
+        return Err(match requested {
+            Some(ip) => ApiError::no_capacity(format_args!(
+                "{ip} is not a free public address; list those with listPublicIpAddresses allocatedonly=false"
+            )),
+            None => ApiError::no_capacity(
+                "no public address is free; release one, or ask an administrator to add some with createVlanIpRange",
+            ),
+        });
+    }
+    let id = requested.map_or_else(|| Uuid::new_v4().into(), |ip| id_of_free(network.zone, ip));
+    let address = PublicAddress {
+        account,
+        network: network.id,
+        requested,
+        source_nat: false,
+        static_nat: None,
+        released: false,
+        created_ms: now_ms(),
+        notes: Notes::default(),
+        rules: BTreeSet::new(),
+    };
+    Ok((id, address))
+}
+
+fn associate(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_overlay("public addresses")?;
+    request.check_zone()?;
+    let parameters = request.parameters;
+    // Libcloud sends the text `None` if its caller names no network.
+    let network = match parameters.text("networkid")? {
+        None | Some("None") => request.shared_network()?,
+        Some(_) => request.network("networkid")?,
+    };
+    let account = match network.account {
+        Some(owner) if !parameters.is_set("account") => owner,
+        _ => request.owner()?,
+    };
+    network.check_usable_by(account)?;
+    let (id, address) = new(request, account, &network, "ipaddress")?;
+    let transaction = network
+        .check_unchanged(Request::check_account_exists(account))
+        .create(PublicAddress::path(network.zone, id), &address);
+    let operation = Operation {
+        command: "associateIpAddress",
+        event: "NET.IPASSIGN",
+        resource: ("IpAddress", id.into()),
+        owner: account,
+        description: format!("acquiring a public address for the network {}", network.name),
+    };
+    // The job's result has the allocated address instead, for as long as the account holds it.
+    let result = Answer::named("ipaddress", &AddressAnswer::new(request.world, network.zone, id, &address));
+    Ok(operation.queue(request, network.id, &NetworkCommand::Associate(id), transaction, result)?.with_id(id))
+}
+
+fn disassociate(request: &Request<'_>) -> Result<Change, ApiError> {
+    let parameters = request.parameters;
+    let address = match (parameters.id("id")?, addressing::address(parameters, "ipaddress")?) {
+        (Some(id), None) => Address::find(request, "id", id)?,
+        (None, Some(ip)) => {
+            let found = request.world.public_addresses.statuses().find(|(_, known)| known.address == ip);
+            Address::find(request, "ipaddress", found.ok_or_else(|| ApiError::no_such("ipaddress", ip))?.0)?
+        }
+        _ => return Err(ApiError::parameter("pass either id or ipaddress")),
+    };
+    if address.spec.source_nat {
+        return Err(ApiError::parameter(format_args!(
+            "{} is the source NAT address of the network {}; delete the network to release it",
+            address.ip, address.network.name
+        )));
+    }
+    let released = PublicAddress { released: true, static_nat: None, ..address.spec.record.clone() };
+    let transaction = address.write(released, &[], &address.rules().map(|(id, _)| id).collect());
+    let (network, command) = (address.network.id, NetworkCommand::Release(address.id));
+    operation(&address, "disassociateIpAddress", "NET.IPRELEASE", "releasing").queue(
+        request,
+        network,
+        &command,
+        transaction,
+        Answer::success(),
+    )
+}
+
+fn enable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (address, (vm, _)) = (Address::requested(request, "ipaddressid")?, request.vm("virtualmachineid")?);
+    let ip = address.ip;
+    if address.spec.source_nat {
+        return Err(ApiError::parameter(format_args!(
+            "{ip} is the network's source NAT address; acquire another address for static NAT"
+        )));
+    }
+    if address.spec.static_nat.is_some_and(|other| other != vm) {
+        return Err(ApiError::conflict(format_args!("{ip} has static NAT to another VM; disable it first")));
+    }
+    if let Some((rule, _)) = address.rules().find(|(_, rule)| public_ports(&rule.action).is_some()) {
+        return Err(ApiError::conflict(format_args!(
+            "static NAT on {ip} conflicts with rule {rule}; delete the rule or use another address"
+        )));
+    }
+    let changed = PublicAddress { static_nat: Some(vm), ..address.spec.record.clone() };
+    let mut transaction =
+        address.check_requested_target(request, vm, address.write(changed, &[], &BTreeSet::new()))?;
+    let siblings = request.world.public_addresses.specs().filter(|(id, other)| {
+        *id != address.id && (other.network, other.account) == (address.spec.network, address.spec.account)
+    });
+    for (id, other) in siblings {
+        if other.static_nat == Some(vm) {
+            return Err(ApiError::conflict("the VM has static NAT from another address; disable it first"));
+        }
+        transaction = transaction.check(PublicAddress::path(address.network.zone, id), other);
+    }
+    operation(&address, "enableStaticNat", "STATICNAT.ENABLE", "enabling static NAT on").respond(
+        request,
+        transaction,
+        Answer::success(),
+    )
+}
+
+fn disable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
+    let address = Address::requested(request, "ipaddressid")?;
+    if address.spec.static_nat.is_none() {
+        return Err(ApiError::parameter(format_args!("static NAT is not enabled on {}", address.ip)));
+    }
+    // As in CloudStack, the firewall rules are deleted, so that the address's next VM does not inherit open ports.
+    let changed = PublicAddress { static_nat: None, ..address.spec.record.clone() };
+    let transaction = address.write(changed, &[], &address.rules().map(|(id, _)| id).collect());
+    operation(&address, "disableStaticNat", "STATICNAT.DISABLE", "disabling static NAT on").apply(
+        request,
+        address.network.id,
+        transaction,
+        Answer::success(),
+    )
+}
+
+fn operation(address: &Address<'_>, command: &'static str, event: &'static str, doing: &str) -> Operation {
+    let (resource, owner) = (("IpAddress", address.id.into()), address.spec.account);
+    Operation { command, event, resource, owner, description: format!("{doing} {}", address.ip) }
+}
+
+/// Returns the result of an `associateIpAddress` job, if `owner` still holds the address.
+pub(super) fn job_result(world: &World, id: PublicAddressId, owner: AccountId) -> Option<Answer> {
+    let spec = world.public_addresses.spec(id).filter(|spec| spec.account == owner)?;
+    Some(Answer::named("ipaddress", &AddressAnswer::new(world, world.zone()?.0, id, spec)))
+}
+
+#[derive(Serialize)]
+struct AddressAnswer {
+    id: PublicAddressId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ipaddress: Option<Ipv4Addr>,
+    state: &'static str,
+    zoneid: ZoneId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zonename: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    vlanid: Option<PublicRangeId>,
+    issourcenat: bool,
+    isstaticnat: bool,
+    issystem: bool,
+    isportable: bool,
+    forvirtualnetwork: bool,
+    hasrules: bool,
+    tags: Vec<TagAnswer>,
+    #[serde(flatten)]
+    association: Option<Association>,
+    #[serde(flatten)]
+    static_nat: Option<StaticNat>,
+    #[serde(flatten)]
+    owner: Option<Owner>,
+}
+
+/// The fields that a free address does not have.
+#[derive(Serialize)]
+struct Association {
+    allocated: String,
+    networkid: NetworkId,
+    associatednetworkid: NetworkId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    associatednetworkname: Option<String>,
+}
+
+#[derive(Serialize)]
+struct StaticNat {
+    virtualmachineid: VmId,
+    virtualmachinename: String,
+    virtualmachinedisplayname: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    vmipaddress: Option<Ipv4Addr>,
+}
+
+impl AddressAnswer {
+    fn new(world: &World, zone: ZoneId, id: PublicAddressId, spec: &PublicAddress) -> Self {
+        let (allocation, network) =
+            (world.public_addresses.status(id), NetworkView::find(world, spec.network));
+        let has_rules =
+            |network: NetworkView<'_>| network.rules().any(|(_, rule)| address_of(&rule.action) == Some(id));
+        let static_nat = spec.static_nat.and_then(|vm| {
+            let known = world.vms.spec(vm)?;
+            Some(StaticNat {
+                virtualmachineid: vm,
+                virtualmachinename: known.name.clone(),
+                virtualmachinedisplayname: known.display_name.clone(),
+                vmipaddress: address_in(world, vm, spec.network),
+            })
+        });
+        Self {
+            id,
+            ipaddress: allocation.map(|allocation| allocation.address),
+            state: match allocation {
+                _ if spec.released => "Releasing",
+                Some(_) => "Allocated",
+                None => "Allocating",
+            },
+            vlanid: allocation.and_then(|allocation| allocation.range),
+            issourcenat: spec.source_nat,
+            isstaticnat: spec.static_nat.is_some(),
+            hasrules: network.is_some_and(has_rules),
+            tags: TagAnswer::all(world, spec.account, "PublicIpAddress", &id.to_string(), &spec.notes),
+            association: Some(Association {
+                allocated: time(spec.created_ms),
+                networkid: spec.network,
+                associatednetworkid: spec.network,
+                associatednetworkname: network.map(|network| network.name.into()),
+            }),
+            static_nat,
+            owner: Owner::new(world, spec.account),
+            ..Self::free(world, zone, Ipv4Addr::UNSPECIFIED, None)
+        }
+    }
+
+    fn free(world: &World, zone: ZoneId, ip: Ipv4Addr, range: Option<PublicRangeId>) -> Self {
+        Self {
+            id: id_of_free(zone, ip),
+            ipaddress: Some(ip),
+            state: "Free",
+            zoneid: zone,
+            zonename: world.zone().map(|(_, zone)| zone.name.clone()),
+            vlanid: range,
+            issourcenat: false,
+            isstaticnat: false,
+            issystem: false,
+            isportable: false,
+            forvirtualnetwork: true,
+            hasrules: false,
+            tags: Vec::new(),
+            association: None,
+            static_nat: None,
+            owner: None,
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Ranges of public addresses on the hosts' uplink. CloudStack calls them VLAN IP ranges.
+
+use std::net::Ipv4Addr;
+
+use corral_model::{Cidr, PublicRange, PublicRangeId, Resource as _, Role, Transaction, ZoneId};
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::addressing;
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, PAGE, flag, id, text};
+use crate::error::ApiError;
+use crate::networks::NetworkView;
+use crate::operation::Operation;
+use crate::request::Request;
+use crate::rows::{Page, keep, search, to_rows};
+
+/// The maximum number of ranges. Every process caches them.
+const RANGES_MAX: usize = 100;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listVlanIpRanges", "Lists the ranges of public addresses", list)
+        .takes(&[
+            id("id"),
+            id("zoneid"),
+            flag("forvirtualnetwork").always("true"),
+            text("vlan").always("untagged"),
+            text("account").never(),
+            id("domainid").never(),
+            id("networkid").never(),
+            id("physicalnetworkid").never(),
+            id("podid").never(),
+            id("projectid").never(),
+        ])
+        .shares(&[PAGE])
+        .only_for(Role::Admin),
+    Command::change("createVlanIpRange", "Adds a range of public addresses on the hosts' uplink", create)
+        .takes(&[text("gateway"), text("netmask"), text("startip"), text("endip"), id("zoneid")])
+        .only_for(Role::Admin)
+        .serialized(),
+    Command::change("deleteVlanIpRange", "Deletes a range whose addresses are all free", delete)
+        .takes(&[id("id").required()])
+        .only_for(Role::Admin)
+        .serialized(),
+];
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (parameters, (zone, _)) = (request.parameters, request.zone()?);
+    let mut ranges: Vec<_> = request.world.public_ranges.specs().collect();
+    ranges.sort_by_key(|(_, range)| range.first);
+    let mut rows = to_rows(ranges.into_iter().map(|(id, range)| RangeAnswer::new(zone, id, range)));
+    keep(&mut rows, parameters, &["id", "zoneid"])?;
+    search(&mut rows, parameters, &["cidr", "startip", "endip"])?;
+    Ok(Page::from_parameters(parameters)?.of("vlaniprange", rows))
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_overlay("public addresses")?;
+    request.check_zone()?;
+    let (range, (zone, _)) = (requested_range(request)?, request.zone()?);
+    check_conflicts(request, &range)?;
+    let id: PublicRangeId = Uuid::new_v4().into();
+    let transaction = Transaction::default().create(PublicRange::path(zone, id), &range);
+    let answer = Answer::named("vlan", &RangeAnswer::new(zone, id, &range));
+    operation(request, id, &range, "createVlanIpRange", "VLAN.IP.RANGE.CREATE", "adding").respond(
+        request,
+        transaction,
+        answer,
+    )
+}
+
+fn requested_range(request: &Request<'_>) -> Result<PublicRange, ApiError> {
+    let parameters = request.parameters;
+    let missing = || ApiError::parameter("gateway, netmask and startip are required");
+    let (subnet, router) = addressing::subnet(parameters, 16..=30)?.ok_or_else(missing)?;
+    let first = addressing::address(parameters, "startip")?.ok_or_else(missing)?;
+    let last = addressing::address(parameters, "endip")?.unwrap_or(first);
+    if matches!(router.octets()[0], 0 | 127 | 224..) || router.is_link_local() {
+        return Err(ApiError::parameter(format_args!(
+            "{subnet} is reserved and cannot hold public addresses"
+        )));
+    }
+    if first > last || ![first, last].iter().all(|&end| addressing::is_host_address(subnet, end)) {
+        return Err(ApiError::parameter(format_args!(
+            "startip={first} and endip={last} must be host addresses of {subnet}, in ascending order"
+        )));
+    }
+    if (first..=last).contains(&router) {
+        return Err(ApiError::parameter(format_args!("the range must not contain its gateway {router}")));
+    }
+    Ok(PublicRange { subnet, router, first, last })
+}
+
+fn check_conflicts(request: &Request<'_>, range: &PublicRange) -> Result<(), ApiError> {
+    let world = request.world;
+    if world.public_ranges.len() >= RANGES_MAX {
+        return Err(ApiError::limit(format_args!("a zone can have at most {RANGES_MAX} public ranges")));
+    }
+    for other in world.public_ranges.values().filter(|other| other.subnet.overlaps(range.subnet)) {
+        if (other.subnet, other.router) != (range.subnet, range.router) {
+            return Err(ApiError::parameter(format_args!(
+                "{} overlaps the public subnet {}; use the same netmask and the gateway {}",
+                range.subnet, other.subnet, other.router
+            )));
+        }
+        if range.first <= other.last && other.first <= range.last {
+            return Err(ApiError::parameter(format_args!(
+                "the addresses overlap the range {}-{}; choose others",
+                other.first, other.last
+            )));
+        }
+    }
+    let mut networks = NetworkView::shared(world).into_iter().chain(NetworkView::all_isolated(world));
+    match networks.find(|network| network.range.overlaps(range.subnet)) {
+        Some(network) => Err(ApiError::parameter(format_args!(
+            "{} overlaps the network {} ({}); choose another subnet",
+            range.subnet, network.name, network.range
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (id, world) = (request.parameters.required_id::<PublicRangeId>("id")?, request.world);
+    let range = world.public_ranges.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
+    if let Some((_, used)) = world.public_addresses.statuses().find(|(_, used)| used.range == Some(id)) {
+        return Err(ApiError::in_use(format_args!(
+            "the address {} of this range is allocated; release it first",
+            used.address
+        )));
+    }
+    let transaction = Transaction::default().delete(PublicRange::path(request.zone()?.0, id));
+    operation(request, id, range, "deleteVlanIpRange", "VLAN.IP.RANGE.DELETE", "deleting").respond(
+        request,
+        transaction,
+        Answer::success(),
+    )
+}
+
+fn operation(
+    request: &Request<'_>,
+    id: PublicRangeId,
+    range: &PublicRange,
+    command: &'static str,
+    event: &'static str,
+    doing: &str,
+) -> Operation {
+    let description = format!("{doing} the public addresses {}-{}", range.first, range.last);
+    Operation {
+        command,
+        event,
+        resource: ("VlanIpRange", id.into()),
+        owner: request.caller.account,
+        description,
+    }
+}
+
+#[derive(Serialize)]
+struct RangeAnswer {
+    id: PublicRangeId,
+    zoneid: ZoneId,
+    gateway: Ipv4Addr,
+    netmask: Ipv4Addr,
+    cidr: Cidr,
+    startip: Ipv4Addr,
+    endip: Ipv4Addr,
+    vlan: &'static str,
+    forvirtualnetwork: bool,
+    forsystemvms: bool,
+}
+
+impl RangeAnswer {
+    fn new(zone: ZoneId, id: PublicRangeId, range: &PublicRange) -> Self {
+        Self {
+            id,
+            zoneid: zone,
+            gateway: range.router,
+            netmask: range.subnet.netmask(),
+            cidr: range.subnet,
+            startip: range.first,
+            endip: range.last,
+            vlan: "untagged",
+            forvirtualnetwork: true,
+            forsystemvms: false,
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! The checks and transactions that firewall, port forwarding and load balancer rules have in common.
+//!
+//! Each change to the set of an address's rules also rewrites the address's record, which lists the IDs of those rules. Of
+//! two concurrent changes, one therefore fails and is planned again. The list also reveals a rule that has not reached this
+//! server's cache yet, so conflict checks never miss a rule.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use corral_model::{
+    AccountId, BalancerProtocol, Cidr, FirewallRule, NetworkId, NetworkSpec, Notes, Ports, PublicAddress,
+    PublicAddressId, Resource as _, Rule, RuleAction, RuleId, Traffic, Transaction, Transport, Versioned, Vm,
+    VmId, VmState, World, path,
+};
+use uuid::Uuid;
+
+use super::tag::TagFilter;
+use crate::addressing::{self, describe, ports_overlap};
+use crate::change::now_ms;
+use crate::error::ApiError;
+use crate::networks::{NetworkView, address_in};
+use crate::operation::pending_resources;
+use crate::request::Request;
+
+/// The maximum number of rules that one account can have in one network.
+const RULES_MAX: usize = 500;
+
+/// An allocated public address that the caller may change.
+#[derive(Clone, Copy)]
+pub(super) struct Address<'a> {
+    pub(super) id: PublicAddressId,
+    pub(super) spec: &'a Versioned<PublicAddress>,
+    pub(super) ip: Ipv4Addr,
+    pub(super) network: NetworkView<'a>,
+}
+
+impl<'a> Address<'a> {
+    /// Looks up the address whose ID is in parameter `name`. Rejects a `networkid` parameter that names another network.
+    pub(super) fn requested(request: &Request<'a>, name: &str) -> Result<Self, ApiError> {
+        let address = Self::find(request, name, request.parameters.required_id(name)?)?;
+        match request.parameters.id::<NetworkId>("networkid")? {
+            Some(other) if other != address.network.id => Err(ApiError::parameter(format_args!(
+                "the address {} belongs to the network {}, not to networkid={other}",
+                address.ip, address.network.name
+            ))),
+            _ => Ok(address),
+        }
+    }
+
+    /// Looks up an address. `name` is the parameter to name in an error.
+    pub(super) fn find(request: &Request<'a>, name: &str, id: PublicAddressId) -> Result<Self, ApiError> {
+        let addresses = &request.world.public_addresses;
+        let spec =
+            addresses.spec(id).filter(|spec| !spec.released).ok_or_else(|| ApiError::no_such(name, id))?;
+        request.check_access(spec.account)?;
+        let network = request.network_by_id("networkid", spec.network)?;
+        let allocation = addresses.status(id).ok_or_else(|| {
+            ApiError::parameter(format_args!(
+                "the address {id} is not allocated yet; wait for its job to finish"
+            ))
+        })?;
+        Ok(Self { id, spec, ip: allocation.address, network })
+    }
+
+    pub(super) fn rules(&self) -> impl Iterator<Item = (RuleId, &'a Versioned<Rule>)> + use<'a> {
+        let id = self.id;
+        self.network.rules().filter(move |(_, rule)| address_of(&rule.action) == Some(id))
+    }
+
+    fn rule_path(&self, id: RuleId) -> String {
+        NetworkSpec::rule_path(self.network.zone, self.network.id, id)
+    }
+
+    /// Returns a transaction that replaces the address's record with `spec`, and creates and deletes rules of the address.
+    /// The transaction fails unless [`rules`](Self::rules) is complete when it commits.
+    pub(super) fn write(
+        &self,
+        mut spec: PublicAddress,
+        created: &[(RuleId, Rule)],
+        deleted: &BTreeSet<RuleId>,
+    ) -> Transaction {
+        let cached: BTreeSet<_> = self.rules().map(|(id, _)| id).collect();
+        let mut transaction = self.network.check_unchanged(Transaction::default());
+        // Either the controller has deleted such a rule together with its VM, or the cache is behind.
+        for &id in self.spec.rules.difference(&cached) {
+            transaction = transaction.check_absent(self.rule_path(id));
+        }
+        for &id in deleted {
+            transaction = transaction.delete(self.rule_path(id));
+        }
+        for (id, rule) in created {
+            transaction = transaction.create(self.rule_path(*id), rule);
+        }
+        spec.rules = cached.difference(deleted).copied().chain(created.iter().map(|(id, _)| *id)).collect();
+        transaction.set(PublicAddress::path(self.network.zone, self.id), self.spec, &spec)
+    }
+
+    /// Returns a transaction that creates the `rules`.
+    pub(super) fn create_rules(&self, rules: &[(RuleId, Rule)]) -> Result<Transaction, ApiError> {
+        check_rule_count(&self.network, self.spec.account, rules.len())?;
+        Ok(self.write(self.spec.record.clone(), rules, &BTreeSet::new()))
+    }
+
+    /// Returns a transaction that deletes a rule, and the firewall rule that `openfirewall` created for it.
+    pub(super) fn delete_rule(&self, id: RuleId) -> Transaction {
+        let deleted = self.opened_by(id).map(|(opening, ..)| opening).chain([id]).collect();
+        self.write(self.spec.record.clone(), &[], &deleted)
+    }
+
+    /// Iterates over the firewall rules that `openfirewall` created for the rule `id`.
+    pub(super) fn opened_by(
+        &self,
+        id: RuleId,
+    ) -> impl Iterator<Item = (RuleId, &'a Versioned<Rule>, &'a FirewallRule)> + use<'a> {
+        self.rules().filter_map(move |(opening, rule)| match &rule.action {
+            RuleAction::Firewall(firewall) if firewall.opened_by == Some(id) => {
+                Some((opening, rule, firewall))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns a transaction that creates a port forwarding or load balancer rule. Unless the request has
+    /// `openfirewall=false`, it also opens the rule's ports to `sources`.
+    pub(super) fn create_listener(
+        &self,
+        request: &Request<'_>,
+        id: RuleId,
+        rule: &Rule,
+        sources: &[Cidr],
+    ) -> Result<Transaction, ApiError> {
+        let mut rules = vec![(id, rule.clone())];
+        let opening = self.opening(id, &rule.action, sources);
+        if let Some(opening) = opening.filter(|_| request.parameters.flag("openfirewall", true)) {
+            let is_same = |rule: &Rule| {
+                matches!(&rule.action, RuleAction::Firewall(other)
+                    if (other.traffic, &other.sources) == (opening.traffic, &opening.sources))
+            };
+            if !self.rules().any(|(_, rule)| is_same(rule)) {
+                rules.push((Uuid::new_v4().into(), new_rule(rule.account, RuleAction::Firewall(opening))));
+            }
+        }
+        self.check_ports_free(id, &rule.action, self.create_rules(&rules)?)
+    }
+
+    /// Returns the firewall rule that opens the public ports of the rule `id` to `sources`, or to everyone if there are none.
+    pub(super) fn opening(&self, id: RuleId, action: &RuleAction, sources: &[Cidr]) -> Option<FirewallRule> {
+        let (transport, ports) = public_ports(action)?;
+        Some(FirewallRule {
+            address: self.id,
+            traffic: Traffic::Ports { transport, ports: Some(ports) },
+            sources: if sources.is_empty() { vec![Cidr::ALL] } else { sources.to_vec() },
+            opened_by: Some(id),
+        })
+    }
+
+    /// Fails if static NAT or a rule other than `id` uses one of the public ports of `action`.
+    pub(super) fn check_ports_free(
+        &self,
+        id: RuleId,
+        action: &RuleAction,
+        mut transaction: Transaction,
+    ) -> Result<Transaction, ApiError> {
+        let Some((transport, ports)) = public_ports(action) else { return Ok(transaction) };
+        if self.spec.static_nat.is_some() {
+            return Err(ApiError::conflict(format_args!(
+                "static NAT uses all ports of {}; disable it or use another address",
+                self.ip
+            )));
+        }
+        for (other_id, other) in self.rules().filter(|(other, _)| *other != id) {
+            let overlapping = public_ports(&other.action).filter(|(_, used)| ports_overlap(*used, ports));
+            let Some((other_transport, used)) = overlapping else { continue };
+            if other_transport == transport {
+                let [wanted, used] =
+                    [ports, used].map(|ports| describe(Traffic::Ports { transport, ports: Some(ports) }));
+                return Err(ApiError::conflict(format_args!(
+                    "{wanted} on {} conflicts with rule {other_id}, which has {used}",
+                    self.ip
+                )));
+            }
+            // The protocol of a load balancer can change.
+            transaction = transaction.check(self.rule_path(other_id), other);
+        }
+        Ok(transaction)
+    }
+
+    /// Looks up a VM that is to receive connections to this address, and extends `transaction` so that it fails if the VM
+    /// changes concurrently. `name` is the parameter to name in an error, and `guest_ip` is the VM's address according to
+    /// the client.
+    pub(super) fn check_target(
+        &self,
+        request: &Request<'a>,
+        (name, id): (&str, VmId),
+        guest_ip: Option<Ipv4Addr>,
+        transaction: Transaction,
+    ) -> Result<Transaction, ApiError> {
+        let vm = request.world.vms.spec(id).ok_or_else(|| ApiError::no_such(name, id))?;
+        request.check_access(vm.account)?;
+        if vm.account != self.spec.account {
+            return Err(ApiError::denied(format_args!(
+                "the VM {} and the address {} belong to different accounts",
+                vm.name, self.ip
+            )));
+        }
+        let Some(ip) = self.target_address(request.world, id, vm) else {
+            return Err(ApiError::parameter(format_args!(
+                "the VM {} is destroyed or has no NIC in the network {}",
+                vm.name, self.network.name
+            )));
+        };
+        if let Some(other) = guest_ip.filter(|other| *other != ip) {
+            return Err(ApiError::parameter(format_args!(
+                "the VM {} has the address {ip} in the network {}, not {other}",
+                vm.name, self.network.name
+            )));
+        }
+        Ok(transaction.check(path::vm(self.network.zone, id), vm))
+    }
+
+    /// Like [`check_target`](Self::check_target), for the `virtualmachineid` and `vmguestip` parameters.
+    pub(super) fn check_requested_target(
+        &self,
+        request: &Request<'a>,
+        vm: VmId,
+        transaction: Transaction,
+    ) -> Result<Transaction, ApiError> {
+        let guest_ip = addressing::address(request.parameters, "vmguestip")?;
+        self.check_target(request, ("virtualmachineid", vm), guest_ip, transaction)
+    }
+
+    /// Returns the VM's address in this address's network, if the VM can receive forwarded connections.
+    pub(super) fn target_address(&self, world: &World, id: VmId, vm: &Vm) -> Option<Ipv4Addr> {
+        let is_usable = vm.account == self.spec.account
+            && !matches!(VmState::of(world, id), VmState::Destroyed | VmState::Expunging | VmState::Error)
+            && vm.requested_nics(self.network.zone, id).any(|nic| nic.network == self.network.id);
+        address_in(world, id, self.network.id).filter(|_| is_usable)
+    }
+}
+
+/// Returns the public address that a rule belongs to. Egress rules have none.
+pub(super) const fn address_of(action: &RuleAction) -> Option<PublicAddressId> {
+    match action {
+        RuleAction::Firewall(rule) => Some(rule.address),
+        RuleAction::Forward(rule) => Some(rule.address),
+        RuleAction::Balance(rule) => Some(rule.address),
+        RuleAction::Egress(_) => None,
+    }
+}
+
+/// Returns the ports that a port forwarding or load balancer rule occupies on its address.
+pub(super) fn public_ports(action: &RuleAction) -> Option<(Transport, Ports)> {
+    match action {
+        RuleAction::Forward(rule) => Some((rule.transport, rule.public)),
+        RuleAction::Balance(rule) => {
+            let transport =
+                if rule.protocol == BalancerProtocol::Udp { Transport::Udp } else { Transport::Tcp };
+            Some((transport, Ports { first: rule.public_port, last: rule.public_port }))
+        }
+        RuleAction::Firewall(_) | RuleAction::Egress(_) => None,
+    }
+}
+
+pub(super) fn new_rule(account: AccountId, action: RuleAction) -> Rule {
+    Rule { account, action, created_ms: now_ms(), notes: Notes::default() }
+}
+
+/// Fails if `account` cannot have `added` more rules in `network`.
+pub(super) fn check_rule_count(
+    network: &NetworkView<'_>,
+    account: AccountId,
+    added: usize,
+) -> Result<(), ApiError> {
+    if network.rules().filter(|(_, rule)| rule.account == account).count() + added > RULES_MAX {
+        return Err(ApiError::limit(format_args!(
+            "an account can have at most {RULES_MAX} rules in one network; delete some first"
+        )));
+    }
+    Ok(())
+}
+
+pub(super) fn public_ip(world: &World, id: PublicAddressId) -> Option<Ipv4Addr> {
+    Some(world.public_addresses.status(id)?.address)
+}
+
+/// A rule with its network and the parameters of its kind, `T`.
+pub(super) struct Found<'a, T> {
+    pub(super) id: RuleId,
+    pub(super) network: NetworkView<'a>,
+    pub(super) rule: &'a Versioned<Rule>,
+    pub(super) action: &'a T,
+}
+
+/// Selects the rules of one kind, and returns their parameters.
+pub(super) type Kind<T> = fn(&RuleAction) -> Option<&T>;
+
+impl<'a, T> Found<'a, T> {
+    /// Iterates over the rules of one kind in all networks.
+    pub(super) fn all(world: &'a World, kind: Kind<T>) -> impl Iterator<Item = Self> {
+        let networks = world.nets.keys().filter_map(|&id| NetworkView::find(world, id));
+        networks.flat_map(move |network| {
+            network
+                .rules()
+                .filter_map(move |(id, rule)| Some(Self { id, network, rule, action: kind(&rule.action)? }))
+        })
+    }
+
+    /// Looks up the rule whose ID is in parameter `name`, and checks that the caller may access it.
+    pub(super) fn requested(request: &Request<'a>, name: &str, kind: Kind<T>) -> Result<Self, ApiError> {
+        let id: RuleId = request.parameters.required_id(name)?;
+        let found = Self::all(request.world, kind).find(|found| found.id == id);
+        let found = found.ok_or_else(|| ApiError::no_such(name, id))?;
+        request.check_access(found.rule.account)?;
+        Ok(found)
+    }
+
+    /// Returns the rules that match the owner, `tags` and `networkid` filters, oldest first and each with its state.
+    /// `address` is the name of the parameter that filters by public address.
+    pub(super) fn listed(
+        request: &Request<'a>,
+        address: &str,
+        kind: Kind<T>,
+    ) -> Result<Vec<(&'static str, Self)>, ApiError> {
+        let parameters = request.parameters;
+        let (owners, tags) = (request.owners_by(&["id", "networkid", address])?, TagFilter::new(parameters)?);
+        let (network, address) = (parameters.id::<NetworkId>("networkid")?, parameters.id(address)?);
+        let matching = Self::all(request.world, kind).filter(|found| {
+            owners.include(found.rule.account)
+                && tags.matches(&found.rule.notes)
+                && network.is_none_or(|network| network == found.network.id)
+                && (address.is_none() || address == address_of(&found.rule.action))
+        });
+        let pending = pending_resources(request.world);
+        let state = |id: RuleId| if pending.contains(&id.into()) { "Add" } else { ACTIVE };
+        let mut listed: Vec<_> = matching.map(|found| (state(found.id), found)).collect();
+        listed.sort_by_key(|(_, found)| (found.rule.created_ms, found.id));
+        Ok(listed)
+    }
+
+    pub(super) fn path(&self) -> String {
+        NetworkSpec::rule_path(self.network.zone, self.network.id, self.id)
+    }
+
+    /// Returns the rule with its parameters replaced by `action`.
+    pub(super) fn with_action(&self, action: RuleAction) -> Rule {
+        Rule { action, ..self.rule.record.clone() }
+    }
+}
+
+/// The state of a rule that the gateway has applied. The result of a job always has it, because the job waits for the gateway.
+pub(super) const ACTIVE: &str = "Active";

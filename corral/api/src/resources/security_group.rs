@@ -1,0 +1,451 @@
+//! Security groups, which filter the connections of VMs on the shared network.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corral_model::{
+    AccountId, Cidr, GroupRule, NetworkId, NetworkSpec, Notes, Remote, RuleId, SecurityGroup,
+    SecurityGroupId, Transaction, Versioned, Vm, VmId, World, ZoneId, path,
+};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::tag::{TagAnswer, TagFilter};
+use crate::addressing::{self, TrafficAnswer, describe};
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, OWNER, OWNERS, PAGE, Parameter, id, list, map, number, text};
+use crate::error::ApiError;
+use crate::fields::{EmptyList, Owner};
+use crate::networks::{NetworkView, has_overlay, security_groups};
+use crate::operation::Operation;
+use crate::request::Request;
+use crate::rows::Page;
+
+/// The maximum number of groups of one account.
+const GROUPS_MAX: usize = 100;
+
+/// The maximum number of rules in each direction of one group.
+const RULES_MAX: usize = 200;
+
+/// The maximum number of groups of one VM. Every host of the shared network reads this list.
+const VM_GROUPS_MAX: usize = 8;
+
+const RULE: &[Parameter] = &[
+    id("securitygroupid"),
+    text("securitygroupname"),
+    text("protocol"),
+    number("startport"),
+    number("endport"),
+    number("icmptype"),
+    number("icmpcode"),
+    list("cidrlist"),
+    map("usersecuritygrouplist"),
+];
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listSecurityGroups", "Lists security groups", list_groups)
+        .takes(&[id("id"), text("securitygroupname"), id("virtualmachineid"), map("tags")])
+        .shares(&[OWNERS, PAGE]),
+    Command::change("createSecurityGroup", "Creates a security group without rules", create)
+        .takes(&[text("name").required(), text("description")])
+        .shares(&[OWNER])
+        .serialized(),
+    Command::change("deleteSecurityGroup", "Deletes a security group that is not in use", delete)
+        .takes(&[id("id"), text("name")])
+        .shares(&[OWNER])
+        .serialized(),
+    Command::change(
+        "authorizeSecurityGroupIngress",
+        "Allows incoming connections to a group's VMs",
+        |request| authorize(request, Direction::Ingress),
+    )
+    .takes(RULE)
+    .shares(&[OWNER])
+    .serialized()
+    .asynchronous(),
+    Command::change(
+        "authorizeSecurityGroupEgress",
+        "Allows outgoing connections from a group's VMs",
+        |request| authorize(request, Direction::Egress),
+    )
+    .takes(RULE)
+    .shares(&[OWNER])
+    .serialized()
+    .asynchronous(),
+    Command::change("revokeSecurityGroupIngress", "Deletes an ingress rule of a security group", |request| {
+        revoke(request, Direction::Ingress)
+    })
+    .takes(&[id("id").required()])
+    .serialized()
+    .asynchronous(),
+    Command::change("revokeSecurityGroupEgress", "Deletes an egress rule of a security group", |request| {
+        revoke(request, Direction::Egress)
+    })
+    .takes(&[id("id").required()])
+    .serialized()
+    .asynchronous(),
+];
+
+#[derive(Clone, Copy)]
+enum Direction {
+    Ingress,
+    Egress,
+}
+
+impl Direction {
+    const fn rules(self, group: &SecurityGroup) -> &BTreeMap<RuleId, GroupRule> {
+        match self {
+            Self::Ingress => &group.ingress,
+            Self::Egress => &group.egress,
+        }
+    }
+
+    const fn rules_mut(self, group: &mut SecurityGroup) -> &mut BTreeMap<RuleId, GroupRule> {
+        match self {
+            Self::Ingress => &mut group.ingress,
+            Self::Egress => &mut group.egress,
+        }
+    }
+}
+
+type FoundGroup<'a> = (SecurityGroupId, &'a Versioned<SecurityGroup>);
+
+fn find(world: &World, id: SecurityGroupId) -> Option<&Versioned<SecurityGroup>> {
+    NetworkView::shared(world)?.entry?.groups.get(&id)
+}
+
+fn find_by_name<'a>(world: &'a World, account: AccountId, name: &str) -> Result<FoundGroup<'a>, ApiError> {
+    let found = security_groups(world).find(|(_, group)| group.account == account && has_name(group, name));
+    found.ok_or_else(|| ApiError::parameter(format_args!("there is no security group named {name}")))
+}
+
+/// Names are case-insensitive, as in CloudStack. Ansible relies on that when it compares a VM's groups.
+fn has_name(group: &SecurityGroup, name: &str) -> bool {
+    group.name.eq_ignore_ascii_case(name)
+}
+
+fn unique_name_path(group: &SecurityGroup) -> String {
+    path::catalog_name("securitygroups", group.account, &group.name.to_ascii_lowercase())
+}
+
+/// Looks up the group given by the parameter `id` or `name`, and checks that the caller may access it.
+fn requested<'a>(request: &Request<'a>, [id, name]: [&str; 2]) -> Result<FoundGroup<'a>, ApiError> {
+    let (id, group) = match (request.parameters.id(id)?, request.parameters.text(name)?) {
+        (Some(found), None) => {
+            (found, find(request.world, found).ok_or_else(|| ApiError::no_such(id, found))?)
+        }
+        (None, Some(name)) => find_by_name(request.world, request.owner()?, name)?,
+        _ => return Err(ApiError::parameter(format_args!("pass either {id} or {name}"))),
+    };
+    request.check_access(group.account)?;
+    Ok((id, group))
+}
+
+/// Resolves the `securitygroupids` or `securitygroupnames` of a VM of `account`, and extends `transaction` so that it fails
+/// if one of the groups has been deleted.
+pub(super) fn for_vm(
+    request: &Request<'_>,
+    account: AccountId,
+    transaction: &mut Transaction,
+) -> Result<BTreeSet<SecurityGroupId>, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let names = parameters.list("securitygroupnames");
+    if names.is_empty() && parameters.list("securitygroupids").is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    request.require_overlay("security groups")?;
+    let ids: Vec<SecurityGroupId> = parameters.ids("securitygroupids", VM_GROUPS_MAX)?;
+    if !ids.is_empty() && !names.is_empty() {
+        return Err(ApiError::parameter("securitygroupids and securitygroupnames are mutually exclusive"));
+    }
+    if names.len() > VM_GROUPS_MAX {
+        return Err(ApiError::parameter(format_args!(
+            "securitygroupnames can have at most {VM_GROUPS_MAX} items"
+        )));
+    }
+    let by_id = ids.into_iter().map(|id| {
+        let own = find(world, id).filter(|group| group.account == account);
+        own.map(|_| id).ok_or_else(|| ApiError::no_such("securitygroupids", id))
+    });
+    let by_name = names.into_iter().map(|name| find_by_name(world, account, name).map(|(id, _)| id));
+    let groups: BTreeSet<_> = by_id.chain(by_name).collect::<Result<_, _>>()?;
+    for &id in &groups {
+        *transaction =
+            std::mem::take(transaction).check_exists(NetworkSpec::group_path(request.zone()?.0, id));
+    }
+    Ok(groups)
+}
+
+/// Fails if a VM has security groups but no NIC that they would filter.
+pub(super) fn check_applicable(zone: ZoneId, id: VmId, vm: &Vm) -> Result<(), ApiError> {
+    let shared = NetworkId::default_of(zone);
+    if vm.security_groups.is_empty() || vm.requested_nics(zone, id).any(|nic| nic.network == shared) {
+        return Ok(());
+    }
+    Err(ApiError::parameter(
+        "security groups filter only the shared network guests, in which the VM has no NIC",
+    ))
+}
+
+fn list_groups(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    if !has_overlay(world) {
+        return Ok(Answer::default());
+    }
+    let (owners, tags) = (request.owners_by(&["id", "virtualmachineid"])?, TagFilter::new(parameters)?);
+    let (wanted, name) = (parameters.id::<SecurityGroupId>("id")?, parameters.text("securitygroupname")?);
+    let vm = parameters.is_set("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
+    let keyword = parameters.text("keyword")?.unwrap_or_default().to_lowercase();
+    let mut found: Vec<_> = security_groups(world)
+        .filter(|(id, group)| {
+            owners.include(group.account)
+                && tags.matches(&group.notes)
+                && wanted.is_none_or(|wanted| wanted == *id)
+                && name.is_none_or(|name| has_name(group, name))
+                && vm.is_none_or(|(_, vm)| vm.security_groups.contains(id))
+                && [&group.name, &group.description].iter().any(|text| text.to_lowercase().contains(&keyword))
+        })
+        .collect();
+    found.sort_by_key(|(id, group)| (&group.name, *id));
+    Ok(Page::from_parameters(parameters)?
+        .render("securitygroup", found, |(id, group)| GroupAnswer::new(world, id, group)))
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_overlay("security groups")?;
+    let (world, account, name) = (request.world, request.owner()?, request.parameters.required("name")?);
+    if name.contains(',') || name.trim() != name {
+        return Err(ApiError::parameter(
+            "the name of a security group cannot have a comma, or begin or end with a space",
+        ));
+    }
+    if find_by_name(world, account, name).is_ok() {
+        return Err(ApiError::parameter(format_args!("a security group named {name} already exists")));
+    }
+    if security_groups(world).filter(|(_, group)| group.account == account).count() >= GROUPS_MAX {
+        return Err(ApiError::limit(format_args!(
+            "an account can have at most {GROUPS_MAX} security groups"
+        )));
+    }
+    let group = SecurityGroup {
+        name: name.into(),
+        description: request.parameters.text("description")?.unwrap_or_default().into(),
+        account,
+        ingress: BTreeMap::new(),
+        egress: BTreeMap::new(),
+        notes: Notes::default(),
+    };
+    let id: SecurityGroupId = Uuid::new_v4().into();
+    let transaction = Request::check_account_exists(account)
+        .create(unique_name_path(&group), &id)
+        .create(NetworkSpec::group_path(request.zone()?.0, id), &group);
+    let answer = Answer::named("securitygroup", &GroupAnswer::new(world, id, &group));
+    operation(id, &group, "createSecurityGroup", "SG.CREATE", "creating").respond(
+        request,
+        transaction,
+        answer,
+    )
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((id, group), world) = (requested(request, ["id", "name"])?, request.world);
+    if let Some((_, vm)) = members(world, id).next() {
+        return Err(ApiError::in_use(format_args!(
+            "the VM {} is in the security group {}; change its groups or expunge it first",
+            vm.name, group.name
+        )));
+    }
+    let refers_to_it = |other: &SecurityGroup| {
+        other.ingress.values().chain(other.egress.values()).any(|rule| rule.remote == Remote::Group(id))
+    };
+    if security_groups(world).any(|(other_id, other)| other_id != id && refers_to_it(other)) {
+        return Err(ApiError::in_use(format_args!(
+            "a rule of another security group refers to {}; revoke that rule first",
+            group.name
+        )));
+    }
+    let transaction = Transaction::default()
+        .delete(unique_name_path(group))
+        .delete(NetworkSpec::group_path(request.zone()?.0, id));
+    operation(id, group, "deleteSecurityGroup", "SG.DELETE", "deleting").respond(
+        request,
+        transaction,
+        Answer::success(),
+    )
+}
+
+fn members(world: &World, id: SecurityGroupId) -> impl Iterator<Item = (VmId, &Versioned<Vm>)> {
+    world.vms.specs().filter(move |(_, vm)| vm.security_groups.contains(&id))
+}
+
+/// Reads `cidrlist` and `usersecuritygrouplist`. Account names are looked up in the domain of `owner`.
+fn requested_remotes(request: &Request<'_>, owner: AccountId) -> Result<Vec<Remote>, ApiError> {
+    let world = request.world;
+    let mut remotes: Vec<_> =
+        addressing::ranges(request.parameters, "cidrlist")?.into_iter().map(Remote::Range).collect();
+    for row in request.parameters.rows("usersecuritygrouplist")? {
+        let name = row
+            .get("group")
+            .ok_or_else(|| ApiError::parameter("each row of usersecuritygrouplist needs a group"))?;
+        let account = match row.get("account").zip(world.accounts.get(&owner)) {
+            Some((account, owner)) => request.account(account, owner.domain)?,
+            None => owner,
+        };
+        remotes.push(Remote::Group(find_by_name(world, account, name)?.0));
+    }
+    if remotes.is_empty() {
+        return Err(ApiError::parameter("cidrlist or usersecuritygrouplist is required"));
+    }
+    Ok(remotes)
+}
+
+fn authorize(request: &Request<'_>, direction: Direction) -> Result<Change, ApiError> {
+    let ((id, known), (zone, _)) =
+        (requested(request, ["securitygroupid", "securitygroupname"])?, request.zone()?);
+    let traffic = addressing::traffic(request.parameters, 0)?;
+    let mut group = known.record.clone();
+    // Terraform takes the ID of its rule from the result, which must therefore have only the new rules.
+    let mut added =
+        SecurityGroup { ingress: BTreeMap::new(), egress: BTreeMap::new(), ..known.record.clone() };
+    let mut transaction = Transaction::default();
+    for remote in requested_remotes(request, known.account)? {
+        let (rule_id, rule, rules) =
+            (Uuid::new_v4().into(), GroupRule { traffic, remote }, direction.rules_mut(&mut group));
+        if rules.values().any(|existing| *existing == rule) {
+            return Err(ApiError::parameter(format_args!("the rule already exists in {}", known.name)));
+        }
+        if rules.len() >= RULES_MAX {
+            return Err(ApiError::limit(format_args!(
+                "a security group can have at most {RULES_MAX} rules in each direction"
+            )));
+        }
+        if let Remote::Group(other) = remote {
+            transaction = transaction.check_exists(NetworkSpec::group_path(zone, other));
+        }
+        rules.insert(rule_id, rule);
+        direction.rules_mut(&mut added).insert(rule_id, rule);
+    }
+    let transaction = transaction.set(NetworkSpec::group_path(zone, id), known, &group);
+    let (command, event) = match direction {
+        Direction::Ingress => ("authorizeSecurityGroupIngress", "SG.AUTH.INGRESS"),
+        Direction::Egress => ("authorizeSecurityGroupEgress", "SG.AUTH.EGRESS"),
+    };
+    // The result is stored in a znode, so it omits the list of VMs, whose length has no limit.
+    let answer = GroupAnswer { virtualmachineids: Vec::new(), ..GroupAnswer::new(request.world, id, &added) };
+    operation(id, known, command, event, &format!("allowing {} in", describe(traffic))).complete(
+        request,
+        transaction,
+        Answer::named("securitygroup", &answer),
+    )
+}
+
+fn revoke(request: &Request<'_>, direction: Direction) -> Result<Change, ApiError> {
+    let rule: RuleId = request.parameters.required_id("id")?;
+    let found = security_groups(request.world).find(|(_, group)| direction.rules(group).contains_key(&rule));
+    let (id, known) = found.ok_or_else(|| ApiError::no_such("id", rule))?;
+    request.check_access(known.account)?;
+    let mut group = known.record.clone();
+    direction.rules_mut(&mut group).remove(&rule);
+    let transaction =
+        Transaction::default().set(NetworkSpec::group_path(request.zone()?.0, id), known, &group);
+    let (command, event) = match direction {
+        Direction::Ingress => ("revokeSecurityGroupIngress", "SG.REVOKE.INGRESS"),
+        Direction::Egress => ("revokeSecurityGroupEgress", "SG.REVOKE.EGRESS"),
+    };
+    operation(id, known, command, event, "revoking a rule of").complete(
+        request,
+        transaction,
+        Answer::success(),
+    )
+}
+
+fn operation(
+    id: SecurityGroupId,
+    group: &SecurityGroup,
+    command: &'static str,
+    event: &'static str,
+    doing: &str,
+) -> Operation {
+    let description = format!("{doing} the security group {}", group.name);
+    Operation { command, event, resource: ("SecurityGroup", id.into()), owner: group.account, description }
+}
+
+/// A security group without its rules, as the responses for its VMs show it.
+#[derive(Serialize)]
+pub(super) struct GroupSummary {
+    id: SecurityGroupId,
+    name: String,
+    description: String,
+    #[serde(flatten)]
+    owner: Option<Owner>,
+}
+
+impl GroupSummary {
+    fn new(world: &World, id: SecurityGroupId, group: &SecurityGroup) -> Self {
+        let owner = Owner::new(world, group.account);
+        Self { id, name: group.name.clone(), description: group.description.clone(), owner }
+    }
+
+    pub(super) fn of_vm(world: &World, vm: &Vm) -> Vec<Self> {
+        vm.security_groups.iter().filter_map(|&id| Some(Self::new(world, id, find(world, id)?))).collect()
+    }
+}
+
+#[derive(Serialize)]
+struct GroupAnswer {
+    #[serde(flatten)]
+    summary: GroupSummary,
+    ingressrule: Vec<RuleAnswer>,
+    egressrule: Vec<RuleAnswer>,
+    virtualmachinecount: usize,
+    virtualmachineids: Vec<VmId>,
+    tags: Vec<TagAnswer>,
+}
+
+impl GroupAnswer {
+    fn new(world: &World, id: SecurityGroupId, group: &SecurityGroup) -> Self {
+        let rules = |direction: Direction| {
+            direction.rules(group).iter().map(|(&id, rule)| RuleAnswer::new(world, id, rule)).collect()
+        };
+        let members: Vec<_> = members(world, id).map(|(vm, _)| vm).collect();
+        Self {
+            summary: GroupSummary::new(world, id, group),
+            ingressrule: rules(Direction::Ingress),
+            egressrule: rules(Direction::Egress),
+            virtualmachinecount: members.len(),
+            virtualmachineids: members,
+            tags: TagAnswer::all(world, group.account, "SecurityGroup", &id.to_string(), &group.notes),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct RuleAnswer {
+    ruleid: RuleId,
+    #[serde(flatten)]
+    traffic: TrafficAnswer,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cidr: Option<Cidr>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    securitygroupname: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<String>,
+    tags: EmptyList,
+}
+
+impl RuleAnswer {
+    fn new(world: &World, id: RuleId, rule: &GroupRule) -> Self {
+        let (cidr, group) = match rule.remote {
+            Remote::Range(range) => (Some(range), None),
+            Remote::Group(group) => (None, find(world, group)),
+        };
+        Self {
+            ruleid: id,
+            traffic: rule.traffic.into(),
+            cidr,
+            securitygroupname: group.map(|group| group.name.clone()),
+            account: group.and_then(|group| Some(world.accounts.get(&group.account)?.name.clone())),
+            tags: [],
+        }
+    }
+}
