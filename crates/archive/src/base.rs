@@ -1,0 +1,306 @@
+//! Bases: snapshots in ZooKeeper's format, stored in chunks and described by a signed manifest.
+//!
+//! Chunks bound the memory for a base of any size, and each is a create-only write. The manifest is written
+//! last, so a base without one does not count.
+
+use std::io::{self, Read, Write};
+
+use serde::{Deserialize, Serialize};
+use zabra_types::{Epoch, OwnerRules, WallTime, Zxid};
+
+use crate::codec::{random, to_base64, to_hex, zxid_text};
+use crate::encryption::{Identities, pack, unpack};
+use crate::error::{Error, Result};
+use crate::layout::{Place, create_record, parse_record};
+use crate::merkle::sha256;
+use crate::note::Verifier;
+use crate::piece::Keys;
+use crate::store::{Object, Prefetch};
+
+const CHUNK_LEN: usize = 4 << 20;
+pub(crate) const MANIFEST_SUFFIX: &str = ".manifest";
+
+/// The description of a snapshot that a server has written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotMeta {
+    /// The tree's zxid when the snapshot started.
+    pub zxid: Zxid,
+    /// The tree's zxid when the snapshot ended.
+    pub last_zxid: Zxid,
+    /// The ensemble's dynamic configuration, or `None` for a standalone server.
+    pub members: Option<String>,
+    /// The server's rules for TTL nodes.
+    pub owner_rules: OwnerRules,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Manifest {
+    #[serde(with = "zxid_text")]
+    zxid: Zxid,
+    #[serde(with = "zxid_text")]
+    last_zxid: Zxid,
+    time: i64,
+    members: Option<String>,
+    extended_types: bool,
+    emulate_353_ttl: bool,
+    len: u64,
+    log_len: u64,
+    encrypted: bool,
+    chunks: Vec<String>,
+}
+
+/// A snapshot in an archive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Base {
+    /// The timeline that the base belongs to.
+    pub timeline: Epoch,
+    /// The snapshot has all transactions up to this zxid. Replay starts after it.
+    pub zxid: Zxid,
+    /// The snapshot may have effects of transactions up to this zxid, so it restores only this or later ones.
+    pub last_zxid: Zxid,
+    /// The time when the snapshot ended.
+    pub time: WallTime,
+    /// The ensemble's dynamic configuration, or `None` for a standalone server.
+    pub members: Option<String>,
+    /// The rules for TTL nodes with which the snapshot must be loaded.
+    pub owner_rules: OwnerRules,
+    /// The snapshot's uncompressed length.
+    pub len: u64,
+    /// Whether the snapshot is encrypted.
+    pub encrypted: bool,
+    /// The length of the timeline's log when the snapshot started.
+    pub(crate) log_len: u64,
+    pub(crate) signer: Verifier,
+    /// The common prefix of the keys of the manifest and the chunks.
+    pub(crate) prefix: String,
+    /// The hashes of the stored chunks, in base64.
+    chunks: Vec<String>,
+}
+
+impl Base {
+    fn new(timeline: Epoch, prefix: &str, manifest: Manifest, signer: Verifier) -> Self {
+        let Manifest {
+            zxid,
+            last_zxid,
+            members,
+            extended_types,
+            emulate_353_ttl,
+            len,
+            log_len,
+            encrypted,
+            chunks,
+            time,
+        } = manifest;
+        let (time, owner_rules) =
+            (WallTime::from_millis(time), OwnerRules { extended_types, emulate_353_ttl });
+        let prefix = prefix.to_owned();
+        Self {
+            timeline,
+            zxid,
+            last_zxid,
+            time,
+            members,
+            owner_rules,
+            len,
+            encrypted,
+            log_len,
+            signer,
+            prefix,
+            chunks,
+        }
+    }
+
+    pub(crate) fn manifest_key(&self) -> String {
+        format!("{}{MANIFEST_SUFFIX}", self.prefix)
+    }
+}
+
+fn chunk_key(prefix: &str, index: usize) -> String {
+    format!("{prefix}.{index:06}")
+}
+
+/// Returns the part of a key that all objects of one base share.
+pub(crate) fn prefix_of(key: &str) -> &str {
+    key.rsplit_once('.').map_or(key, |(prefix, _)| prefix)
+}
+
+/// A listing of a timeline's bases.
+pub(crate) struct Bases {
+    /// The complete bases, oldest first.
+    pub(crate) bases: Vec<Base>,
+    /// All manifests and chunks, including those of unfinished bases.
+    pub(crate) objects: Vec<Object>,
+    /// The errors for manifests that are damaged. The other bases remain usable.
+    pub(crate) damaged: Vec<Error>,
+}
+
+impl Bases {
+    pub(crate) fn list(place: &Place) -> Result<Self> {
+        let objects = place.store.list(&place.key("base"), None)?;
+        let manifests = || objects.iter().filter(|object| object.key.ends_with(MANIFEST_SUFFIX));
+        let contents = place.store.get_each(manifests().map(|object| (object.key.clone(), object.len)));
+        let (mut bases, mut damaged) = (Vec::new(), Vec::new());
+        for (Object { key, .. }, contents) in manifests().zip(contents) {
+            // A base that vanished since the listing has expired.
+            match contents?.map(|contents| parse_record(place, key, &contents)) {
+                Some(Ok((manifest, signer))) => {
+                    bases.push(Base::new(place.timeline, prefix_of(key), manifest, signer))
+                }
+                Some(Err(error)) => damaged.push(error),
+                None => {}
+            }
+        }
+        bases.sort_by_key(|base| (base.zxid, base.last_zxid, base.time));
+        Ok(Self { bases, objects, damaged })
+    }
+}
+
+/// Uploads a base while a server writes its snapshot.
+pub(crate) struct BaseWriter<'a> {
+    place: &'a Place,
+    keys: Keys<'a>,
+    prefix: String,
+    buffer: Vec<u8>,
+    chunks: Vec<String>,
+    len: u64,
+    /// The number of bytes uploaded.
+    pub(crate) stored: u64,
+    /// The store's error, if it caused a write to fail.
+    pub(crate) failure: Option<Error>,
+}
+
+impl<'a> BaseWriter<'a> {
+    /// `zxid` only makes the names sort by age. The manifest has the snapshot's exact zxids.
+    pub(crate) fn new(place: &'a Place, zxid: Zxid, keys: Keys<'a>) -> Self {
+        let prefix = place.key(&format!("base/{:016x}-{}", zxid.raw(), to_hex(&random::<6>())));
+        Self { place, keys, prefix, buffer: Vec::new(), chunks: Vec::new(), len: 0, stored: 0, failure: None }
+    }
+
+    fn upload(&mut self) -> Result<()> {
+        let packed = pack(&self.buffer, self.keys.recipients)?;
+        let (key, hash, stored) =
+            (chunk_key(&self.prefix, self.chunks.len()), sha256(&[&packed]), packed.len());
+        if !self.place.store.create(&key, packed.into())? {
+            return Err(Error::damaged(self.place.store.name(&key), "another writer has created it"));
+        }
+        self.chunks.push(to_base64(&hash));
+        self.len += self.buffer.len() as u64;
+        self.stored += stored as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    /// Uploads the rest of the snapshot and then the manifest.
+    pub(crate) fn finish(&mut self, meta: SnapshotMeta, time: WallTime, log_len: u64) -> Result<Base> {
+        self.upload()?;
+        let manifest = Manifest {
+            zxid: meta.zxid,
+            last_zxid: meta.last_zxid,
+            time: time.millis(),
+            members: meta.members,
+            extended_types: meta.owner_rules.extended_types,
+            emulate_353_ttl: meta.owner_rules.emulate_353_ttl,
+            len: self.len,
+            log_len,
+            encrypted: !self.keys.recipients.is_empty(),
+            chunks: std::mem::take(&mut self.chunks),
+        };
+        create_record(self.place, &format!("{}{MANIFEST_SUFFIX}", self.prefix), &manifest, self.keys.signer)?;
+        Ok(Base::new(self.place.timeline, &self.prefix, manifest, self.keys.signer.verifier()))
+    }
+
+    /// Deletes the chunks of a base that will not be finished. Retention removes whatever this leaves.
+    pub(crate) fn abandon(self) {
+        let keys: Vec<_> = (0..self.chunks.len()).map(|index| chunk_key(&self.prefix, index)).collect();
+        let _ = self.place.store.delete(&keys);
+    }
+}
+
+impl Write for BaseWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.buffer.len() == CHUNK_LEN
+            && let Err(error) = self.upload()
+        {
+            return Err(io::Error::other(self.failure.insert(error).to_string()));
+        }
+        let len = bytes.len().min(CHUNK_LEN - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..len]);
+        Ok(len)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// An iterator over the stored chunks of a base that checks their hashes. Yields each chunk with its name.
+pub(crate) struct Chunks {
+    place: Place,
+    base: Base,
+    contents: Prefetch,
+    index: usize,
+}
+
+impl Chunks {
+    pub(crate) fn new(place: &Place, base: &Base) -> Self {
+        let keys = (0..base.chunks.len()).map(|index| (chunk_key(&base.prefix, index), CHUNK_LEN as u64));
+        Self { contents: place.store.get_each(keys), place: place.clone(), base: base.clone(), index: 0 }
+    }
+}
+
+impl Iterator for Chunks {
+    type Item = Result<(bytes::Bytes, String)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (contents, hash) = (self.contents.next()?, self.base.chunks.get(self.index)?);
+        let name = self.place.store.name(&chunk_key(&self.base.prefix, self.index));
+        self.index += 1;
+        Some(contents.and_then(|contents| match contents {
+            Some(chunk) if to_base64(&sha256(&[&chunk])) == *hash => Ok((chunk, name)),
+            Some(_) => Err(Error::damaged(name, "it does not match its signed hash")),
+            None => Err(Error::damaged(name, "it is missing")),
+        }))
+    }
+}
+
+/// The uncompressed snapshot of a base. An I/O error from this reader wraps an [`Error`].
+pub struct BaseReader {
+    chunks: Chunks,
+    keys: Identities,
+    current: io::Cursor<Vec<u8>>,
+    has_failed: bool,
+}
+
+impl BaseReader {
+    /// Reads the first chunk at once, so that a missing or wrong key is reported here.
+    pub(crate) fn open(place: &Place, base: &Base, keys: &Identities) -> Result<Self> {
+        let chunks = Chunks::new(place, base);
+        let mut reader =
+            Self { chunks, keys: keys.clone(), current: io::Cursor::default(), has_failed: false };
+        reader.load().map(|_| reader)
+    }
+
+    /// Returns `false` at the end of the base.
+    fn load(&mut self) -> Result<bool> {
+        let Some((chunk, name)) = self.chunks.next().transpose()? else { return Ok(false) };
+        self.current = io::Cursor::new(unpack(&chunk, self.chunks.base.encrypted, &self.keys, &name)?);
+        Ok(true)
+    }
+}
+
+impl Read for BaseReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let len = self.current.read(buffer)?;
+            if len > 0 || buffer.is_empty() {
+                return Ok(len);
+            }
+            if self.has_failed {
+                return Err(io::Error::other("an earlier chunk of the base could not be read"));
+            }
+            if !self.load().inspect_err(|_| self.has_failed = true).map_err(io::Error::other)? {
+                return Ok(0);
+            }
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Compression, and encryption in the age format.
+//!
+//! New keys are age's post-quantum hybrid keys, because backups are kept for a long time. Classic X25519 keys
+//! work too.
+
+#![allow(deprecated, reason = "age deprecates X25519 keys, but most existing age keys are of that type")]
+
+use std::io::{Read, Write};
+use std::path::Path;
+use std::str::FromStr;
+use std::{fmt, fs};
+
+use age::secrecy::ExposeSecret;
+use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
+
+use crate::error::{Error, Result};
+
+/// Snappy cannot compress better than this, so a larger stated length is damage and is not allocated.
+const COMPRESSION_RATIO_MAX: usize = 32;
+
+/// A public key to which data is encrypted. Its text form starts with `age1`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recipient(Key<pq::Recipient, x25519::Recipient>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Key<H, C> {
+    Hybrid(Box<H>),
+    Classic(C),
+}
+
+impl<H: FromStr, C: FromStr> Key<H, C> {
+    fn parse(text: &str) -> Option<Self> {
+        let hybrid = text.parse().ok().map(|key| Self::Hybrid(Box::new(key)));
+        hybrid.or_else(|| text.parse().ok().map(Self::Classic))
+    }
+}
+
+impl Recipient {
+    /// Returns the key for use with the `age` crate.
+    pub fn as_age(&self) -> &dyn age::Recipient {
+        match &self.0 {
+            Key::Hybrid(key) => &**key,
+            Key::Classic(key) => key,
+        }
+    }
+}
+
+impl FromStr for Recipient {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        // Never repeat the text in an error, since it may be a private key.
+        Key::parse(text).map(Self).ok_or_else(|| {
+            Error::Key("not an age public key (age1...); create one with `zabra archive keygen`".into())
+        })
+    }
+}
+
+impl fmt::Display for Recipient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Key::Hybrid(key) => key.fmt(f),
+            Key::Classic(key) => key.fmt(f),
+        }
+    }
+}
+
+/// Private keys that decrypt an archive or backup.
+#[derive(Clone, Default)]
+pub struct Identities(Vec<Key<pq::Identity, x25519::Identity>>);
+
+impl Identities {
+    /// Parses an age key file: one key on each line, and comments that start with `#`.
+    ///
+    /// # Errors
+    /// Fails if a line is not an age private key, or if there is no key.
+    pub fn parse(text: &str) -> Result<Self> {
+        let lines = (1..).zip(text.lines().map(str::trim));
+        let keys =
+            lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(|(number, line)| {
+                let invalid =
+                    || Error::Key(format!("line {number} is not an age private key (AGE-SECRET-KEY-...)"));
+                Key::parse(line).ok_or_else(invalid)
+            });
+        let keys: Vec<_> = keys.collect::<Result<_>>()?;
+        if keys.is_empty() { Err(Error::Key("there is no private key in it".into())) } else { Ok(Self(keys)) }
+    }
+
+    /// Reads an age key file.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or parsed.
+    pub fn read(path: &Path) -> Result<Self> {
+        let failed = |reason: &dyn fmt::Display| {
+            Error::Key(format!("cannot read the key file {}: {reason}", path.display()))
+        };
+        Self::parse(&fs::read_to_string(path).map_err(|error| failed(&error))?)
+            .map_err(|error| failed(&error))
+    }
+
+    /// Adds the keys of `other`.
+    pub fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    /// Returns whether there are no keys.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Iterates over the keys, for use with the `age` crate.
+    pub fn iter(&self) -> impl Iterator<Item = &dyn age::Identity> {
+        self.0.iter().map(|key| match key {
+            Key::Hybrid(key) => &**key as &dyn age::Identity,
+            Key::Classic(key) => key,
+        })
+    }
+
+    /// Decrypts the output of [`seal`].
+    ///
+    /// # Errors
+    /// Fails if no key fits or the data is damaged.
+    pub fn unseal(&self, sealed: &[u8]) -> Result<Vec<u8>> {
+        self.decrypt(sealed, "the encrypted data")
+    }
+
+    fn decrypt(&self, sealed: &[u8], object: &str) -> Result<Vec<u8>> {
+        if self.is_empty() {
+            return Err(Error::KeyNeeded);
+        }
+        let opened = Decryptor::new_buffered(sealed).and_then(|decryptor| decryptor.decrypt(self.iter()));
+        let mut reader = opened.map_err(|error| match error {
+            DecryptError::NoMatchingKeys => Error::WrongKey,
+            _ => Error::damaged(object, "its age header is invalid"),
+        })?;
+        let mut plain = Vec::with_capacity(sealed.len());
+        reader.read_to_end(&mut plain).map_err(|_| Error::damaged(object, "it cannot be decrypted"))?;
+        Ok(plain)
+    }
+}
+
+impl fmt::Debug for Identities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Identities").field("len", &self.0.len()).finish_non_exhaustive()
+    }
+}
+
+/// Generates a key pair. Returns the text of the private key file, which the `age` program reads too, and
+/// the public key.
+pub fn generate_identity() -> (String, Recipient) {
+    let identity = pq::Identity::generate();
+    let public = identity.to_public();
+    (
+        format!("# public key: {public}\n{}\n", identity.to_string().expose_secret()),
+        Recipient(Key::Hybrid(Box::new(public))),
+    )
+}
+
+/// Encrypts `plain` so that the private key of any recipient can decrypt it.
+///
+/// # Errors
+/// Fails if there are no recipients, or if post-quantum and classic keys are mixed.
+pub fn seal(recipients: &[Recipient], plain: &[u8]) -> Result<Vec<u8>> {
+    let is_hybrid = |recipient: &Recipient| matches!(recipient.0, Key::Hybrid(_));
+    if recipients.iter().any(is_hybrid) && !recipients.iter().all(is_hybrid) {
+        let text =
+            "post-quantum keys (age1pq1...) cannot be mixed with classic age keys; use keys of one type";
+        return Err(Error::Key(text.into()));
+    }
+    let failed = |reason: &dyn fmt::Display| Error::Key(format!("cannot encrypt: {reason}"));
+    let encryptor = Encryptor::with_recipients(recipients.iter().map(Recipient::as_age));
+    let output = Vec::with_capacity(plain.len() + plain.len() / 1024 + 1024);
+    let writer = encryptor.map_err(|error| failed(&error))?.wrap_output(output);
+    let sealed = writer.and_then(|mut writer| writer.write_all(plain).and_then(|()| writer.finish()));
+    sealed.map_err(|error| failed(&error))
+}
+
+/// Compresses `plain`, and encrypts it if there are recipients.
+pub(crate) fn pack(plain: &[u8], recipients: &[Recipient]) -> Result<Vec<u8>> {
+    let compressed = snap::raw::Encoder::new().compress_vec(plain);
+    let compressed = compressed.map_err(|error| Error::Source(error.into()))?;
+    if recipients.is_empty() { Ok(compressed) } else { seal(recipients, &compressed) }
+}
+
+/// Reverses [`pack`]. `object` names the data in errors.
+pub(crate) fn unpack(packed: &[u8], encrypted: bool, keys: &Identities, object: &str) -> Result<Vec<u8>> {
+    let decrypted = if encrypted { Some(keys.decrypt(packed, object)?) } else { None };
+    let compressed = decrypted.as_deref().unwrap_or(packed);
+    let len = snap::raw::decompress_len(compressed).ok();
+    len.filter(|len| len / COMPRESSION_RATIO_MAX <= compressed.len())
+        .and_then(|_| snap::raw::Decoder::new().decompress_vec(compressed).ok())
+        .ok_or_else(|| Error::damaged(object, "it cannot be decompressed"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_recipient_can_decrypt_and_nobody_else() {
+        let [first, second, third] = [(); 3].map(|()| generate_identity());
+        let plain = vec![0; 200_000];
+        let packed = pack(&plain, &[first.1, second.1]).unwrap();
+        let open = |key: &str| unpack(&packed, true, &Identities::parse(key).unwrap(), "data");
+        assert_eq!(open(&first.0).unwrap(), plain);
+        assert_eq!(open(&second.0).unwrap(), plain);
+        assert!(matches!(open(&third.0), Err(Error::WrongKey)));
+        assert!(matches!(unpack(&packed, true, &Identities::default(), "data"), Err(Error::KeyNeeded)));
+    }
+
+    #[test]
+    fn classic_keys_work_but_do_not_mix_with_hybrid_keys() {
+        let classic = x25519::Identity::generate();
+        let recipient: Recipient = classic.to_public().to_string().parse().unwrap();
+        let sealed = seal(std::slice::from_ref(&recipient), b"data").unwrap();
+        assert_eq!(
+            Identities::parse(classic.to_string().expose_secret()).unwrap().unseal(&sealed).unwrap(),
+            b"data"
+        );
+        assert!(
+            seal(&[recipient, generate_identity().1], b"data").unwrap_err().to_string().contains("mixed")
+        );
+    }
+
+    #[test]
+    fn key_files_are_checked() {
+        let (_, public) = generate_identity();
+        assert!(Identities::parse("# nothing\n").is_err());
+        assert!(Identities::parse(&format!("\n{public}")).unwrap_err().to_string().starts_with("line 2 "));
+    }
+}

@@ -1,0 +1,105 @@
+//! The error type of this crate.
+
+use std::fmt::Display;
+use std::io;
+
+use thiserror::Error;
+use zabra_types::{Epoch, Zxid};
+
+/// The result of an operation on an archive.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// An error from reading or writing an archive. Messages are written for operators.
+#[derive(Debug, Error)]
+pub enum Error {
+    /// The archive's location or the store's options are invalid.
+    #[error("{0}")]
+    Location(String),
+    /// A request to the store failed, even after retries.
+    #[error("cannot {action} {object}: {reason}")]
+    Store {
+        /// The operation, such as `read`.
+        action: &'static str,
+        /// The object's URL or path.
+        object: String,
+        /// The store's answer.
+        reason: String,
+    },
+    /// The store replaced an object although it was told to only create one.
+    #[error(
+        "{location} does not support conditional writes (If-None-Match), so servers could overwrite each \
+         other's history; use a store that does"
+    )]
+    Overwrites {
+        /// The archive's URL or path.
+        location: String,
+    },
+    /// The location has no `archive.json`.
+    #[error("{location} is not an archive: it has no archive.json")]
+    NotAnArchive {
+        /// The URL or path.
+        location: String,
+    },
+    /// The archive has a format that this version cannot read.
+    #[error("{location} has archive format {found}, but this version supports only format 1; upgrade Zabra")]
+    Version {
+        /// The archive's URL or path.
+        location: String,
+        /// The archive's format version.
+        found: u64,
+    },
+    /// An object is missing, corrupt or altered.
+    #[error("{object} is damaged: {problem}")]
+    Damaged {
+        /// The object's URL or path.
+        object: String,
+        /// The defect.
+        problem: String,
+    },
+    /// The data is encrypted and no private key was given.
+    #[error("the data is encrypted; pass the private key with --identity FILE")]
+    KeyNeeded,
+    /// The data is encrypted to other keys than the given ones.
+    #[error("none of the given private keys can decrypt the data; pass the right one with --identity FILE")]
+    WrongKey,
+    /// A key or key file is invalid or cannot be accessed.
+    #[error("{0}")]
+    Key(String),
+    /// A checkpoint or proof is malformed or does not hold.
+    #[error("{0}")]
+    Proof(String),
+    /// The archive holds another history than this server's.
+    #[error("{0}")]
+    Foreign(String),
+    /// A restore has started a later timeline.
+    #[error(
+        "the archive continues in timeline {timeline}, which a restore started, but this data is in epoch \
+         {epoch}; stop the servers that still have the old data, or give them another archive"
+    )]
+    Superseded {
+        /// The newest timeline.
+        timeline: Epoch,
+        /// The epoch of the data that was refused.
+        epoch: Epoch,
+    },
+    /// The archive lacks a range of transactions.
+    #[error("the archive lacks the transactions after {after} up to {resumes}")]
+    Gap {
+        /// The last zxid before the gap.
+        after: Zxid,
+        /// The last zxid of the gap. The log continues after it.
+        resumes: Zxid,
+    },
+    /// The archive does not hold the requested data.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The server could not supply transactions or a snapshot.
+    #[error("cannot read the server's data: {0}")]
+    Source(io::Error),
+}
+
+impl Error {
+    pub(crate) fn damaged(object: impl Display, problem: impl Display) -> Self {
+        Self::Damaged { object: object.to_string(), problem: problem.to_string() }
+    }
+}

@@ -1,0 +1,187 @@
+//! The archive's small objects: `archive.json`, the timelines' claims, and signed records.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use zabra_types::{Epoch, Zxid};
+
+use crate::codec::{decimal, now, random, to_hex, zxid_text};
+use crate::error::{Error, Result};
+use crate::merkle::{Hash, sha256};
+use crate::note::{Note, Signer, Verifier};
+use crate::store::Store;
+
+/// The version of the archive format.
+pub const FORMAT: u64 = 1;
+
+const ROOT_KEY: &str = "archive.json";
+
+/// One timeline of one archive.
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    pub(crate) store: Store,
+    /// The archive's id.
+    pub(crate) archive: String,
+    pub(crate) timeline: Epoch,
+}
+
+impl Place {
+    /// Returns the key of an object in this timeline.
+    pub(crate) fn key(&self, name: &str) -> String {
+        timeline_key(self.timeline, name)
+    }
+}
+
+fn timeline_key(timeline: Epoch, name: &str) -> String {
+    format!("{:010}/{name}", timeline.get())
+}
+
+fn to_json(value: &impl Serialize) -> Bytes {
+    let text = serde_json::to_string_pretty(value).expect("records should serialize");
+    (text + "\n").into()
+}
+
+fn parse_root(store: &Store, contents: &[u8]) -> Result<String> {
+    let damaged = |problem: &dyn std::fmt::Display| Error::damaged(store.name(ROOT_KEY), problem);
+    let root: serde_json::Value = serde_json::from_slice(contents).map_err(|error| damaged(&error))?;
+    match root["format"].as_u64() {
+        Some(FORMAT) => {}
+        Some(found) => return Err(Error::Version { location: store.to_string(), found }),
+        None => return Err(damaged(&"it has no format version")),
+    }
+    let id =
+        root["id"].as_str().filter(|id| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    id.map(str::to_owned).ok_or_else(|| damaged(&"it has no valid id"))
+}
+
+/// Returns the archive's id, or `None` if the store holds no archive.
+pub(crate) fn read_id(store: &Store) -> Result<Option<String>> {
+    store.get(ROOT_KEY)?.map(|contents| parse_root(store, &contents)).transpose()
+}
+
+/// Creates an empty archive, unless another server has just done so.
+pub(crate) fn create_archive(store: &Store) -> Result<()> {
+    store.prepare()?;
+    if !timelines(store)?.is_empty() {
+        return Err(Error::damaged(store, "it has timelines but no archive.json"));
+    }
+    let root =
+        serde_json::json!({ "format": FORMAT, "id": to_hex(&random::<16>()), "created": now().millis() });
+    store.create(ROOT_KEY, to_json(&root)).map(drop)
+}
+
+/// Checks that the store refuses to replace an object.
+pub(crate) fn check_store(store: &Store) -> Result<()> {
+    let contents = store.get(ROOT_KEY)?.ok_or_else(|| Error::NotAnArchive { location: store.to_string() })?;
+    store.check_create_only(ROOT_KEY, contents)
+}
+
+/// Returns the epochs that have a directory, in ascending order.
+pub(crate) fn timelines(store: &Store) -> Result<Vec<Epoch>> {
+    let names = store.directories()?;
+    let numbers = names.iter().filter(|name| name.len() == 10).filter_map(|name| decimal(name));
+    let mut epochs: Vec<_> = numbers.filter_map(|number| number.try_into().ok()).map(Epoch::new).collect();
+    epochs.sort_unstable();
+    Ok(epochs)
+}
+
+/// The contents of `timeline.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    epoch: u32,
+    parent: Option<Parent>,
+    pub(crate) reason: String,
+    pub(crate) created: i64,
+    /// The hash of the object, with which the timeline's hash chain starts.
+    #[serde(skip)]
+    pub(crate) hash: Hash,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Parent {
+    timeline: u32,
+    #[serde(with = "zxid_text")]
+    zxid: Zxid,
+}
+
+impl Claim {
+    /// Claims a timeline. Returns `false` if it has been claimed already.
+    pub(crate) fn create(
+        store: &Store,
+        epoch: Epoch,
+        parent: Option<(Epoch, Zxid)>,
+        reason: &str,
+    ) -> Result<bool> {
+        let claim = Self {
+            epoch: epoch.get(),
+            parent: parent.map(|(timeline, zxid)| Parent { timeline: timeline.get(), zxid }),
+            reason: reason.to_owned(),
+            created: now().millis(),
+            hash: Hash::default(),
+        };
+        store.create(&timeline_key(epoch, "timeline.json"), to_json(&claim))
+    }
+
+    /// Returns `None` if the timeline was never claimed. An interrupted claim can leave an empty directory.
+    pub(crate) fn read(store: &Store, epoch: Epoch) -> Result<Option<Self>> {
+        let key = timeline_key(epoch, "timeline.json");
+        let Some(contents) = store.get(&key)? else {
+            let others = store.list(timeline_key(epoch, "").trim_end_matches('/'), None)?;
+            // If the listing has the claim, it was made just now.
+            let is_unclaimed = others.is_empty() || others.iter().any(|object| object.key == key);
+            return if is_unclaimed {
+                Ok(None)
+            } else {
+                Err(Error::damaged(store.name(&key), "it is missing"))
+            };
+        };
+        let claim: Self =
+            serde_json::from_slice(&contents).map_err(|e| Error::damaged(store.name(&key), e))?;
+        if claim.epoch != epoch.get() {
+            return Err(Error::damaged(store.name(&key), format!("it belongs to timeline {}", claim.epoch)));
+        }
+        Ok(Some(Self { hash: sha256(&[&contents]), ..claim }))
+    }
+
+    /// Returns the claim with the highest epoch.
+    pub(crate) fn newest(store: &Store) -> Result<Option<Self>> {
+        timelines(store)?.into_iter().rev().find_map(|epoch| Self::read(store, epoch).transpose()).transpose()
+    }
+
+    pub(crate) fn epoch(&self) -> Epoch {
+        Epoch::new(self.epoch)
+    }
+
+    pub(crate) fn parent(&self) -> Option<(Epoch, Zxid)> {
+        self.parent.as_ref().map(|parent| (Epoch::new(parent.timeline), parent.zxid))
+    }
+}
+
+/// Returns the first line of a signed record. It names the object, so that a record cannot be moved, and it
+/// differs from the first line of every checkpoint.
+fn record_origin(place: &Place, key: &str) -> String {
+    format!("zabra-archive-record/{}/{key}", place.archive)
+}
+
+/// Creates an object that is a signed note with three lines: its name, the public key and a JSON value.
+pub(crate) fn create_record(place: &Place, key: &str, value: &impl Serialize, signer: &Signer) -> Result<()> {
+    let json = serde_json::to_string(value).expect("records should serialize");
+    let note = signer.sign(&format!("{}\n{}\n{json}\n", record_origin(place, key), signer.verifier()));
+    place.store.create(key, note.into()).map(drop)
+}
+
+/// Parses a record and checks its signature against the key in it. The caller decides whether to trust that key.
+pub(crate) fn parse_record<T: DeserializeOwned>(
+    place: &Place,
+    key: &str,
+    bytes: &[u8],
+) -> Result<(T, Verifier)> {
+    let parse = || {
+        let note = Note::parse(str::from_utf8(bytes).ok()?)?;
+        let mut lines = note.text.lines();
+        let (origin, signer, json) = (lines.next()?, lines.next()?.parse().ok()?, lines.next()?);
+        let is_valid = origin == record_origin(place, key) && note.is_signed_by(&signer);
+        is_valid.then_some((serde_json::from_str(json).ok()?, signer))
+    };
+    parse().ok_or_else(|| Error::damaged(place.store.name(key), "it does not match its signature"))
+}

@@ -1,0 +1,357 @@
+//! A blocking interface to a directory or S3 bucket, with timeouts and retries.
+//!
+//! Objects are created and deleted, but never replaced.
+
+#[cfg(feature = "testing")]
+pub(crate) mod faults;
+mod http;
+mod location;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use tokio::runtime::Runtime;
+use zabra_types::WallTime;
+
+use crate::error::{Error, Result};
+use crate::local_file::sync_parent;
+use location::Backend;
+pub use location::StoreOptions;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const ATTEMPTS: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// A request may take one more timeout for each this many bytes, so that slow links still make progress.
+const BYTES_PER_TIMEOUT: u64 = 4 << 20;
+/// The limits for reading ahead.
+const PREFETCH_OBJECTS: usize = 16;
+const PREFETCH_BYTES: u64 = 32 << 20;
+const DELETE_BATCH: usize = 500;
+
+/// The place where an archive is stored. Clones share connections.
+///
+/// The store runs its requests on a private runtime, so its users may call it from any thread.
+#[derive(Clone)]
+pub struct Store {
+    client: Client,
+    runtime: Arc<Background>,
+}
+
+/// A runtime that can be dropped anywhere, even while requests hang.
+struct Background(Option<Runtime>);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// An entry of a listing.
+#[derive(Clone, Debug)]
+pub(crate) struct Object {
+    /// The name relative to the archive's root.
+    pub(crate) key: String,
+    pub(crate) len: u64,
+    pub(crate) modified: WallTime,
+}
+
+/// The result of a request that is under way.
+struct Pending<T>(mpsc::Receiver<Result<T>>);
+
+impl<T> Pending<T> {
+    fn wait(self) -> Result<T> {
+        self.0.recv().unwrap_or_else(|_| Err(Error::Unavailable("a request to the store was aborted".into())))
+    }
+}
+
+impl Store {
+    /// Opens a directory (`PATH` or `file:///PATH`) or a bucket (`s3://BUCKET/PREFIX`). Sends no request.
+    ///
+    /// # Errors
+    /// Fails if the location or the options are invalid, or if S3 credentials are missing.
+    pub fn open(location: &str, options: &StoreOptions) -> Result<Self> {
+        let client = Client {
+            backend: Arc::new(Backend::open(location, options)?),
+            timeout: options.timeout.unwrap_or(DEFAULT_TIMEOUT),
+            #[cfg(feature = "testing")]
+            faults: faults::Faults::default(),
+        };
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .max_blocking_threads(PREFETCH_OBJECTS)
+            .thread_name("archive-store")
+            .enable_all()
+            .build()
+            .map_err(|error| client.failure("open", "", &error))?;
+        Ok(Self { client, runtime: Arc::new(Background(Some(runtime))) })
+    }
+
+    /// Returns a handle to the same store whose requests suffer from `faults`.
+    #[cfg(feature = "testing")]
+    pub fn with_faults(&self, faults: &faults::Faults) -> Self {
+        Self { client: Client { faults: faults.clone(), ..self.client.clone() }, ..self.clone() }
+    }
+
+    /// Returns the full name of an object, for messages.
+    pub(crate) fn name(&self, key: &str) -> String {
+        self.client.name(key)
+    }
+
+    fn start<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Pending<T> {
+        let (sender, receiver) = mpsc::channel();
+        if let Some(runtime) = &self.runtime.0 {
+            runtime.spawn(async move { drop(sender.send(request.await)) });
+        }
+        Pending(receiver)
+    }
+
+    /// Creates the archive's directory if it is missing. Only its owner may enter it, because an archive
+    /// holds the data of all znodes.
+    pub(crate) fn prepare(&self) -> Result<()> {
+        let Some(dir) = self.client.backend.directory.as_deref().filter(|dir| !dir.exists()) else {
+            return Ok(());
+        };
+        let created =
+            DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| sync_parent(dir));
+        created.map_err(|error| self.client.failure("create", "", &error))
+    }
+
+    /// Returns an object's contents, or `None` if it does not exist.
+    pub(crate) fn get(&self, key: &str) -> Result<Option<Bytes>> {
+        self.start(self.client.clone().get(key.to_owned(), 0, false)).wait()
+    }
+
+    /// Returns the first `len` bytes of an object that has at least that many.
+    pub(crate) fn get_start(&self, key: &str, len: u64) -> Result<Option<Bytes>> {
+        self.start(self.client.clone().get(key.to_owned(), len, len > 0)).wait()
+    }
+
+    /// Reads objects in order, several at a time. Each is given by its key and approximate length.
+    pub(crate) fn get_each(&self, objects: impl IntoIterator<Item = (String, u64)>) -> Prefetch {
+        Prefetch { store: self.clone(), waiting: objects.into_iter().collect(), running: VecDeque::new() }
+    }
+
+    /// Creates an object. Returns `false` if it already exists with other contents.
+    pub(crate) fn create(&self, key: &str, contents: Bytes) -> Result<bool> {
+        let (client, key) = (self.client.clone(), key.to_owned());
+        self.start(async move {
+            if client.put(&key, &contents).await? {
+                return Ok(true);
+            }
+            // The object is ours if the reply to an earlier attempt was lost.
+            match client.clone().get(key.clone(), contents.len() as u64, false).await? {
+                Some(found) => Ok(found == contents),
+                None => Err(client.failure("write", &key, &"another write to it is in progress")),
+            }
+        })
+        .wait()
+    }
+
+    /// Checks that the store refuses to create an object that exists. `contents` must be the object's
+    /// current contents, so that a store that fails the check loses nothing.
+    pub(crate) fn check_create_only(&self, key: &str, contents: Bytes) -> Result<()> {
+        let (client, key) = (self.client.clone(), key.to_owned());
+        let replaced = self.start(async move { client.put(&key, &contents).await }).wait()?;
+        if replaced { Err(Error::Overwrites { location: self.to_string() }) } else { Ok(()) }
+    }
+
+    /// Lists all objects below `dir` whose key is greater than `after`, sorted by key.
+    pub(crate) fn list(&self, dir: &str, after: Option<&str>) -> Result<Vec<Object>> {
+        let (client, dir, after) = (self.client.clone(), dir.to_owned(), after.map(str::to_owned));
+        self.start(async move {
+            let Backend { objects, root, .. } = &*client.backend;
+            let (prefix, offset) = (client.path(&dir), after.map(|key| client.path(&key)));
+            let list = || match &offset {
+                Some(offset) => objects.list_with_offset(Some(&prefix), offset).try_collect::<Vec<_>>(),
+                None => objects.list(Some(&prefix)).try_collect(),
+            };
+            let found = client.request(BYTES_PER_TIMEOUT, list).await;
+            let found = found.map_err(|error| client.failure("list", &dir, &error))?;
+            let objects = found.into_iter().filter_map(|meta| {
+                let key = meta.location.as_ref().strip_prefix(root.as_ref())?.trim_start_matches('/');
+                let modified = WallTime::from_millis(meta.last_modified.timestamp_millis());
+                Some(Object { key: key.to_owned(), len: meta.size, modified })
+            });
+            let mut objects: Vec<_> = objects.collect();
+            objects.sort_by(|a, b| a.key.cmp(&b.key));
+            Ok(objects)
+        })
+        .wait()
+    }
+
+    /// Lists the names of the directories in the archive's root.
+    pub(crate) fn directories(&self) -> Result<Vec<String>> {
+        let client = self.client.clone();
+        self.start(async move {
+            let Backend { objects, root, .. } = &*client.backend;
+            let found = client.request(0, || objects.list_with_delimiter(Some(root))).await;
+            let found = found.map_err(|error| client.failure("list", "", &error))?;
+            Ok(found.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+        })
+        .wait()
+    }
+
+    /// Deletes objects. Objects that do not exist are ignored.
+    pub(crate) fn delete(&self, keys: &[String]) -> Result<()> {
+        keys.chunks(DELETE_BATCH).try_for_each(|batch| {
+            let (client, batch) = (self.client.clone(), batch.to_vec());
+            self.start(async move {
+                let delete = || async {
+                    let paths: Vec<_> = batch.iter().map(|key| Ok(client.path(key))).collect();
+                    let mut results = client.backend.objects.delete_stream(stream::iter(paths).boxed());
+                    while let Some(result) = results.next().await {
+                        match result {
+                            Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                            Err(error) => return Err(error),
+                        }
+                    }
+                    Ok(())
+                };
+                let deleted = client.request(BYTES_PER_TIMEOUT, delete).await;
+                deleted.map_err(|error| client.failure("delete", &batch[0], &error))
+            })
+            .wait()
+        })
+    }
+}
+
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.client.backend.name)
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({self})")
+    }
+}
+
+/// An iterator over the contents of objects that reads ahead. An item is `None` if its object is missing.
+pub(crate) struct Prefetch {
+    store: Store,
+    waiting: VecDeque<(String, u64)>,
+    running: VecDeque<(Pending<Option<Bytes>>, u64)>,
+}
+
+impl Prefetch {
+    fn fill(&mut self) {
+        while self.running.len() < PREFETCH_OBJECTS
+            && self.running.iter().map(|(_, len)| len).sum::<u64>() < PREFETCH_BYTES
+            && let Some((key, len)) = self.waiting.pop_front()
+        {
+            let pending = self.store.start(self.store.client.clone().get(key, len, false));
+            self.running.push_back((pending, len.min(PREFETCH_BYTES)));
+        }
+    }
+}
+
+impl Iterator for Prefetch {
+    type Item = Result<Option<Bytes>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.fill();
+        let result = self.running.pop_front()?.0.wait();
+        self.fill();
+        Some(result)
+    }
+}
+
+/// The asynchronous half of a [`Store`].
+#[derive(Clone)]
+struct Client {
+    backend: Arc<Backend>,
+    timeout: Duration,
+    #[cfg(feature = "testing")]
+    faults: faults::Faults,
+}
+
+impl Client {
+    fn path(&self, key: &str) -> Path {
+        // Keys that came from a listing are already encoded, and `Path::from` would encode them again.
+        let full = format!("{}/{key}", self.backend.root);
+        Path::parse(&full).unwrap_or_else(|_| Path::from(full))
+    }
+
+    fn name(&self, key: &str) -> String {
+        if key.is_empty() { self.backend.name.clone() } else { format!("{}/{key}", self.backend.name) }
+    }
+
+    fn failure(&self, action: &'static str, key: &str, error: &dyn fmt::Display) -> Error {
+        // S3 errors quote an XML document, which must not break a line of the log.
+        let reason = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+        Error::Store { action, object: self.name(key), reason }
+    }
+
+    /// Sends a request that transfers about `len` bytes, and repeats it after a timeout or transient error.
+    async fn request<T, F>(&self, len: u64, send: impl Fn() -> F) -> object_store::Result<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let factor = u32::try_from(1 + len / BYTES_PER_TIMEOUT).unwrap_or(u32::MAX);
+        let limit = self.timeout.saturating_mul(factor);
+        let mut attempt = 1;
+        loop {
+            let request = send();
+            #[cfg(feature = "testing")]
+            let request = self.faults.apply(request);
+            let result = tokio::time::timeout(limit, request).await.unwrap_or_else(|_| {
+                let source = format!("no answer within {limit:?}").into();
+                Err(object_store::Error::Generic { store: "store", source })
+            });
+            match result {
+                Err(object_store::Error::Generic { .. }) if attempt < ATTEMPTS => {}
+                result => return result,
+            }
+            tokio::time::sleep(RETRY_DELAY * attempt * attempt).await;
+            attempt += 1;
+        }
+    }
+
+    async fn get(self, key: String, len: u64, is_partial: bool) -> Result<Option<Bytes>> {
+        let (objects, path) = (&self.backend.objects, self.path(&key));
+        let get = || async {
+            if is_partial {
+                objects.get_range(&path, 0..len).await
+            } else {
+                objects.get(&path).await?.bytes().await
+            }
+        };
+        match self.request(len, get).await {
+            Ok(contents) => Ok(Some(contents)),
+            Err(object_store::Error::NotFound { source, .. })
+                if !source.to_string().contains("NoSuchBucket") =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(self.failure("read", &key, &error)),
+        }
+    }
+
+    /// Returns `false` if the object exists.
+    async fn put(&self, key: &str, contents: &Bytes) -> Result<bool> {
+        let mode = PutMode::Create;
+        #[cfg(feature = "testing")]
+        let mode = self.faults.put_mode(mode);
+        let path = self.path(key);
+        let put = || self.backend.objects.put_opts(&path, contents.clone().into(), mode.clone().into());
+        match self.request(contents.len() as u64, put).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+            Err(error) => Err(self.failure("write", key, &error)),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Restores a timeline in memory to check the digests of its transactions and the contents of its bases.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use zabra_proto::{FieldLimit, decode_txn};
+use zabra_storage::{SnapshotProblem, read_snapshot};
+use zabra_tree::{DigestCheck, Tree, TreeOptions};
+use zabra_types::Zxid;
+
+use crate::base::Base;
+use crate::entry::Entry;
+use crate::error::{Error, Result};
+use crate::reader::Archive;
+
+/// A tree that the log is applied to. Each base is loaded when the log reaches it, and is compared with the
+/// older tree at the end of its fuzzy range.
+pub(super) struct Replay<'a> {
+    archive: &'a Archive,
+    /// The bases that the log has not reached.
+    waiting: VecDeque<&'a Base>,
+    /// The exact tree, once a base has been loaded.
+    exact: Option<Tree>,
+    /// A base that is still in its fuzzy range.
+    fuzzy: Option<(&'a Base, Tree)>,
+}
+
+impl<'a> Replay<'a> {
+    pub(super) fn new(archive: &'a Archive, bases: impl Iterator<Item = &'a Base>) -> Self {
+        Self { archive, waiting: bases.collect(), exact: None, fuzzy: None }
+    }
+
+    /// Drops the trees, because the log continues after `after` without the transactions before it.
+    pub(super) fn restart(&mut self, after: Zxid) -> Result<()> {
+        (self.exact, self.fuzzy) = (None, None);
+        self.waiting.retain(|base| base.zxid >= after);
+        self.reach(after)
+    }
+
+    /// Applies the next transaction. Returns whether its digest was checked.
+    pub(super) fn apply(&mut self, entry: &Entry) -> Result<bool> {
+        // A base can be named after the start of an epoch, which no transaction has as its zxid.
+        self.reach(Zxid::from_raw(entry.zxid.raw().saturating_sub(1)))?;
+        let name = || format!("transaction {}", entry.zxid);
+        let (header, txn, digest) =
+            decode_txn(&entry.payload).map_err(|error| Error::damaged(name(), error))?;
+        for tree in self.exact.iter_mut().chain(self.fuzzy.iter_mut().map(|(_, tree)| tree)) {
+            tree.apply(&header, &txn, &mut ());
+        }
+        let check = self.exact.as_ref().map(|tree| tree.check_digest(entry.zxid, digest));
+        if let Some(DigestCheck::Mismatch { expected, actual }) = check {
+            let problem = format!("its digest is {expected:#x}, but the restored tree has {actual:#x}");
+            return Err(Error::damaged(name(), problem));
+        }
+        self.reach(entry.zxid)?;
+        Ok(matches!(check, Some(DigestCheck::Match)))
+    }
+
+    /// Loads and compares bases, given that all transactions up to `zxid` have been applied.
+    fn reach(&mut self, zxid: Zxid) -> Result<()> {
+        loop {
+            if let Some((base, tree)) = self.fuzzy.take_if(|(base, _)| base.last_zxid <= zxid) {
+                let sessions = |tree: &Tree| tree.sessions().collect::<BTreeSet<_>>();
+                let differs = |old: &Tree| old.digest() != tree.digest() || sessions(old) != sessions(&tree);
+                if self.exact.as_ref().is_some_and(differs) {
+                    let problem = "it differs from the tree that the earlier base and the log lead to";
+                    return Err(Error::damaged(self.name(base), problem));
+                }
+                self.exact = Some(tree);
+            }
+            let Some(base) = self.waiting.front().copied().filter(|base| base.zxid <= zxid) else {
+                return Ok(());
+            };
+            self.waiting.pop_front();
+            let tree = self.load(base)?;
+            // Bases overlap only if two servers sent one at once. Comparing one of them bounds the memory.
+            self.fuzzy.get_or_insert((base, tree));
+        }
+    }
+
+    fn name(&self, base: &Base) -> String {
+        self.archive.store.name(&base.manifest_key())
+    }
+
+    fn load(&self, base: &Base) -> Result<Tree> {
+        let options = TreeOptions { owner_rules: base.owner_rules, ..TreeOptions::default() };
+        let loaded = read_snapshot(
+            self.archive.read_base(base)?,
+            Some(base.zxid),
+            options,
+            FieldLimit(i32::MAX as usize),
+        );
+        loaded.map(|loaded| loaded.tree).map_err(|(offset, problem)| {
+            let invalid = |problem: &dyn std::fmt::Display| {
+                Error::damaged(
+                    self.name(base),
+                    format!("its snapshot is invalid at byte {offset}: {problem}"),
+                )
+            };
+            match problem {
+                SnapshotProblem::Stream(error) => error.downcast().unwrap_or_else(|error| invalid(&error)),
+                problem => invalid(&problem),
+            }
+        })
+    }
+}

@@ -1,0 +1,454 @@
+//! The thread that appends pieces to the log, and decides when this server should.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tracing::{error, info};
+use zabra_types::{Epoch, Zxid};
+
+use super::membership::{Comparison, Membership, compare, is_restored};
+use super::shared::{Phase, Shared, Task};
+use super::source::{Lookup, Position, Role, State};
+use crate::codec::now;
+use crate::entry::{Entry, fingerprint};
+use crate::error::{Error, Result};
+use crate::layout::{self, Claim, Place};
+use crate::log::{list_objects, object_key, read_head};
+use crate::piece::{self, Head, Predecessor};
+
+/// While nothing is pending, the store is checked this many times less often.
+const IDLE_POLL_FACTOR: u32 = 12;
+const CHECKPOINT_LOG_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The newest timeline as this server last saw it.
+#[derive(Clone)]
+struct View {
+    place: Place,
+    claim: Claim,
+    head: Option<Head>,
+    /// Whether this server wrote `head` or has compared it with its log.
+    is_checked: bool,
+}
+
+impl View {
+    fn last_epoch(&self) -> Epoch {
+        self.head.as_ref().map_or(self.claim.epoch(), |head| head.header.last.epoch())
+    }
+}
+
+/// When to take the next step.
+enum Next {
+    Now,
+    Later,
+}
+
+pub(super) struct Appender {
+    shared: Arc<Shared>,
+    membership: Membership,
+    /// `None` while the store has no timeline.
+    view: Option<View>,
+    /// When `view` was read, or `None` if it must be read again.
+    refreshed: Option<Instant>,
+    is_store_checked: bool,
+    /// Whether this follower has stepped in for the leader.
+    is_standing_in: bool,
+    /// Since when the archive has been behind this server without advancing.
+    stalled_since: Option<Instant>,
+    last_write: Option<Instant>,
+    checkpoint_logged: Option<Instant>,
+}
+
+impl Appender {
+    pub(super) fn new(shared: &Arc<Shared>) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            membership: Membership::new(shared.options.state_file.clone()),
+            view: None,
+            refreshed: None,
+            is_store_checked: false,
+            is_standing_in: false,
+            stalled_since: None,
+            last_write: None,
+            checkpoint_logged: None,
+        }
+    }
+
+    pub(super) fn run(mut self) {
+        let shared = Arc::clone(&self.shared);
+        let (options, mut delay, mut backoff) = (&shared.options, Duration::ZERO, Duration::ZERO);
+        loop {
+            let phase = shared.sleep(delay);
+            if phase == Phase::Aborted {
+                return;
+            }
+            let result = self.step(phase);
+            if let Err(error) = &result {
+                self.fail(error);
+            }
+            shared.record(Task::Log, result.as_ref().err());
+            backoff = if result.is_ok() {
+                Duration::ZERO
+            } else {
+                (backoff * 2).max(options.tick()).min(options.poll)
+            };
+            delay = match result {
+                Ok(Next::Now) => Duration::ZERO,
+                _ if phase == Phase::Finishing => return self.log_checkpoint(),
+                Ok(Next::Later) => options.tick(),
+                Err(_) => backoff,
+            };
+        }
+    }
+
+    fn fail(&mut self, error: &Error) {
+        self.refreshed = None;
+        self.shared.set_written(None);
+        let state = match error {
+            Error::Superseded { .. } => State::Superseded,
+            Error::Foreign(_) | Error::Overwrites { .. } | Error::Version { .. } => State::Refused,
+            _ => State::Failing,
+        };
+        self.shared.update(|status| status.state = state);
+    }
+
+    fn step(&mut self, phase: Phase) -> Result<Next> {
+        let shared = Arc::clone(&self.shared);
+        let Position { role, applied } = shared.source.position();
+        let mut applied = applied.max(Zxid::ZERO);
+        if role == Role::Inactive {
+            // The data may be replaced before the server serves again, and others may write meanwhile.
+            (self.refreshed, self.is_standing_in, self.stalled_since) = (None, false, None);
+            self.view.iter_mut().for_each(|view| view.is_checked = false);
+            return Ok(self.stand_by());
+        }
+        // The lag must be known before the first request, which may hang.
+        let is_pending = self.measure_lag(applied)?;
+        let poll = shared.options.poll.saturating_mul(if is_pending { 1 } else { IDLE_POLL_FACTOR });
+        // A follower takes over only on fresh evidence. For a writer, the limit on the age of its view
+        // keeps it from reusing the number of a piece that has since been joined and deleted.
+        let is_taking_over = role == Role::Follower && !self.is_standing_in && self.is_stalled();
+        if is_taking_over || self.refreshed.is_none_or(|refreshed| refreshed.elapsed() >= poll) {
+            self.refresh()?;
+            // Other servers may have archived more than this one had applied before the requests.
+            let position = shared.source.position();
+            if position.role != role {
+                self.refreshed = None;
+                return Ok(Next::Now);
+            }
+            applied = position.applied.max(applied);
+            self.examine(role, applied)?;
+            self.measure_lag(applied)?;
+            if is_taking_over && self.is_stalled() {
+                info!("the leader is not archiving, so this server takes over");
+                self.is_standing_in = true;
+            }
+        }
+        self.is_standing_in &= role == Role::Follower;
+        if role == Role::Follower && !self.is_standing_in {
+            return Ok(self.stand_by());
+        }
+        self.write(applied, phase)
+    }
+
+    fn stand_by(&self) -> Next {
+        self.shared.set_written(None);
+        self.shared.update(|status| status.state = State::Standby);
+        Next::Later
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.stalled_since.is_some_and(|since| since.elapsed() >= self.shared.options.takeover)
+    }
+
+    /// Updates the time of the oldest pending transaction. Returns whether there is one.
+    fn measure_lag(&mut self, applied: Zxid) -> Result<bool> {
+        let status = self.shared.status();
+        let oldest = match (status.oldest_pending, status.archived) {
+            (_, Some(archived)) if archived == applied => None,
+            (Some(oldest), _) => Some(oldest),
+            (None, Some(archived)) if archived > applied => None,
+            (None, Some(archived)) => match self.shared.source.read(archived, 1).map_err(Error::Source)? {
+                Some(entries) => entries.first().map(|entry| entry.time),
+                None => Some(now()),
+            },
+            (None, None) => Some(now()),
+        };
+        self.stalled_since = oldest.map(|_| self.stalled_since.unwrap_or_else(Instant::now));
+        self.shared.update(|status| status.oldest_pending = oldest);
+        Ok(oldest.is_some())
+    }
+
+    /// Reads the newest timeline and the end of its log.
+    fn refresh(&mut self) -> Result<()> {
+        let store = &self.shared.store;
+        let found = layout::read_id(store)?.map(|id| Ok(Claim::newest(store)?.map(|claim| (id, claim))));
+        let Some((archive, claim)) = found.transpose()?.flatten() else {
+            self.forget_progress();
+            (self.view, self.refreshed) = (None, Some(Instant::now()));
+            return Ok(());
+        };
+        let place = Place { store: store.clone(), archive, timeline: claim.epoch() };
+        let is_same = |view: &&View| view.place.archive == place.archive && view.claim.hash == claim.hash;
+        let old = self.view.as_ref().filter(is_same);
+        let known = old.and_then(|view| view.head.as_ref());
+        let mut end = list_objects(&place, known.map_or(0, |head| head.header.number))?.pop();
+        if let (None, Some(known)) = (&end, known) {
+            error!("the end of {store} has been deleted; it had reached {}", known.checkpoint.to_line());
+            end = list_objects(&place, 0)?.pop();
+        }
+        let head = match end {
+            Some(end) if known.is_some_and(|known| known.header.number == end.last) => known.cloned(),
+            Some(end) => {
+                let vanished = || Error::Unavailable(format!("the end of {store} changed while it was read"));
+                Some(read_head(&place, &end, end.last)?.ok_or_else(vanished)?)
+            }
+            None => None,
+        };
+        let has_moved = old.is_none() || known.map(Head::hash) != head.as_ref().map(Head::hash);
+        let is_checked = !has_moved && old.is_some_and(|view| view.is_checked);
+        if has_moved && let Some(head) = &head {
+            // A piece with this server's key is one whose reply was lost.
+            self.is_standing_in &= head.header.signer == self.shared.options.signer.verifier();
+            self.stalled_since = None;
+        }
+        self.view = Some(View { place, claim, head, is_checked });
+        self.refreshed = Some(Instant::now());
+        Ok(())
+    }
+
+    fn forget_progress(&self) {
+        self.shared
+            .update(|status| (status.timeline, status.archived, status.checkpoint) = (None, None, None));
+    }
+
+    /// Checks a fresh view against this server's data, and publishes the archive's progress if it is ours.
+    fn examine(&mut self, role: Role, applied: Zxid) -> Result<()> {
+        let Some(view) = self.view.clone() else { return Ok(()) };
+        if applied.epoch() < view.claim.epoch() {
+            return Err(Error::Superseded { timeline: view.claim.epoch(), epoch: applied.epoch() });
+        }
+        let Some(head) = &view.head else {
+            self.forget_progress();
+            return Ok(());
+        };
+        let is_behind = applied < head.header.last;
+        if is_behind && role == Role::Leader {
+            return Err(Error::Foreign(format!(
+                "{} has reached {}, but this server is at {applied}; the archive belongs to another ensemble, or \
+                 this server has old data. Use an empty location, or run `zabra restore`",
+                view.place.store, head.header.last
+            )));
+        }
+        // A follower searches its log only until it has proved its membership.
+        let is_member = self.membership.is_in_timeline(&view.place)?;
+        if is_member || (!is_behind && self.check(applied)? == Comparison::Same) {
+            self.publish(head);
+        }
+        Ok(())
+    }
+
+    /// Compares the end of the archive with the log, and updates the membership.
+    fn check(&mut self, applied: Zxid) -> Result<Comparison> {
+        let Some(View { place, head: Some(head), is_checked, .. }) = &mut self.view else {
+            return Ok(Comparison::Unknown);
+        };
+        let comparison =
+            if *is_checked { Comparison::Same } else { compare(&*self.shared.source, &head.header)? };
+        match comparison {
+            Comparison::Same if !*is_checked => {
+                self.membership.join(place)?;
+                *is_checked = true;
+            }
+            // A restore is expected to drop transactions.
+            Comparison::Different if !is_restored(head.header.last.epoch(), applied.epoch()) => {
+                self.membership.leave()?;
+                let text = format!(
+                    "{} holds another history than this server: they differ at {}. Give each ensemble its own \
+                     archive location",
+                    place.store, head.header.last
+                );
+                self.forget_progress();
+                return Err(Error::Foreign(text));
+            }
+            _ => {}
+        }
+        Ok(comparison)
+    }
+
+    fn publish(&mut self, head: &Head) {
+        self.shared.update(|status| {
+            if status.archived != Some(head.header.last) {
+                status.oldest_pending = None;
+            }
+            status.timeline = Some(head.header.timeline);
+            status.archived = Some(head.header.last);
+            status.checkpoint = Some(head.checkpoint.to_string());
+        });
+        if self.checkpoint_logged.is_none_or(|logged| logged.elapsed() >= CHECKPOINT_LOG_INTERVAL) {
+            self.log_checkpoint();
+        }
+    }
+
+    /// Writes the newest checkpoint to the server's log. A copy outside the store exposes a truncated archive.
+    fn log_checkpoint(&mut self) {
+        if let Some(checkpoint) = self.shared.status().checkpoint {
+            info!("archive checkpoint: {}", checkpoint.replace('\n', "\\n"));
+            self.checkpoint_logged = Some(Instant::now());
+        }
+    }
+
+    /// Does the next thing that the archive needs from a writer.
+    fn write(&mut self, applied: Zxid, phase: Phase) -> Result<Next> {
+        let shared = Arc::clone(&self.shared);
+        if self.view.is_none() && layout::read_id(&shared.store)?.is_none() {
+            layout::create_archive(&shared.store)?;
+            self.is_store_checked = false;
+        }
+        if !self.is_store_checked {
+            layout::check_store(&shared.store)?;
+            self.is_store_checked = true;
+        }
+        let Some(view) = self.view.clone() else {
+            if Claim::newest(&shared.store)?.is_some() {
+                self.refreshed = None;
+                return Ok(Next::Now);
+            }
+            return self.claim(applied, None, "archiving started");
+        };
+        let is_new_timeline = is_restored(view.last_epoch(), applied.epoch());
+        let Some(head) = &view.head else {
+            // No server has written to this timeline. Only data from the restore that claimed it can be
+            // in its range of epochs.
+            if !is_new_timeline {
+                return self.start_span(&view, applied);
+            }
+            if !self.membership.is_in_archive(&view.place)? {
+                return Err(self.membership.unproven(&view.place));
+            }
+            return self.claim(applied, Some((view.place.timeline, Zxid::NONE)), "the data was restored");
+        };
+        if applied < head.header.last {
+            self.examine(shared.source.position().role, applied)?;
+            return Ok(self.stand_by());
+        }
+
+        let comparison = self.check(applied)?;
+        if comparison != Comparison::Same && !self.membership.is_in_timeline(&view.place)? {
+            return Err(self.membership.unproven(&view.place));
+        }
+        // Without the last transaction, a member's log may still continue right after it.
+        let may_continue = comparison == Comparison::Same || !is_new_timeline;
+        if comparison == Comparison::Unknown && may_continue {
+            self.view.iter_mut().for_each(|view| view.is_checked = true);
+        }
+        if !is_new_timeline {
+            shared.set_written(Some(head.header.clone()));
+        }
+        shared.update(|status| status.state = State::Archiving);
+        let is_due = self.last_write.is_none_or(|last| last.elapsed() >= shared.options.interval);
+        if applied == head.header.last || !(is_due || phase == Phase::Finishing) {
+            return Ok(Next::Later);
+        }
+
+        let started = Instant::now();
+        let entries = if may_continue { self.collect(head.header.last, applied)? } else { None };
+        match entries {
+            Some(entries) if !entries.is_empty() => {
+                let (next, bytes) = piece::append(head, &entries, shared.options.keys())?;
+                let len: usize = entries.iter().map(|entry| entry.payload.len()).sum();
+                let is_written = self.put(&view.place, next, bytes)?;
+                // A backlog is written without pauses.
+                self.last_write = (is_written && len < shared.options.piece_len).then_some(started);
+                Ok(if self.last_write.is_none() || is_new_timeline { Next::Now } else { Next::Later })
+            }
+            _ if is_new_timeline => {
+                let left_at = if entries.is_some() { head.header.last } else { Zxid::NONE };
+                self.claim(applied, Some((view.place.timeline, left_at)), "the data was restored")
+            }
+            Some(_) => {
+                // The tree is at the start of an epoch that has no transaction yet.
+                self.last_write = Some(started);
+                Ok(Next::Later)
+            }
+            None => {
+                // The log may be unavailable because the data was replaced or the leader lost just now.
+                let position = shared.source.position();
+                if position.role == Role::Inactive || position.applied.epoch() != applied.epoch() {
+                    return Ok(Next::Later);
+                }
+                self.start_span(&view, position.applied)
+            }
+        }
+    }
+
+    /// Reads the transactions for one piece. Those from after a restore belong to the next timeline.
+    fn collect(&self, after: Zxid, applied: Zxid) -> Result<Option<Vec<Entry>>> {
+        let (mut entries, mut last, mut room) = (Vec::new(), after, self.shared.options.piece_len.max(1));
+        while last < applied && room > 0 {
+            let Some(mut batch) = self.shared.source.read(last, room).map_err(Error::Source)? else {
+                return Ok(Some(entries).filter(|entries| !entries.is_empty()));
+            };
+            batch.retain(|entry| !is_restored(after.epoch(), entry.zxid.epoch()));
+            let Some(end) = batch.last().filter(|entry| entry.zxid > last) else { break };
+            last = end.zxid;
+            room = room.saturating_sub(batch.iter().map(|entry| entry.payload.len()).sum());
+            entries.append(&mut batch);
+        }
+        Ok(Some(entries))
+    }
+
+    fn claim(&mut self, applied: Zxid, parent: Option<(Epoch, Zxid)>, reason: &str) -> Result<Next> {
+        self.refreshed = None;
+        self.shared.set_written(None);
+        if Claim::create(&self.shared.store, applied.epoch(), parent, reason)? {
+            info!("started timeline {} in {}: {reason}", applied.epoch(), self.shared.store);
+        }
+        Ok(Next::Now)
+    }
+
+    /// Starts the log of a timeline, or continues it after a gap. The upkeep thread then sends a base.
+    fn start_span(&mut self, view: &View, after: Zxid) -> Result<Next> {
+        let Place { archive, timeline, .. } = &view.place;
+        let predecessor = match &view.head {
+            Some(head) => Predecessor::Piece(head),
+            None => Predecessor::Claim { archive, timeline: *timeline, hash: view.claim.hash },
+        };
+        let fingerprint = match self.shared.source.lookup(after).map_err(Error::Source)? {
+            Lookup::Found(header) => Some(fingerprint(&header)),
+            Lookup::Absent | Lookup::Unavailable => None,
+        };
+        let (head, bytes) =
+            piece::start_span(&predecessor, after, fingerprint, now(), self.shared.options.keys());
+        if self.put(&view.place, head, bytes)?
+            && let Some(old) = &view.head
+        {
+            error!(
+                "the archive has a gap from {} to {after}, because this server's log does not have those \
+                 transactions; sending a new base",
+                old.header.last
+            );
+            self.shared.update(|status| status.gaps += 1);
+        }
+        Ok(Next::Now)
+    }
+
+    /// Stores a piece. Returns `false` if another server has taken its number.
+    fn put(&mut self, place: &Place, head: Head, bytes: Bytes) -> Result<bool> {
+        let (number, len) = (head.header.number, bytes.len() as u64);
+        if !place.store.create(&object_key(place, number, number), bytes)? {
+            self.refreshed = None;
+            return Ok(false);
+        }
+        if head.header.starts_span() {
+            self.membership.join(place)?;
+        }
+        self.stalled_since = None;
+        self.shared.update(|status| (status.pieces, status.bytes) = (status.pieces + 1, status.bytes + len));
+        self.publish(&head);
+        if let Some(view) = &mut self.view {
+            (view.head, view.is_checked) = (Some(head), true);
+        }
+        Ok(true)
+    }
+}

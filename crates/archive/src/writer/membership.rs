@@ -1,0 +1,110 @@
+//! Decides whether an archive holds this server's history.
+//!
+//! ZooKeeper's data has no ensemble id, so a server proves that it belongs to a timeline by finding the
+//! timeline's last transaction in its own log. It records the result in a state file, which stands in for
+//! the proof once the log has been purged.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use zabra_types::Epoch;
+
+use super::source::{Lookup, Source};
+use crate::entry::fingerprint;
+use crate::error::{Error, Result};
+use crate::layout::Place;
+use crate::local_file::replace;
+use crate::piece::Header;
+
+/// Every restore raises the epoch by at least this much (see `zabra_storage::begin_timeline`), and
+/// elections never do.
+const EPOCH_STEP: u32 = 1 << 16;
+
+/// Returns whether a restore lies between two epochs.
+pub(super) fn is_restored(old: Epoch, new: Epoch) -> bool {
+    new.get().saturating_sub(old.get()) >= EPOCH_STEP
+}
+
+/// The result of comparing the end of an archive with the server's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Same,
+    Different,
+    Unknown,
+}
+
+pub(super) fn compare(source: &dyn Source, end: &Header) -> Result<Comparison> {
+    let Some(expected) = end.fingerprint else {
+        // The span is still empty and started at a zxid that is in no log, so continuity is all there is.
+        let continues = source.read(end.last, 1).map_err(Error::Source)?.is_some();
+        return Ok(if continues { Comparison::Same } else { Comparison::Unknown });
+    };
+    Ok(match source.lookup(end.last).map_err(Error::Source)? {
+        Lookup::Found(header) if fingerprint(&header) == expected => Comparison::Same,
+        Lookup::Found(_) | Lookup::Absent => Comparison::Different,
+        Lookup::Unavailable => Comparison::Unknown,
+    })
+}
+
+/// The state file, which names the archive and timeline that the server's data belongs to.
+pub(super) struct Membership {
+    path: PathBuf,
+}
+
+fn line(place: &Place) -> String {
+    format!("{} {}", place.archive, place.timeline)
+}
+
+impl Membership {
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self { path }
+    }
+
+    fn failed(&self, error: &io::Error) -> Error {
+        Error::Source(io::Error::new(error.kind(), format!("{}: {error}", self.path.display())))
+    }
+
+    /// Reads the file each time, so that an operator's change needs no restart.
+    fn read(&self) -> Result<String> {
+        match fs::read(&self.path) {
+            Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim().to_owned()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            Err(error) => Err(self.failed(&error)),
+        }
+    }
+
+    pub(super) fn is_in_timeline(&self, place: &Place) -> Result<bool> {
+        Ok(self.read()? == line(place))
+    }
+
+    pub(super) fn is_in_archive(&self, place: &Place) -> Result<bool> {
+        Ok(self.read()?.split(' ').next() == Some(&place.archive))
+    }
+
+    pub(super) fn join(&self, place: &Place) -> Result<()> {
+        if self.is_in_timeline(place)? {
+            return Ok(());
+        }
+        replace(&self.path, &format!("{}\n", line(place))).map_err(|error| self.failed(&error))
+    }
+
+    /// Forgets the membership after the log has contradicted it.
+    pub(super) fn leave(&self) -> Result<()> {
+        match fs::remove_file(&self.path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the error for a server that has neither a proof nor a record of its membership.
+    pub(super) fn unproven(&self, place: &Place) -> Error {
+        Error::Foreign(format!(
+            "cannot tell whether {} belongs to this ensemble, because this server's log does not have the \
+             archive's last transaction; use an empty location, or if the archive is this ensemble's, write \
+             \"{}\" to {}",
+            place.store,
+            line(place),
+            self.path.display()
+        ))
+    }
+}

@@ -1,0 +1,129 @@
+//! The interface between a server and its archiver.
+
+use std::io::{self, Write};
+
+use zabra_proto::TxnHeader;
+use zabra_types::{Epoch, WallTime, Zxid};
+
+use crate::base::SnapshotMeta;
+use crate::entry::Entry;
+
+/// A server's part in archiving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// The leader, or a standalone server. It archives at once.
+    Leader,
+    /// A follower or observer. It archives only when the archive falls behind.
+    Follower,
+    /// A member without a leader. Its tree may hold uncommitted transactions, so it archives nothing.
+    Inactive,
+}
+
+/// A server's role and progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// The server's role.
+    pub role: Role,
+    /// The tree's last zxid.
+    pub applied: Zxid,
+}
+
+/// The result of searching a server's log for a zxid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// The log has the transaction.
+    Found(TxnHeader),
+    /// The log covers that range of zxids, and has no such transaction.
+    Absent,
+    /// The log does not cover that range of zxids.
+    Unavailable,
+}
+
+/// A server's committed data. The archiver calls these methods on its own threads, and they may block.
+pub trait Source: Send + Sync + 'static {
+    /// Returns the server's role and progress. Called about ten times a second.
+    fn position(&self) -> Position;
+
+    /// Returns about `max_bytes` of the applied transactions that directly follow `after`, and at least one
+    /// if there is one. Returns `None` if the server does not have them. The same `after` can be asked again.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read.
+    fn read(&self, after: Zxid, max_bytes: usize) -> io::Result<Option<Vec<Entry>>>;
+
+    /// Searches the log for a transaction, to tell whether an archive holds this server's history.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read.
+    fn lookup(&self, zxid: Zxid) -> io::Result<Lookup>;
+
+    /// Writes a new, uncompressed snapshot, which may be fuzzy. Writes to `out` block while the store is slow.
+    ///
+    /// # Errors
+    /// Fails if `out` fails, or if the tree was replaced or the server became inactive in the meantime.
+    fn snapshot(&self, out: &mut dyn Write) -> io::Result<SnapshotMeta>;
+
+    /// Receives the archiver's status whenever it changes.
+    fn report(&self, _status: &Status) {}
+}
+
+/// The state of an archiver. No state is final.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum State {
+    /// The archiver has not reached the store yet.
+    #[default]
+    Starting,
+    /// This server writes to the archive.
+    Archiving,
+    /// This server leaves archiving to another member.
+    Standby,
+    /// The store or the server's files fail.
+    Failing,
+    /// The archive holds another history, has an unknown format, or its store is unsuitable.
+    Refused,
+    /// A restore has started a later timeline.
+    Superseded,
+}
+
+impl State {
+    /// Returns the state's name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Archiving => "archiving",
+            Self::Standby => "standby",
+            Self::Failing => "failing",
+            Self::Refused => "refused",
+            Self::Superseded => "superseded",
+        }
+    }
+}
+
+/// The status of an archiver. The counters start at zero with each archiver.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// The current state.
+    pub state: State,
+    /// The timeline that this server's data belongs to.
+    pub timeline: Option<Epoch>,
+    /// The last zxid known to be archived. The server may purge its log up to here.
+    pub archived: Option<Zxid>,
+    /// The time of the oldest transaction that is not known to be archived.
+    pub oldest_pending: Option<WallTime>,
+    /// The zxid and time of the newest base. Known only to a server that has written to the archive.
+    pub last_base: Option<(Zxid, WallTime)>,
+    /// The number of pieces written.
+    pub pieces: u64,
+    /// The number of bytes written as pieces and bases.
+    pub bytes: u64,
+    /// The number of bases written.
+    pub bases: u64,
+    /// The number of gaps recorded.
+    pub gaps: u64,
+    /// The number of failed attempts.
+    pub errors: u64,
+    /// The current problem.
+    pub error: Option<String>,
+    /// The newest checkpoint that this server has seen.
+    pub checkpoint: Option<String>,
+}

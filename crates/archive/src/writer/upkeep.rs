@@ -1,0 +1,122 @@
+//! The thread that sends bases and cleans up, so that neither delays the log.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tracing::info;
+
+use super::membership::is_restored;
+use super::retention::{age, expire, join};
+use super::shared::{Phase, Shared, Task};
+use super::source::State;
+use crate::base::{Base, BaseWriter, Bases};
+use crate::codec::now;
+use crate::error::{Error, Result};
+use crate::layout::Place;
+use crate::piece::Header;
+
+/// The longest pause after a failed base, as a multiple of the poll interval. Each attempt walks the tree.
+const BACKOFF_POLLS_MAX: u32 = 60;
+
+/// A piece is joined once it is older than this fraction of the join interval. By then every other writer
+/// has refreshed its view, so none will try to use the piece's number.
+const JOIN_AGE_DIVISOR: u32 = 12;
+
+pub(super) struct Upkeep {
+    shared: Arc<Shared>,
+    /// The timeline whose bases were listed, and the newest base in it.
+    newest: Option<(Place, Option<Base>)>,
+    cleaned: Option<Instant>,
+}
+
+impl Upkeep {
+    pub(super) fn new(shared: &Arc<Shared>) -> Self {
+        Self { shared: Arc::clone(shared), newest: None, cleaned: None }
+    }
+
+    pub(super) fn run(mut self) {
+        let shared = Arc::clone(&self.shared);
+        let (options, mut backoff) = (&shared.options, Duration::ZERO);
+        while shared.sleep(backoff.max(options.tick())) == Phase::Running {
+            let Some(end) = shared.written() else {
+                // Another server may send the next base.
+                self.newest = None;
+                if shared.status().state == State::Standby {
+                    shared.record(Task::Base, None);
+                    shared.record(Task::Cleanup, None);
+                }
+                continue;
+            };
+            let place =
+                Place { store: shared.store.clone(), archive: end.archive.clone(), timeline: end.timeline };
+            let result = self.keep_base_fresh(&place, &end);
+            if shared.phase() != Phase::Running {
+                return;
+            }
+            shared.record(Task::Base, result.as_ref().err());
+            if result.is_err() {
+                self.newest = None;
+                backoff =
+                    (backoff * 2).max(options.interval).min(options.poll.saturating_mul(BACKOFF_POLLS_MAX));
+                continue;
+            }
+            backoff = Duration::ZERO;
+            if self.cleaned.is_none_or(|cleaned| cleaned.elapsed() >= options.join_interval) {
+                self.cleaned = Some(Instant::now());
+                // Listing the bases again replaces one that somebody has deleted.
+                self.newest = None;
+                let joined = join(&place, options.join_interval / JOIN_AGE_DIVISOR);
+                let expired = expire(&place, options.retention, &options.signer);
+                shared.record(Task::Cleanup, joined.and(expired).as_ref().err());
+            }
+        }
+    }
+
+    fn keep_base_fresh(&mut self, place: &Place, end: &Header) -> Result<()> {
+        let is_same = |old: &Place| old.archive == place.archive && old.timeline == place.timeline;
+        let mut newest = match self.newest.take() {
+            Some((old, newest)) if is_same(&old) => newest,
+            _ => Bases::list(place)?.bases.pop(),
+        };
+        if newest.as_ref().is_none_or(|base| self.is_outdated(base, end)) {
+            newest = Some(self.send_base(place, end)?);
+        }
+        self.shared.update(|status| status.last_base = newest.as_ref().map(|base| (base.zxid, base.time)));
+        self.newest = Some((place.clone(), newest));
+        Ok(())
+    }
+
+    fn is_outdated(&self, base: &Base, end: &Header) -> bool {
+        let options = &self.shared.options;
+        let (age, log_len) = (age(base.time), end.log_len.saturating_sub(base.log_len));
+        let is_before_gap = base.zxid < end.span.after;
+        let is_old = age >= options.base_interval && base.zxid < end.last;
+        let is_outgrown = age >= options.base_spacing && log_len > base.len.max(options.base_log_len);
+        is_before_gap || is_old || is_outgrown
+    }
+
+    fn send_base(&self, place: &Place, end: &Header) -> Result<Base> {
+        let mut writer = BaseWriter::new(place, end.last, self.shared.options.keys());
+        let meta = self.shared.source.snapshot(&mut writer).and_then(|meta| {
+            let fits = end.span.after <= meta.zxid && !is_restored(end.last.epoch(), meta.last_zxid.epoch());
+            if fits {
+                Ok(meta)
+            } else {
+                Err(std::io::Error::other("the data was replaced during the snapshot"))
+            }
+        });
+        let meta = match (writer.failure.take(), meta) {
+            (None, Ok(meta)) => meta,
+            (Some(error), _) => return Err(error),
+            (None, Err(error)) => {
+                writer.abandon();
+                return Err(Error::Source(error));
+            }
+        };
+        let base = writer.finish(meta, now(), end.log_len)?;
+        info!("archived a base at {} ({} bytes stored)", base.zxid, writer.stored);
+        self.shared
+            .update(|status| (status.bases, status.bytes) = (status.bases + 1, status.bytes + writer.stored));
+        Ok(base)
+    }
+}
