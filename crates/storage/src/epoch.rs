@@ -112,7 +112,7 @@ pub fn write_current_epoch(disk: &dyn Disk, dir: &Path, epoch: Epoch) -> Result<
     write(disk, dir, CURRENT_NAME, epoch)
 }
 
-fn write(disk: &dyn Disk, dir: &Path, name: &str, epoch: Epoch) -> Result<(), StorageError> {
+pub(crate) fn write(disk: &dyn Disk, dir: &Path, name: &str, epoch: Epoch) -> Result<(), StorageError> {
     small_file::replace(disk, dir, name, epoch.to_string().as_bytes())
 }
 
@@ -192,7 +192,7 @@ pub fn read_epoch_files(disk: &dyn Disk, dir: &Path) -> [Result<Option<Epoch>, E
     [ACCEPTED_NAME, CURRENT_NAME].map(|name| read(disk, dir, name))
 }
 
-fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<Epoch>, EpochError> {
+pub(crate) fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<Epoch>, EpochError> {
     let file = dir.join(name);
     let Some(contents) = small_file::read(disk, &file, CONTENTS_MAX)? else { return Ok(None) };
     match parse(&contents) {

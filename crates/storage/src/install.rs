@@ -124,7 +124,7 @@ pub(crate) fn finish(disk: &dyn Disk, dirs: &DataDirs, limit: FieldLimit) -> Res
 ///
 /// The order does not matter to Zabra's recovery. It is chosen for a ZooKeeper server that is started midway
 /// and ignores the marker: that server must never replay old transactions after `zxid` onto the new snapshot.
-fn switch_to_snapshot(
+pub(crate) fn switch_to_snapshot(
     disk: &dyn Disk,
     dirs: &DataDirs,
     name: &str,
@@ -150,7 +150,7 @@ fn switch_to_snapshot(
     disk.sync_dir(dir).io_context(DiskOperation::SyncDir, dir)
 }
 
-fn new_path(dirs: &DataDirs) -> PathBuf {
+pub(crate) fn new_path(dirs: &DataDirs) -> PathBuf {
     dirs.snapshots.join(format!("{NEW_SNAPSHOT_PREFIX}install.tmp"))
 }
 

@@ -26,6 +26,7 @@ mod purge;
 mod recover;
 mod small_file;
 mod snapshot;
+mod staged;
 mod timeline;
 mod trigger;
 mod truncate;
@@ -51,17 +52,18 @@ pub use name::{
     Compression, NamedFile, VERSION_DIR, list_logs, list_snapshots, log_name, log_zxid, snapshot_name,
     snapshot_zxid,
 };
-pub use purge::{RETAIN_COUNT_MIN, RemovedFile, purge};
+pub use purge::{LogHold, Purged, RETAIN_COUNT_MIN, RemovedFile, purge, purge_holding};
 pub use recover::{
     DigestMismatch, RecoverError, RecoverOptions, Recovered, RecoveryOrigin, RecoveryReport,
     RejectedSnapshot, recover, restore,
 };
 pub use snapshot::{
     DatabaseReceiver, DatabaseSender, LoadSnapshotError, LoadedSnapshot, SharedTree, SnapshotCandidate,
-    SnapshotDamage, SnapshotInfo, SnapshotOptions, SnapshotProblem, candidates, load_snapshot,
-    load_snapshot_as, read_compressed_snapshot, read_snapshot, receive_database, send_database,
-    stream_snapshot, valid_snapshots, write_snapshot,
+    SnapshotDamage, SnapshotInfo, SnapshotOptions, SnapshotProblem, Spool, SpooledFile, candidates,
+    load_snapshot, load_snapshot_as, read_compressed_snapshot, read_snapshot, receive_database,
+    send_database, stream_snapshot, valid_snapshots, write_snapshot,
 };
-pub use timeline::{EpochsExhausted, Timeline, TimelineOptions, begin_timeline};
+pub use staged::{StagedRestore, forget_restore_epoch, is_restored_zxid, restore_epoch, restored_zxid};
+pub use timeline::{EPOCH_STEP, EpochsExhausted, Timeline, TimelineOptions, begin_timeline};
 pub use trigger::SnapshotTrigger;
 pub use truncate::{TruncateError, Truncated, truncate};

@@ -8,7 +8,7 @@ use zabra_types::Zxid;
 
 use crate::error::{DiskOperation, IoContext, StorageError};
 use crate::name::list;
-use crate::{DataDirs, DirEntry, Disk, list_logs, log_zxid, snapshot_zxid, valid_snapshots};
+use crate::{DataDirs, DirEntry, Disk, list_logs, list_snapshots, log_zxid, snapshot_zxid, valid_snapshots};
 
 /// The minimum number of snapshots to keep.
 pub const RETAIN_COUNT_MIN: usize = 3;
@@ -22,6 +22,26 @@ pub struct RemovedFile {
     pub len: u64,
     /// The modification time, if available.
     pub modified: Option<SystemTime>,
+}
+
+/// A request to keep old logs, because their transactions are not archived yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogHold {
+    /// The transactions after this zxid are still needed.
+    pub after: Zxid,
+    /// The maximum total size of the files that are kept only for this request.
+    pub bytes_max: u64,
+}
+
+/// The result of [`purge_holding`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Purged {
+    /// The files that were removed.
+    pub removed: Vec<RemovedFile>,
+    /// The total size of the files that were kept only for the [`LogHold`].
+    pub held_bytes: u64,
+    /// Whether the [`LogHold`] was ignored because it exceeded its limit.
+    pub hold_exceeded: bool,
 }
 
 /// Deletes old snapshots and logs. Keeps the newest `retain` snapshots (at least [`RETAIN_COUNT_MIN`]) and
@@ -38,15 +58,49 @@ pub fn purge(
     retain: usize,
     unusable: &[PathBuf],
 ) -> Result<Vec<RemovedFile>, StorageError> {
+    purge_holding(disk, dirs, retain, unusable, None).map(|purged| purged.removed)
+}
+
+/// Like [`purge`], but also keeps the logs that `hold` asks for, unless they exceed its limit. The snapshot
+/// before those logs is kept too, because the log counts as complete only after the oldest snapshot.
+///
+/// # Errors
+/// Fails, without removing anything, if a directory cannot be listed.
+pub fn purge_holding(
+    disk: &dyn Disk,
+    dirs: &DataDirs,
+    retain: usize,
+    unusable: &[PathBuf],
+    hold: Option<LogHold>,
+) -> Result<Purged, StorageError> {
+    let mut purged = Purged::default();
     let retain = retain.max(RETAIN_COUNT_MIN);
     let mut kept = valid_snapshots(disk, &dirs.snapshots, retain + unusable.len())?;
     kept.retain(|file| !unusable.contains(&file.path));
     kept.truncate(retain);
-    let Some(oldest) = kept.last().map(|file| file.zxid) else { return Ok(Vec::new()) };
+    let Some(oldest) = kept.last().map(|file| file.zxid) else { return Ok(purged) };
     // Keep the newest log that starts at or before the oldest retained snapshot, because it may contain later
     // transactions.
     let logs = list_logs(disk, &dirs.logs)?;
-    let first_log = logs.iter().rev().map(|file| file.zxid).find(|&zxid| zxid <= oldest).unwrap_or(oldest);
+    let first_log_for = |snapshot: Zxid| {
+        logs.iter().rev().map(|file| file.zxid).find(|&zxid| zxid <= snapshot).unwrap_or(snapshot)
+    };
+    let mut first_log = first_log_for(oldest);
+    let mut held_snapshot = None;
+    if let Some(hold) = hold.filter(|hold| hold.after < oldest) {
+        let snapshots = list_snapshots(disk, &dirs.snapshots)?;
+        let before = snapshots.iter().rev().find(|file| file.zxid <= hold.after).or(snapshots.first());
+        if let Some(before) = before.filter(|before| before.zxid < oldest) {
+            let held = first_log_for(before.zxid)..first_log;
+            let held_logs = logs.iter().filter(|file| held.contains(&file.zxid));
+            let bytes = before.len + held_logs.map(|file| file.len).sum::<u64>();
+            if bytes <= hold.bytes_max {
+                (first_log, held_snapshot, purged.held_bytes) = (held.start, Some(before.zxid), bytes);
+            } else {
+                purged.hold_exceeded = true;
+            }
+        }
+    }
     let old_logs = list(disk, &dirs.logs)?
         .into_iter()
         .filter(|entry| entry.name.starts_with("log."))
@@ -56,14 +110,14 @@ pub fn purge(
         .into_iter()
         .filter(|entry| entry.name.starts_with("snapshot."))
         .filter(|entry| snapshot_zxid(&entry.name).unwrap_or(Zxid::NONE) < oldest)
+        .filter(|entry| held_snapshot.is_none() || snapshot_zxid(&entry.name) != held_snapshot)
         .map(|entry| file_in(&dirs.snapshots, entry));
     // Remove snapshots first, because learner synchronization assumes that the log is complete after the
     // oldest snapshot.
-    let mut removed = Vec::new();
-    if remove_all(disk, old_snapshots, &mut removed) {
-        remove_all(disk, old_logs, &mut removed);
+    if remove_all(disk, old_snapshots, &mut purged.removed) {
+        remove_all(disk, old_logs, &mut purged.removed);
     }
-    Ok(removed)
+    Ok(purged)
 }
 
 fn file_in(dir: &Path, entry: DirEntry) -> RemovedFile {

@@ -19,7 +19,7 @@ use crate::{Disk, LogError, LogOptions, TxnLog};
 
 /// The minimum amount by which the epoch is raised after a restore. Servers with the old data would need this
 /// many elections to reach the new epoch.
-const EPOCH_STEP: u32 = 1 << 16;
+pub const EPOCH_STEP: u32 = 1 << 16;
 
 /// The highest epoch that a restore may move the data to. From epoch 2^31 on, zxids would be negative, and
 /// servers also reject the million or so epochs just below 2^31.

@@ -199,6 +199,12 @@ impl Digests {
         self.compare_snapshot(last_zxid);
     }
 
+    /// Forgets the digests of earlier zxids, and records the current sum as the digest at `zxid`.
+    pub(crate) fn restart_at(&mut self, zxid: Zxid) {
+        *self = Self { sum: self.sum, ..Self::new(self.enabled) };
+        self.applied(zxid);
+    }
+
     pub(crate) fn set_ahead(&mut self, is_ahead: bool) {
         self.is_ahead = is_ahead;
     }

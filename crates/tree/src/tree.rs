@@ -290,6 +290,13 @@ impl Tree {
         if zxid == self.last_zxid { self.digests.check(digest) } else { DigestCheck::Skipped }
     }
 
+    /// Declares that the tree is complete and exact at `zxid`, which may be lower than its last zxid. A
+    /// restore uses this to make a tree from another history part of its own.
+    pub fn renumber(&mut self, zxid: Zxid) {
+        self.last_zxid = zxid;
+        self.digests.restart_at(zxid);
+    }
+
     /// Appends the sessions in snapshot format: a count, then each session's id and timeout.
     pub fn put_sessions(&self, out: &mut Vec<u8>) {
         out.put_count(self.sessions.len());

@@ -43,7 +43,7 @@ pub(crate) struct State {
     pub(crate) snapshot_needed: bool,
     /// The highest epoch that a learner had already accepted from another prospective leader. Such a learner
     /// cannot follow a leader with a lower epoch, so the next time this server leads, it proposes an epoch
-    /// above this one.
+    /// above this one. [`crate::Peer::lead_above`] also raises it.
     pub(crate) promised_elsewhere: Epoch,
     /// The state of requests to the quorum oracle, which can let one of two voters continue without the
     /// other.

@@ -236,6 +236,38 @@ impl Peer {
         self.leave_if_not_viable(now, out);
     }
 
+    /// Makes this server propose an epoch above `epoch` whenever it is elected.
+    pub fn lead_above(&mut self, epoch: Epoch) {
+        let state = &mut self.data.state;
+        state.promised_elsewhere = state.promised_elsewhere.max(epoch);
+    }
+
+    /// Returns whether [`Self::replace_history`] may be called with `zxid`: this server is the established
+    /// leader of the zxid's epoch, has proposed only earlier zxids, and is not changing the membership.
+    pub fn may_replace_history(&self, zxid: Zxid) -> bool {
+        let PeerData { state, membership, .. } = &self.data;
+        self.role() == Role::Leading(zxid.epoch())
+            && state.history.last().next().is_some_and(|next| next < zxid)
+            && membership.proposed().is_none()
+            && !state.is_storing()
+    }
+
+    /// Replaces this leader's history with a database that the caller has stored durably under `zxid`, and
+    /// starts an election.
+    ///
+    /// To the protocol, the database is a proposal that only the leader has logged. If this server wins the
+    /// election, the database is the history of the next epoch, and every learner needs a snapshot. If another
+    /// server wins, this server is the one that needs a snapshot, and no committed transaction is lost.
+    ///
+    /// # Panics
+    /// Panics unless [`Self::may_replace_history`] holds.
+    pub fn replace_history(&mut self, now: Now, zxid: Zxid, out: &mut Vec<Output>) {
+        assert!(self.may_replace_history(zxid), "this server cannot replace its history with {zxid}");
+        self.data.state.replace_history(zxid);
+        self.data.state.note_flushed(zxid);
+        self.leave(now, out);
+    }
+
     /// Returns when [`Self::handle_deadline`] must next be called. Any input may change it.
     pub fn next_deadline(&self) -> Option<Now> {
         let part = match &self.role_state {

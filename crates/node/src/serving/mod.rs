@@ -22,8 +22,8 @@ mod write;
 
 use crate::watch::ConnId;
 use crate::{
-    EpochExhausted, NodeOptions, PrepareContext, Preparer, Proposal, Quorum, SessionKind, SessionTracker,
-    TimeoutBounds,
+    EpochExhausted, NodeOptions, Owner, PrepareContext, Preparer, Proposal, Quorum, SessionKind,
+    SessionTracker, Submitter, TimeoutBounds,
 };
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -31,7 +31,7 @@ use core::fmt;
 use core::time::Duration;
 use zabra_proto::{FieldLimit, Txn, TxnHeader};
 use zabra_tree::{Hint, Tree};
-use zabra_types::{AuthSchemes, Now, SessionId, WallTime, Zxid};
+use zabra_types::{AuthSchemes, KeeperError, Now, SessionId, WallTime, Xid, Zxid};
 use zabra_zab::{Input, Peer, Role};
 
 pub use connect::{ConnectOutcome, ConnectingClient, DeclineReason, SessionRefused};
@@ -395,6 +395,13 @@ impl<W> Serving<W> {
     /// Proposes the deletion of an empty container or expired TTL znode.
     pub fn delete_container(&mut self, at: &Context<'_>, path: &str) {
         self.propose_own(at, |preparer, at| preparer.delete_container(at, path));
+    }
+
+    /// Proposes a transaction that changes nothing, so that the last zxid moves into the current epoch.
+    pub fn propose_marker(&mut self, at: &Context<'_>) {
+        let from =
+            Submitter { session: SessionId::NONE, xid: Xid::default(), owner: Owner::Here, identities: &[] };
+        self.propose_own(at, |preparer, at| preparer.refuse(at, &from, KeeperError::RuntimeInconsistency));
     }
 
     /// Handles a closed connection, given the time of its last activity.

@@ -4,6 +4,7 @@ mod body;
 mod build;
 mod cap;
 mod read;
+mod spool;
 mod stream;
 mod valid;
 mod wire;
@@ -13,6 +14,7 @@ pub use read::{
     LoadSnapshotError, LoadedSnapshot, SnapshotDamage, SnapshotProblem, load_snapshot, load_snapshot_as,
     read_compressed_snapshot, read_snapshot,
 };
+pub use spool::{Spool, SpooledFile};
 pub use valid::{SnapshotCandidate, candidates, valid_snapshots};
 pub use wire::{DatabaseReceiver, DatabaseSender, receive_database, send_database};
 pub(crate) use write::{NEW_SNAPSHOT_PREFIX, write_new_snapshot};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::common::{fixtures, history, open_log, recover_options, server_at, tree_of, zxid};
 use zabra_proto::{FieldLimit, decode_txn, normalize_txn};
 use zabra_storage::{
-    Compression, DamageKind, DataDirs, DirError, Disk, FaultDisk, LogError, LogNotice, Loss, RealDisk,
-    RecoverError, RecoverOptions, Recovered, RecoveryOrigin, SnapshotOptions, StopReason, dir_size,
-    plan_repair, purge, recover, restore, write_snapshot,
+    Compression, DamageKind, DataDirs, DirError, Disk, FaultDisk, LogError, LogHold, LogNotice, Loss,
+    RealDisk, RecoverError, RecoverOptions, Recovered, RecoveryOrigin, SnapshotOptions, StopReason, dir_size,
+    plan_repair, purge, purge_holding, recover, restore, write_snapshot,
 };
 use zabra_tree::SnapshotDigest;
 use zabra_types::Zxid;
@@ -401,6 +401,24 @@ fn purge_keeps_logs_needed_by_the_oldest_kept_snapshot() {
     disk.remove(Path::new("/data/version-2/snapshot.28")).unwrap();
     assert_holds(&run(&disk, &one_dir()).unwrap(), &payloads);
     assert!(purge(&disk, &dirs, 3, &[]).unwrap().is_empty());
+}
+
+#[test]
+fn purge_holds_unarchived_logs_up_to_a_limit() {
+    let (disk, _) = server_with(60, &[1, 11, 21, 31, 41, 51], &[0, 10, 20, 30, 40, 50]);
+    let purge = |after, bytes_max| {
+        let hold = LogHold { after: zxid(after), bytes_max };
+        let purged = purge_holding(&disk, &one_dir().dirs, 3, &[], Some(hold)).unwrap();
+        let mut removed: Vec<_> =
+            purged.removed.iter().map(|file| file.path.file_name().unwrap().display().to_string()).collect();
+        removed.sort();
+        (removed.join(" "), purged.held_bytes, purged.hold_exceeded)
+    };
+    // While the archive's position is unknown, only the snapshots in between are removed.
+    let (removed, held, _) = purge(-1, u64::MAX);
+    assert_eq!(removed, "snapshot.14 snapshot.a");
+    assert_eq!(purge(5, held), (String::new(), held, false));
+    assert_eq!(purge(5, held - 1), ("log.1 log.b snapshot.0".to_owned(), 0, true));
 }
 
 #[test]

@@ -10,11 +10,12 @@ use crate::common::{
 use zabra_proto::FieldLimit;
 use zabra_storage::{
     Compression, Disk, Fault, FaultDisk, InstallError, Loss, RecoverError, RecoverOptions, Recovered,
-    SharedTree, SnapshotOptions, TruncateError, Truncated, TxnLog, install_snapshot, receive_database,
-    recover, restore, send_database, truncate, write_snapshot,
+    SharedTree, SnapshotOptions, StagedRestore, TruncateError, Truncated, TxnLog, install_snapshot,
+    receive_database, recover, restore, restore_epoch, restored_zxid, send_database, truncate,
+    write_snapshot,
 };
 use zabra_tree::Tree;
-use zabra_types::Zxid;
+use zabra_types::{Epoch, Zxid};
 
 const EPOCH: i64 = 1 << 32;
 
@@ -347,4 +348,37 @@ fn truncate_and_install_support_separate_snapshot_and_log_directories() {
     assert!(names(&disk).is_empty());
     assert_eq!(disk.list(&options.dirs.snapshots).unwrap().len(), 1);
     assert_eq!(dump(&recover(&shared, &options, |_, _| {}).unwrap().tree), dump(&tree));
+}
+
+#[test]
+fn staged_restore_is_atomic_under_power_loss() {
+    let (label, above) = (restored_zxid(Epoch::new(1)), Epoch::new(70_000));
+    let mut restored = tree_of(&history_at(&OURS[..5]));
+    restored.renumber(label);
+    for loss in [Loss::Unsynced, Loss::Prefix, Loss::Scattered, Loss::Nothing] {
+        let commits_at = |nth: u64| {
+            let (disk, payloads) = learner(&[1, 6, 11, 16], &[0, 9, 15]);
+            let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+            disk.fail_at(nth, Fault::PowerLoss);
+            let is_committed =
+                StagedRestore::write(&shared, &recover_options().dirs, &restored, SnapshotOptions::default())
+                    .and_then(|staged| staged.commit(above, "old", FieldLimit::default()))
+                    .is_ok();
+            disk.crash(loss, nth);
+            let recovered = run(&disk).unwrap();
+            if is_committed || recovered.last_zxid == label {
+                assert_eq!(
+                    (recovered.last_zxid, dump(&recovered.tree)),
+                    (label, dump(&restored)),
+                    "call {nth}"
+                );
+                assert_eq!(restore_epoch(&disk, Path::new(DIR)).unwrap(), Some(above));
+                assert_eq!(recovered.report.mismatches, 0);
+            } else {
+                assert_holds(&disk, &payloads);
+            }
+            is_committed
+        };
+        assert!((1..100).find(|&nth| commits_at(nth)).is_some_and(|calls| calls > 10));
+    }
 }
