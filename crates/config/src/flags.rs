@@ -79,6 +79,9 @@ const AUTOCREATE_DISABLE: &str = "ZOO_DATADIR_AUTOCREATE_DISABLE";
 /// verbatim, so it may contain quotes.
 const CONSOLE_PASSWORD: &str = "ZABRA_CONSOLE_PASSWORD";
 
+/// The environment variable that sets `archive.url`.
+const ARCHIVE: &str = "ZABRA_ARCHIVE";
+
 impl Flags {
     /// Reads the server's flags from the process environment.
     pub fn from_env() -> Self {
@@ -89,12 +92,14 @@ impl Flags {
     /// that they name.
     pub fn from_variables(variable: impl Fn(&str) -> Option<OsString>) -> Self {
         let mut all = Self::read(&["SERVER_JVMFLAGS", "JVMFLAGS"], &variable);
-        if let Some(password) = variable(CONSOLE_PASSWORD).filter(|password| !password.is_empty()) {
-            all.flags.push(Flag {
-                variable: CONSOLE_PASSWORD,
-                name: "zookeeper.admin.consolePassword".to_owned(),
-                value: password.to_string_lossy().into_owned(),
-            });
+        for (source, key) in [(CONSOLE_PASSWORD, "admin.consolePassword"), (ARCHIVE, "archive.url")] {
+            if let Some(value) = variable(source).filter(|value| !value.is_empty()) {
+                all.flags.push(Flag {
+                    variable: source,
+                    name: format!("zookeeper.{key}"),
+                    value: value.to_string_lossy().into_owned(),
+                });
+            }
         }
         all
     }

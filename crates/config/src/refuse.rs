@@ -37,6 +37,18 @@ impl Config {
                 }
             }
         }
+        // Admin commands show these two settings to anyone.
+        for (key, url) in
+            [("archive.url", &self.archive.url), ("archive.s3.endpoint", &self.archive.s3.endpoint)]
+        {
+            refuse(
+                url.as_deref().is_some_and(|url| {
+                    !url.starts_with(['/', '.']) && !url.starts_with("file:") && url.contains('@')
+                }),
+                key,
+                "must not contain credentials; set archive.s3.accessKeyId and archive.s3.secretAccessKey",
+            );
+        }
         refusals.extend(self.tls_port_clashes());
         refusals
     }

@@ -2,6 +2,7 @@
 
 mod access;
 mod admin;
+mod archive;
 mod basic;
 mod logging;
 mod metrics;
@@ -21,6 +22,7 @@ use super::value_error::InvalidValue;
 pub(super) static SECTIONS: &[Section] = &[
     Section { title: "Basic", keys: basic::KEYS },
     Section { title: "Storage", keys: storage::KEYS },
+    Section { title: "Continuous archiving (Zabra only)", keys: archive::KEYS },
     Section { title: "Requests, connections and the tree", keys: requests::KEYS },
     Section { title: "Ensemble", keys: quorum::KEYS },
     Section { title: "Authentication and authorization", keys: access::KEYS },

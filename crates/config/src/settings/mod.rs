@@ -2,6 +2,7 @@
 
 mod access;
 mod admin;
+mod archive;
 mod ensemble;
 mod listen;
 mod observe;
@@ -19,6 +20,7 @@ pub use access::{
     Access, AuthProvider, DigestAlgorithm, DigestAuth, EnforcedAuth, ProviderClass, Sasl, SuperUsers,
 };
 pub use admin::{Admin, BusyPort, ConsoleMode, FourLetterWords};
+pub use archive::{Archive, S3Access};
 pub use ensemble::{Ensemble, Mode};
 pub use listen::Listen;
 pub use observe::{Audit, MessageTracker, Metrics, MetricsProvider, PathStats};
@@ -47,6 +49,8 @@ pub struct Config {
     pub sessions: Sessions,
     /// Directories, transaction log, snapshots, purging.
     pub storage: Storage,
+    /// Continuous archiving.
+    pub archive: Archive,
     /// Request size limits and throttling.
     pub requests: Requests,
     /// Quota enforcement, container znodes and TTL znodes.
@@ -151,6 +155,7 @@ impl Config {
             listen: Listen::default(),
             sessions: Sessions::default(),
             storage: Storage::default(),
+            archive: Archive::default(),
             requests: Requests::default(),
             tree: Tree::default(),
             access: Access::default(),

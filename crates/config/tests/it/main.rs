@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod arbitrary_input;
+mod archive;
 mod as_zookeeper;
 mod command_line;
 mod encodings;

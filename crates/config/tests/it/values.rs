@@ -257,6 +257,23 @@ const TLS_VERIFY: &[Case] = &[
     ("ssl.quorum.clientHostnameVerification=false", |c| !c.quorum_tls.client_hostname_verification),
 ];
 
+const ARCHIVE: &[Case] = &[
+    ("archive.url=s3://b", |c| c.archive.url.as_deref() == Some("s3://b")),
+    ("archive.retention=90m", |c| c.archive.retention == Some(ms(5_400_000))),
+    ("archive.recipients=age1x", |c| c.archive.recipients == ["age1x"]),
+    ("archive.signingKeyFile=/k", |c| c.archive.signing_key_file.as_deref() == Some(Path::new("/k"))),
+    ("archive.interval=200ms", |c| c.archive.interval == ms(200)),
+    ("archive.takeover=5s", |c| c.archive.takeover == ms(5000)),
+    ("archive.keepLogBytes=0", |c| c.archive.kept_log_bytes_max == 0),
+    ("archive.s3.endpoint=https://s3", |c| c.archive.s3.endpoint.as_deref() == Some("https://s3")),
+    ("archive.s3.region=r", |c| c.archive.s3.region.as_deref() == Some("r")),
+    ("archive.s3.accessKeyId=x", |c| c.archive.s3.access_key_id.is_some()),
+    ("archive.s3.secretAccessKey=x", |c| c.archive.s3.secret_access_key.is_some()),
+    ("archive.s3.sessionToken=x", |c| c.archive.s3.session_token.is_some()),
+    ("archive.s3.caFile=/ca", |c| c.archive.s3.ca_file.as_deref() == Some(Path::new("/ca"))),
+    ("archive.s3.instanceCredentials=true", |c| c.archive.s3.instance_credentials),
+];
+
 const ADMIN: &[Case] = &[
     ("admin.enableServer=false", |c| !c.admin.enabled),
     ("admin.serverAddress=127.0.0.1", |c| c.admin.listen == Endpoint::loopback(8080)),
@@ -340,7 +357,7 @@ fn check_default(before: &str, cases: &[Case]) {
 
 #[test]
 fn each_key_sets_its_config_field() {
-    for cases in [BASIC, STORAGE, REQUESTS, ACCESS, TLS, TLS_VERIFY, ADMIN, METRICS] {
+    for cases in [BASIC, STORAGE, ARCHIVE, REQUESTS, ACCESS, TLS, TLS_VERIFY, ADMIN, METRICS] {
         check("", cases);
         check_default("", cases);
     }
@@ -370,8 +387,20 @@ fn tls_keys_configure_client_and_quorum_ports_separately() {
 /// tables.
 #[test]
 fn every_supported_config_key_has_a_test_case() {
-    let tables =
-        [BASIC, STORAGE, REQUESTS, QUORUM, QUORUM_SASL, ACCESS, TLS, TLS_VERIFY, ADMIN, METRICS, PROMETHEUS];
+    let tables = [
+        BASIC,
+        STORAGE,
+        ARCHIVE,
+        REQUESTS,
+        QUORUM,
+        QUORUM_SASL,
+        ACCESS,
+        TLS,
+        TLS_VERIFY,
+        ADMIN,
+        METRICS,
+        PROMETHEUS,
+    ];
     let mut covered: BTreeSet<String> = BTreeSet::new();
     for line in tables.into_iter().flatten().flat_map(|(lines, _)| lines.lines()) {
         covered.insert(line.split('=').next().unwrap().trim_start_matches("-D").to_owned());
@@ -393,7 +422,7 @@ fn every_supported_config_key_has_a_test_case() {
         .map(str::to_owned),
     );
     covered.extend(
-        ["metricsProvider.className", "metricsProvider.*", "superUser.*", "authProvider.N"]
+        ["metricsProvider.className", "metricsProvider.*", "superUser.*", "archive.*", "authProvider.N"]
             .map(str::to_owned),
     );
     let page = zabra_config::reference();

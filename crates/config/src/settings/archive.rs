@@ -1,0 +1,61 @@
+//! Continuous archiving of transactions to a directory or an S3 bucket.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::Secret;
+
+/// Continuous archiving. ZooKeeper has no equivalent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Archive {
+    /// The location of the archive (`archive.url`); `None` if archiving is off.
+    pub url: Option<String>,
+    /// How far back the archive can be restored (`archive.retention`); `None` to remove nothing.
+    pub retention: Option<Duration>,
+    /// The age public keys to which the archive is encrypted (`archive.recipients`).
+    pub recipients: Vec<String>,
+    /// The file of the key that signs checkpoints (`archive.signingKeyFile`); `None` to generate one.
+    pub signing_key_file: Option<PathBuf>,
+    /// The time between uploads while clients write (`archive.interval`).
+    pub interval: Duration,
+    /// The lag at which a follower archives in the leader's place (`archive.takeover`).
+    pub takeover: Duration,
+    /// The maximum size of the files that purging keeps only for the archive (`archive.keepLogBytes`).
+    pub kept_log_bytes_max: u64,
+    /// Access to an `s3://` location.
+    pub s3: S3Access,
+}
+
+/// Access to an S3 bucket. The AWS environment variables supply the values that are `None`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct S3Access {
+    /// The URL of an S3-compatible service (`archive.s3.endpoint`).
+    pub endpoint: Option<String>,
+    /// The bucket's region (`archive.s3.region`).
+    pub region: Option<String>,
+    /// The access key (`archive.s3.accessKeyId`).
+    pub access_key_id: Option<Secret>,
+    /// The secret key (`archive.s3.secretAccessKey`).
+    pub secret_access_key: Option<Secret>,
+    /// The token of temporary credentials (`archive.s3.sessionToken`).
+    pub session_token: Option<Secret>,
+    /// The CA certificates to trust for the endpoint (`archive.s3.caFile`).
+    pub ca_file: Option<PathBuf>,
+    /// Whether to get credentials from the cloud's metadata service (`archive.s3.instanceCredentials`).
+    pub instance_credentials: bool,
+}
+
+impl Default for Archive {
+    fn default() -> Self {
+        Self {
+            url: None,
+            retention: Some(Duration::from_secs(7 * 24 * 3600)),
+            recipients: Vec::new(),
+            signing_key_file: None,
+            interval: Duration::from_secs(1),
+            takeover: Duration::from_secs(30),
+            kept_log_bytes_max: 10 << 30,
+            s3: S3Access::default(),
+        }
+    }
+}
