@@ -8,6 +8,7 @@
 //! JavaScript numbers cannot hold them. Times are milliseconds since the Unix epoch, and fields whose names
 //! end in `Ms` are durations in milliseconds.
 
+mod archive;
 mod ensemble;
 mod groups;
 mod history;
@@ -20,6 +21,7 @@ mod sessions;
 mod traffic;
 mod tree;
 
+pub use archive::{ArchiveState, ArchiveStatus};
 pub use ensemble::{Ensemble, Member, Problem, RoleChange, Severity};
 pub use groups::{Group, GroupKind, GroupMember, Groups};
 pub use history::{History, Latency, Sample};

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::archive::ArchiveStatus;
+
 /// A server's role in its ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -73,6 +75,8 @@ pub struct ServerStatus {
     pub resources: Resources,
     /// Error counters.
     pub counters: Counters,
+    /// The status of continuous archiving; null if it is off.
+    pub archive: Option<ArchiveStatus>,
 }
 
 /// Counts of a server's znodes, sessions, connections and watches.

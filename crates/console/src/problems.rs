@@ -1,6 +1,8 @@
 //! Detects health problems and describes each with a recommended action.
 
-use zabra_admin_api::{Disk, Member, Problem, Role, Sample, ServerStatus, Severity};
+use zabra_admin_api::{
+    ArchiveState, ArchiveStatus, Disk, Member, Problem, Role, Sample, ServerStatus, Severity,
+};
 
 use crate::unreachable::is_unknown;
 
@@ -20,6 +22,9 @@ const DISK_FREE_MAX: u64 = 10 << 30;
 const DISK_FREE_MIN: u64 = 256 << 20;
 /// The number of session expiries in the last few minutes that is still considered normal.
 const EXPIRED_MAX: u64 = 10;
+/// The archive lag, in milliseconds, above which a warning is shown. By default a follower has stepped in for
+/// the leader well before then.
+const ARCHIVE_LAG_MAX_MS: u64 = 60_000;
 
 /// Returns the current problems, most severe first. `may_fail` is the number of further voter failures that
 /// can be tolerated, if known. `samples` covers the last few minutes.
@@ -35,6 +40,9 @@ pub(crate) fn problems(
         found.laggards(members);
     }
     found.data(server);
+    if let Some(archive) = &server.archive {
+        found.archive(archive);
+    }
     for disk in &server.resources.disks {
         found.disk(disk);
     }
@@ -149,7 +157,7 @@ impl ProblemList {
         if counters.digest_mismatches > 0 {
             let advice = if server.role == Role::Standalone {
                 "Back up its data directory and report a bug. This server has the only copy of your data, so remove nothing. If data is \
-                 missing, restore a backup with the admin command restore (POST /commands/restore)."
+                 missing, restore a backup with zabra restore."
             } else {
                 "Back up its data directory and report a bug. Then, only while all other servers are serving and on one server at a time: stop it, \
                  move everything except myid out of its data directory, and start it. It will fetch all data from the leader."
@@ -165,6 +173,33 @@ impl ProblemList {
                 Severity::Warning,
                 "The last snapshot could not be written.",
                 "No data is lost, but the transaction logs grow until a snapshot succeeds. See the server's log for the cause.",
+            );
+        }
+    }
+
+    fn archive(&mut self, archive: &ArchiveStatus) {
+        let cause =
+            archive.error.as_deref().unwrap_or("See the server's log for the cause").trim_end_matches('.');
+        let lag = archive.lag_ms / 1000;
+        if matches!(archive.state, ArchiveState::Refused | ArchiveState::Superseded) {
+            self.add(Severity::Error, "This server does not archive its transactions.", format!("{cause}."));
+        } else if archive.state == ArchiveState::Failing || archive.lag_ms > ARCHIVE_LAG_MAX_MS {
+            let what = if lag > 0 {
+                format!(
+                    "The archive is {lag} s behind. A restore from the archive would lose the newer writes."
+                )
+            } else {
+                "This server cannot use the archive.".to_owned()
+            };
+            let advice = format!("{cause}. Clients are not affected, and the server keeps trying.");
+            self.add(Severity::Warning, what, advice);
+        }
+        if archive.gaps > 0 {
+            self.add(
+                Severity::Warning,
+                "The archive has a gap: some transactions were no longer in the log when their turn came.",
+                "Times within the gap cannot be restored. The archive continues from a new base snapshot. To survive longer outages \
+                 of the store, raise archive.keepLogBytes.",
             );
         }
     }
@@ -285,6 +320,7 @@ mod tests {
                 refused_connections: 0,
                 expired_sessions: 0,
             },
+            archive: None,
         }
     }
 
@@ -370,6 +406,24 @@ mod tests {
         let mut server = server(Role::Standalone);
         server.counters.digest_mismatches = 1;
         assert!(problems(&server, &[], None, &[])[0].advice.contains("remove nothing"));
+    }
+
+    #[test]
+    fn archive_lag_failures_and_gaps_are_reported() {
+        let found = |state, lag_ms, gaps| {
+            let error = ArchiveState::is_failure(state).then(|| "The bucket is gone.".to_owned());
+            let archive = ArchiveStatus { state, error, lag_ms, gaps, ..ArchiveStatus::default() };
+            let server = ServerStatus { archive: Some(archive), ..server(Role::Standalone) };
+            describe(&problems(&server, &[], None, &[]))
+        };
+        assert_eq!(found(ArchiveState::Standby, 6000, 0), "");
+        assert!(found(ArchiveState::Standby, 61_000, 0).starts_with("Warning: The archive is 61 s behind."));
+        assert!(
+            found(ArchiveState::Failing, 0, 0)
+                .contains("cannot use the archive. The bucket is gone. Clients")
+        );
+        assert!(found(ArchiveState::Refused, 0, 0).starts_with("Error: This server does not archive"));
+        assert!(found(ArchiveState::Archiving, 0, 1).contains("has a gap"));
     }
 
     #[test]

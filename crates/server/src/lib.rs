@@ -10,7 +10,8 @@
 //! | `state` | The shared data: tree, watches, connection table, log queue and ensemble membership |
 //! | `apply` | Applies committed transactions, answers reads and delivers watch events |
 //! | `quorum` | Drives the Zab peer, and keeps the membership files |
-//! | `disk` | The log thread, snapshots, purges and restores |
+//! | `disk` | The log thread, snapshots, purges, backups and restores |
+//! | `feed` | Offers committed transactions and snapshots to an archiver |
 //! | `operator` | Four-letter words, admin commands, metrics and the console's readings |
 //! | `conn` | Accepts clients and handles their requests |
 //! | `background` | Periodic tasks: session expiry, container cleanup and purges |
@@ -22,6 +23,7 @@ mod audit;
 mod background;
 mod conn;
 mod disk;
+mod feed;
 mod operator;
 mod options;
 mod quorum;
@@ -32,10 +34,14 @@ mod test_hooks;
 #[cfg(test)]
 mod testing;
 
+pub use disk::lookup::Lookup;
+pub use feed::{Feed, FeedEntry, FeedRole, FeedSnapshot};
 pub use operator::inspect;
 pub use quorum::founding::Founding;
 pub use server::{Pages, Recovery, Server, StartError, Stopped};
+pub use state::{Actor, ArchiveProgress};
 pub use test_hooks::Standing;
+pub use zabra_admin_api::{ArchiveState, ArchiveStatus};
 pub use zabra_net::sasl::{SaslError, check_logins};
 pub use zabra_net::transport::{SecuredPort, secured_ports};
 pub use zabra_system::version::{full as full_version, release};

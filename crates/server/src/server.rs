@@ -29,6 +29,7 @@ use zabra_types::{ServerId, Zxid};
 use crate::conn::listener;
 use crate::disk::log_thread;
 use crate::disk::snapshots::{LogVolume, SnapshotScheduler};
+use crate::feed::Feed;
 use crate::operator::inspect::Inspector;
 use crate::operator::{admin, prometheus};
 use crate::quorum::files::BackUpError;
@@ -202,7 +203,21 @@ impl Server {
     /// # Errors
     /// See [`StartError`]. Nothing is left running after an error.
     pub async fn start_with_pages(config: Config, pages: Pages) -> Result<Self, StartError> {
-        Self::start_audited(config, Arc::new(RealDisk), Some(pages)).await
+        Self::start_audited(config, Arc::new(RealDisk), Some(pages), false).await
+    }
+
+    /// Like [`Server::start_with_pages`], for a caller that runs an archiver. Returns the archiver's feed if
+    /// `archive.url` is set. The other ways to start a server refuse that setting.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing is left running after an error.
+    pub async fn start_with_feed(
+        config: Config,
+        pages: Option<Pages>,
+    ) -> Result<(Self, Option<Feed>), StartError> {
+        let server = Self::start_audited(config, Arc::new(RealDisk), pages, true).await?;
+        let feed = Feed::of(&server.core);
+        Ok((server, feed))
     }
 
     /// Like [`Server::start`], but uses the given disk. Tests use this to inject disk failures.
@@ -210,14 +225,20 @@ impl Server {
     /// # Errors
     /// See [`StartError`]. Nothing is left running after an error.
     pub async fn start_on(config: Config, disk: Arc<dyn Disk>) -> Result<Self, StartError> {
-        Self::start_audited(config, disk, None).await
+        Self::start_audited(config, disk, None, false).await
     }
 
     async fn start_audited(
         config: Config,
         disk: Arc<dyn Disk>,
         pages: Option<Pages>,
+        has_archiver: bool,
     ) -> Result<Self, StartError> {
+        if config.archive.url.is_some() && !has_archiver {
+            let text =
+                "an embedded server cannot archive; remove the setting, or run zabra server".to_owned();
+            return Err(StartError::Refused(vec![Refusal { key: "archive.url", text }]));
+        }
         let audited = config.audit.enabled;
         let started = Self::begin(config, disk, pages).await;
         if audited {
@@ -291,6 +312,10 @@ impl Server {
             };
             http::start(listener, service, &stopped)
         });
+        if let Some(address) = admin_address {
+            // This is the only place that sets it, so it cannot fail.
+            let _ = core.endpoints.admin_address.set(address);
+        }
         let metrics_service = |name, security| HttpService {
             name,
             router: prometheus::router(Arc::clone(&core)),
@@ -525,7 +550,15 @@ fn recover(
     };
     let (member, ensemble) = match (settings, found) {
         (Some(settings), Some((epochs, recent, base))) => {
-            let member = quorum::member(&config, &settings, epochs, recovered.last_zxid, recent);
+            let mut member = quorum::member(&config, &settings, epochs, recovered.last_zxid, recent);
+            if zabra_storage::is_restored_zxid(last) {
+                // This server stopped during the restore of its ensemble.
+                let above =
+                    zabra_storage::restore_epoch(&*disk, &recover.dirs.snapshots).map_err(|source| {
+                        StartError::Epochs { data_dir: config.storage.data_dir.clone(), source }
+                    })?;
+                member.peer.lead_above(above.unwrap_or_default());
+            }
             let ensemble = Ensemble::new(id, &member.peer, base, clock.now());
             ensemble.update_config_znode(&mut tree);
             (Some(member), Some(ensemble))

@@ -30,6 +30,7 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Without CONFIG, runs standalone on 127.0.0.1:2181 with data in ./zabra-data; use --port and --data to change these.
 With --join, joins a running ensemble as a new member. CONFIG is then optional and must not list the members.
+ZABRA_ARCHIVE enables continuous archiving to a file:// or s3:// location.
 ZABRA_CONSOLE_PASSWORD sets the password of the console's admin user.
 ZABRA_LOG sets the log level (error, warn, info, debug, or per module).
 -D flags in SERVER_JVMFLAGS, JVMFLAGS, JAVA_TOOL_OPTIONS and JDK_JAVA_OPTIONS apply as they do to the Java server.")]

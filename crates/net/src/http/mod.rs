@@ -18,8 +18,8 @@ use crate::port::{self, ListeningPort};
 use crate::transport::{Acceptor, Security};
 use idle::Activity;
 pub use idle::BusyGuard;
-pub use serve::HostLimit;
 use serve::Limits;
+pub use serve::{HostLimit, serve_once};
 use zabra_config::Endpoint;
 
 /// The maximum size of the request line and headers on the server's own ports.

@@ -1,6 +1,7 @@
 //! Accepts connections and serves HTTP/1 on them.
 
-use std::io;
+use std::convert::Infallible;
+use std::io::{self, Cursor};
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::pin::pin;
@@ -9,20 +10,21 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::ConnectInfo;
+use axum::response::Response;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
-use super::Peer;
-use super::idle::IdleTimeoutStream;
+use super::idle::{Activity, IdleTimeoutStream};
 use super::slots::{IDLE_MIN, Slots};
+use super::{HEAD_LEN_MAX, Peer};
 use crate::transport::{Acceptor, Stream};
 
 /// The maximum number of connections that one port serves at once. The same number of connections may wait in
@@ -128,24 +130,9 @@ async fn serve(
     mut ending: watch::Receiver<()>,
 ) {
     let activity = socket.activity();
-    let peer = Peer {
-        address,
-        local_address: socket.stream().socket().local_addr().ok(),
-        busy: activity.clone(),
-        certificate: socket.stream().peer(),
-    };
-    let router = TowerToHyperService::new(router);
-    let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(ConnectInfo(peer.clone()));
-        router.call(request)
-    });
-    let connection = http1::Builder::new()
-        .max_buf_size(limits.head_len_max)
-        .max_header_size(limits.head_len_max)
-        // The idle timeout does not catch a client that sends one byte at a time.
-        .timer(TokioTimer::new())
-        .header_read_timeout(limits.idle_timeout)
-        .serve_connection(TokioIo::new(socket), service);
+    let service = service(router, &socket, address);
+    let connection =
+        builder(limits.head_len_max, limits.idle_timeout).serve_connection(TokioIo::new(socket), service);
     let mut connection = pin!(connection);
     // Errors affect only this client, which sees its connection close.
     tokio::select! {
@@ -157,6 +144,51 @@ async fn serve(
     }
     connection.as_mut().graceful_shutdown();
     let _ = connection.await;
+}
+
+/// Answers one request on a connection that another protocol's port accepted. `received` holds the bytes that
+/// were already read from `stream`.
+pub async fn serve_once(
+    stream: Stream,
+    received: Vec<u8>,
+    address: SocketAddr,
+    router: Router,
+    idle_timeout: Duration,
+) {
+    let socket = IdleTimeoutStream::new(stream, idle_timeout, Activity::new(Instant::now()), Arc::default());
+    let service = service(router, &socket, address);
+    let (input, output) = tokio::io::split(socket);
+    let socket = tokio::io::join(Cursor::new(received).chain(input), output);
+    let mut builder = builder(HEAD_LEN_MAX, idle_timeout);
+    // Errors affect only this client, which sees its connection close.
+    let _ = builder.keep_alive(false).serve_connection(TokioIo::new(socket), service).await;
+}
+
+/// Returns the service for one connection, which tells the router's handlers who the client is.
+fn service(
+    router: Router,
+    socket: &IdleTimeoutStream,
+    address: SocketAddr,
+) -> impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future: Send> + use<> {
+    let peer = Peer {
+        address,
+        local_address: socket.stream().socket().local_addr().ok(),
+        busy: socket.activity(),
+        certificate: socket.stream().peer(),
+    };
+    let router = TowerToHyperService::new(router);
+    service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(ConnectInfo(peer.clone()));
+        router.call(request)
+    })
+}
+
+fn builder(head_len_max: usize, idle_timeout: Duration) -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(head_len_max).max_header_size(head_len_max);
+    // The idle timeout does not catch a client that sends one byte at a time.
+    builder.timer(TokioTimer::new()).header_read_timeout(idle_timeout);
+    builder
 }
 
 /// Answers 503 without parsing the request.

@@ -83,6 +83,11 @@ impl Stream {
         self.input.socket()
     }
 
+    /// Joins the halves that [`Self::into_split`] returned.
+    pub fn from_halves(input: ReadHalf, output: WriteHalf) -> Self {
+        Self { input, output }
+    }
+
     /// Splits the stream into a read half and a write half.
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         (self.input, self.output)

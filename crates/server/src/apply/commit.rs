@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
+use parking_lot::MutexGuard;
 use tracing::error;
 use zabra_node::reply::{AfterReply, AppliedTxn, put_write_reply};
 use zabra_node::{Applied, ConnectingClient, Events, GateToken, ServingRole, WatchTable};
@@ -16,7 +18,7 @@ use super::events::Delivery;
 use super::reads::Replies;
 use super::sessions;
 use crate::audit;
-use crate::state::{Conn, ConnsToFlush, Core, Origin, ServingState};
+use crate::state::{self, Conn, ConnsToFlush, Core, FeedQueue, Origin, ServingState};
 use crate::stats::{BufferedMeter, Distribution, Tally, millis};
 
 /// The work that remains after a batch of transactions is applied (writing audit lines, waking connections),
@@ -49,11 +51,17 @@ impl DeferredWork {
 pub(crate) fn apply<'a>(
     core: &Core,
     serving_state: &mut ServingState,
-    payloads: impl IntoIterator<Item = &'a [u8]>,
+    payloads: impl IntoIterator<Item = &'a Bytes>,
     deferred: &mut DeferredWork,
 ) -> Result<(), String> {
     with_commit(core, serving_state, deferred, |step| {
-        payloads.into_iter().try_for_each(|payload| step.apply(payload))
+        payloads.into_iter().try_for_each(|payload| step.apply(payload))?;
+        if let Some(queue) = &mut step.feed
+            && core.is_established()
+        {
+            queue.mark_committed();
+        }
+        Ok(())
     })
 }
 
@@ -81,6 +89,7 @@ fn with_commit<R>(
         watches: &mut watches,
         touched: &mut deferred.touched,
         lines: &mut deferred.lines,
+        feed: core.feed.as_ref().map(|feed| feed.queue.lock()),
         now: Instant::now(),
         wall: Clock::wall(),
         tally: Tally::new(&core.stats),
@@ -113,6 +122,8 @@ struct Commit<'a> {
     watches: &'a mut WatchTable,
     touched: &'a mut ConnsToFlush,
     lines: &'a mut Vec<audit::Line>,
+    /// The archiver's queue, if archiving is on.
+    feed: Option<MutexGuard<'a, FeedQueue>>,
     now: Instant,
     wall: WallTime,
     tally: Tally<'a>,
@@ -125,7 +136,7 @@ struct Commit<'a> {
 
 impl Commit<'_> {
     /// Applies a transaction and replies to the client waiting for it, if any.
-    fn apply(&mut self, payload: &[u8]) -> Result<(), String> {
+    fn apply(&mut self, payload: &Bytes) -> Result<(), String> {
         let core = self.core;
         let (header, txn, digest) =
             decode_txn(payload).map_err(|error| format!("cannot decode a committed transaction: {error}"))?;
@@ -147,6 +158,12 @@ impl Commit<'_> {
         if let DigestCheck::Mismatch { expected, actual } = self.tree.check_digest(zxid, digest) {
             core.stats.digest_mismatches_count.increment();
             error!(%zxid, expected, actual, "digest mismatch: the tree differs from its state when this transaction was prepared");
+        }
+        if let (Some(feed), Some(queue)) = (&core.feed, &mut self.feed) {
+            queue.push(state::AppliedTxn { header, payload: payload.clone() });
+            if matches!(txn, Txn::CloseSession { .. }) {
+                feed.actors.lock().record_end(header.session, zxid);
+            }
         }
         record_namespace_writes(&mut self.tally, &txn);
         let Applied { waiter, ended } = self.serving_state.serving.applied(&header, &txn);

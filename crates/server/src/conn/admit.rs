@@ -297,6 +297,10 @@ impl Batch<'_> {
             {
                 count_quota_refusal(&core.stats, proposal, op, body);
             }
+            if let (Some(feed), Some(proposal)) = (&core.feed, proposal) {
+                let caller = || core.security.callers.of(request.session);
+                feed.actors.lock().record(request.session, proposal.header.zxid, request.identities, caller);
+            }
             let audited = pending_audit(core, conn, &request).map(Box::new);
             let token = push_write(conn, body.len(), is_full);
             let origin = Origin::Request { conn: Arc::clone(conn), xid, op, token, audited };

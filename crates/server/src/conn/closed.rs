@@ -22,6 +22,8 @@ pub(super) enum Closed {
     /// The client violated the protocol. The connection is closed only after the replies to its earlier
     /// requests have been sent.
     ProtocolErrorAfterFlush(String),
+    /// The client sent an admin command over HTTP. Contains the bytes that have been read.
+    Http(Vec<u8>),
     /// The client stopped reading its replies.
     Stuck,
     /// The socket failed.
@@ -36,7 +38,7 @@ pub(super) fn note_closed(core: &Core, conn: &Conn, closed: &Closed) {
     }
     let silent = core.clock.now().since(conn.last_activity());
     let why = match closed {
-        Closed::Finished => return,
+        Closed::Finished | Closed::Http(_) => return,
         Closed::ByClient => {
             "The client closed its connection without ending the session. Its process exited, or it moved to \
                              another server."

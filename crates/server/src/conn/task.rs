@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 use tracing::{debug, info};
+use zabra_net::http::serve_once;
 use zabra_net::transport::{ReadHalf, Stream, WriteHalf, Writer};
 use zabra_proto::{OpCode, Reader, RequestHeader};
 
@@ -22,6 +23,7 @@ use super::closed::{Closed, note_closed};
 use super::login::Login;
 use super::send_buffer::SendBuffer;
 use super::{admit, handshake};
+use crate::operator::admin::client_port;
 use crate::operator::four_letter;
 use crate::state::{
     Conn, ConnectionPermit, Core, IDLE_CAPACITY, Incoming, Outbox, ReadAheadBuffer, ThrottleGuard,
@@ -80,6 +82,20 @@ pub(crate) async fn serve(core: Arc<Core>, stream: Stream, client: Incoming, per
     let opened = SharedWriteGuard::new(&conn, output);
     let closed = run(&core, &conn, &mut input).await;
     unregister(&core, &conn);
+    if let Closed::Http(received) = closed {
+        let Some(output) = opened.take() else { return };
+        let idle_timeout = core.config.admin.idle_timeout;
+        let router = client_port::router(Arc::clone(&core), conn.identities());
+        // Boxed, so that the task of every other connection stays small.
+        return Box::pin(serve_once(
+            Stream::from_halves(input, output),
+            received,
+            remote,
+            router,
+            idle_timeout,
+        ))
+        .await;
+    }
     note_closed(&core, &conn, &closed);
     // Release the permit before the client sees the close, because it may reconnect immediately.
     drop(permit);
@@ -109,7 +125,7 @@ pub(crate) async fn serve(core: Arc<Core>, stream: Stream, client: Incoming, per
         Closed::Stuck => {
             info!(client = %remote, session = %conn.session(), "closing a connection whose client has stopped reading replies");
         }
-        closed @ (Closed::ByClient | Closed::Finished | Closed::ByServer) => {
+        closed @ (Closed::ByClient | Closed::Finished | Closed::ByServer | Closed::Http(_)) => {
             debug!(client = %remote, session = %conn.session(), ?closed, "a connection ended");
         }
     }
@@ -558,6 +574,11 @@ impl<'a> Task<'a> {
                 }
                 self.stage = Stage::Closing;
                 return Ok(bytes.len());
+            }
+            match client_port::recognize(bytes) {
+                Some(true) => return Err(Closed::Http(bytes.to_vec())),
+                Some(false) => {}
+                None => return Ok(0),
             }
             let Some((frame, rest)) = self.split(bytes)? else { return Ok(0) };
             self.postponed = handshake::leader_expected_within(self.core).map(|wait| Instant::now() + wait);

@@ -64,6 +64,7 @@ impl LogThread<'_> {
             self.taken = Instant::now();
             match core.storage.log_queue.take_exclusive_work() {
                 None => self.process_batch(&mut ops)?,
+                Some(work) if core.is_member() => self.run_exclusive_work_as_member(&mut ops, work)?,
                 Some(work) => self.run_exclusive_work(&mut ops, work)?,
             }
         }
@@ -117,6 +118,37 @@ impl LogThread<'_> {
         Ok(())
     }
 
+    /// Runs `work` on an ensemble member with `serving_state` locked, while every transaction is on disk and
+    /// no snapshot is being written.
+    fn run_exclusive_work_as_member(
+        &mut self,
+        ops: &mut Vec<LogOp>,
+        work: ExclusiveWork,
+    ) -> Result<(), String> {
+        let core = self.core;
+        let (no_snapshot, mut serving_state) = loop {
+            self.process_batch(ops)?;
+            let locks = (core.storage.snapshotting.lock(), core.serving_state.lock());
+            core.storage.log_queue.take_rest(ops);
+            // Other operations take these locks themselves.
+            if ops.iter().all(|op| matches!(op, LogOp::Append(_))) {
+                break locks;
+            }
+        };
+        for op in ops.drain(..) {
+            if let LogOp::Append(txn) = op {
+                self.append(txn)?;
+            }
+        }
+        self.flush()?;
+        let flushed = self.appended.last().map(|txn| Input::Flushed(txn.zxid));
+        self.appended.clear();
+        work(&mut ExclusiveAccess { core, serving_state: &mut serving_state, log: &mut self.log });
+        drop((serving_state, no_snapshot));
+        quorum::handle_inputs(core, flushed);
+        Ok(())
+    }
+
     fn append(&mut self, txn: QueuedTxn) -> Result<(), String> {
         self.log.append(txn.zxid, &txn.payload).map_err(|error| log_failure("write", &error))?;
         self.appended.push(txn);
@@ -152,7 +184,7 @@ impl LogThread<'_> {
 
     /// Applies the flushed transactions and replies to their clients. A standalone server needs no quorum.
     fn commit(&mut self, serving_state: &mut ServingState, after: &mut DeferredWork) -> Result<(), String> {
-        let payloads = self.appended.iter().map(|txn| &*txn.payload);
+        let payloads = self.appended.iter().map(|txn| &txn.payload);
         let applied = commit::apply(self.core, serving_state, payloads, after);
         self.appended.clear();
         applied

@@ -1,7 +1,10 @@
-//! Writes to the data directory: the transaction log, snapshots, purges and restores.
+//! Writes to the data directory: the transaction log, snapshots, purges, backups and restores.
 
+pub(crate) mod backup;
 pub(crate) mod log_thread;
+pub(crate) mod lookup;
 pub(crate) mod purge;
 pub(crate) mod restore;
+pub(crate) mod restore_ensemble;
 pub(crate) mod snapshots;
 mod store;

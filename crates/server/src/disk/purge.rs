@@ -1,15 +1,17 @@
 //! Purges old snapshots and transaction logs, and warns about low disk space.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use zabra_config::Config;
-use zabra_storage::{DiskSpace, dir_size, space};
+use zabra_storage::{DiskSpace, LogHold, dir_size, purge_holding, space};
 use zabra_system::chain;
+use zabra_types::Zxid;
 
-use crate::state::{Core, Storage};
+use crate::state::Core;
 
 /// The settings recommended for enabling autopurge.
 const AUTOPURGE_SETTINGS: &str = "autopurge.snapRetainCount=3 and autopurge.purgeInterval=1";
@@ -49,7 +51,7 @@ pub(crate) async fn run(core: Arc<Core>, every: Duration) {
         while core.storage.purge_suspensions.any() {
             sleep(SUSPENSION_POLL_INTERVAL).await;
         }
-        if let Err(error) = tokio::task::spawn_blocking(move || purge_now(&job.config, &job.storage)).await {
+        if let Err(error) = tokio::task::spawn_blocking(move || purge_now(&job)).await {
             warn!(%error, "the task that purges old snapshots and logs did not finish");
         }
         sleep(every).await;
@@ -57,16 +59,44 @@ pub(crate) async fn run(core: Arc<Core>, every: Duration) {
 }
 
 /// Purges old snapshots and logs now, unless some of them may still be needed to sync a follower or observer.
-pub(crate) fn purge_now(config: &Config, storage: &Storage) {
+pub(crate) fn purge_now(core: &Core) {
+    let Core { config, storage, .. } = core;
     if storage.purge_suspensions.any() {
         return;
     }
     let retain = config.storage.purge.retain_count as usize;
-    match zabra_storage::purge(&*storage.disk, &storage.dirs, retain, &storage.unusable_snapshots) {
-        Ok(removed) if removed.is_empty() => debug!("no old snapshots or logs to purge"),
-        Ok(removed) => info!(files = removed.len(), "purged old snapshots and logs"),
-        Err(error) => warn!(error = chain(&error), "cannot purge old snapshots and logs"),
+    let hold = log_hold(core);
+    let purged = match purge_holding(&*storage.disk, &storage.dirs, retain, &storage.unusable_snapshots, hold)
+    {
+        Ok(purged) => purged,
+        Err(error) => return warn!(error = chain(&error), "cannot purge old snapshots and logs"),
+    };
+    if let Some(feed) = &core.feed {
+        feed.kept_log_bytes.store(purged.held_bytes, Relaxed);
     }
+    if purged.hold_exceeded {
+        warn!(
+            "purged logs that are not known to be archived, because they exceed archive.keepLogBytes or the disk is nearly \
+             full; the archive will have a gap unless another server still has them"
+        );
+    }
+    match purged.removed.len() {
+        0 => debug!("no old snapshots or logs to purge"),
+        files => info!(files, "purged old snapshots and logs"),
+    }
+}
+
+/// Returns the logs that the archive still needs. A nearly full disk keeps none, because a full disk stops the
+/// server.
+fn log_hold(core: &Core) -> Option<LogHold> {
+    let after = core.feed.as_ref()?.archived().unwrap_or(Zxid::NONE);
+    let is_short = core.storage.disk.is_shared() && space(&core.storage.dirs.logs).is_ok_and(is_nearly_full);
+    Some(LogHold { after, bytes_max: if is_short { 0 } else { core.config.archive.kept_log_bytes_max } })
+}
+
+/// Returns whether the disk is well past the low disk space warning.
+const fn is_nearly_full(space: DiskSpace) -> bool {
+    is_low(DiskSpace { free: space.free.saturating_mul(2), total: space.total })
 }
 
 /// Warns when a disk is nearly full, and again each time the remaining space halves.

@@ -1,4 +1,5 @@
-//! Replaces a running server's database with a snapshot (admin command `restore`).
+//! Replaces a running standalone server's database with a snapshot (admin command `restore`).
+//! [`super::restore_ensemble`] does the same for an ensemble.
 //!
 //! ZooKeeper replaces only the in-memory state, so the administrator has to move the old files away or the
 //! next start brings the old data back. Here the restored database is on disk before it is served:
@@ -59,12 +60,34 @@ pub(crate) enum RestoreError {
     /// The server is shutting down.
     #[error("the server is stopping")]
     Stopping,
-    /// The server is an ensemble member; the other members would keep their old data.
+    /// The server is an ensemble member, and the request did not ask to restore the whole ensemble.
     #[error(
-        "this server is a member of an ensemble, whose other servers would keep their data; restore the snapshot \
-         on a standalone server, then stop all servers and replace the data of every member with the data of that server"
+        "this server is a member of an ensemble, whose other servers would keep their data; to restore the whole \
+         ensemble, use zabra restore, or send this request to the leader with ?ensemble=true"
     )]
     InEnsemble,
+    /// Only the leader can restore an ensemble.
+    #[error("this server is not the leader; send the request to the leader")]
+    NotLeader,
+    /// Another restore of the ensemble is in progress.
+    #[error("another restore is in progress")]
+    Busy,
+    /// The ensemble changed before the leader could switch to the restored data.
+    #[error(
+        "the ensemble held an election or changed its members during the restore; the data is unchanged, so try again"
+    )]
+    Interrupted,
+    /// The other servers elected a leader that has the old data.
+    #[error(
+        "another server won the election that completes the restore; the data is unchanged, so try again"
+    )]
+    Outvoted,
+    /// No leader was established in time after this server switched to the restored data.
+    #[error(
+        "this server has the restored data, but the ensemble has not confirmed it. The restore takes effect if this \
+         server becomes the next leader, and is discarded otherwise; check the data once the ensemble is serving"
+    )]
+    Undecided,
 }
 
 /// The result of a restore.
@@ -77,24 +100,17 @@ pub(crate) struct Restored {
     pub(crate) timeline: Timeline,
 }
 
-/// Restores a snapshot. May block for a long time.
+/// Restores a snapshot into an epoch far above `known_epoch` and the server's own. May block for a long time.
 ///
 /// # Errors
 /// See [`RestoreError`].
-pub(crate) fn restore(core: &Core, input: impl Read + 'static) -> Result<Restored, RestoreError> {
-    if core.ensemble.is_some() {
-        return Err(RestoreError::InEnsemble);
-    }
+pub(crate) fn restore(
+    core: &Core,
+    input: impl Read + 'static,
+    known_epoch: Epoch,
+) -> Result<Restored, RestoreError> {
     let start = Instant::now();
-    let limit = FieldLimit(core.rules.limits.field_len_max);
-    let len_max = core.config.admin.restore_len_max;
-    let loaded = read_compressed_snapshot(input, options::tree(&core.config), limit, len_max);
-    let loaded = loaded.map_err(|(offset, problem)| match problem {
-        SnapshotProblem::TooLong => RestoreError::TooLong(len_max),
-        problem => RestoreError::Damaged { offset, problem },
-    })?;
-    info!(zxid = %loaded.zxid, nodes = loaded.nodes, "loaded the snapshot to restore");
-    let tree = loaded.tree;
+    let tree = load(core, input)?;
     let stored_epoch = highest_stored_epoch(&core.storage);
 
     // Block snapshots, so that none is written while the database is swapped.
@@ -102,7 +118,7 @@ pub(crate) fn restore(core: &Core, input: impl Read + 'static) -> Result<Restore
     let (sender, outcome) = mpsc::sync_channel(1);
     core.storage.log_queue.run_exclusively(Box::new(move |quiet| {
         // The receiver may be gone.
-        let _ = sender.send(replace(quiet, tree, stored_epoch));
+        let _ = sender.send(replace(quiet, tree, stored_epoch.max(known_epoch)));
     }));
     let restored = outcome.recv().map_err(|_| RestoreError::Stopping)??;
     drop(no_snapshot);
@@ -112,6 +128,24 @@ pub(crate) fn restore(core: &Core, input: impl Read + 'static) -> Result<Restore
     }
     core.stats.restore_time.record(millis(start.elapsed()));
     Ok(restored)
+}
+
+/// Loads the snapshot to restore.
+pub(super) fn load(core: &Core, input: impl Read + 'static) -> Result<Tree, RestoreError> {
+    let limit = FieldLimit(core.rules.limits.field_len_max);
+    let len_max = core.config.admin.restore_len_max;
+    let loaded = read_compressed_snapshot(input, options::tree(&core.config), limit, len_max);
+    let loaded = loaded.map_err(|(offset, problem)| match problem {
+        SnapshotProblem::TooLong => RestoreError::TooLong(len_max),
+        problem => RestoreError::Damaged { offset, problem },
+    })?;
+    info!(zxid = %loaded.zxid, nodes = loaded.nodes, "loaded the snapshot to restore");
+    Ok(loaded.tree)
+}
+
+/// Returns the name of the subdirectory for the files that the restore to `restored` replaces.
+pub(super) fn old_files_folder(restored: Zxid) -> String {
+    format!("before-restore-{:x}", restored.raw())
 }
 
 /// Returns the highest epoch in the epoch files left by an ensemble. Damaged files are skipped, since a
@@ -174,6 +208,10 @@ fn replace(
     for conn in core.conns.all() {
         conn.abort();
     }
+    if let Some(feed) = &core.feed {
+        feed.continue_after_restore(zxid);
+        feed.queue.lock().mark_committed();
+    }
     let before = std::mem::replace(&mut *core.db.tree.write(), tree);
     // Dropping a large tree is slow, so do it after the write lock is released.
     drop(before);
@@ -205,7 +243,7 @@ fn update_epoch_files(storage: &Storage, epoch: Epoch) {
 /// if the restored snapshot were lost.
 fn move_old_files_aside(config: &Config, storage: &Storage, restored: Zxid) {
     let dirs = &storage.dirs;
-    let folder = format!("before-restore-{:x}", restored.raw());
+    let folder = old_files_folder(restored);
     let older = |files: Result<Vec<NamedFile>, StorageError>| -> Vec<PathBuf> {
         let files = files.unwrap_or_default();
         files.into_iter().filter(|file| file.zxid <= restored).map(|file| file.path).collect()

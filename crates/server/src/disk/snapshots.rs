@@ -33,13 +33,20 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Rate-limited access to the tree, so that writing a snapshot barely affects request latency.
-struct RateLimitedTree<'a> {
+pub(super) struct RateLimitedTree<'a> {
     core: &'a Core,
     /// The write rate in bytes per second.
     rate: f64,
     /// The time until which the snapshot writer must sleep so that the bytes written so far do not exceed
     /// `rate`.
     due: Cell<Instant>,
+}
+
+impl<'a> RateLimitedTree<'a> {
+    /// Returns access at the rate for a snapshot that something waits for.
+    pub(super) fn fast(core: &'a Core) -> Self {
+        Self { core, rate: RATE_AT_START, due: Cell::new(Instant::now()) }
+    }
 }
 
 impl SharedTree for RateLimitedTree<'_> {
@@ -148,7 +155,7 @@ impl SnapshotScheduler {
             // A failed snapshot loses nothing, because the logs since the last snapshot are kept.
             let tree = RateLimitedTree { core: &job, rate, due: Cell::new(Instant::now()) };
             if write(&job, &tree).is_ok() && job.config.storage.purge.after_snapshots {
-                purge::purge_now(&job.config, &job.storage);
+                purge::purge_now(&job);
             }
             job.storage.snapshotting.finish();
         });

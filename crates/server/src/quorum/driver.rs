@@ -15,7 +15,8 @@ use tracing::{info, trace, warn};
 use zabra_node::{Proposal, Serving, ServingRole};
 use zabra_proto::PacketKind;
 use zabra_system::Clock;
-use zabra_types::{Now, WallTime, Zxid};
+use zabra_tree::Tree;
+use zabra_types::{Epoch, Now, WallTime, Zxid};
 use zabra_zab::{Input, LinkId, Output, Role, StoreOp};
 
 use super::age::age_ms;
@@ -147,6 +148,42 @@ fn call_peer(core: &Core, call: impl FnOnce(&mut Member, Now, &mut Vec<Output>))
     }
     flush_queues(core);
     after.run(core);
+}
+
+/// Makes `tree`, which is already on disk, this leader's history and starts an election. The next epoch will
+/// be above `epoch`. The caller must hold the `serving_state` lock, must have checked
+/// [`Peer::may_replace_history`](zabra_zab::Peer::may_replace_history), and must call [`handle_inputs`] after
+/// releasing the lock.
+///
+/// Returns the links to the learners, which the caller must close. If they closed at once, the followers could
+/// elect one of themselves before this server's vote arrives.
+pub(crate) fn adopt_restored(
+    core: &Core,
+    serving_state: &mut ServingState,
+    tree: Tree,
+    epoch: Epoch,
+) -> Vec<LinkId> {
+    let (Some(ensemble), Some(member)) = (&core.ensemble, &mut serving_state.member) else {
+        return Vec::new();
+    };
+    let (zxid, mut outputs, mut links) = (tree.last_zxid(), Vec::new(), Vec::new());
+    member.peer.lead_above(epoch);
+    member.peer.replace_history(core.clock.now(), zxid, &mut outputs);
+    // No transaction is applied here, so no work is deferred.
+    let mut executor = OutputExecutor { core, ensemble, after: &mut DeferredWork::default() };
+    for output in outputs {
+        match output {
+            Output::Close { link, .. } => links.push(link),
+            output => executor.execute(serving_state, output),
+        }
+    }
+    // The change of role has disconnected all clients, so no old session reads the restored data.
+    members::swap_tree(core, tree);
+    if let Some(feed) = &core.feed {
+        feed.continue_after_restore(zxid);
+    }
+    *ensemble.base.lock() = zxid;
+    links
 }
 
 /// Feeds the inputs from client requests to the Zab peer in batches, until the task is dropped. All requests
@@ -351,9 +388,7 @@ impl OutputExecutor<'_> {
             return;
         }
         let mut committed = mem::take(&mut member.committed);
-        if let Err(why) =
-            commit::apply(self.core, serving_state, committed.iter().map(|txn| &**txn), self.after)
-        {
+        if let Err(why) = commit::apply(self.core, serving_state, &committed, self.after) {
             state::fail(self.core, why);
         }
         committed.clear();

@@ -75,7 +75,15 @@ pub(super) fn apply_membership_change(core: &Core, ensemble: &Ensemble, membersh
 }
 
 /// Replaces the data tree. The caller must hold the `serving_state` lock, and no clients may be connected.
-pub(crate) fn replace_tree(core: &Core, mut tree: Tree) {
+pub(crate) fn replace_tree(core: &Core, tree: Tree) {
+    if let Some(feed) = &core.feed {
+        feed.restart_after(tree.last_zxid());
+    }
+    swap_tree(core, tree);
+}
+
+/// Like [`replace_tree`], but leaves the archiver's queue to the caller.
+pub(super) fn swap_tree(core: &Core, mut tree: Tree) {
     if let Some(ensemble) = &core.ensemble {
         ensemble.update_config_znode(&mut tree);
     }

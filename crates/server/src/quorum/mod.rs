@@ -17,6 +17,6 @@ pub(crate) mod requests;
 mod start;
 
 pub(crate) use self::age::age_ms;
-pub(crate) use self::driver::{handle_inputs, release_and_notify};
+pub(crate) use self::driver::{adopt_restored, handle_inputs, release_and_notify};
 pub(crate) use self::members::replace_tree;
 pub(crate) use self::start::{begin, member, recent_limits};

@@ -17,12 +17,14 @@ use zabra_node::Serving;
 use zabra_storage::Disk;
 use zabra_system::Clock;
 use zabra_tree::Tree;
+use zabra_types::Zxid;
 
 use super::admission::AdmissionControl;
 use super::conns::Connections;
 use super::database::Database;
 use super::endpoints::Endpoints;
 use super::ensemble::{Ensemble, Member};
+use super::feed::FeedState;
 use super::flush::Flusher;
 use super::journal::Journal;
 use super::lifecycle::Lifecycle;
@@ -65,6 +67,8 @@ pub(crate) struct Core {
     pub(crate) db: Database,
     /// The data directory, the log queue and the state of snapshots.
     pub(crate) storage: Storage,
+    /// The transactions that wait for the archiver. `None` if archiving is off.
+    pub(crate) feed: Option<Arc<FeedState>>,
     /// The open client connections.
     pub(crate) conns: Connections,
     /// Sends the connections' new output after a batch of transactions is applied.
@@ -108,6 +112,7 @@ impl Core {
             lifecycle: Lifecycle::new(serving_state.serving.role(), &config),
             admission: AdmissionControl::new(&config, voters, clock.now()),
             storage: Storage::new(&config, disk, unusable_snapshots),
+            feed: config.archive.url.is_some().then(|| Arc::new(FeedState::new(tree.last_zxid()))),
             security: ServerSecurity { ports: security, logins, super_digest, callers: Callers::default() },
             config,
             clock,
@@ -126,6 +131,21 @@ impl Core {
     /// Returns whether new sessions start as local sessions (`localSessionsEnabled`).
     pub(crate) fn has_local_sessions(&self) -> bool {
         self.is_member() && self.config.sessions.local_enabled
+    }
+
+    /// Returns whether every transaction in the tree is committed. A member without a leader may have applied
+    /// others when it started.
+    pub(crate) fn is_established(&self) -> bool {
+        self.ensemble.as_ref().is_none_or(Ensemble::is_established)
+    }
+
+    /// Returns the last zxid that is on this server's disk. A member may have applied later transactions,
+    /// which other servers have synced. The caller must hold no lock.
+    pub(crate) fn flushed_zxid(&self) -> Zxid {
+        match &self.serving_state.lock().member {
+            Some(member) => member.peer.flushed(),
+            None => self.db.tree.read().last_zxid(),
+        }
     }
 
     /// Returns whether this server is an ensemble member.

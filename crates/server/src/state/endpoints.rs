@@ -14,6 +14,10 @@ pub(crate) struct Endpoints {
     pub(crate) client_address: Mutex<Option<SocketAddr>>,
     /// The bound address of the TLS client port.
     pub(crate) secure_client_address: OnceLock<SocketAddr>,
+    /// The bound address of the admin server.
+    pub(crate) admin_address: OnceLock<SocketAddr>,
+    /// A random value that lets a tool check that two ports lead to the same server.
+    pub(crate) instance: OnceLock<u64>,
     /// The new client endpoint, if a reconfig has changed it.
     pub(crate) client_endpoint: watch::Sender<Option<Endpoint>>,
 }

@@ -66,6 +66,11 @@ impl Lifecycle {
         self.is(Availability::ShuttingDown)
     }
 
+    /// Returns whether shutdown has begun, including while requests are still being completed.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.availability.load(SeqCst) >= Availability::Draining as u8
+    }
+
     /// Whether the server is running but serves no clients, as during an election.
     pub(crate) fn is_closed(&self) -> bool {
         self.is(Availability::Closed)

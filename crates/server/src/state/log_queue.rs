@@ -22,7 +22,7 @@ pub(crate) struct ExclusiveAccess<'a> {
     pub(crate) core: &'a Core,
     /// The server's mutable request-processing state. Its lock is held, so no new transaction can be created.
     pub(crate) serving_state: &'a mut ServingState,
-    /// The transaction log. Every transaction in it has been applied to the tree.
+    /// The transaction log. On a standalone server, every transaction in it has been applied to the tree.
     pub(crate) log: &'a mut TxnLog,
 }
 

@@ -3,6 +3,7 @@
 //!
 //! Start with [`Core`].
 
+mod actors;
 mod admission;
 mod conns;
 mod core;
@@ -10,11 +11,13 @@ mod database;
 mod endpoints;
 mod ensemble;
 mod failure;
+mod feed;
 mod flush;
 mod journal;
 mod lifecycle;
 mod limiter;
 mod log_queue;
+mod rate_limit;
 mod read_ahead;
 mod rules;
 mod security;
@@ -24,6 +27,7 @@ mod super_digest;
 mod throttler;
 mod waiter;
 
+pub use self::actors::Actor;
 pub(crate) use self::conns::{
     ClientPortKind, Conn, ConnStats, Connections, IDLE_CAPACITY, Incoming, Outbox, RESERVATION_LEN_MIN,
     inserts_len,
@@ -33,6 +37,8 @@ pub(crate) use self::database::Database;
 pub(crate) use self::endpoints::Endpoints;
 pub(crate) use self::ensemble::{Ensemble, LogSearch, Member, Ports, RoleSince};
 pub(crate) use self::failure::{FailOnPanic, close, end, fail};
+pub use self::feed::ArchiveProgress;
+pub(crate) use self::feed::{AppliedTxn, FeedQueue, FeedState};
 pub(crate) use self::flush::{ConnsToFlush, FlushWorker, Flusher};
 pub(crate) use self::journal::{LostConnectionRecord, RoleChangeRecord};
 pub(crate) use self::lifecycle::Lifecycle;

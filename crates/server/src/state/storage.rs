@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use zabra_config::Config;
 use zabra_net::Suspensions;
 use zabra_storage::{DataDirs, Disk};
 
 use super::log_queue::LogQueue;
+use super::rate_limit::RateLimit;
 use super::snapshots::{LastSnapshot, SnapshotLock};
 
 /// The interval at which a suspended snapshot checks whether it may start.
@@ -36,6 +37,12 @@ pub(crate) struct Storage {
     pub(crate) purge_suspensions: Suspensions,
     /// Snapshots found to be corrupt at startup. Purging must keep an older, valid snapshot in their place.
     pub(crate) unusable_snapshots: Vec<PathBuf>,
+    /// Limits how often operators take snapshots and backups.
+    pub(crate) snapshot_rate: Mutex<RateLimit>,
+    /// Limits how often operators restore.
+    pub(crate) restore_rate: Mutex<RateLimit>,
+    /// Held during the restore of an ensemble.
+    pub(crate) restoring: Mutex<()>,
 }
 
 impl Storage {
@@ -49,6 +56,9 @@ impl Storage {
             snapshot_suspensions: Suspensions::default(),
             purge_suspensions: Suspensions::default(),
             unusable_snapshots,
+            snapshot_rate: Mutex::new(RateLimit::new(config.admin.snapshot_interval())),
+            restore_rate: Mutex::new(RateLimit::new(config.admin.rate_limiter_interval)),
+            restoring: Mutex::default(),
         }
     }
 

@@ -1,7 +1,6 @@
-//! Authorization and rate limiting for the `snapshot` and `restore` admin commands.
+//! Authorization for the admin commands that copy or replace the database.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, StatusCode, header};
 use tracing::warn;
@@ -14,36 +13,6 @@ use zabra_tree::NodeAcl;
 use zabra_types::{AuthSchemes, Identity, Perms};
 
 use crate::state::{Core, Database, Rules, ServerSecurity};
-
-/// A rate limiter that allows one request per interval. The first request is always allowed.
-#[derive(Debug)]
-pub(super) struct RateLimit {
-    interval: Duration,
-    last: Option<Instant>,
-}
-
-impl RateLimit {
-    /// Creates a rate limiter that allows one request per `interval`. The first request is allowed
-    /// immediately.
-    pub(super) fn new(interval: Duration) -> Self {
-        Self { interval, last: None }
-    }
-
-    /// Admits a request at `now` and starts a new interval.
-    ///
-    /// # Errors
-    /// Returns the remaining wait time if the current interval has not elapsed.
-    pub(super) fn admit(&mut self, now: Instant) -> Result<(), Duration> {
-        if let Some(last) = self.last {
-            let left = self.interval.saturating_sub(now.duration_since(last));
-            if !left.is_zero() {
-                return Err(left);
-            }
-        }
-        self.last = Some(now);
-        Ok(())
-    }
-}
 
 /// The error for a request without an `Authorization` header.
 const MISSING_CREDENTIALS: &str = "Auth info is missing for the command: send an Authorization header (digest user:password, or \
@@ -155,24 +124,5 @@ pub(crate) fn client_address(core: &Core, headers: &HeaderMap, peer: &Peer) -> O
     match forwarded {
         Some(forwarded) => forwarded.to_str().ok()?.split(',').next()?.trim().parse().ok(),
         None => Some(peer.address().ip().to_canonical()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rate_limit_allows_one_request_per_interval() {
-        let mut limit = RateLimit::new(Duration::from_secs(10));
-        let start = Instant::now();
-        let after = |seconds| start + Duration::from_secs(seconds);
-        for (seconds, wait) in [(0, None), (1, Some(9)), (9, Some(1)), (10, None), (19, Some(1)), (20, None)]
-        {
-            let expected = wait.map_or(Ok(()), |seconds| Err(Duration::from_secs(seconds)));
-            assert_eq!(limit.admit(after(seconds)), expected, "{seconds}");
-        }
-        let mut limit = RateLimit::new(Duration::ZERO);
-        assert_eq!((limit.admit(start), limit.admit(start)), (Ok(()), Ok(())));
     }
 }

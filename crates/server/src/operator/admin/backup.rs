@@ -1,4 +1,4 @@
-//! The `snapshot` and `restore` admin commands.
+//! The `backup`, `snapshot` and `restore` admin commands.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,14 +7,17 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tokio::task::spawn_blocking;
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 use zabra_storage::{DiskFile, SnapshotInfo, StorageError};
+use zabra_types::Epoch;
+use zabra_zab::Role;
 
 use super::json::Fields;
 use super::request::Parameters;
-use super::{Admin, CommandResponse, body};
+use super::{CommandResponse, body};
+use crate::disk::backup::{self, BackupError};
 use crate::disk::restore::RestoreError;
-use crate::disk::{restore, snapshots};
+use crate::disk::{restore, restore_ensemble, snapshots};
 use crate::state::Core;
 
 const NO_LAST_ZXID: &str =
@@ -50,14 +53,57 @@ impl Rejection {
     }
 }
 
+/// Sends a snapshot, followed by the transactions that make it exact at its last zxid.
+pub(super) async fn backup(core: &Arc<Core>, name: &str) -> Response {
+    let refused = if !core.config.admin.snapshot_enabled {
+        Some(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled=false"))
+    } else if let Err(wait) = core.storage.snapshot_rate.lock().admit(Instant::now()) {
+        core.stats.snapshot_rate_limited_count.increment();
+        Some(Rejection::too_soon(wait))
+    } else {
+        None
+    };
+    if let Some(refused) = refused {
+        return refused.into_command_response(name).into_response();
+    }
+    let job = Arc::clone(core);
+    let (extent, spooled) = match spawn_blocking(move || backup::exact(&job)).await {
+        Ok(Ok(taken)) => taken,
+        Ok(Err(failure)) => {
+            let status = match failure {
+                BackupError::NoLeader | BackupError::LogBehind(_) => StatusCode::SERVICE_UNAVAILABLE,
+                BackupError::Spool(_) | BackupError::Log(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            };
+            return Rejection::new(status, &zabra_system::chain(&failure))
+                .into_command_response(name)
+                .into_response();
+        }
+        Err(failure) => {
+            error!(%failure, "taking a backup failed");
+            return CommandResponse::failure(name, StatusCode::INTERNAL_SERVER_ERROR, "the command failed")
+                .into_response();
+        }
+    };
+    info!(zxid = %extent.last, bytes = spooled.len, "sending a backup");
+    let headers = vec![
+        ("first_zxid", extent.first.to_string()),
+        ("last_zxid", extent.last.to_string()),
+        ("snapshot_size", extent.len.to_string()),
+        ("node_count", extent.nodes.to_string()),
+        ("extended_types", core.config.tree.extended_types.to_string()),
+        ("ttl_353", core.config.tree.emulate_353_ttl.to_string()),
+    ];
+    let body = Body::new(body::file(spooled.file, spooled.len));
+    CommandResponse { headers, ..CommandResponse::success(name) }.with_body("application/octet-stream", body)
+}
+
 /// Writes a snapshot to the data directory and streams it to the client, unless `streaming` is false.
-pub(super) async fn snapshot(admin: &Arc<Admin>, name: &str, parameters: &Parameters) -> Response {
-    let core = &admin.core;
+pub(super) async fn snapshot(core: &Arc<Core>, name: &str, parameters: &Parameters) -> Response {
     let refused = if !core.config.admin.snapshot_enabled {
         Some(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled=false"))
     } else if !core.config.storage.serialize_last_zxid {
         Some(Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, NO_LAST_ZXID))
-    } else if let Err(wait) = admin.snapshots.lock().admit(Instant::now()) {
+    } else if let Err(wait) = core.storage.snapshot_rate.lock().admit(Instant::now()) {
         core.stats.snapshot_rate_limited_count.increment();
         Some(Rejection::too_soon(wait))
     } else {
@@ -105,9 +151,28 @@ fn take_and_open_snapshot(core: &Core) -> Result<(SnapshotInfo, Box<dyn DiskFile
     Ok((info, file))
 }
 
+/// Returns whether a `restore` request agrees to replace the data of all servers.
+pub(super) fn is_for_ensemble(parameters: &Parameters) -> bool {
+    parameters.get("ensemble").is_some_and(|text| text.eq_ignore_ascii_case("true"))
+}
+
 /// Replaces the database with the snapshot in the request body.
-pub(super) async fn restore(admin: &Arc<Admin>, name: &str, snapshot: Body) -> CommandResponse {
-    let core = &admin.core;
+pub(super) async fn restore(
+    core: &Arc<Core>,
+    name: &str,
+    parameters: &Parameters,
+    snapshot: Body,
+) -> CommandResponse {
+    let Ok(known_epoch) = parameters.get("known_epoch").map_or(Ok(0), |text| text.parse()).map(Epoch::new)
+    else {
+        return CommandResponse::failure(
+            name,
+            StatusCode::BAD_REQUEST,
+            "known_epoch must be a decimal number",
+        );
+    };
+    let is_for_ensemble = is_for_ensemble(parameters);
+    let is_leader = core.ensemble.as_ref().is_none_or(|ensemble| matches!(ensemble.role(), Role::Leading(_)));
     let len_max = core.config.admin.restore_len_max;
     let refused = if !core.config.admin.restore_enabled {
         Some(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled=false"))
@@ -115,7 +180,11 @@ pub(super) async fn restore(admin: &Arc<Admin>, name: &str, snapshot: Body) -> C
         Some(Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, NO_LAST_ZXID))
     } else if snapshot.size_hint().lower() > len_max {
         Some(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, &RestoreError::TooLong(len_max).to_string()))
-    } else if let Err(wait) = admin.restores.lock().admit(Instant::now()) {
+    } else if core.is_member() && !is_for_ensemble {
+        Some(Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, &RestoreError::InEnsemble.to_string()))
+    } else if !is_leader {
+        Some(Rejection::new(StatusCode::CONFLICT, &RestoreError::NotLeader.to_string()))
+    } else if let Err(wait) = core.storage.restore_rate.lock().admit(Instant::now()) {
         core.stats.restore_rate_limited_count.increment();
         Some(Rejection::too_soon(wait))
     } else {
@@ -127,7 +196,10 @@ pub(super) async fn restore(admin: &Arc<Admin>, name: &str, snapshot: Body) -> C
     let input = body::reader(snapshot, core.config.admin.idle_timeout);
     let restored = spawn_blocking({
         let core = Arc::clone(core);
-        move || restore::restore(&core, input)
+        move || match &core.ensemble {
+            Some(ensemble) => restore_ensemble::restore(&core, ensemble, input, known_epoch),
+            None => restore::restore(&core, input, known_epoch),
+        }
     })
     .await;
     match restored {
@@ -147,6 +219,12 @@ pub(super) async fn restore(admin: &Arc<Admin>, name: &str, snapshot: Body) -> C
             error!(why, "the database could not be restored");
             let status = match failure {
                 RestoreError::TooLong(_) => StatusCode::PAYLOAD_TOO_LARGE,
+                RestoreError::Interrupted | RestoreError::Outvoted => {
+                    // The operator is told to try again, which the rate limit would refuse.
+                    core.storage.restore_rate.lock().reset();
+                    StatusCode::SERVICE_UNAVAILABLE
+                }
+                RestoreError::Busy | RestoreError::Undecided => StatusCode::SERVICE_UNAVAILABLE,
                 _ => StatusCode::INTERNAL_SERVER_ERROR,
             };
             CommandResponse::failure(name, status, why)

@@ -12,8 +12,8 @@ use zabra_tls::CertificateRole;
 use zabra_types::SessionId;
 
 use super::json::Fields;
-use super::members;
 use super::request::Parameters;
+use super::{members, survey};
 use crate::operator::observe::clients::{ClientView, clients};
 use crate::operator::observe::metrics::{self, FlatValue};
 use crate::operator::observe::sessions::{self, GlobalSessions, TrackedSessions};
@@ -32,9 +32,9 @@ pub(super) struct Command {
 }
 
 impl Command {
-    /// Returns whether the response grows with the number of clients, watches or ephemeral znodes.
+    /// Returns whether the command is slow: it lists clients, watches or ephemeral znodes, or reads the log.
     pub(super) fn is_listing(&self) -> bool {
-        ["connections", "dump", "stats", "watches", "watches_by_path"].contains(&self.names[0])
+        ["connections", "dump", "stats", "survey", "watches", "watches_by_path"].contains(&self.names[0])
     }
 }
 
@@ -44,6 +44,8 @@ pub(super) enum Action {
     /// Runs a function that returns the JSON fields of the response. The function reports a failure by
     /// including an `error` field, which replaces the default `"error": null`.
     Report(fn(&Core, &Parameters) -> Fields),
+    /// Sends a snapshot and the transactions that make it exact. Requires authorization.
+    Backup,
     /// Takes a snapshot. Requires authorization.
     Snapshot,
     /// Replaces the database with a snapshot. Requires authorization and the POST method.
@@ -58,12 +60,16 @@ const fn always(names: &'static [&'static str], run: fn(&Core, &Parameters) -> F
     Command { names, needs_serving: false, action: Action::Report(run) }
 }
 
-/// The name of the `certificates` command, the only admin command that ZooKeeper does not have. The command
-/// list shows it only if a port uses TLS.
+/// The commands that the command list omits, because they exist for Zabra's tools and ZooKeeper lacks them.
+pub(super) const UNLISTED: [&str; 2] = ["backup", "survey"];
+
+/// The name of the `certificates` command, which ZooKeeper does not have. The command list shows it only if a
+/// port uses TLS.
 pub(super) const CERTIFICATES: &str = "certificates";
 
 /// All commands, sorted by primary name.
 pub(super) static COMMANDS: &[Command] = &[
+    Command { names: &["backup"], needs_serving: false, action: Action::Backup },
     always(&[CERTIFICATES], certificates),
     while_serving(&["configuration", "conf", "config"], configuration),
     while_serving(&["connection_stat_reset", "crst"], |core, _| {
@@ -115,6 +121,7 @@ pub(super) static COMMANDS: &[Command] = &[
             .insert("secure_connections".to_owned(), connections(&core.conns, ClientPortKind::Secure, brief));
         fields
     }),
+    always(&["survey"], survey::report),
     always(&["system_properties", "sysp"], system_properties),
     while_serving(&["voting_view"], members::voting_view),
     while_serving(&["watch_summary", "wchs"], |core, _| {

@@ -1,16 +1,18 @@
 //! The admin server, which runs operator commands over HTTP and responds in JSON (`server/admin` in
 //! ZooKeeper).
 //!
-//! The entry point is [`router`]. [`commands`] holds the command table, and [`backup`] implements `snapshot`
-//! and `restore`.
+//! The entry point is [`router`]. [`commands`] holds the command table, and [`backup`] implements `backup`,
+//! `snapshot` and `restore`. [`client_port`] offers some commands to the super user on the client ports.
 
 pub(crate) mod access;
 mod backup;
 mod body;
+pub(crate) mod client_port;
 mod commands;
 mod json;
 mod members;
 mod request;
+mod survey;
 
 use std::sync::Arc;
 
@@ -19,14 +21,12 @@ use axum::body::Body;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use parking_lot::Mutex;
 use tracing::{error, warn};
 use zabra_net::Peer;
 use zabra_net::budget::{RenderError, Renderer};
 
 use crate::operator::observe::NOT_SERVING;
 use crate::state::Core;
-use access::RateLimit;
 use commands::{Action, COMMANDS, Command};
 use json::Fields;
 use request::{Parameters, Route};
@@ -35,8 +35,6 @@ use request::{Parameters, Route};
 #[derive(Debug)]
 struct Admin {
     core: Arc<Core>,
-    snapshots: Mutex<RateLimit>,
-    restores: Mutex<RateLimit>,
     /// Builds the responses to the commands that list clients, watches or ephemeral znodes. These slow
     /// commands have their own concurrency limit, so that health checks never wait for them.
     listings: Renderer,
@@ -45,18 +43,15 @@ struct Admin {
     summaries: Renderer,
 }
 
+impl Admin {
+    fn new(core: Arc<Core>) -> Arc<Self> {
+        Arc::new(Self { core, listings: Renderer::new(1), summaries: Renderer::new(8) })
+    }
+}
+
 /// Builds the admin server's router.
 pub(crate) fn router(core: Arc<Core>) -> Router {
-    let admin = &core.config.admin;
-    let (snapshots, restores) = (admin.snapshot_interval(), admin.rate_limiter_interval);
-    let admin = Admin {
-        core,
-        snapshots: Mutex::new(RateLimit::new(snapshots)),
-        restores: Mutex::new(RateLimit::new(restores)),
-        listings: Renderer::new(1),
-        summaries: Renderer::new(8),
-    };
-    Router::new().fallback(handle).with_state(Arc::new(admin))
+    Router::new().fallback(handle).with_state(Admin::new(core))
 }
 
 /// The supported HTTP methods.
@@ -92,6 +87,7 @@ fn list(command_url: &str, has_tls: bool) -> Response {
     let links: String = COMMANDS
         .iter()
         .map(|command| command.names[0])
+        .filter(|name| !commands::UNLISTED.contains(name))
         .filter(|name| has_tls || *name != commands::CERTIFICATES)
         .map(|name| format!("<a href=\"{command_url}/{name}\">{name}</a>\n<br/>\n"))
         .collect();
@@ -105,7 +101,10 @@ async fn run(admin: &Arc<Admin>, peer: &Peer, name: &str, is_post: bool, request
         return CommandResponse::failure(name, StatusCode::OK, format!("Unknown command: {name}"))
             .into_response();
     };
-    if command.needs_serving && !admin.core.lifecycle.is_running() {
+    // A leader that serves no clients (`leaderServes=no`) can still restore its ensemble.
+    let is_for_ensemble = matches!(command.action, Action::Restore)
+        && backup::is_for_ensemble(&request::parameters(request.uri().query().unwrap_or_default()));
+    if command.needs_serving && !is_for_ensemble && !admin.core.lifecycle.is_running() {
         return CommandResponse::failure(name, StatusCode::OK, NOT_SERVING).into_response();
     }
     if !matches!(command.action, Action::Report(_))
@@ -114,14 +113,24 @@ async fn run(admin: &Arc<Admin>, peer: &Peer, name: &str, is_post: bool, request
         warn!(client = %peer.address(), command = name, why, "an admin command was refused");
         return CommandResponse::failure(name, status, why).into_response();
     }
+    execute(admin, command, is_post, request).await
+}
+
+/// Runs a command for a caller that is authorized to use it.
+async fn execute(admin: &Arc<Admin>, command: &'static Command, is_post: bool, request: Request) -> Response {
     let parameters = request::parameters(request.uri().query().unwrap_or_default());
     let primary = command.names[0];
     match (command.action, is_post) {
         (Action::Report(run), false) => run_report(admin, command, run, parameters).await,
-        (Action::Snapshot, false) => backup::snapshot(admin, primary, &parameters).await,
-        (Action::Restore, true) => backup::restore(admin, primary, request.into_body()).await.into_response(),
+        (Action::Backup, false) => backup::backup(&admin.core, primary).await,
+        (Action::Snapshot, false) => backup::snapshot(&admin.core, primary, &parameters).await,
+        (Action::Restore, true) => {
+            backup::restore(&admin.core, primary, &parameters, request.into_body()).await.into_response()
+        }
         (Action::Restore, false) => wrong_method(primary, "POST").into_response(),
-        (Action::Report(_) | Action::Snapshot, true) => wrong_method(primary, "GET").into_response(),
+        (Action::Report(_) | Action::Backup | Action::Snapshot, true) => {
+            wrong_method(primary, "GET").into_response()
+        }
     }
 }
 

@@ -56,6 +56,7 @@ impl Inspector {
                 refused_connections: core.stats.connection_rejected.get(),
                 expired_sessions: core.stats.stale_sessions_expired.get(),
             },
+            archive: core.feed.as_ref().map(|feed| feed.status()),
         }
     }
 }

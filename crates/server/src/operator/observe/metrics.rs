@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use zabra_admin_api::{ArchiveState, ArchiveStatus};
 use zabra_config::MetricsProvider;
-use zabra_system::process;
+use zabra_system::{Clock, process};
 
 use super::ensemble;
 use crate::state::{Core, Database};
@@ -132,6 +133,7 @@ pub(crate) fn read(core: &Core, span: Span) -> Vec<Metric> {
     let mut metrics = gauges(core);
     metrics.extend(ensemble::gauges(core));
     metrics.extend(quotas(&core.db));
+    metrics.extend(core.feed.iter().flat_map(|feed| archive(&feed.status())));
     let mut own: Vec<Metric> =
         core.stats.metrics().map(|(name, meter)| plain(name, reading(meter, span))).collect();
     let absent =
@@ -233,6 +235,25 @@ fn gauges(core: &Core) -> Vec<Metric> {
     ]
     .map(|(name, value)| plain(name, value))
     .into()
+}
+
+/// Returns the metrics of continuous archiving, which ZooKeeper does not have.
+fn archive(status: &ArchiveStatus) -> [Metric; 10] {
+    let unsigned = |n: u64| Value::Integer(i64::try_from(n).unwrap_or(i64::MAX));
+    let base_age = status.last_base.map_or(-1, |time| Clock::wall().millis().saturating_sub(time).max(0));
+    [
+        ("archive_lag_ms", unsigned(status.lag_ms)),
+        ("archive_active", unsigned((status.state == ArchiveState::Archiving).into())),
+        ("archive_failing", unsigned(status.state.is_failure().into())),
+        ("archive_base_age_ms", Value::Integer(base_age)),
+        ("archive_kept_log_bytes", unsigned(status.kept_log_bytes)),
+        ("archive_pieces", Value::Counter(status.pieces)),
+        ("archive_bases", Value::Counter(status.bases)),
+        ("archive_uploaded_bytes", Value::Counter(status.bytes)),
+        ("archive_gaps", Value::Counter(status.gaps)),
+        ("archive_errors", Value::Counter(status.errors)),
+    ]
+    .map(|(name, value)| plain(name, value))
 }
 
 /// Returns quota limits and usage, summed per namespace (`QuotaMetricsUtils`). An unset limit counts as -1.

@@ -16,7 +16,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tracing::{debug, info, warn};
 use zabra_node::{FromLeader, Revalidated, ServingRole};
-use zabra_proto::QuorumPacket;
+use zabra_proto::{ForwardedRequest, QuorumPacket};
+use zabra_storage::is_restored_zxid;
 use zabra_types::Zxid;
 use zabra_zab::{LinkId, Role, SyncToken};
 
@@ -31,6 +32,16 @@ pub(crate) fn on_role_change(core: &Core, serving_state: &mut ServingState, role
     if let Role::Leading(epoch) = role {
         info!(%epoch, sessions = serving_state.serving.sessions().len(), "leading; tracking expiry for all sessions");
         core.db.reported_zxid_min.store(Zxid::new(epoch, 0).raw(), Relaxed);
+        let tree = core.db.tree.read();
+        if is_restored_zxid(tree.last_zxid()) {
+            // The restored data counts as part of the new epoch only once that epoch has a transaction.
+            serving_state.serving.propose_marker(&core.rules.context(&tree));
+        }
+    }
+    if let Some(feed) = &core.feed
+        && core.is_established()
+    {
+        feed.queue.lock().mark_committed();
     }
     core.lifecycle.update_for_role(serving_state.serving.role(), &core.config);
     // If the previous role served no clients, abort nothing, so that connections still waiting to connect
@@ -77,8 +88,18 @@ pub(crate) fn from_learner(
     let ServingState { serving, member } = serving_state;
     let tree = core.db.tree.read();
     let at = core.rules.context(&tree).with_peer(member.as_ref().map(|member| &member.peer));
+    let before = serving.last_zxid();
     let outcome = serving.from_learner(&at, core.clock.now(), link, packet);
     drop(tree);
+    if let Some(feed) = &core.feed
+        && serving.last_zxid() != before
+        && let Ok(request) = ForwardedRequest::decode(packet.data.as_deref())
+    {
+        let identities = packet.identities.as_deref().unwrap_or_default();
+        if !identities.is_empty() {
+            feed.actors.lock().record(request.session, serving.last_zxid(), identities, || None);
+        }
+    }
     match outcome {
         Ok(None) => {}
         Ok(Some(Revalidated { session, valid, former })) => {

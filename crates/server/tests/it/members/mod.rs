@@ -3,6 +3,7 @@
 mod monitor;
 mod outages;
 mod reconfig;
+mod restore;
 mod sessions;
 
 use std::net::SocketAddr;

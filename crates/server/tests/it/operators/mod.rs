@@ -1,8 +1,10 @@
 //! Tests of the operator interfaces, through a running server's real ports.
 
 mod admin;
+pub(crate) mod backup;
 mod common;
+mod feed;
 mod four_letter;
-mod http;
+pub(crate) mod http;
 mod metrics;
 mod restore;

@@ -229,7 +229,8 @@ fn role(at: usize) -> Role {
 
 fn apply(core: &Core, payload: &[u8]) {
     let mut after = DeferredWork::default();
-    commit::apply(core, &mut core.serving_state.lock(), [payload], &mut after).unwrap();
+    commit::apply(core, &mut core.serving_state.lock(), [&Bytes::copy_from_slice(payload)], &mut after)
+        .unwrap();
     after.run(core);
 }
 

@@ -1,0 +1,59 @@
+//! The status of continuous archiving on one server.
+
+use serde::{Deserialize, Serialize};
+
+/// What a server's archiver is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum ArchiveState {
+    /// The server has not read the archive yet.
+    #[default]
+    Starting,
+    /// The server writes to the archive.
+    Archiving,
+    /// The server leaves archiving to another member.
+    Standby,
+    /// The store cannot be read or written. The server keeps trying.
+    Failing,
+    /// The server will not write to this location, for example because another ensemble's archive is there.
+    Refused,
+    /// A restored or recovered ensemble has taken over the archive.
+    Superseded,
+}
+
+impl ArchiveState {
+    /// Returns whether the state needs an operator's attention if it persists.
+    pub const fn is_failure(self) -> bool {
+        matches!(self, Self::Failing | Self::Refused | Self::Superseded)
+    }
+}
+
+/// The status of continuous archiving, as one server sees it. Counters count from the server's start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveStatus {
+    /// What the archiver is doing.
+    pub state: ArchiveState,
+    /// The current problem; null if there is none.
+    pub error: Option<String>,
+    /// The last zxid that is known to be archived; null until the server has read the archive.
+    pub last_zxid: Option<String>,
+    /// The age of the oldest transaction that is not known to be archived, in milliseconds.
+    pub lag_ms: u64,
+    /// The time of the archive's newest base snapshot, in milliseconds since the Unix epoch; null if unknown.
+    pub last_base: Option<i64>,
+    /// The number of log pieces that this server has uploaded.
+    pub pieces: u64,
+    /// The number of base snapshots that this server has uploaded.
+    pub bases: u64,
+    /// The number of bytes that this server has uploaded.
+    pub bytes: u64,
+    /// How often transactions were missing from the archive and no longer in this server's log.
+    pub gaps: u64,
+    /// The number of failed attempts to use the archive.
+    pub errors: u64,
+    /// The size in bytes of the files that the last purge kept only for the archive.
+    pub kept_log_bytes: u64,
+}

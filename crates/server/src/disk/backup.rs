@@ -1,0 +1,127 @@
+//! Copies the database into a temporary file, for a backup or for the archive.
+//!
+//! The receiver may be slow. Writing the file first keeps it from delaying the server's own snapshots.
+
+use std::cell::Cell;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use thiserror::Error;
+use zabra_storage::{
+    LogReader, ReadError, SharedTree, SnapshotOptions, Spool, SpooledFile, StorageError, is_restored_zxid,
+    stream_snapshot,
+};
+use zabra_tree::Tree;
+use zabra_types::Zxid;
+
+use super::snapshots::RateLimitedTree;
+use crate::state::Core;
+
+/// How long a backup waits for a member's log to catch up with its tree.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The reason the database could not be copied.
+#[derive(Debug, Error)]
+pub(crate) enum BackupError {
+    /// Without a leader, the tree may contain transactions that were never committed.
+    #[error("this server has no leader; try again, or use another server")]
+    NoLeader,
+    #[error("cannot write a temporary file in the data directory")]
+    Spool(#[from] io::Error),
+    #[error("cannot read the transaction log")]
+    Log(#[from] ReadError),
+    #[error("the transaction log does not reach {0}; try again, or use another server")]
+    LogBehind(Zxid),
+}
+
+impl From<StorageError> for BackupError {
+    fn from(error: StorageError) -> Self {
+        Self::Log(error.into())
+    }
+}
+
+/// What a fuzzy snapshot contains.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent {
+    /// The snapshot contains all transactions up to this zxid.
+    pub(crate) first: Zxid,
+    /// The snapshot contains no transaction after this zxid.
+    pub(crate) last: Zxid,
+    /// The number of znodes at `last`.
+    pub(crate) nodes: u64,
+    /// The snapshot's length in bytes.
+    pub(crate) len: u64,
+}
+
+/// Notes the state of the tree each time the snapshot writer reads it.
+struct ObservedTree<'a> {
+    tree: RateLimitedTree<'a>,
+    last_seen: Cell<(Zxid, u64)>,
+}
+
+impl SharedTree for ObservedTree<'_> {
+    fn with_tree<R>(&self, read: impl FnOnce(&Tree) -> R) -> R {
+        self.tree.with_tree(|tree| {
+            self.last_seen.set((tree.last_zxid(), tree.node_count()));
+            read(tree)
+        })
+    }
+
+    fn pause(&self, written: usize) {
+        self.tree.pause(written);
+    }
+}
+
+/// Writes an uncompressed fuzzy snapshot that contains only committed transactions. May block for a long time.
+///
+/// # Errors
+/// See [`BackupError`].
+pub(crate) fn snapshot(core: &Core) -> Result<(Extent, Spool), BackupError> {
+    if !core.is_established() {
+        return Err(BackupError::NoLeader);
+    }
+    // The tree cannot be replaced while this lock is held.
+    let _one_at_a_time = core.storage.lock_for_snapshot();
+    let mut spool = Spool::create(&core.storage.disk, &core.storage.dirs.snapshots)?;
+    let tree = ObservedTree { tree: RateLimitedTree::fast(core), last_seen: Cell::new((Zxid::ZERO, 0)) };
+    let first = stream_snapshot(&tree, SnapshotOptions::default(), &mut spool)?;
+    let (last, nodes) = tree.last_seen.get();
+    if !core.is_established() || is_restored_zxid(first) {
+        return Err(BackupError::NoLeader);
+    }
+    Ok((Extent { first, last, nodes, len: spool.written() }, spool))
+}
+
+/// Writes a snapshot followed by the transactions that make it exact, each preceded by its length. May block
+/// for a long time.
+///
+/// # Errors
+/// See [`BackupError`].
+pub(crate) fn exact(core: &Core) -> Result<(Extent, SpooledFile), BackupError> {
+    let _no_purge = core.storage.purge_suspensions.begin();
+    let (extent, mut spool) = snapshot(core)?;
+    let Extent { first, last, .. } = extent;
+    if first < last {
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        while core.flushed_zxid() < last {
+            if Instant::now() > deadline {
+                return Err(BackupError::LogBehind(last));
+            }
+            std::thread::sleep(FLUSH_POLL_INTERVAL);
+        }
+        let (disk, before) = (Arc::clone(&core.storage.disk), Zxid::from_raw(last.raw().saturating_add(1)));
+        let mut log =
+            LogReader::open_found(disk, &core.storage.dirs, first, before, core.rules.field_limit())?;
+        while let Some(entry) = log.next()? {
+            let len = u32::try_from(entry.payload.len()).map_err(io::Error::other)?;
+            spool.write_all(&len.to_be_bytes())?;
+            spool.write_all(entry.payload)?;
+        }
+        if log.last() != last {
+            return Err(BackupError::LogBehind(last));
+        }
+    }
+    Ok((extent, spool.finish()?))
+}

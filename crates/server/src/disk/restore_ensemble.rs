@@ -1,0 +1,131 @@
+//! Replaces the database of a running ensemble, on its leader (admin command `restore?ensemble=true`).
+//!
+//! The restore is an ordinary Zab decision, so it takes effect on all servers or on none:
+//!
+//! 1. While the ensemble still serves, the leader loads the snapshot, ends its sessions ([`begin_timeline`])
+//!    and writes it to a temporary file. Its zxid is in the leader's epoch, above all proposals.
+//! 2. The leader makes that file its whole database and steps down. To the protocol, the database is now a
+//!    proposal that only one server has logged.
+//! 3. The leader has the highest zxid, so it wins the election and starts an epoch far above the old one. No
+//!    log leads to its database, so every learner gets it as a snapshot.
+//!
+//! If the leader crashes in between and the others elect one of themselves, it gets their snapshot when it
+//! returns, and the data is unchanged.
+
+use std::io::Read;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use tracing::warn;
+use zabra_config::Mode;
+use zabra_storage::{StagedRestore, TimelineOptions, begin_timeline, forget_restore_epoch, restored_zxid};
+use zabra_system::{Clock, chain};
+use zabra_tree::Tree;
+use zabra_types::{Epoch, Zxid};
+use zabra_zab::{CloseReason, LinkId, Role};
+
+use super::restore::{self, RestoreError, Restored};
+use crate::state::{self, Core, Ensemble, ExclusiveAccess};
+use crate::stats::millis;
+use crate::{options, quorum};
+
+/// The head start of this server's vote over the followers' election. Followers keep an early vote for 200 ms.
+const VOTE_HEAD_START: Duration = Duration::from_millis(50);
+/// The minimum time to wait for the outcome of the election.
+const OUTCOME_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Restores a snapshot on all servers, into an epoch far above `known_epoch` and the ensemble's own. May block
+/// for a long time.
+///
+/// # Errors
+/// See [`RestoreError`].
+pub(crate) fn restore(
+    core: &Core,
+    ensemble: &Ensemble,
+    input: impl Read + 'static,
+    known_epoch: Epoch,
+) -> Result<Restored, RestoreError> {
+    let start = Instant::now();
+    let _only_one = core.storage.restoring.try_lock().ok_or(RestoreError::Busy)?;
+    let mut tree = restore::load(core, input)?;
+    let Role::Leading(epoch) = ensemble.role() else { return Err(RestoreError::Interrupted) };
+    let mut timeline = begin_timeline(
+        &mut tree,
+        TimelineOptions {
+            known_epoch: known_epoch.max(epoch),
+            jitter: options::random() as u16,
+            time: Clock::wall(),
+            replaced: Some(&core.db.tree.read()),
+            keep_sessions: false,
+        },
+    )?;
+    tree.renumber(restored_zxid(epoch));
+    ensemble.update_config_znode(&mut tree);
+    let storage = &core.storage;
+    let staged = StagedRestore::write(&storage.disk, &storage.dirs, &tree, options::snapshot(&core.config))?;
+
+    let (sender, outcome) = mpsc::sync_channel(1);
+    let above = timeline.epoch;
+    storage.log_queue.run_exclusively(Box::new(move |access| {
+        // The receiver may be gone.
+        let _ = sender.send(switch(access, staged, tree, above));
+    }));
+    let learners = outcome.recv().map_err(|_| RestoreError::Stopping)??;
+    std::thread::sleep(VOTE_HEAD_START);
+    if let Some(links) = ensemble.links() {
+        learners.into_iter().for_each(|link| links.close(link, &CloseReason::NotLeading));
+    }
+
+    let zxid = wait_for_leader(core, ensemble).ok_or(RestoreError::Undecided)?;
+    if let Err(error) = forget_restore_epoch(&*storage.disk, &storage.dirs.snapshots) {
+        warn!(error = chain(&error), "cannot remove a file that the restore no longer needs");
+    }
+    if zxid.epoch() <= above {
+        return Err(RestoreError::Outvoted);
+    }
+    timeline.epoch = zxid.epoch();
+    core.stats.restore_time.record(millis(start.elapsed()));
+    Ok(Restored { zxid, timeline })
+}
+
+/// Makes the staged database this server's own and starts an election for an epoch above `above`. Returns the
+/// links that are still to be closed. Runs on the log thread.
+fn switch(
+    access: &mut ExclusiveAccess<'_>,
+    staged: StagedRestore,
+    tree: Tree,
+    above: Epoch,
+) -> Result<Vec<LinkId>, RestoreError> {
+    let (core, zxid) = (access.core, tree.last_zxid());
+    if !access.serving_state.member.as_ref().is_some_and(|member| member.peer.may_replace_history(zxid)) {
+        return Err(RestoreError::Interrupted);
+    }
+    let old_files = restore::old_files_folder(Zxid::new(above, 0));
+    let switched = staged.commit(above, &old_files, core.rules.field_limit()).map_err(|error| chain(&error));
+    if let Err(why) = switched.and_then(|()| access.log.restart_after(zxid).map_err(|error| chain(&error))) {
+        state::fail(core, format!("cannot switch to the restored database: {why}"));
+        return Err(RestoreError::Undecided);
+    }
+    Ok(quorum::adopt_restored(core, access.serving_state, tree, above))
+}
+
+/// Waits until the ensemble has committed a history that this server shares, and returns its last zxid. Returns
+/// `None` after a timeout, or if the server stops.
+fn wait_for_leader(core: &Core, ensemble: &Ensemble) -> Option<Zxid> {
+    let Mode::Ensemble(settings) = &core.config.mode else { return None };
+    // Allow for the election, discovery and synchronization.
+    let limit = core.config.sessions.tick_time.saturating_mul(settings.init_limit_ticks.saturating_mul(3));
+    let deadline = Instant::now() + limit.max(OUTCOME_TIMEOUT_MIN);
+    while Instant::now() < deadline && !core.lifecycle.is_stopping() {
+        // Roles change only under this lock.
+        let serving_state = core.serving_state.lock();
+        let last = core.db.tree.read().last_zxid();
+        if ensemble.is_established() && !zabra_storage::is_restored_zxid(last) {
+            return Some(last);
+        }
+        drop(serving_state);
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    None
+}

@@ -1,0 +1,130 @@
+//! Reads the transactions that have left the feed's queue from the log.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tracing::{debug, warn};
+use zabra_proto::{decode_txn, normalize_txn};
+use zabra_storage::{LogReader, ReadError, StorageError, list_snapshots};
+use zabra_types::Zxid;
+
+use crate::state::{AppliedTxn, Core, FeedState};
+
+/// A position in the log that is kept between reads.
+#[derive(Debug, Default)]
+pub(super) struct LogFallback {
+    /// The last zxid of the tree when it was loaded. The other fields are reset when this changes.
+    loaded: Zxid,
+    /// The lowest zxid after which the log was found to be complete up to `loaded`.
+    complete_after: Option<Zxid>,
+    reader: Option<LogReader>,
+}
+
+impl LogFallback {
+    /// Returns about `bytes_max` bytes of the committed transactions that directly follow `after`, or `None`
+    /// if the log does not have them.
+    pub(super) fn read(
+        &mut self,
+        core: &Core,
+        feed: &FeedState,
+        after: Zxid,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<AppliedTxn>>, StorageError> {
+        let _no_purge = core.storage.purge_suspensions.begin();
+        let (loaded, floor, committed) = {
+            let queue = feed.queue.lock();
+            (queue.loaded(), queue.floor(), queue.committed())
+        };
+        if floor < loaded {
+            // A restore has moved the log away.
+            return Ok(None);
+        }
+        if loaded != self.loaded {
+            *self = Self { loaded, ..Self::default() };
+        }
+        let last = floor.min(committed).min(core.flushed_zxid());
+        if last <= after || last < loaded {
+            return Ok(Some(Vec::new()));
+        }
+        let read = self.read_until(core, after, last, bytes_max);
+        if feed.queue.lock().loaded() != loaded {
+            // The files may have changed while they were read.
+            return Ok(Some(Vec::new()));
+        }
+        match read {
+            Ok(txns) => Ok(txns),
+            Err(ReadError::Disk(error)) => Err(error),
+            Err(ReadError::Damage(damage)) => {
+                debug!(%after, %damage, "the log does not have the transactions that the archive needs");
+                Ok(None)
+            }
+        }
+    }
+
+    fn read_until(
+        &mut self,
+        core: &Core,
+        after: Zxid,
+        last: Zxid,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<AppliedTxn>>, ReadError> {
+        if after < self.loaded && self.complete_after.is_none_or(|complete| after < complete) {
+            if !is_complete(core, after, self.loaded)? {
+                return Ok(None);
+            }
+            self.complete_after = Some(after);
+        }
+        // A kept reader may have reached its end, or a purge may have removed its files since.
+        if let Some(mut reader) = self.reader.take().filter(|reader| reader.last() == after)
+            && let Ok(Some(txns)) = take(&mut reader, bytes_max)
+            && !txns.is_empty()
+        {
+            self.reader = Some(reader);
+            return Ok(Some(txns));
+        }
+        let mut reader = open(core, after, last)?;
+        let txns = take(&mut reader, bytes_max)?;
+        self.reader = Some(reader);
+        Ok(txns)
+    }
+}
+
+fn open(core: &Core, after: Zxid, last: Zxid) -> Result<LogReader, StorageError> {
+    let (disk, before) = (Arc::clone(&core.storage.disk), Zxid::from_raw(last.raw().saturating_add(1)));
+    LogReader::open_found(disk, &core.storage.dirs, after, before, core.rules.field_limit())
+}
+
+/// Returns the next transactions, or `None` if one cannot be decoded.
+fn take(reader: &mut LogReader, bytes_max: usize) -> Result<Option<Vec<AppliedTxn>>, ReadError> {
+    let (mut txns, mut bytes) = (Vec::new(), 0);
+    while let Some(entry) = reader.next()? {
+        let (Ok((header, ..)), Ok(normalized)) = (decode_txn(entry.payload), normalize_txn(entry.payload))
+        else {
+            warn!(zxid = %entry.zxid, "cannot decode a transaction in the log, so it cannot be archived");
+            return Ok(None);
+        };
+        let payload = normalized.map_or_else(|| Bytes::copy_from_slice(entry.payload), Bytes::from);
+        bytes += payload.len();
+        txns.push(AppliedTxn { header, payload });
+        if bytes >= bytes_max {
+            break;
+        }
+    }
+    Ok(Some(txns))
+}
+
+/// Returns whether the log that an earlier process wrote is the committed history from `after` to `loaded`.
+///
+/// Zxids cannot show that the end of an epoch is missing. ZooKeeper leaves such a log when it receives a
+/// leader's snapshot, which it then stores under a zxid that is not in its log.
+fn is_complete(core: &Core, after: Zxid, loaded: Zxid) -> Result<bool, ReadError> {
+    let snapshots = list_snapshots(&*core.storage.disk, &core.storage.dirs.snapshots)?;
+    let mut expected: Vec<_> =
+        snapshots.iter().rev().map(|file| file.zxid).filter(|&zxid| after < zxid && zxid <= loaded).collect();
+    expected.dedup();
+    let mut reader = open(core, after, loaded)?;
+    while let Some(entry) = reader.next()? {
+        expected.pop_if(|zxid| *zxid == entry.zxid);
+    }
+    Ok(expected.is_empty() && reader.last() == loaded)
+}

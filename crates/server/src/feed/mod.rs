@@ -1,0 +1,212 @@
+//! The server's side of continuous archiving: committed transactions, who made them, and snapshots.
+//!
+//! The archiver lives in another crate and pulls from a [`Feed`] on its own threads. The commit path only
+//! appends to a bounded queue, so serving never waits for the archiver. Transactions that have left the queue
+//! are read from the log.
+
+mod log;
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use zabra_storage::{EPOCH_STEP, is_restored_zxid};
+use zabra_system::chain;
+use zabra_types::{WallTime, Zxid};
+use zabra_zab::Role;
+
+use self::log::LogFallback;
+use crate::disk::backup;
+use crate::disk::lookup::{self, Lookup};
+use crate::state::{Actor, AppliedTxn, ArchiveProgress, Core, FeedState};
+
+/// The minimum time between two sweeps of the actors that are no longer needed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// The maximum number of actors that are looked up under one lock, since writes wait for it.
+const ACTORS_STEP_LEN: usize = 256;
+
+/// A server's role, as far as it matters for archiving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FeedRole {
+    /// The server is the leader or standalone.
+    Leader,
+    /// The server is a follower or an observer.
+    Follower,
+    /// The server has no leader, so its tree may contain uncommitted transactions.
+    Inactive,
+}
+
+/// A committed transaction.
+#[derive(Clone, Debug)]
+pub struct FeedEntry {
+    /// The transaction's zxid.
+    pub zxid: Zxid,
+    /// The leader's time when it prepared the transaction.
+    pub time: WallTime,
+    /// The header, record and digest, as in the transaction log.
+    pub payload: Bytes,
+    /// The client that made the transaction. Only the server that prepared it knows, until it restarts.
+    pub actor: Option<Arc<Actor>>,
+}
+
+/// A description of the snapshot that [`Feed::snapshot`] wrote.
+#[derive(Clone, Debug)]
+pub struct FeedSnapshot {
+    /// The snapshot contains all transactions up to this zxid.
+    pub zxid: Zxid,
+    /// The snapshot contains no transaction after this zxid.
+    pub last_zxid: Zxid,
+    /// The ensemble's members, or `None` for a standalone server.
+    pub members: Option<String>,
+}
+
+/// The source from which an archiver reads a running server. All methods may block.
+#[derive(Debug)]
+pub struct Feed {
+    core: Arc<Core>,
+    state: Arc<FeedState>,
+    log: Mutex<LogFallback>,
+    /// The role before shutdown began, so that a stopping leader can archive its last transactions.
+    last_role: Mutex<FeedRole>,
+    last_sweep: Mutex<Instant>,
+}
+
+impl Feed {
+    /// Returns the feed of a server, or `None` if archiving is off.
+    pub(crate) fn of(core: &Arc<Core>) -> Option<Self> {
+        let state = Arc::clone(core.feed.as_ref()?);
+        if !core.is_member() {
+            state.queue.lock().mark_committed();
+        }
+        Some(Self {
+            core: Arc::clone(core),
+            state,
+            log: Mutex::default(),
+            last_role: Mutex::new(FeedRole::Inactive),
+            last_sweep: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// Returns the server's role and the last committed zxid that it has applied.
+    pub fn position(&self) -> (FeedRole, Zxid) {
+        let current = match self.core.ensemble.as_ref().map(|ensemble| ensemble.role()) {
+            None | Some(Role::Leading(_)) => FeedRole::Leader,
+            Some(Role::Following { .. } | Role::Observing { .. }) => FeedRole::Follower,
+            Some(_) => FeedRole::Inactive,
+        };
+        let mut role = self.last_role.lock();
+        if current != FeedRole::Inactive || !self.core.lifecycle.is_stopping() {
+            *role = current;
+        }
+        let committed = self.state.queue.lock().committed();
+        // A restored database has a zxid of the old timeline until the new epoch's first transaction.
+        if committed == Zxid::NONE || is_restored_zxid(committed) {
+            return (FeedRole::Inactive, self.core.db.tree.read().last_zxid());
+        }
+        (*role, committed)
+    }
+
+    /// Returns about `bytes_max` bytes of the committed transactions that directly follow `after`. Returns
+    /// `None` if the server does not have them, or if a restore or recovery has replaced them.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read.
+    pub fn read(&self, after: Zxid, bytes_max: usize) -> io::Result<Option<Vec<FeedEntry>>> {
+        let mut txns = self.read_queue(after, bytes_max);
+        if txns.is_none() {
+            txns =
+                self.log.lock().read(&self.core, &self.state, after, bytes_max).map_err(io::Error::other)?;
+        }
+        let Some(mut txns) = txns else { return Ok(None) };
+        let mut last = after;
+        let starts_timeline = |txn: &AppliedTxn| {
+            let before = std::mem::replace(&mut last, txn.header.zxid);
+            txn.header.zxid.epoch().get().saturating_sub(before.epoch().get()) >= EPOCH_STEP
+        };
+        match txns.iter().position(starts_timeline) {
+            Some(0) => return Ok(None),
+            Some(len) => txns.truncate(len),
+            None => {}
+        }
+        let mut entries = Vec::with_capacity(txns.len());
+        let mut txns = txns.into_iter();
+        while txns.len() > 0 {
+            let actors = self.state.actors.lock();
+            entries.extend(txns.by_ref().take(ACTORS_STEP_LEN).map(|AppliedTxn { header, payload }| {
+                let actor = actors.of(header.session, header.zxid).cloned();
+                FeedEntry { zxid: header.zxid, time: header.time, payload, actor }
+            }));
+        }
+        Ok(Some(entries))
+    }
+
+    /// Returns `None` if the queue starts later than `after`.
+    fn read_queue(&self, mut after: Zxid, bytes_max: usize) -> Option<Vec<AppliedTxn>> {
+        let (mut txns, mut bytes) = (Vec::new(), 0);
+        let committed = self.state.queue.lock().committed();
+        loop {
+            let queue = self.state.queue.lock();
+            let Some(step) = queue.step_after(after) else { return (!txns.is_empty()).then_some(txns) };
+            let len = txns.len();
+            for txn in step {
+                txns.push(txn.clone());
+                (after, bytes) = (txn.header.zxid, bytes + txn.payload.len());
+                if bytes >= bytes_max {
+                    return Some(txns);
+                }
+            }
+            if txns.len() == len || after >= committed {
+                return Some(txns);
+            }
+        }
+    }
+
+    /// Looks for the committed transaction `zxid`.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read.
+    pub fn lookup(&self, zxid: Zxid) -> io::Result<Lookup> {
+        let queue = self.state.queue.lock();
+        let committed = queue.committed();
+        if zxid > committed {
+            return Ok(Lookup::Unavailable);
+        }
+        if zxid > queue.floor() {
+            // A restored tree's zxid belongs to this history without being a transaction.
+            let missing = if zxid == queue.loaded() { Lookup::Unavailable } else { Lookup::Absent };
+            let next = queue.following(Zxid::from_raw(zxid.raw() - 1)).next();
+            let found = next.filter(|txn| txn.header.zxid == zxid);
+            return Ok(found.map_or(missing, |txn| Lookup::Found(txn.header)));
+        }
+        drop(queue);
+        lookup::in_log(&self.core, zxid, committed.min(self.core.flushed_zxid())).map_err(io::Error::other)
+    }
+
+    /// Writes a new uncompressed snapshot to `out`. No lock is held while `out` is written.
+    ///
+    /// # Errors
+    /// Fails on a disk error, if `out` fails, or if the server has no leader.
+    pub fn snapshot(&self, out: &mut dyn Write) -> io::Result<FeedSnapshot> {
+        let (extent, spool) =
+            backup::snapshot(&self.core).map_err(|error| io::Error::other(chain(&error)))?;
+        let members = self.core.ensemble.as_ref().map(|ensemble| ensemble.members().to_string());
+        io::copy(&mut spool.finish()?.into_reader(), out)?;
+        Ok(FeedSnapshot { zxid: extent.first, last_zxid: extent.last, members })
+    }
+
+    /// Records the archiver's progress for metrics, and releases the memory and logs of archived transactions.
+    pub fn report(&self, progress: ArchiveProgress) {
+        let archived = progress.archived;
+        self.state.record(progress);
+        let mut last_sweep = self.last_sweep.lock();
+        if let Some(archived) = archived
+            && last_sweep.elapsed() >= SWEEP_INTERVAL
+        {
+            *last_sweep = Instant::now();
+            let tree = self.core.db.tree.read();
+            self.state.actors.lock().forget(archived, |session| tree.session_timeout(session).is_some());
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Offers `backup`, `restore` and `survey` over HTTP on the client ports, so that they work without an admin
+//! server and with the client ports' TLS settings.
+//!
+//! Only the super user may use them here. The super user can already read and change every znode through these
+//! ports, whereas an open ACL on `/`, which is enough on the admin port, would expose protected znodes.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use tracing::warn;
+use zabra_net::Peer;
+use zabra_types::Identity;
+
+use super::{Admin, CommandResponse, access, commands, execute, survey};
+use crate::audit;
+use crate::state::Core;
+
+/// The possible beginnings of a request. No valid frame length can be mistaken for one.
+const REQUEST_STARTS: [&[u8]; 2] = [b"GET /commands/", b"POST /commands/"];
+
+const OFFERED: [&str; 3] = ["backup", "restore", "survey"];
+
+const NOT_SUPER_USER: &str = "on the client port, this command needs the super user: send the header Authorization: digest \
+     super:PASSWORD, or Authorization: x509 with the super user's certificate, or use the admin port";
+const NOT_ENFORCED_SCHEME: &str = "this server requires clients to authenticate with another scheme \
+     (enforce.auth.schemes or sessionRequireClientSASLAuth); use the admin port";
+
+/// Returns whether a connection's first bytes are an admin command, or `None` if more bytes are needed to tell.
+pub(crate) fn recognize(bytes: &[u8]) -> Option<bool> {
+    if REQUEST_STARTS.iter().any(|start| bytes.starts_with(start)) {
+        return Some(true);
+    }
+    (!REQUEST_STARTS.iter().any(|start| start.starts_with(bytes))).then_some(false)
+}
+
+/// Builds the router for one connection, whose address and certificate give it `identities`.
+pub(crate) fn router(core: Arc<Core>, identities: Arc<[Identity]>) -> Router {
+    Router::new().fallback(handle).with_state((Admin::new(core), identities))
+}
+
+async fn handle(
+    State((admin, identities)): State<(Arc<Admin>, Arc<[Identity]>)>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: Request,
+) -> Response {
+    let _working = peer.working();
+    let core = &admin.core;
+    let name = request.uri().path().strip_prefix("/commands/").unwrap_or_default();
+    let Some(command) = commands::find(name).filter(|_| OFFERED.contains(&name)) else {
+        let why = format!("the client port offers only these commands: {}", OFFERED.join(", "));
+        return CommandResponse::failure(name, StatusCode::NOT_FOUND, why).into_response();
+    };
+    let authorized = authorize(core, request.headers(), &peer, &identities);
+    let has_credentials = request.headers().contains_key(header::AUTHORIZATION);
+    if core.config.audit.enabled && has_credentials {
+        let remote = peer.address().ip();
+        match authorized {
+            Ok(()) => audit::login(None, Identity::SUPER, remote).write(),
+            Err(_) => audit::refused_login(None, Some(Identity::SUPER), remote).write(),
+        }
+    }
+    if let Err((status, why)) = authorized {
+        // Tools send a request without credentials to learn the admin port.
+        if has_credentials {
+            core.stats.auth_failed_count.increment();
+            warn!(client = %peer.address(), command = name, why, "an admin command was refused");
+        }
+        let fields = survey::whereabouts(core);
+        return CommandResponse { fields, ..CommandResponse::failure(name, status, why) }.into_response();
+    }
+    execute(&admin, command, request.method() == Method::POST, request).await
+}
+
+/// Checks that the caller is the super user and meets the server's demands on all clients.
+fn authorize(
+    core: &Core,
+    headers: &HeaderMap,
+    peer: &Peer,
+    of_connection: &[Identity],
+) -> Result<(), (StatusCode, &'static str)> {
+    // A certificate alone is not enough, because a browser would present it for any web page's request.
+    let proof = headers.get(header::AUTHORIZATION).and_then(|proof| proof.to_str().ok());
+    let proof = proof.ok_or((StatusCode::UNAUTHORIZED, NOT_SUPER_USER))?;
+    let mut identities = of_connection.to_vec();
+    if proof.trim_end() != "x509" {
+        let proven = access::authenticate(&core.security, proof, peer.address().ip().to_canonical());
+        identities.extend(proven.ok_or((StatusCode::UNAUTHORIZED, NOT_SUPER_USER))?);
+    }
+    if !identities.iter().any(Identity::is_super) {
+        return Err((StatusCode::FORBIDDEN, NOT_SUPER_USER));
+    }
+    if !core.config.access.is_authenticated(&identities) {
+        return Err((StatusCode::FORBIDDEN, NOT_ENFORCED_SCHEME));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_requests_for_commands_are_recognized() {
+        for (bytes, expected) in [
+            ("GET /commands/backup HTTP/1.1", Some(true)),
+            ("POST /commands/", Some(true)),
+            ("POST /comm", None),
+            ("GET / HTTP/1.1", Some(false)),
+            ("srvr", Some(false)),
+            ("\0", Some(false)),
+        ] {
+            assert_eq!(recognize(bytes.as_bytes()), expected, "{bytes:?}");
+        }
+    }
+}

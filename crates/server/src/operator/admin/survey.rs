@@ -1,0 +1,69 @@
+//! The `survey` admin command: how far this server's data reaches, and where the leader is. A member without
+//! a leader answers too, so that `zabra ensemble recover` can compare survivors without copying their data.
+
+use serde_json::json;
+use zabra_admin_api::Role as ServingRole;
+use zabra_zab::Role;
+
+use super::commands;
+use super::json::Fields;
+use super::request::Parameters;
+use crate::disk::lookup::{self, Lookup};
+use crate::operator::observe;
+use crate::options;
+use crate::state::Core;
+
+pub(super) fn report(core: &Core, _: &Parameters) -> Fields {
+    let ensemble = core.ensemble.as_ref();
+    let state = match observe::role(core) {
+        ServingRole::ReadOnly => ServingRole::Looking,
+        role => role,
+    };
+    let last = core.flushed_zxid();
+    // Reading the log is slow, and the time matters only when there is no leader.
+    let last_write = match (state == ServingRole::Looking).then(|| lookup::in_log(core, last, last)) {
+        Some(Ok(Lookup::Found(header))) => Some(header.time.millis()),
+        _ => None,
+    };
+    let (accepted, current) = {
+        let serving_state = core.serving_state.lock();
+        let peer = serving_state.member.as_ref().map(|member| &member.peer);
+        peer.map(|peer| (peer.accepted_epoch().get(), peer.current_epoch().get())).unzip()
+    };
+    let members = ensemble.map(|ensemble| ensemble.members());
+    let leader_id = ensemble.and_then(|ensemble| match ensemble.role() {
+        Role::Leading(_) => Some(ensemble.id()),
+        Role::Following { leader, .. } | Role::Observing { leader, .. } => Some(leader),
+        Role::Looking | Role::PreparingToLead | Role::Synchronizing(_) => None,
+    });
+    let leader = members.as_ref().zip(leader_id).and_then(|(members, id)| members.servers.get(&id));
+    let nodes = core.db.tree.read().node_count();
+    let storage = &core.config.storage;
+    let fields = json!({
+        "server_id": ensemble.map(|ensemble| ensemble.id().get()),
+        "state": state.word(),
+        "last_zxid": last.raw(),
+        "last_write_ms": last_write,
+        "accepted_epoch": accepted,
+        "current_epoch": current,
+        "node_count": nodes,
+        "members": members.as_ref().map(ToString::to_string),
+        "has_oracle": core.config.quorum.oracle.is_some(),
+        "leader_id": leader_id.map(|id| id.get()),
+        "leader_host": leader.and_then(|leader| leader.addresses.first()).map(|address| address.host.to_string()),
+        "leader_client_port": leader.and_then(|leader| leader.client.as_ref()).map(|client| client.port),
+        "data_dir": storage.data_dir.display().to_string(),
+        "data_log_dir": storage.data_log_dir.display().to_string(),
+    });
+    let fields = fields.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
+    fields.chain(whereabouts(core)).collect()
+}
+
+/// Returns the fields that lead a tool from a client port to the same server's admin port.
+pub(super) fn whereabouts(core: &Core) -> Fields {
+    let endpoints = &core.endpoints;
+    commands::fields([
+        ("admin_port", endpoints.admin_address.get().map(|address| address.port()).into()),
+        ("instance", format!("{:016x}", endpoints.instance.get_or_init(options::random)).into()),
+    ])
+}

@@ -1,0 +1,179 @@
+//! Remembers who made each transaction until it is archived. The transaction log records only the session.
+//!
+//! The server that prepares transactions sees the identities of every write. It stores them only when they
+//! change for a session, so a long outage of the archive costs little memory.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use zabra_types::{Identity, SessionId, Zxid};
+
+/// The maximum number of changes of identity that are remembered. Further ones make their session's
+/// transactions unknown.
+const RUNS_MAX: usize = 250_000;
+
+/// The client that made a transaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Actor {
+    /// The client's IP address.
+    pub address: Option<String>,
+    /// The client's other identities, as `scheme:id`. A digest identity has only the user name.
+    pub identities: Vec<String>,
+}
+
+impl Actor {
+    /// `caller` is the address of the HTTP client for which the web console made the request, if it did.
+    fn new(identities: &[Identity], caller: Option<IpAddr>) -> Self {
+        let mut actor = Self { address: caller.map(|caller| caller.to_string()), identities: Vec::new() };
+        for Identity { scheme, id } in identities {
+            let id = match scheme.as_str() {
+                "ip" => {
+                    actor.address.get_or_insert_with(|| id.clone());
+                    continue;
+                }
+                // The hash after the colon would allow guessing the password.
+                "digest" => id.split(':').next().unwrap_or_default(),
+                _ => id,
+            };
+            actor.identities.push(format!("{scheme}:{id}"));
+        }
+        actor
+    }
+}
+
+/// The actors of the sessions that have written.
+#[derive(Debug, Default)]
+pub(crate) struct Actors {
+    sessions: HashMap<SessionId, SessionActors>,
+    /// The total length of all [`SessionActors::runs`].
+    runs: usize,
+}
+
+#[derive(Debug, Default)]
+struct SessionActors {
+    /// The session's actors, each with the zxid of its first write, oldest first. An entry is valid only in
+    /// the epoch of that zxid, because another leader prepared the writes of other epochs.
+    runs: Vec<(Zxid, Arc<Actor>)>,
+    /// The identities from which the newest actor was made.
+    identities: Vec<Identity>,
+    /// The zxid of the session's last transaction.
+    last: Zxid,
+}
+
+impl Actors {
+    /// Records that this server has prepared `zxid` for a client with `identities`. `caller` returns the
+    /// address of the HTTP client for which the session acts, if there is one.
+    pub(crate) fn record(
+        &mut self,
+        session: SessionId,
+        zxid: Zxid,
+        identities: &[Identity],
+        caller: impl FnOnce() -> Option<IpAddr>,
+    ) {
+        let known = self.sessions.entry(session).or_default();
+        known.last = zxid;
+        let is_same_epoch = known.runs.last().is_some_and(|(first, _)| first.epoch() == zxid.epoch());
+        if is_same_epoch && known.identities == identities {
+            return;
+        }
+        if self.runs >= RUNS_MAX {
+            // Keeping the session would attribute this write to its previous actor.
+            self.runs -= known.runs.len();
+            self.sessions.remove(&session);
+            return;
+        }
+        identities.clone_into(&mut known.identities);
+        known.runs.push((zxid, Arc::new(Actor::new(identities, caller()))));
+        self.runs += 1;
+    }
+
+    /// Records that `zxid` ended a session, so that its actor is kept until that transaction is archived.
+    pub(crate) fn record_end(&mut self, session: SessionId, zxid: Zxid) {
+        if let Some(known) = self.sessions.get_mut(&session) {
+            known.last = known.last.max(zxid);
+        }
+    }
+
+    /// Returns who made the transaction `zxid` of `session`, if this server knows.
+    pub(crate) fn of(&self, session: SessionId, zxid: Zxid) -> Option<&Arc<Actor>> {
+        let runs = &self.sessions.get(&session)?.runs;
+        let (first, actor) = runs[..runs.partition_point(|(first, _)| *first <= zxid)].last()?;
+        (first.epoch() == zxid.epoch()).then_some(actor)
+    }
+
+    /// Forgets the actors that only transactions up to `archived` need. Open sessions keep their newest actor,
+    /// to which their expiry is attributed.
+    pub(crate) fn forget(&mut self, archived: Zxid, is_open: impl Fn(SessionId) -> bool) {
+        self.sessions.retain(|session, known| {
+            let begun = known.runs.partition_point(|(first, _)| *first <= archived);
+            known.runs.drain(..begun.saturating_sub(1));
+            known.last > archived || is_open(*session)
+        });
+        self.runs = self.sessions.values().map(|known| known.runs.len()).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use zabra_types::Epoch;
+
+    use super::*;
+
+    const SESSION: SessionId = SessionId::from_raw(7);
+
+    fn zxid(epoch: u32, counter: u32) -> Zxid {
+        Zxid::new(Epoch::new(epoch), counter)
+    }
+
+    fn from(address: &str) -> [Identity; 2] {
+        [Identity::new("ip", address), Identity::new("digest", "alice:aGFzaA==")]
+    }
+
+    fn address(actors: &Actors, zxid: Zxid) -> Option<&str> {
+        actors.of(SESSION, zxid)?.address.as_deref()
+    }
+
+    #[test]
+    fn actor_has_no_digest_hash_and_prefers_the_http_caller() {
+        let actor = Actor::new(&from("127.0.0.1"), Some([10, 0, 0, 9].into()));
+        assert_eq!(actor.address.as_deref(), Some("10.0.0.9"));
+        assert_eq!(actor.identities, ["digest:alice"]);
+    }
+
+    #[test]
+    fn transaction_belongs_to_the_latest_actor_of_its_epoch() {
+        let mut actors = Actors::default();
+        for (counter, address) in [(3, "10.0.0.1"), (4, "10.0.0.1"), (6, "10.0.0.2")] {
+            actors.record(SESSION, zxid(1, counter), &from(address), || None);
+        }
+        assert_eq!(actors.runs, 2);
+        assert_eq!(address(&actors, zxid(1, 2)), None);
+        assert_eq!(address(&actors, zxid(1, 4)), Some("10.0.0.1"));
+        assert_eq!(address(&actors, zxid(1, 6)), Some("10.0.0.2"));
+        assert_eq!(address(&actors, zxid(2, 1)), None, "another leader prepared it");
+    }
+
+    #[test]
+    fn actors_are_kept_until_their_last_transaction_is_archived() {
+        let mut actors = Actors::default();
+        actors.record(SESSION, zxid(1, 1), &from("10.0.0.1"), || None);
+        actors.record(SESSION, zxid(1, 5), &from("10.0.0.2"), || None);
+        actors.record_end(SESSION, zxid(1, 9));
+        actors.forget(zxid(1, 3), |_| false);
+        assert_eq!(address(&actors, zxid(1, 4)), Some("10.0.0.1"));
+        actors.forget(zxid(1, 8), |_| false);
+        assert_eq!((actors.runs, address(&actors, zxid(1, 9))), (1, Some("10.0.0.2")));
+        actors.forget(zxid(1, 9), |_| false);
+        assert!(actors.sessions.is_empty());
+    }
+
+    #[test]
+    fn change_beyond_the_limit_is_unknown_rather_than_wrong() {
+        let mut actors = Actors::default();
+        actors.record(SESSION, zxid(1, 1), &from("10.0.0.1"), || None);
+        actors.runs = RUNS_MAX;
+        actors.record(SESSION, zxid(1, 2), &from("10.0.0.2"), || None);
+        assert_eq!(address(&actors, zxid(1, 2)), None);
+    }
+}

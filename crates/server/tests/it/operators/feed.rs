@@ -1,0 +1,120 @@
+//! Tests of the feed from which an archiver reads.
+
+use std::path::Path;
+
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use zabra_config::{Config, Endpoint, FourLetterWords};
+use zabra_server::{ArchiveProgress, Feed, FeedRole, Lookup, Server, StartError};
+use zabra_testkit::{RawClient, RawRequest, four_letter};
+use zabra_types::Zxid;
+
+use crate::operators::backup::{SUPER_USER, allow_backups, exact_snapshot};
+use crate::operators::common::{TIMEOUT, succeed};
+use crate::operators::http::request;
+
+fn config(dir: &Path) -> Config {
+    let mut config = Config::default();
+    allow_backups(&mut config);
+    config.listen.client = Some(Endpoint::loopback(0));
+    config.admin.enabled = false;
+    config.four_letter_words = FourLetterWords::All;
+    (config.storage.data_dir, config.storage.data_log_dir) = (dir.to_owned(), dir.to_owned());
+    (config.storage.snap_count, config.storage.log_growth, config.storage.force_sync) = (10, 4096, false);
+    config.archive.url = Some("file:///unused".to_owned());
+    config
+}
+
+fn start(runtime: &Runtime, config: Config) -> (Server, Feed, RawClient) {
+    let (server, feed) = runtime.block_on(Server::start_with_feed(config, None)).unwrap();
+    let (client, _) = RawClient::connect(server.client_address().unwrap(), 30_000).unwrap();
+    (server, feed.unwrap(), client)
+}
+
+/// Reads the feed in small steps to its end. Returns `None` at a gap.
+fn zxids_after(feed: &Feed, mut after: Zxid) -> Option<Vec<i64>> {
+    let mut zxids = Vec::new();
+    while after < feed.position().1 {
+        let entries = feed.read(after, 300).unwrap()?;
+        after = entries.last().unwrap().zxid;
+        zxids.extend(entries.iter().map(|entry| entry.zxid.raw()));
+    }
+    Some(zxids)
+}
+
+#[test]
+fn server_without_an_archiver_refuses_the_setting() {
+    let dir = TempDir::new().unwrap();
+    let refused = Runtime::new().unwrap().block_on(Server::start(config(dir.path()))).unwrap_err();
+    assert!(matches!(refused, StartError::Refused(_)) && refused.to_string().contains("archive.url"));
+}
+
+#[test]
+fn feed_names_the_actor_and_reports_lag() {
+    let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
+    let (server, feed, mut client) = start(&runtime, config(dir.path()));
+    succeed(&mut client, &RawRequest::create("/anonymous", b"", 0));
+    succeed(&mut client, &RawRequest::auth("digest", Some(b"alice:password")));
+    succeed(&mut client, &RawRequest::create("/named", b"", 0));
+    assert_eq!(feed.position(), (FeedRole::Leader, Zxid::from_raw(3)));
+    let entries = feed.read(Zxid::from_raw(1), usize::MAX).unwrap().unwrap();
+    let actors: Vec<_> = entries.iter().map(|entry| entry.actor.as_deref().unwrap()).collect();
+    assert!(actors.iter().all(|actor| actor.address.as_deref() == Some("127.0.0.1")));
+    assert_eq!(
+        (actors[0].identities.len(), &actors[1].identities[..]),
+        (0, &["digest:alice".to_owned()][..])
+    );
+
+    let has_no_lag = || {
+        let metrics = four_letter(server.client_address().unwrap(), "mntr", TIMEOUT).unwrap();
+        metrics.contains("\nzk_archive_lag_ms\t0\n")
+    };
+    std::thread::sleep(std::time::Duration::from_millis(5));
+    assert!(!has_no_lag());
+    feed.report(ArchiveProgress { archived: Some(Zxid::from_raw(3)), ..ArchiveProgress::default() });
+    assert!(has_no_lag());
+    runtime.block_on(server.stop()).unwrap();
+}
+
+#[test]
+fn unarchived_transactions_survive_purges_and_a_restart_up_to_the_limit() {
+    for (kept_bytes, is_kept) in [(u64::MAX, true), (0, false)] {
+        let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
+        let mut config = config(dir.path());
+        config.archive.kept_log_bytes_max = kept_bytes;
+        let (server, feed, mut client) = start(&runtime, config.clone());
+        feed.report(ArchiveProgress { archived: Some(Zxid::from_raw(1)), ..ArchiveProgress::default() });
+        for _ in 0..200 {
+            succeed(&mut client, &RawRequest::create("/n", b"", 2));
+            // Leave time for snapshots, each of which is followed by a purge.
+            std::thread::sleep(std::time::Duration::from_millis(2));
+        }
+        runtime.block_on(server.stop()).unwrap();
+        let (server, feed, _client) = start(&runtime, config);
+        assert_eq!(zxids_after(&feed, Zxid::from_raw(1)), is_kept.then(|| (2..=202).collect()));
+        assert_eq!(matches!(feed.lookup(Zxid::from_raw(2)).unwrap(), Lookup::Found(_)), is_kept);
+        assert_eq!(feed.lookup(Zxid::from_raw(999)).unwrap(), Lookup::Unavailable);
+        runtime.block_on(server.stop()).unwrap();
+    }
+}
+
+#[test]
+fn feed_finishes_the_old_timeline_after_a_restore() {
+    let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
+    let (server, feed, _client) = start(&runtime, config(dir.path()));
+    let (address, (_, before)) = (server.client_address().unwrap(), feed.position());
+    assert_eq!(
+        request(address, "POST", "/commands/restore", &[SUPER_USER], &exact_snapshot(address)).status,
+        200
+    );
+    let base = feed.snapshot(&mut Vec::new()).unwrap();
+    assert!(base.zxid == feed.position().1 && base.zxid.epoch().get() >= 1 << 16, "{base:?}");
+    assert_eq!(feed.lookup(base.zxid).unwrap(), Lookup::Unavailable);
+
+    RawClient::connect(address, 30_000).unwrap();
+    let old = feed.read(Zxid::ZERO, usize::MAX).unwrap().unwrap();
+    assert_eq!(old.last().unwrap().zxid, before);
+    assert_eq!(zxids_after(&feed, before), None);
+    assert_eq!(zxids_after(&feed, base.zxid), Some(vec![base.zxid.raw() + 1]));
+    runtime.block_on(server.stop()).unwrap();
+}
