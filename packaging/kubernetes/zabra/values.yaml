@@ -42,6 +42,26 @@ tls:
   # as a server certificate, and only the network policy keeps clients away from the quorum and election ports.
   quorumSecret: ""
 
+# Continuous archiving, for point-in-time restore. docs/operate/archive.md describes it.
+archive:
+  # s3://BUCKET/PREFIX, or file:///archive together with volumeClaim. Archiving is off if this is empty.
+  url: ""
+  # How far back the archive can be restored, such as 36h, 30d or forever. Defaults to 7d.
+  retention: ""
+  # The age public keys to which the archive is encrypted.
+  recipients: []
+  # The name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  credentialsSecret: ""
+  # The address of an S3-compatible service, and the bucket's region.
+  endpoint: ""
+  region: ""
+  # Whether to get credentials from the cloud's metadata service instead of credentialsSecret.
+  instanceCredentials: false
+  # The name of a Secret whose key `signing.key` signs the archive's checkpoints. If empty, each server generates a key on its volume.
+  signingKeySecret: ""
+  # The name of a ReadWriteMany PersistentVolumeClaim to mount at /archive on every server.
+  volumeClaim: ""
+
 storage:
   size: 10Gi
   # Defaults to the cluster's default storage class.

@@ -68,5 +68,18 @@ server.{{ add1 $number }}={{ $name }}-{{ $number }}.{{ $domain }}:2888:3888;2181
 {{- $lines = append $lines (printf "%s.trustStore.type=PEM" $whose) -}}
 {{- end -}}
 {{- end -}}
+{{- with .Values.archive -}}
+{{- if .url -}}
+{{- if and (hasPrefix "file:" .url) (not .volumeClaim) -}}
+{{- fail "archive.url names a directory, so set archive.volumeClaim to a volume that all servers share" -}}
+{{- end -}}
+{{- $keys := dict "url" .url "retention" .retention "recipients" (join "," .recipients) "s3.endpoint" .endpoint "s3.region" .region -}}
+{{- $keys = set $keys "s3.instanceCredentials" .instanceCredentials -}}
+{{- $keys = set $keys "signingKeyFile" (ternary "" "/archive-key/signing.key" (empty .signingKeySecret)) -}}
+{{- range $key, $value := $keys -}}
+{{- if $value }}{{ $lines = append $lines (printf "archive.%s=%v" $key $value) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- concat $lines .Values.configuration | join " " -}}
 {{- end }}

@@ -73,6 +73,10 @@ spec:
             {{- range $name, $value := .Values.environment }}
             - {name: {{ $name }}, value: {{ $value | quote }}}
             {{- end }}
+          {{- with dig "credentialsSecret" "" (.Values.archive | default dict) }}
+          envFrom:
+            - secretRef: {name: {{ . }}}
+          {{- end }}
           ports:
             - {name: client, containerPort: 2181}
             {{- if .Values.tls.secret }}
@@ -111,6 +115,12 @@ spec:
             {{- if .Values.tls.quorumSecret }}
             - {name: tls-quorum, mountPath: /tls-quorum, readOnly: true}
             {{- end }}
+            {{- if dig "volumeClaim" "" (.Values.archive | default dict) }}
+            - {name: archive, mountPath: /archive}
+            {{- end }}
+            {{- if dig "signingKeySecret" "" (.Values.archive | default dict) }}
+            - {name: archive-key, mountPath: /archive-key, readOnly: true}
+            {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- with .Values.tls.secret }}
@@ -118,6 +128,12 @@ spec:
         {{- end }}
         {{- with .Values.tls.quorumSecret }}
         - {name: tls-quorum, secret: {secretName: {{ . }}}}
+        {{- end }}
+        {{- with dig "volumeClaim" "" (.Values.archive | default dict) }}
+        - {name: archive, persistentVolumeClaim: {claimName: {{ . }}}}
+        {{- end }}
+        {{- with dig "signingKeySecret" "" (.Values.archive | default dict) }}
+        - {name: archive-key, secret: {secretName: {{ . }}}}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
