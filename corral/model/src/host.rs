@@ -105,6 +105,18 @@ pub struct Assignment {
     pub restoration: Option<Restoration>,
 }
 
+impl Assignment {
+    /// Returns whether the VM may use its NICs on this host: it runs, arrives, or is still shutting down.
+    pub const fn needs_network(&self) -> bool {
+        match self.wish {
+            DesiredState::Run { .. } => true,
+            // A VM keeps its memory until it is off.
+            DesiredState::ShutDown => self.granted.memory_mib > 0,
+            DesiredState::PowerOff | DesiredState::Erase | DesiredState::Leave => false,
+        }
+    }
+}
+
 /// The state that an agent must bring a VM into.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -91,6 +91,24 @@ impl Transaction {
         self
     }
 
+    /// Updates a record like [`set`](Self::set), or creates it if `read` is `None`.
+    #[must_use]
+    pub fn put<T: Record>(self, path: String, read: Option<&Versioned<T>>, record: &T) -> Self {
+        match read {
+            Some(read) => self.set(path, read, record),
+            None => self.create(path, record),
+        }
+    }
+
+    /// Requires that a record has not changed since it was read, or is still absent if `read` is `None`.
+    #[must_use]
+    pub fn check_same<T>(self, path: String, read: Option<&Versioned<T>>) -> Self {
+        match read {
+            Some(read) => self.check(path, read),
+            None => self.check_absent(path),
+        }
+    }
+
     /// Deletes a znode regardless of its version.
     #[must_use]
     pub fn delete(mut self, path: String) -> Self {

@@ -149,7 +149,7 @@ pub struct Drain {
     pub epoch: Epoch,
     /// The time at which the drain began, in milliseconds since 1970.
     pub since_ms: i64,
-    /// The host to which the VM migrates afterwards, unless a job asked for the drain.
+    /// The host to which the VM will migrate, if no job asked for the drain and the migration has not begun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<HostId>,
     /// Whether this instance was drained before. A gateway's report may then be about the earlier drain.

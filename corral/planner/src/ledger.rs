@@ -2,14 +2,13 @@
 //!
 //! Capacity is reserved by writing it into the desired state of a host or storage pool. The ledger holds
 //! these records as they will be after the changes planned so far, so two planners cannot hand out the same
-//! memory, disk space or address.
+//! memory or disk space.
 
-use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 
 use corral_model::{
-    Facts, HostId, HostPlan, Lease, Network, NetworkId, Placement, PoolId, PoolPlan, Resources, Versioned,
-    VolumeId, VolumeLocation, VolumePlan, World,
+    Facts, HostId, HostPlan, Placement, PoolId, PoolPlan, Resources, Versioned, VolumeId, VolumeLocation,
+    VolumePlan, World,
 };
 
 /// The memory that a host keeps for itself, in MiB.
@@ -25,16 +24,11 @@ pub fn capacity(facts: &Facts, placement: Placement) -> Resources {
     }
 }
 
-/// The reservations on all hosts, pools and networks of a zone.
+/// The reservations on all hosts and pools of a zone.
 pub(crate) struct Ledger<'a> {
     world: &'a World,
     pub(crate) hosts: BTreeMap<HostId, PlannedHost>,
     pub(crate) pools: BTreeMap<PoolId, PlannedPool>,
-    /// IP addresses that must not be allocated, even though no known VM uses them.
-    pub(crate) blocked_addresses: BTreeSet<Lease>,
-    /// The free addresses of each network. They are computed on first use, because the controller seldom
-    /// needs to allocate one.
-    free_addresses: BTreeMap<NetworkId, Box<dyn Iterator<Item = Lease>>>,
 }
 
 impl<'a> Ledger<'a> {
@@ -43,13 +37,7 @@ impl<'a> Ledger<'a> {
             world.hosts.iter().filter_map(|(&id, host)| Some((id, PlannedHost::new(host.plan.clone()?))));
         let pools =
             world.pools.iter().filter_map(|(&id, pool)| Some((id, PlannedPool::new(pool.plan.clone()?))));
-        Self {
-            world,
-            hosts: hosts.collect(),
-            pools: pools.collect(),
-            blocked_addresses: BTreeSet::new(),
-            free_addresses: BTreeMap::new(),
-        }
+        Self { world, hosts: hosts.collect(), pools: pools.collect() }
     }
 
     pub(crate) fn host_plan(&self, host: HostId) -> Option<&HostPlan> {
@@ -72,16 +60,6 @@ impl<'a> Ledger<'a> {
             ),
         };
         Some(total.saturating_sub(granted))
-    }
-
-    /// Reserves the lowest free address of a network. Returns `None` if all are taken.
-    pub(crate) fn allocate_address(&mut self, network: Network) -> Option<Lease> {
-        let free = self.free_addresses.entry(network.id).or_insert_with(|| {
-            let mut taken = self.blocked_addresses.clone();
-            taken.extend(self.world.nics().filter(|nic| nic.network == network.id).map(|nic| nic.lease));
-            Box::new(network.addresses().map(Lease).filter(move |lease| !taken.contains(lease)))
-        });
-        free.next()
     }
 }
 

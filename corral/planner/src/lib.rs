@@ -12,6 +12,7 @@
 
 extern crate alloc;
 
+mod address_book;
 pub mod controller;
 pub mod fence;
 pub mod host;

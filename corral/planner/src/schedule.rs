@@ -11,6 +11,7 @@ use corral_model::{
 };
 
 use crate::ledger::{PlannedHost, PlannedPool, capacity};
+use crate::settings::overlay_problem;
 
 /// The placement cost added to a host that violates a non-strict affinity group, or on which the VM's last
 /// start failed. The unit is thousandths of the host's capacity.
@@ -40,6 +41,7 @@ enum Refusal {
     Unreachable,
     Maintenance,
     NotRequested,
+    Network,
     Labels,
     Groups,
     Cpu,
@@ -54,6 +56,7 @@ impl Refusal {
             Self::Unreachable => "unreachable",
             Self::Maintenance => "in maintenance",
             Self::NotRequested => "not the requested host",
+            Self::Network => "unable to provide networks that span hosts",
             Self::Labels => "without the required labels",
             Self::Groups => "ruled out by affinity groups",
             Self::Cpu => "without enough CPU",
@@ -95,6 +98,21 @@ pub(crate) struct HostSearch<'a> {
     pub(crate) migration_source: Option<HostId>,
 }
 
+/// The settings of the zone that affect placement.
+#[derive(Clone, Copy, Default)]
+struct Policy {
+    placement: Placement,
+    has_overlay: bool,
+}
+
+impl Policy {
+    fn of(world: &World) -> Self {
+        let zone = world.zone().map(|(_, zone)| zone);
+        zone.map(|zone| Self { placement: zone.placement, has_overlay: zone.networking.overlay })
+            .unwrap_or_default()
+    }
+}
+
 /// The hosts on which the other VMs of an affinity group run.
 struct Neighbours {
     affinity: Affinity,
@@ -123,7 +141,7 @@ impl HostSearch<'_> {
         world: &World,
         hosts: &BTreeMap<HostId, PlannedHost>,
     ) -> Result<HostId, Refusals> {
-        let placement = world.zone().map(|(_, zone)| zone.placement).unwrap_or_default();
+        let policy = Policy::of(world);
         let neighbours = self.neighbours(world, hosts);
         let mut refusals = Refusals::default();
         let mut best = None;
@@ -132,7 +150,7 @@ impl HostSearch<'_> {
         let mut plans = hosts.iter().peekable();
         for (&id, host) in &world.hosts {
             let planned = plans.next_if(|(of, _)| **of == id).map(|(_, planned)| planned);
-            match self.cost(id, host, planned, placement, &neighbours) {
+            match self.cost(id, host, planned, policy, &neighbours) {
                 Ok(cost) if best.is_none_or(|(least, _)| cost < least) => best = Some((cost, id)),
                 Ok(_) => {}
                 Err(reason) => *refusals.0.entry(reason).or_default() += 1,
@@ -143,9 +161,9 @@ impl HostSearch<'_> {
 
     /// Returns all hosts that can accept the VM.
     pub(crate) fn all(self, world: &World, hosts: &BTreeMap<HostId, PlannedHost>) -> BTreeSet<HostId> {
-        let placement = world.zone().map(|(_, zone)| zone.placement).unwrap_or_default();
+        let policy = Policy::of(world);
         let neighbours = self.neighbours(world, hosts);
-        let fits = |id: &HostId, host| self.cost(*id, host, hosts.get(id), placement, &neighbours).is_ok();
+        let fits = |id: &HostId, host| self.cost(*id, host, hosts.get(id), policy, &neighbours).is_ok();
         world.hosts.iter().filter(|(id, host)| fits(id, *host)).map(|(&id, _)| id).collect()
     }
 
@@ -191,7 +209,7 @@ impl HostSearch<'_> {
         id: HostId,
         host: &HostEntry,
         planned: Option<&PlannedHost>,
-        placement: Placement,
+        Policy { placement, has_overlay }: Policy,
         neighbours: &[Neighbours],
     ) -> Result<u64, Refusal> {
         if self.migration_source == Some(id) {
@@ -207,6 +225,9 @@ impl HostSearch<'_> {
         }
         if self.only.is_some_and(|only| only != id) {
             return Err(Refusal::NotRequested);
+        }
+        if has_overlay && overlay_problem(facts).is_some() {
+            return Err(Refusal::Network);
         }
         if !self.vm.labels.is_subset(&admitted.labels) {
             return Err(Refusal::Labels);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use corral_model::{Lease, World};
+use corral_model::{Lease, NetworkId, World};
 use corral_planner::controller;
 use tokio::time::{sleep, timeout};
 use zabra_client::MultiError;
@@ -41,7 +41,7 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
     tracing::info!("this process is now the zone's controller");
     let mut stall = Stall::default();
     while guard.is_held() {
-        let transactions = {
+        let controller::Plan { transactions, wake_ms } = {
             let world = cache.world_and_mark_seen();
             drop_assigned(&mut stall.exclusions.addresses, &world);
             stall.expire(Instant::now());
@@ -87,7 +87,10 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
         if let Some(last) = written {
             let _ = timeout(OWN_WRITES_TIMEOUT, cache.until(|world| world.reflects(last))).await;
         }
+        let until_wake =
+            wake_ms.map(|wake_ms| Duration::from_millis((wake_ms - now_ms()).max(1).unsigned_abs()));
         let wait = if is_interrupted { RETRY_DELAY } else { IDLE_REPLAN_INTERVAL };
+        let wait = until_wake.map_or(wait, |until_wake| until_wake.min(wait));
         // Wait until the cluster state changes before planning again. The controller's own writes count as a
         // change.
         match timeout(wait, cache.changed()).await {
@@ -117,13 +120,17 @@ async fn sibling_leases(store: &Store, path: &str) -> Vec<Lease> {
     addresses.iter().filter_map(|address| address.parse().ok().map(Lease)).collect()
 }
 
-/// Removes the IP addresses of known VMs from `addresses`, the set of addresses that must not be allocated. A
-/// removed address can be allocated again once its VM is deleted.
+/// Removes the IP addresses that have a known owner from `addresses`, the set of addresses that must not be
+/// allocated. A removed address can be allocated again once its owner is deleted.
 fn drop_assigned(addresses: &mut BTreeSet<Lease>, world: &World) {
-    if !addresses.is_empty() {
-        for nic in world.nics() {
-            addresses.remove(&nic.lease);
-        }
+    let Some((zone, _)) = world.zone().filter(|_| !addresses.is_empty()) else { return };
+    let shared = NetworkId::default_of(zone);
+    let of_nics = world.nics().filter(|nic| nic.network == shared).map(|nic| nic.lease);
+    let in_pages =
+        world.nets.get(&shared).into_iter().flat_map(|entry| entry.endpoints()).map(|(lease, _)| lease);
+    let public = world.public_addresses.statuses().map(|(_, allocation)| Lease(allocation.address));
+    for lease in of_nics.chain(in_pages).chain(public) {
+        addresses.remove(&lease);
     }
 }
 

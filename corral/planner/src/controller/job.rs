@@ -10,6 +10,9 @@ use super::round::Round;
 /// How long the result of a job is kept, in milliseconds: one day.
 const RESULT_KEPT_MS: i64 = 24 * 60 * 60 * 1000;
 
+/// How long a job waits for hosts to apply a change to a network, in milliseconds. A gateway's failover fits in.
+const NETWORK_WAIT_MS: i64 = 60_000;
+
 /// The oldest unfinished job on a resource, which is the next one to run.
 pub(super) struct CurrentJob<'a, C: JobCommand> {
     pub(super) id: JobId,
@@ -22,25 +25,42 @@ pub(super) struct CurrentJob<'a, C: JobCommand> {
 
 /// Returns the oldest unfinished job of each resource, considering only jobs whose command has type `C`.
 pub(super) fn current_jobs<C: JobCommand>(world: &World) -> BTreeMap<C::Target, CurrentJob<'_, C>> {
-    let mut unfinished: Vec<_> = world.jobs.specs().filter(|(_, job)| job.outcome.is_none()).collect();
-    unfinished.sort_unstable_by_key(|(id, job)| (job.created_ms, *id));
     let mut current: BTreeMap<C::Target, CurrentJob<'_, C>> = BTreeMap::new();
-    for (id, record) in unfinished {
-        let Some((target, command)) = record.decode::<C>() else { continue };
-        match current.get_mut(&target) {
-            Some(first) => first.queued.push(command),
-            None => {
-                drop(current.insert(target, CurrentJob { id, record, target, command, queued: Vec::new() }))
-            }
+    for job in unfinished_jobs::<C>(world) {
+        match current.get_mut(&job.target) {
+            Some(first) => first.queued.push(job.command),
+            None => drop(current.insert(job.target, job)),
         }
     }
     current
+}
+
+/// Iterates over all unfinished jobs whose command has type `C`, the oldest first.
+pub(super) fn unfinished_jobs<C: JobCommand>(world: &World) -> impl Iterator<Item = CurrentJob<'_, C>> {
+    let mut unfinished: Vec<_> = world.jobs.specs().filter(|(_, job)| job.outcome.is_none()).collect();
+    unfinished.sort_unstable_by_key(|(id, job)| (job.created_ms, *id));
+    unfinished.into_iter().filter_map(|(id, record)| {
+        let (target, command) = record.decode::<C>()?;
+        Some(CurrentJob { id, record, target, command, queued: Vec::new() })
+    })
 }
 
 impl<C: JobCommand> CurrentJob<'_, C> {
     /// Marks the job as begun, atomically with `transaction`.
     pub(super) fn begin(&self, round: &mut Round<'_>, transaction: Transaction, epoch: Epoch) {
         self.begin_as(round, transaction, epoch, &self.command);
+    }
+
+    /// Like [`begin`](Self::begin), but also sets the job's deadline.
+    pub(super) fn begin_waiting(&self, round: &mut Round<'_>, transaction: Transaction, epoch: Epoch) {
+        let mut begun = self.record.record.clone();
+        (begun.begun, begun.deadline_ms) = (Some(epoch), Some(round.now_ms + NETWORK_WAIT_MS));
+        self.write(round, transaction, &begun);
+    }
+
+    /// Returns whether the job's deadline is still ahead.
+    pub(super) fn is_in_time(&self, round: &mut Round<'_>) -> bool {
+        self.record.deadline_ms.is_some_and(|deadline_ms| round.is_before(deadline_ms))
     }
 
     /// Marks the job as begun and replaces its command, atomically with `transaction`.

@@ -7,16 +7,20 @@
 //! |---|---|
 //! | `vm` | VM jobs, restarts, failover, live migration and balancing |
 //! | `volume` | the pool of a volume, and which epoch may write to it |
-//! | `nic` | addresses |
+//! | `nic` | the addresses of VMs, and their entries in pages and host plans |
+//! | `network` | gateways, public addresses, network jobs and deletion |
+//! | `peer` | the list of hosts that exchange guest traffic, and their addresses in the shared network |
 //! | `host` | when a host counts as lost, and which leftover guests it must stop |
 //! | `job` | the order of jobs, and their expiry |
 //!
 //! A root volume's write grant and a NIC's address must change atomically with their VM. The `vm` planner therefore calls
-//! `volume` and `nic` to extend its transactions, and these two have no pass of their own.
+//! `volume` and `nic` to extend its transactions.
 
 mod host;
 mod job;
+mod network;
 mod nic;
+mod peer;
 mod round;
 mod vm;
 mod volume;
@@ -26,12 +30,14 @@ use alloc::vec::Vec;
 
 use corral_model::{Lease, Target, Transaction, World};
 
+pub use network::network_obstacle;
 use round::Round;
 pub use vm::{destinations, obstacle};
 
 /// The planners that run in each planning round, in order. Earlier ones get host capacity first. Load
 /// balancing is last because it runs only if no other planner made a change.
-const PASSES: &[fn(&mut Round<'_>)] = &[vm::plan, host::plan, job::plan, vm::balance];
+const PASSES: &[fn(&mut Round<'_>)] =
+    &[vm::plan, host::plan, network::plan, peer::plan, nic::plan, job::plan, vm::balance];
 
 /// Resources and addresses that the controller must skip when planning, because their znodes are corrupt.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +48,15 @@ pub struct Exclusions {
     pub addresses: BTreeSet<Lease>,
 }
 
+/// The result of a planning round.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// The transactions to commit, in order.
+    pub transactions: Vec<Transaction>,
+    /// The time at which a wait ends, so that the controller must plan again even if nothing has changed.
+    pub wake_ms: Option<i64>,
+}
+
 /// Runs one planning round on the cluster state, and returns the transactions to commit, in order.
 ///
 /// A decision about one resource is never split between two transactions. Each transaction assumes that the earlier ones were
@@ -49,12 +64,13 @@ pub struct Exclusions {
 ///
 /// A VM is skipped while its host or pool has reconnected but not yet reported.
 pub fn plan(world: &World, now_ms: i64) -> Vec<Transaction> {
-    plan_without(world, now_ms, &Exclusions::default())
+    plan_without(world, now_ms, &Exclusions::default()).transactions
 }
 
 /// Like [`plan`], but skips the resources and addresses in `exclusions`.
-pub fn plan_without(world: &World, now_ms: i64, exclusions: &Exclusions) -> Vec<Transaction> {
-    run(world, now_ms, exclusions, None).map(Round::finish).unwrap_or_default()
+pub fn plan_without(world: &World, now_ms: i64, exclusions: &Exclusions) -> Plan {
+    let round = run(world, now_ms, exclusions, None);
+    round.map(|round| Plan { wake_ms: round.wake_ms, transactions: round.finish() }).unwrap_or_default()
 }
 
 /// Runs a planning round as [`plan_without`] does, and returns the resources whose planned changes write or
@@ -71,8 +87,10 @@ fn run<'a>(
 ) -> Option<Round<'a>> {
     let mut round = Round::new(world, now_ms)?;
     round.excluded.clone_from(&exclusions.resources);
-    round.ledger.blocked_addresses.clone_from(&exclusions.addresses);
+    round.addresses.blocked.clone_from(&exclusions.addresses);
     round.traced_path = traced_path;
-    PASSES.iter().for_each(|pass| pass(&mut round));
+    if !network::create_shared(&mut round) {
+        PASSES.iter().for_each(|pass| pass(&mut round));
+    }
     Some(round)
 }

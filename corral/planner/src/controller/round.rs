@@ -1,7 +1,7 @@
 //! The state that the planners share during one pass over the cluster state (a planning round), and the
 //! batching of their changes into transactions.
 //!
-//! Many decisions change the same host or pool plan. A decision only checks the plan's version and changes the copy in the
+//! Many decisions change the same plan or page. A decision only checks the plan's version and changes the copy in the
 //! ledger. The batch then writes each changed plan once, in the same transaction as the decisions.
 
 use alloc::collections::BTreeSet;
@@ -10,10 +10,12 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use corral_model::{
-    HostId, HostPlan, PoolId, PoolPlan, ResourceId, Target, Transaction, Versioned, VolumeId, VolumePlan,
-    World, Write, ZoneId, path,
+    Assignment, Endpoint, HostId, HostPlan, Lease, NetworkId, NetworkSpec, Page, PoolId, PoolPlan,
+    Resource as _, ResourceId, Target, Transaction, Versioned, VmId, VolumeId, VolumePlan, World, Write,
+    ZoneId, path,
 };
 
+use crate::address_book::{AddressBook, PageKey};
 use crate::ledger::Ledger;
 
 /// The size in bytes at which a batch of planned changes becomes a transaction and a new batch starts. It is
@@ -40,6 +42,14 @@ pub(super) struct Round<'a> {
     /// the desired state only with [`change_host`](Self::change_host) and [`set_volume`](Self::set_volume),
     /// or the changes are not written.
     pub(super) ledger: Ledger<'a>,
+    /// The pages, including this round's changes. Modify them only with [`set_endpoint`](Self::set_endpoint).
+    pub(super) addresses: AddressBook<'a>,
+    /// Whether networks span hosts, so that pages and the hosts' network plans are written.
+    pub(super) has_overlay: bool,
+    /// The VMs about which this round has made a decision.
+    pub(super) followed: BTreeSet<VmId>,
+    /// The earliest time at which a planner would decide differently about the same cluster state.
+    pub(super) wake_ms: Option<i64>,
     /// The resources that planners must skip.
     pub(super) excluded: BTreeSet<Target>,
     /// A znode path to trace. Resources whose planned changes write or check it are collected in
@@ -48,6 +58,8 @@ pub(super) struct Round<'a> {
     pub(super) users_of_traced_path: Vec<Target>,
     /// The writes planned so far for the current resource. They are all committed in the same transaction.
     decision: Vec<Transaction>,
+    /// Whether the current decision uses the page at `traced_path`.
+    uses_traced_page: bool,
     batch: Batch,
     /// The finished transactions of this planning round, in the order in which they must be committed.
     transactions: Vec<Transaction>,
@@ -59,6 +71,9 @@ struct Batch {
     transaction: Transaction,
     changed_hosts: BTreeSet<HostId>,
     changed_pools: BTreeSet<PoolId>,
+    changed_pages: BTreeSet<PageKey>,
+    /// The pages that the batched changes rely on.
+    checked_pages: BTreeSet<PageKey>,
     /// The hosts that the batched changes assume to be lost. The transaction checks that they still are.
     lost_hosts: BTreeSet<HostId>,
     /// The estimated size of the transaction in bytes, including the desired-state records of the changed
@@ -68,7 +83,9 @@ struct Batch {
 
 impl Batch {
     fn add_host_change(&mut self, host: HostId, plan: &HostPlan) {
-        self.bytes += ENTRY_BYTES * if self.changed_hosts.insert(host) { plan.guests.len() + 1 } else { 1 };
+        let entries =
+            || plan.guests.len() + plan.network.nics.values().flatten().count() + plan.network.gateways.len();
+        self.bytes += ENTRY_BYTES * if self.changed_hosts.insert(host) { entries() + 1 } else { 1 };
     }
 
     fn add_pool_change(&mut self, pool: PoolId, plan: &PoolPlan) {
@@ -84,9 +101,16 @@ impl<'a> Round<'a> {
     /// Starts a planning round on the cluster state `world`. Returns `None` if the cloud and zone records
     /// have not been read yet.
     pub(super) fn new(world: &'a World, now_ms: i64) -> Option<Self> {
+        let (zone, settings) = world.zone()?;
         Some(Self {
             world,
-            zone: world.zone()?.0,
+            zone,
+            addresses: AddressBook::new(world, zone),
+            has_overlay: settings.networking.overlay
+                && world.nets.spec(NetworkId::default_of(zone)).is_some(),
+            followed: BTreeSet::new(),
+            wake_ms: None,
+            uses_traced_page: false,
             now_ms,
             ledger: Ledger::new(world),
             excluded: BTreeSet::new(),
@@ -96,6 +120,18 @@ impl<'a> Round<'a> {
             batch: Batch::default(),
             transactions: Vec::new(),
         })
+    }
+
+    pub(super) const fn shared_network(&self) -> NetworkId {
+        NetworkId::default_of(self.zone)
+    }
+
+    /// Returns whether `deadline_ms` is in the future, and if so asks for another round at that time.
+    pub(super) fn is_before(&mut self, deadline_ms: i64) -> bool {
+        if self.now_ms < deadline_ms {
+            self.wake_ms = Some(self.wake_ms.map_or(deadline_ms, |wake_ms| wake_ms.min(deadline_ms)));
+        }
+        self.now_ms < deadline_ms
     }
 
     pub(super) fn is_excluded(&self, id: impl ResourceId) -> bool {
@@ -113,6 +149,56 @@ impl<'a> Round<'a> {
         self.decision.push(transaction);
     }
 
+    /// Adds checks in front of the change that is being planned.
+    pub(super) fn prepend(&mut self, transaction: Transaction) {
+        self.decision.insert(0, transaction);
+    }
+
+    /// Returns whether anything was planned for the current resource.
+    pub(super) const fn has_decided(&self) -> bool {
+        !self.decision.is_empty()
+    }
+
+    /// Returns the last write of the current decision that modifies the znode at `path`.
+    pub(super) fn planned_write(&self, path: &str) -> Option<&Write> {
+        let mut writes = self.decision.iter().flat_map(|transaction| &transaction.writes);
+        writes.rfind(|write| write.path() == path && !matches!(write, Write::Check { .. }))
+    }
+
+    /// Sets or removes an endpoint. The batch writes its page, or checks the page's version if nothing changes.
+    pub(super) fn set_endpoint(
+        &mut self,
+        transaction: Transaction,
+        network: NetworkId,
+        lease: Lease,
+        endpoint: Option<Endpoint>,
+    ) -> Transaction {
+        if !self.has_overlay {
+            return transaction;
+        }
+        if self.world.nets.spec(network).is_none() {
+            return transaction.check_absent(NetworkSpec::path(self.zone, network));
+        }
+        let key = (network, Page::number_of(lease));
+        self.uses_traced_page |=
+            self.traced_path.is_some_and(|path| path == NetworkSpec::page_path(self.zone, network, key.1));
+        self.batch.bytes += ENTRY_BYTES;
+        if !self.addresses.set(network, lease, endpoint) {
+            self.batch.checked_pages.insert(key);
+        } else if self.batch.changed_pages.insert(key) {
+            self.batch.bytes += ENTRY_BYTES * self.addresses.page_len(key);
+        }
+        transaction
+    }
+
+    /// Makes `transaction` fail if a host's desired state differs from the one in the ledger.
+    pub(super) fn check_host(&self, transaction: Transaction, host: HostId) -> Transaction {
+        match self.ledger.hosts.get(&host) {
+            Some(planned) => transaction.check(path::plan(self.zone, host), &planned.plan),
+            None => transaction.check_absent(path::host(self.zone, host)),
+        }
+    }
+
     /// Applies `change` to a host's desired state, and adds a check of that record's version to
     /// `transaction`.
     pub(super) fn change_host(
@@ -126,7 +212,12 @@ impl<'a> Round<'a> {
         let Some(planned) = self.ledger.hosts.get_mut(&host) else {
             return transaction.check_absent(path::host(self.zone, host));
         };
-        if !planned.change(change) {
+        let shared = NetworkId::default_of(self.zone);
+        let is_changed = planned.change(|plan| {
+            change(plan);
+            derive_networks(plan, shared);
+        });
+        if !is_changed {
             return check_unless_empty(transaction, path::plan(self.zone, host), &planned.plan);
         }
         self.batch.add_host_change(host, &planned.plan);
@@ -164,7 +255,9 @@ impl<'a> Round<'a> {
     /// controller can skip that resource if they keep failing.
     pub(super) fn end_decision_about(&mut self, id: impl ResourceId) {
         let mut writes = self.decision.iter().flat_map(|transaction| &transaction.writes);
-        if self.traced_path.is_some_and(|path| writes.any(|write| write.path() == path)) {
+        if self.uses_traced_page
+            || self.traced_path.is_some_and(|path| writes.any(|write| write.path() == path))
+        {
             self.users_of_traced_path.push(Target::new(id));
         }
         self.end_decision();
@@ -173,6 +266,7 @@ impl<'a> Round<'a> {
     /// Completes the change being planned and adds its writes to the batch. Batches are split only between
     /// changes, so each change is committed atomically.
     pub(super) fn end_decision(&mut self) {
+        self.uses_traced_page = false;
         for write in self.decision.drain(..).flat_map(|transaction| transaction.writes) {
             self.batch.bytes += ENTRY_BYTES;
             if let Write::Create { data, .. } | Write::Set { data, .. } = &write {
@@ -205,6 +299,13 @@ impl<'a> Round<'a> {
                 None => all.check_absent(path::report(self.zone, host)),
             };
         }
+        for &key in batch.checked_pages.difference(&batch.changed_pages) {
+            all = self.addresses.check_page(all, key);
+        }
+        // Pages come before plans, so that an agent usually knows a NIC's endpoint when it starts the VM.
+        for key in batch.changed_pages {
+            all = self.addresses.write_page(all, key);
+        }
         for host in batch.changed_hosts {
             let plan =
                 &mut self.ledger.hosts.get_mut(&host).expect("a changed host should be in the ledger").plan;
@@ -217,6 +318,10 @@ impl<'a> Round<'a> {
             all = all.set(path::pool_plan(self.zone, pool), plan, &plan.record);
             plan.version += 1;
         }
+        // A decision that ignores the pages must not be committed after networks have begun to span hosts.
+        if !self.has_overlay && !all.writes.is_empty() {
+            all = all.check_same(path::zone(self.zone), self.world.zones.get(&self.zone));
+        }
         self.transactions.extend((!all.writes.is_empty()).then_some(all));
     }
 }
@@ -226,4 +331,13 @@ impl<'a> Round<'a> {
 /// transaction stays empty, so that an idle cloud writes nothing.
 fn check_unless_empty<T>(transaction: Transaction, path: String, plan: &Versioned<T>) -> Transaction {
     if transaction.writes.is_empty() { transaction } else { transaction.check(path, plan) }
+}
+
+/// Removes the NICs of VMs that may no longer use them, and lists the networks that the rest of the plan needs.
+fn derive_networks(HostPlan { guests, network }: &mut HostPlan, shared: NetworkId) {
+    network.nics.retain(|vm, _| guests.get(vm).is_some_and(Assignment::needs_network));
+    // A gateway may have public addresses from the shared network.
+    let shared = (network.address.is_some() || !network.gateways.is_empty()).then_some(shared);
+    let of_nics = network.nics.values().flatten().map(|nic| nic.network);
+    network.networks = of_nics.chain(network.gateways.keys().copied()).chain(shared).collect();
 }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use corral_model::{HostId, Placement, Resources, Strategy};
 
 use super::planner::{DeployedVm, VmPlanner};
+use crate::controller::nic;
 use crate::controller::round::Round;
 
 /// How far a host's load may exceed that of the least loaded host before VMs are migrated off it, in
@@ -34,7 +35,7 @@ pub(in crate::controller) fn balance(round: &mut Round<'_>) {
 impl VmPlanner<'_, '_> {
     fn balance(&mut self, placement: Placement) {
         let world = self.world;
-        if world.hosts.keys().any(|host| self.is_in_migration(*host)) {
+        if world.hosts.keys().any(|host| self.is_in_migration(*host) || self.has_draining_vm(*host)) {
             return;
         }
         let loads = world
@@ -54,6 +55,7 @@ impl VmPlanner<'_, '_> {
                     .as_ref()
                     .is_some_and(|last| self.round.now_ms - last.since_ms < COOLDOWN_MS);
                 if moved_recently
+                    || allocation.active_drain().is_some()
                     || allocation.pool.is_none()
                     || allocation.host != Some(host)
                     || world.awaits_report(allocation)
@@ -66,7 +68,8 @@ impl VmPlanner<'_, '_> {
                 let Ok(to) = self.find_destination(vm, None) else { continue };
                 let gains =
                     self.load(to, guest.granted, placement).is_some_and(|after| after + GAIN_MIN <= load);
-                if gains && self.begin_migration(vm, to).is_some() {
+                if gains && self.migrate_unasked(vm, to) {
+                    nic::follow(self.round, id);
                     return self.round.end_decision();
                 }
             }

@@ -7,8 +7,8 @@ use alloc::string::String;
 use corral_model::{HostId, MigrationState, TargetState, VmId, VmState, World};
 
 use super::planner::{DeployedVm, VmPlanner};
-use crate::controller::host;
 use crate::controller::round::Round;
+use crate::controller::{host, network};
 use crate::ledger::Ledger;
 
 /// Returns the hosts that a VM could migrate to now.
@@ -23,6 +23,19 @@ pub fn destinations(world: &World, vm: VmId) -> BTreeSet<HostId> {
 
 /// Explains in full sentences what a VM is waiting for and what would help. Returns `None` if it is not waiting.
 pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
+    lifecycle_obstacle(world, vm, now_ms).or_else(|| {
+        let allocation =
+            world.vms.status(vm).filter(|allocation| allocation.wanted == TargetState::Running)?;
+        if allocation.active_drain().is_some_and(|drain| drain.epoch == allocation.epoch) {
+            return Some(
+                "The VM is waiting up to 30 seconds for its load balancer connections to end.".into(),
+            );
+        }
+        world.nics_of(vm).find_map(|nic| network::obstacle_of_nic(world, nic.network, allocation.host?))
+    })
+}
+
+fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     if let Some(trouble) = host_reported_problem(world, vm) {
         return Some(trouble.into());
     }

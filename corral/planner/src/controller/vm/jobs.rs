@@ -7,15 +7,16 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    DesiredState, Failure, FailureKind, GuestState, History, HostId, JobOutcome, MigrationState, Nic,
-    RemovedVm, Seed, TargetState, Transaction, Vm, VmAllocation, VmCommand, VmState, VolumeState, path,
+    DesiredState, Failure, FailureKind, GuestState, History, HostId, JobOutcome, MigrationState, RemovedVm,
+    Seed, TargetState, Transaction, Vm, VmAllocation, VmCommand, VmState, VolumeState, path,
 };
 
+use super::nics::with_nics;
 use super::planner::{DeployedVm, Location, NEVER_STARTED, VmJob, VmPlanner, has_ended};
 use crate::controller::{host, nic, volume};
 
 impl VmPlanner<'_, '_> {
-    /// Runs the deploy job of a new VM: allocates its IP address and, if it is to be started, chooses its
+    /// Runs the deploy job of a new VM: allocates its addresses and, if it is to be started, chooses its
     /// host. Any other job on a VM that was never deployed fails.
     pub(super) fn deploy(&mut self, job: &VmJob<'_>, spec: &Vm) {
         let (id, zone) = (job.target, self.round.zone);
@@ -26,17 +27,20 @@ impl VmPlanner<'_, '_> {
             let text = "the VM was never deployed".into();
             return job.finish(self.round, unallocated, Some(Failure { kind: FailureKind::Refused, text }));
         };
-        let Some((lease, guard)) = nic::allocate(self.round, id) else {
-            let text = "all addresses of the zone's network are taken".into();
-            let removal = unallocated.delete(name_path).delete(path::vm(zone, id));
-            return job.finish(self.round, removal, Some(Failure { kind: FailureKind::NoRoom, text }));
+        let (nics, guard) = match nic::allocate(self.round, id, spec, &[]) {
+            Ok(allocated) => allocated,
+            Err(nic::Refusal { failure, guard, .. }) => {
+                self.round.push(guard);
+                let removal = unallocated.delete(name_path).delete(path::vm(zone, id));
+                return job.finish(self.round, removal, Some(failure));
+            }
         };
         let stopped = VmAllocation {
             wanted: TargetState::Stopped,
             host: None,
             pool: None,
             epoch: NEVER_STARTED,
-            lease,
+            lease: nics[0].lease,
             failures: 0,
             failed_ms: 0,
             nameless: false,
@@ -46,6 +50,7 @@ impl VmPlanner<'_, '_> {
             nics: Vec::new(),
             drain: None,
         };
+        let stopped = with_nics(stopped, spec, nics);
         if !start {
             return job.finish(self.round, guard.create(allocation_path, &stopped), None);
         }
@@ -73,6 +78,16 @@ impl VmPlanner<'_, '_> {
     /// Begins a job, or finishes it immediately if the VM's state does not allow the command or already
     /// satisfies it.
     pub(super) fn begin_job(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
+        let stops = matches!(
+            job.command,
+            VmCommand::Stop { .. }
+                | VmCommand::Reboot { .. }
+                | VmCommand::Restore(_)
+                | VmCommand::Destroy { .. }
+        );
+        if stops && self.drains_before_stop(job, vm) {
+            return;
+        }
         match (job.command, VmState::of(self.world, vm.id)) {
             (VmCommand::Start { host }, VmState::Stopped) => self.start(job, vm, host),
             (VmCommand::Migrate { host }, VmState::Running) => self.begin_migration_job(job, vm, host),
@@ -82,10 +97,12 @@ impl VmPlanner<'_, '_> {
                 VmCommand::Migrate { .. }
                 | VmCommand::Reboot { .. }
                 | VmCommand::Restore { .. }
+                | VmCommand::UpdateNics
                 | VmCommand::Stop { forced: false }
                 | VmCommand::Destroy { expunge: false },
                 VmState::Migrating,
             ) => self.supervise(vm),
+            (VmCommand::UpdateNics, _) => self.begin_nic_update(job, vm),
             (VmCommand::Reboot { forced }, VmState::Running) => self.reboot(job, vm, forced),
             (VmCommand::Restore(restore), VmState::Running | VmState::Stopped) => {
                 self.begin_restore(job, vm, restore)
@@ -143,10 +160,10 @@ impl VmPlanner<'_, '_> {
             VmCommand::Destroy { expunge: true } | VmCommand::Expunge => {
                 self.await_erasure(job, vm, reported)
             }
-            VmCommand::Stop { .. }
-            | VmCommand::Destroy { expunge: false }
-            | VmCommand::Recover
-            | VmCommand::UpdateNics => self.await_stop(job, vm),
+            VmCommand::Stop { .. } | VmCommand::Destroy { expunge: false } | VmCommand::Recover => {
+                self.await_stop(job, vm)
+            }
+            VmCommand::UpdateNics => self.await_nics(job, vm),
         }
     }
 
@@ -245,7 +262,11 @@ impl VmPlanner<'_, '_> {
         if only == vm.allocation.host {
             return self.fail(job, vm, FailureKind::Refused, "the VM already runs on that host".into());
         }
-        match self.find_destination(vm, only).map(|host| self.begin_migration(vm, host)) {
+        let destination = self.find_destination(vm, only);
+        if destination.is_ok() && self.drains_before_migration(vm, None) {
+            return;
+        }
+        match destination.map(|host| self.begin_migration(vm, host)) {
             Ok(Some(to)) => job.begin(self.round, Transaction::default(), to.epoch),
             Ok(None) => self.supervise(vm),
             Err(text) => {
@@ -365,9 +386,7 @@ impl VmPlanner<'_, '_> {
         if !vm.allocation.nameless {
             transaction = transaction.delete(path::name(zone, vm.spec.account, &vm.spec.name));
         }
-        let transaction = nic::release(self.round, transaction, &Nic::primary(zone, vm.id, vm.allocation))
-            .delete(path::allocation(zone, vm.id))
-            .delete(path::vm(zone, vm.id));
+        let transaction = transaction.delete(path::allocation(zone, vm.id)).delete(path::vm(zone, vm.id));
         // Leave the cloud-init data out of the job's result, because it may contain secrets.
         let remains =
             RemovedVm { vm: Vm { seed: Seed::default(), ..vm.spec.clone() }, place: vm.copy_allocation() };
@@ -429,7 +448,7 @@ const fn remedy(command: VmCommand) -> &'static str {
         VmCommand::Migrate { .. } => "only a running VM can be migrated",
         VmCommand::Destroy { .. } => "it is already being deleted",
         VmCommand::Recover => "only a destroyed VM can be recovered",
-        VmCommand::UpdateNics => "only a running or stopped VM can gain or lose a NIC",
+        VmCommand::UpdateNics => "try again later",
         VmCommand::Expunge => "destroy it first",
     }
 }

@@ -9,7 +9,7 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Assignment, DesiredState, Destination, EventKind, GuestState, HostId, Migration, MigrationRole,
+    Assignment, DesiredState, Destination, Drain, EventKind, GuestState, HostId, Migration, MigrationRole,
     MigrationState, Transaction, VmAllocation, VmCommand, VmId, VmState, VolumeState, WriteGrant,
 };
 
@@ -68,7 +68,8 @@ impl VmPlanner<'_, '_> {
         };
         !must_wait
             && !self.is_in_migration(host)
-            && self.find_destination(vm, None).is_ok_and(|to| self.begin_migration(vm, to).is_some())
+            && !self.has_draining_vm(host)
+            && self.find_destination(vm, None).is_ok_and(|to| self.migrate_unasked(vm, to))
     }
 
     /// Begins live-migrating the VM to `host`. Returns `None` if the migration cannot begin yet, for example
@@ -85,7 +86,13 @@ impl VmPlanner<'_, '_> {
         let granted = needs(vm.spec.size, self.world.hosts.get(&host)?.facts.as_ref()?.hypervisor, true);
         let to = Destination { host, epoch: self.next_epoch(vm.id, vm.allocation.epoch, vm.allocation.pool) };
         let receive = Assignment { epoch: to.epoch, granted, duty: Some(MigrationRole::Receive), ..source };
-        let all = self.record_migration(vm, vm.copy_allocation(), to, MigrationState::UnderWay);
+        let drain = vm.allocation.drain.map(|drain| Drain { to: None, ..drain });
+        let all = self.record_migration(
+            vm,
+            VmAllocation { drain, ..vm.copy_allocation() },
+            to,
+            MigrationState::UnderWay,
+        );
         let all = self.set_role(all, vm.id, from, Some(MigrationRole::Send(to)));
         let all = self.round.change_host(all, host, |plan| {
             plan.guests.insert(vm.id, receive);

@@ -1,10 +1,12 @@
 //! The VM planner.
 
 mod balance;
+mod drain;
 mod explain;
 mod failover;
 mod jobs;
 mod migrate;
+mod nics;
 mod planner;
 mod recovery;
 mod restore;
@@ -19,7 +21,7 @@ pub(super) use self::balance::balance;
 pub use self::explain::{destinations, obstacle};
 use self::planner::{DeployedVm, VmJob, VmPlanner};
 use super::round::Round;
-use super::{host, job};
+use super::{host, job, nic};
 
 /// Plans the next step for each VM, at most one per planning round.
 pub(super) fn plan(round: &mut Round<'_>) {
@@ -43,6 +45,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
     for (id, entry) in by_pool.into_values().rev().flatten() {
         if !planner.round.is_excluded(id) {
             planner.plan_vm(id, entry, jobs.get(&id));
+            nic::follow(planner.round, id);
             planner.round.end_decision_about(id);
         }
     }
@@ -64,6 +67,7 @@ impl VmPlanner<'_, '_> {
             (Some(to), _) => self.continue_migration(vm, to),
             (None, Some(job)) if job.record.begun.is_none() => self.begin_job(job, vm),
             (None, Some(job)) => self.continue_job(job, vm),
+            (None, None) if self.continue_drain(vm) => {}
             (None, None) => self.supervise(vm),
         }
         for host in allocation.host.into_iter().chain(destination.map(|to| to.host)) {

@@ -1,6 +1,6 @@
 //! The VM planner's state, and helpers that build its transactions.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 use corral_model::{
@@ -62,6 +62,8 @@ pub(super) struct VmPlanner<'r, 'w> {
     pub(super) round: &'r mut Round<'w>,
     /// For each VM that runs on a host it is not assigned to, the instance with the highest epoch.
     pub(super) strays: BTreeMap<VmId, Stray>,
+    /// The hosts on which this round has begun a drain for a migration that no job asked for.
+    pub(super) draining_hosts: BTreeSet<HostId>,
 }
 
 impl<'r, 'w> VmPlanner<'r, 'w> {
@@ -76,7 +78,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
                 }
             }
         }
-        Self { world, round, strays }
+        Self { world, round, strays, draining_hosts: BTreeSet::new() }
     }
 
     /// Returns a copy of the VM's history with a new event that the controller initiated.

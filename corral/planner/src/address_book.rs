@@ -1,0 +1,164 @@
+//! The pages of all networks as they will be after the changes planned so far, and their free addresses.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use core::iter::Peekable;
+
+use corral_model::{
+    Endpoint, Lease, Network, NetworkId, NetworkSpec, Page, Transaction, Versioned, World, ZoneId,
+};
+
+/// A network and the number of one of its pages.
+pub(crate) type PageKey = (NetworkId, u32);
+
+/// Tracks the addresses of a zone's networks during one planning round. An address that is released in a round
+/// is not allocated again in that round.
+pub(crate) struct AddressBook<'a> {
+    world: &'a World,
+    zone: ZoneId,
+    /// Addresses of the shared network and the uplink that are reserved by a znode but have no known owner.
+    pub(crate) blocked: BTreeSet<Lease>,
+    changed: BTreeMap<PageKey, PlannedPage>,
+    /// The next two are computed on first use, because most rounds need neither.
+    supplies: BTreeMap<NetworkId, Supply>,
+    shared_names: Option<BTreeMap<String, Lease>>,
+}
+
+struct PlannedPage {
+    page: Page,
+    /// The znode as the transactions planned so far leave it, or `None` if it does not exist yet.
+    stored: Option<Versioned<Page>>,
+}
+
+struct Supply {
+    taken: BTreeSet<Lease>,
+    /// The network's addresses, from the lowest one that may be free.
+    ascending: Peekable<Box<dyn Iterator<Item = Lease>>>,
+}
+
+impl<'a> AddressBook<'a> {
+    pub(crate) fn new(world: &'a World, zone: ZoneId) -> Self {
+        let (changed, supplies) = (BTreeMap::new(), BTreeMap::new());
+        Self { world, zone, blocked: BTreeSet::new(), changed, supplies, shared_names: None }
+    }
+
+    pub(crate) fn endpoint(&self, network: NetworkId, lease: Lease) -> Option<&Endpoint> {
+        match self.changed.get(&(network, Page::number_of(lease))) {
+            Some(planned) => planned.page.endpoints.get(&lease),
+            None => self.world.nets.get(&network)?.endpoint(lease),
+        }
+    }
+
+    /// Returns whether this round has changed a page of the network.
+    pub(crate) fn has_changed(&self, network: NetworkId) -> bool {
+        self.changed.range((network, 0)..=(network, u32::MAX)).next().is_some()
+    }
+
+    /// Sets or removes an endpoint, and returns whether that modified its page.
+    pub(crate) fn set(&mut self, network: NetworkId, lease: Lease, endpoint: Option<Endpoint>) -> bool {
+        if self.endpoint(network, lease) == endpoint.as_ref() {
+            return false;
+        }
+        if network == NetworkId::default_of(self.zone)
+            && let Some(endpoint) = endpoint.as_ref().filter(|endpoint| !endpoint.name.is_empty())
+            && let Some(names) = &mut self.shared_names
+        {
+            names.insert(endpoint.name.to_ascii_lowercase(), lease);
+        }
+        let (world, number) = (self.world, Page::number_of(lease));
+        let planned = self.changed.entry((network, number)).or_insert_with(|| {
+            let stored = world.nets.get(&network).and_then(|entry| entry.pages.get(&number)).cloned();
+            PlannedPage { page: stored.as_ref().map(|page| page.record.clone()).unwrap_or_default(), stored }
+        });
+        match endpoint {
+            Some(endpoint) => planned.page.endpoints.insert(lease, endpoint),
+            None => planned.page.endpoints.remove(&lease),
+        };
+        true
+    }
+
+    /// Returns the name that DNS should resolve to a VM's address. Names are unique only within an account, so in
+    /// the shared network the first VM keeps a name, and later ones get none.
+    pub(crate) fn dns_name<'n>(&mut self, network: NetworkId, lease: Lease, name: &'n str) -> &'n str {
+        let has_it = self.endpoint(network, lease).is_some_and(|endpoint| endpoint.name == name);
+        if has_it || network != NetworkId::default_of(self.zone) {
+            return name;
+        }
+        let names = self.shared_names.get_or_insert_with(|| {
+            let stored = self.world.nets.get(&network).into_iter().flat_map(|entry| entry.pages.values());
+            let changed =
+                self.changed.range((network, 0)..=(network, u32::MAX)).map(|(_, planned)| &planned.page);
+            let endpoints = stored.map(|page| &page.record).chain(changed).flat_map(|page| &page.endpoints);
+            endpoints.map(|(&lease, endpoint)| (endpoint.name.to_ascii_lowercase(), lease)).collect()
+        });
+        if names.get(&name.to_ascii_lowercase()).is_none_or(|holder| *holder == lease) { name } else { "" }
+    }
+
+    /// Returns the number of endpoints that a changed page has now.
+    pub(crate) fn page_len(&self, key: PageKey) -> usize {
+        self.changed.get(&key).map_or(0, |planned| planned.page.endpoints.len())
+    }
+
+    /// Adds the write of a changed page to `transaction`.
+    pub(crate) fn write_page(&mut self, transaction: Transaction, key: PageKey) -> Transaction {
+        let path = NetworkSpec::page_path(self.zone, key.0, key.1);
+        let Some(PlannedPage { page, stored }) = self.changed.get_mut(&key) else { return transaction };
+        if let Some(stored) = stored {
+            let transaction = transaction.set(path, stored, page);
+            stored.version += 1;
+            return transaction;
+        }
+        *stored = Some(Versioned::new(Page::default(), 0));
+        transaction.create(path, page)
+    }
+
+    /// Makes `transaction` fail if a page differs from the one that this book knows.
+    pub(crate) fn check_page(&self, transaction: Transaction, key: PageKey) -> Transaction {
+        let path = NetworkSpec::page_path(self.zone, key.0, key.1);
+        let stored = match self.changed.get(&key) {
+            Some(planned) => planned.stored.as_ref(),
+            None => self.world.nets.get(&key.0).and_then(|entry| entry.pages.get(&key.1)),
+        };
+        match stored {
+            Some(stored) => transaction.check(path, stored),
+            None => transaction.check_absent(path),
+        }
+    }
+
+    /// Returns the lowest free address of a network, without reserving it.
+    pub(crate) fn lowest_free(&mut self, network: Network) -> Option<Lease> {
+        let Supply { taken, ascending } = self.supply(network);
+        while ascending.next_if(|lease| taken.contains(lease)).is_some() {}
+        ascending.peek().copied()
+    }
+
+    /// Returns the highest free address of a network, without reserving it. Hosts and gateways take these, so
+    /// that VMs get the same addresses however many hosts there are.
+    pub(crate) fn highest_free(&mut self, network: Network) -> Option<Lease> {
+        let taken = &self.supply(network).taken;
+        network.addresses().rev().map(Lease).find(|lease| !taken.contains(lease))
+    }
+
+    pub(crate) fn is_free(&mut self, network: Network, lease: Lease) -> bool {
+        network.offers(lease.0) && !self.supply(network).taken.contains(&lease)
+    }
+
+    pub(crate) fn reserve(&mut self, network: Network, lease: Lease) {
+        self.supply(network).taken.insert(lease);
+    }
+
+    fn supply(&mut self, network: Network) -> &mut Supply {
+        self.supplies.entry(network.id).or_insert_with(|| {
+            let endpoints = self.world.nets.get(&network.id).into_iter().flat_map(|entry| entry.endpoints());
+            let mut taken: BTreeSet<_> = endpoints.map(|(lease, _)| lease).collect();
+            // The shared network has no pages until it spans hosts.
+            if network.id == NetworkId::default_of(self.zone) {
+                taken.extend(self.world.nics().filter(|nic| nic.network == network.id).map(|nic| nic.lease));
+                taken.extend(&self.blocked);
+            }
+            let ascending: Box<dyn Iterator<Item = Lease>> = Box::new(network.addresses().map(Lease));
+            Supply { taken, ascending: ascending.peekable() }
+        })
+    }
+}

@@ -1,0 +1,149 @@
+//! Removes released addresses, deleted networks, and the rules of VMs and addresses that are gone.
+
+use alloc::collections::BTreeSet;
+
+use corral_model::{
+    EndpointOwner, HostId, NetworkAllocation, NetworkId, NetworkSpec, PublicAddress, Resource as _, Rule,
+    RuleAction, TargetState, Transaction, VmId, World, path,
+};
+
+use super::planner::{NetworkPlanner, StoredNetwork};
+
+impl NetworkPlanner<'_, '_> {
+    /// Returns whether the network cannot be deleted, because it is the shared one or a VM has a NIC in it.
+    pub(super) fn is_in_use(&self, network: &StoredNetwork<'_>) -> bool {
+        network.id == self.round.shared_network()
+            || network.entry.endpoints().any(|(_, endpoint)| matches!(endpoint.owner, EndpointOwner::Vm(_)))
+    }
+
+    /// Takes back a deletion that raced with a deployment. The job then fails.
+    pub(super) fn undelete(&mut self, network: &StoredNetwork<'_>) {
+        let (zone, id) = (self.round.zone, network.id);
+        let pages = network.entry.pages.keys();
+        let unchanged =
+            pages.fold(Transaction::default(), |all, &page| self.round.addresses.check_page(all, (id, page)));
+        let spec = NetworkSpec { deleted: false, ..network.spec.record.clone() };
+        self.round.push(unchanged.set(NetworkSpec::path(zone, id), network.spec, &spec));
+    }
+
+    pub(super) fn clean_up(&mut self, network: &StoredNetwork<'_>, allocation: &NetworkAllocation) {
+        if !network.spec.deleted {
+            self.prune_rules(network);
+            self.prune_static_nat(network);
+        }
+        // An earlier gateway may still answer for any address that the network had.
+        let has_one_holder = allocation.previous_gateways.is_empty();
+        for request in network.requests.iter().filter(|request| !request.is_wanted(network)) {
+            if request.allocation.is_none() || has_one_holder && self.gateway_has_dropped(network, request.id)
+            {
+                let removal = self.free(request);
+                self.round.push(removal);
+            }
+        }
+        let is_unused = network.spec.deleted && has_one_holder && network.requests.is_empty();
+        if is_unused
+            && !self.round.addresses.has_changed(network.id)
+            && users(self.world, network.id).next().is_none()
+        {
+            self.remove(network);
+        }
+    }
+
+    fn remove(&mut self, network: &StoredNetwork<'_>) {
+        let (zone, id, entry) = (self.round.zone, network.id, network.entry);
+        let pages = entry.pages.iter().fold(Transaction::default(), |all, (&number, page)| {
+            all.delete_unchanged(NetworkSpec::page_path(zone, id, number), page)
+        });
+        let rules =
+            entry.rules.keys().fold(pages, |all, &rule| all.delete(NetworkSpec::rule_path(zone, id, rule)));
+        let all = rules.delete(NetworkSpec::status_path(zone, id));
+        self.round.push(all.delete_unchanged(NetworkSpec::path(zone, id), network.spec));
+    }
+
+    /// If a VM is being expunged or has no NIC in the network, returns the checks that confirm it.
+    fn has_left(&self, network: NetworkId, vm: VmId) -> Option<Transaction> {
+        let (zone, allocation) = (self.round.zone, self.world.vms.status(vm));
+        let Some(spec) = self.world.vms.spec(vm) else {
+            return Some(Transaction::default().check_absent(path::vm(zone, vm)));
+        };
+        let is_expunged = allocation.is_some_and(|allocation| allocation.wanted == TargetState::Expunged);
+        let is_attached = spec.requested_nics(zone, vm).any(|nic| nic.network == network)
+            || self.world.nics_of(vm).any(|nic| nic.network == network);
+        // The checks would fail if this round has rewritten the VM's records.
+        ((is_expunged || !is_attached) && !self.round.followed.contains(&vm)).then(|| {
+            Transaction::default()
+                .check(path::vm(zone, vm), spec)
+                .check_same(path::allocation(zone, vm), allocation)
+        })
+    }
+
+    /// If a rule's public address was released, returns the check that confirms it.
+    fn has_lost_address(&self, rule: &Rule) -> Option<Transaction> {
+        let id = match &rule.action {
+            RuleAction::Firewall(rule) => rule.address,
+            RuleAction::Forward(rule) => rule.address,
+            RuleAction::Balance(rule) => rule.address,
+            RuleAction::Egress(_) => return None,
+        };
+        let spec = self.world.public_addresses.spec(id);
+        let is_lost = spec.is_none_or(|spec| spec.released);
+        is_lost.then(|| Transaction::default().check_same(PublicAddress::path(self.round.zone, id), spec))
+    }
+
+    fn prune_rules(&mut self, network: &StoredNetwork<'_>) {
+        let (zone, id, rules) = (self.round.zone, network.id, &network.entry.rules);
+        let mut deleted = BTreeSet::new();
+        for (&rule_id, rule) in rules {
+            let path = || NetworkSpec::rule_path(zone, id, rule_id);
+            let proof = self.has_lost_address(rule).or_else(|| match &rule.action {
+                RuleAction::Forward(forward) => self.has_left(id, forward.vm),
+                _ => None,
+            });
+            if let Some(proof) = proof {
+                self.round.push(proof.delete_unchanged(path(), rule));
+                deleted.insert(rule_id);
+            } else if let RuleAction::Balance(balancer) = &rule.action
+                && balancer.members.iter().any(|&vm| self.has_left(id, vm).is_some())
+            {
+                let mut pruned = balancer.clone();
+                pruned
+                    .members
+                    .retain(|&vm| self.has_left(id, vm).map(|proof| self.round.push(proof)).is_none());
+                let pruned = Rule { action: RuleAction::Balance(pruned), ..rule.record.clone() };
+                self.round.push(Transaction::default().set(path(), rule, &pruned));
+            }
+        }
+        for (&rule_id, rule) in rules.iter().filter(|(id, _)| !deleted.contains(id)) {
+            if let RuleAction::Firewall(firewall) = &rule.action
+                && let Some(opener) =
+                    firewall.opened_by.filter(|it| deleted.contains(it) || !rules.contains_key(it))
+            {
+                let is_gone = Transaction::default().check_absent(NetworkSpec::rule_path(zone, id, opener));
+                self.round.push(is_gone.delete_unchanged(NetworkSpec::rule_path(zone, id, rule_id), rule));
+            }
+        }
+    }
+
+    fn prune_static_nat(&mut self, network: &StoredNetwork<'_>) {
+        for request in network.requests.iter().filter(|request| request.is_wanted(network)) {
+            if let Some(proof) = request.spec.static_nat.and_then(|vm| self.has_left(network.id, vm)) {
+                let spec = PublicAddress { static_nat: None, ..request.spec.record.clone() };
+                self.round.push(proof.set(
+                    PublicAddress::path(self.round.zone, request.id),
+                    request.spec,
+                    &spec,
+                ));
+            }
+        }
+    }
+}
+
+/// Iterates over the reachable hosts that still have a network.
+pub(super) fn users(world: &World, network: NetworkId) -> impl Iterator<Item = HostId> {
+    let reports = world
+        .hosts
+        .iter()
+        .filter(|(_, host)| host.alive)
+        .filter_map(|(&id, host)| Some((id, host.report.as_ref()?)));
+    reports.filter(move |(_, report)| report.network.networks.contains(&network)).map(|(id, _)| id)
+}

@@ -1,0 +1,90 @@
+//! Explains to users why a network is not ready.
+
+use alloc::format;
+use alloc::string::String;
+
+use corral_model::{HostId, NetworkId, World};
+
+use super::cleanup::users;
+use super::gateway::software_problem;
+use super::planner::{current_report, gateway_report};
+use crate::controller::host;
+
+/// Explains in full sentences why a network is not ready and what would help. Returns `None` if it is ready, or
+/// does not exist.
+pub fn network_obstacle(world: &World, network: NetworkId) -> Option<String> {
+    let entry = world.nets.get(&network)?;
+    let Some(allocation) = &entry.status else {
+        return Some("The controller has not set up the network yet.".into());
+    };
+    if entry.spec.as_ref()?.deleted {
+        let host = allocation.previous_gateways.keys().copied().chain(users(world, network)).next()?;
+        let name = host::name(world, host);
+        return Some(trouble(world, network, host).unwrap_or_else(|| {
+            format!("Host {name} has not confirmed that the deleted network is gone. Start Corral there, or remove the host.")
+        }));
+    }
+    let is_behind = |host| {
+        let name = host::name(world, host);
+        current_report(world, network).is_none().then(|| {
+            format!("The gateway on host {name} has not applied the latest addresses and rules yet.")
+        })
+    };
+    gateway_obstacle(world, network)
+        .or_else(|| world.hosts.keys().find_map(|&host| trouble(world, network, host)))
+        .or_else(|| is_behind(allocation.gateway?.host))
+}
+
+/// Explains why a NIC on `host` does not work. The shared network's VMs do not depend on its gateway.
+pub(in crate::controller) fn obstacle_of_nic(
+    world: &World,
+    network: NetworkId,
+    host: HostId,
+) -> Option<String> {
+    let spec = world.nets.spec(network)?;
+    let reason = trouble(world, network, host)
+        .or_else(|| spec.account.and_then(|_| gateway_obstacle(world, network)))?;
+    Some(format!("The VM's network {} is not ready. {reason}", spec.name))
+}
+
+fn gateway_obstacle(world: &World, network: NetworkId) -> Option<String> {
+    let allocation = world.nets.status(network)?;
+    let remark = allocation.remark.as_ref().map(|remark| format!("The network is incomplete: {remark}."));
+    let Some(gateway) = allocation.gateway else {
+        return Some(format!("{} {}", remark?, advice(world)).trim_end().into());
+    };
+    let name = host::name(world, gateway.host);
+    if !host::is_alive(world, gateway.host) {
+        return Some(
+            format!("The gateway's host {name} is unreachable. {}", advice(world)).trim_end().into(),
+        );
+    }
+    trouble(world, network, gateway.host).or(match gateway_report(world, network) {
+        None => Some(format!("The gateway is starting on host {name}.")),
+        Some(report) if report.silenced => Some(format!(
+            "The gateway on host {name} saw another gateway with its address, and is being replaced."
+        )),
+        Some(_) => remark,
+    })
+}
+
+/// Says what would give a gateway a host. Returns an empty text if there is one.
+fn advice(world: &World) -> String {
+    let usable =
+        || world.hosts.iter().filter(|&(&id, entry)| entry.alive && !host::is_in_maintenance(world, id));
+    if usable().any(|(_, entry)| software_problem(entry).is_none()) {
+        return String::new();
+    }
+    match usable().find_map(|(&id, entry)| Some((host::name(world, id), software_problem(entry)?))) {
+        Some((name, problem)) => {
+            format!("Host {name} cannot run gateways: {}.", problem.trim_end_matches('.'))
+        }
+        None => "Start a host, or take one out of maintenance.".into(),
+    }
+}
+
+fn trouble(world: &World, network: NetworkId, host: HostId) -> Option<String> {
+    let report = world.hosts.get(&host).filter(|entry| entry.alive)?.report.as_ref()?;
+    let text = report.network.troubles.get(&network)?.trim_end_matches('.');
+    Some(format!("Host {} reports: {text}.", host::name(world, host)))
+}

@@ -1,0 +1,167 @@
+//! The placement and failover of gateways.
+//!
+//! Failover needs no proof that the old gateway has stopped. The pages fence its inner side, and the higher epoch
+//! in its successor's MAC address silences its outer side.
+
+use corral_model::{
+    Gateway, HostEntry, HostId, Lease, NetworkAllocation, NetworkCommand, NetworkId, Transaction, path,
+};
+
+use super::planner::{NetworkPlanner, StoredNetwork, gateway_report};
+use crate::controller::nic;
+
+/// How long a gateway stays on a host after an orderly shutdown of its agent, in milliseconds. The gateway keeps
+/// forwarding, but follows no changes. A restart of the agent fits in, and moving breaks open connections.
+const AWAY_GRACE_MS: i64 = 20_000;
+
+const NO_HOST: &str = "no host can run the network's gateway";
+const NO_ADDRESS: &str = "the shared network has no free address for its gateway";
+
+/// Returns the reason why a host's software rules out gateways.
+pub(super) fn software_problem(host: &HostEntry) -> Option<&str> {
+    let facts = host.facts.as_ref()?;
+    crate::settings::overlay_problem(facts).or_else(|| facts.network.as_ref()?.gateway_problem.as_deref())
+}
+
+fn is_suitable(host: &HostEntry) -> bool {
+    host.host.as_ref().is_some_and(|host| !host.maintenance)
+        && host.facts.is_some()
+        && software_problem(host).is_none()
+}
+
+impl NetworkPlanner<'_, '_> {
+    /// Forgets the earlier gateways whose hosts have reported their removal, or were removed themselves.
+    pub(super) fn forget_previous_gateways(
+        &mut self,
+        network: &StoredNetwork<'_>,
+        after: &mut NetworkAllocation,
+    ) {
+        after.previous_gateways.retain(|&host, _| {
+            let is_gone = self.world.hosts.get(&host).is_none_or(|entry| {
+                let (Some(plan), Some(report)) = (&entry.plan, &entry.report) else { return false };
+                // With a lower serial, the agent may still be about to build the gateway.
+                !entry.is_quiet()
+                    && report.network.serial == plan.network.serial
+                    && !plan.network.gateways.contains_key(&network.id)
+                    && !report.network.gateways.contains_key(&network.id)
+            });
+            if is_gone {
+                let unchanged = self.round.check_host(Transaction::default(), host);
+                self.round.push(unchanged);
+            }
+            !is_gone
+        });
+    }
+
+    /// Places, replaces or withdraws the gateway, and updates the plans of the hosts involved.
+    pub(super) fn update_gateway(&mut self, network: &StoredNetwork<'_>, after: &mut NetworkAllocation) {
+        let (id, before) = (network.id, after.gateway);
+        let is_needed =
+            !network.spec.deleted && (id != self.round.shared_network() || !after.addresses.is_empty());
+        let host = if is_needed { self.choose_host(before.map(|gateway| gateway.host)) } else { None };
+        let restarts = || {
+            network
+                .jobs
+                .iter()
+                .filter(|job| job.command == NetworkCommand::Restart && job.record.begun.is_none())
+        };
+        after.gateway = match (host, before) {
+            (None, _) => None,
+            (Some(host), Some(before))
+                if host == before.host && !self.is_spent(id, before) && restarts().count() == 0 =>
+            {
+                Some(before)
+            }
+            (Some(host), _) => {
+                before.map(|before| before.inner).or_else(|| self.allocate_inner(network)).map(|inner| {
+                    let epoch = self.next_epoch();
+                    restarts().for_each(|job| job.begin_waiting(self.round, Transaction::default(), epoch));
+                    Gateway { host, epoch, inner }
+                })
+            }
+        };
+        if is_needed && after.gateway.is_none() {
+            after.remark = Some(if host.is_none() { NO_HOST } else { NO_ADDRESS }.into());
+        }
+        if let Some(before) = before.filter(|before| host != Some(before.host)) {
+            self.withdraw(id, before, after);
+        }
+        if let Some(Gateway { host, epoch, .. }) = after.gateway {
+            after.previous_gateways.remove(&host);
+            if self
+                .round
+                .ledger
+                .host_plan(host)
+                .is_none_or(|plan| plan.network.gateways.get(&id) != Some(&epoch))
+            {
+                let assigned = self.round.change_host(Transaction::default(), host, |plan| {
+                    plan.network.gateways.insert(id, epoch);
+                });
+                self.round.push(assigned);
+            }
+        }
+    }
+
+    /// Returns whether a gateway cannot work with its epoch, because it has silenced itself or hosts know a later one.
+    fn is_spent(&self, network: NetworkId, gateway: Gateway) -> bool {
+        gateway_report(self.world, network).is_some_and(|report| report.silenced)
+            || self.reported_epochs.get(&network).is_some_and(|epoch| *epoch > gateway.epoch)
+            || self.refused_epochs.get(&network).is_some_and(|epoch| *epoch >= gateway.epoch)
+    }
+
+    fn withdraw(&mut self, network: NetworkId, gateway: Gateway, after: &mut NetworkAllocation) {
+        let mut transaction = self.round.change_host(Transaction::default(), gateway.host, |plan| {
+            plan.network.gateways.remove(&network);
+            plan.network.serial += 1;
+        });
+        if after.gateway.is_none() {
+            transaction = nic::release(self.round, transaction, network, gateway.inner);
+        }
+        self.round.push(transaction);
+        if let Some(entry) = self.world.hosts.get(&gateway.host) {
+            after.previous_gateways.insert(gateway.host, gateway.epoch);
+            if !entry.alive {
+                self.round.require_lost(gateway.host);
+            }
+        }
+    }
+
+    fn allocate_inner(&mut self, network: &StoredNetwork<'_>) -> Option<Lease> {
+        if network.id != self.round.shared_network() {
+            return Some(Lease(network.spec.router));
+        }
+        let shared = self.world.network(network.id)?;
+        let lease = self.round.addresses.highest_free(shared)?;
+        self.round.addresses.reserve(shared, lease);
+        self.round.push(Transaction::default().create(path::lease(self.round.zone, lease), &network.id));
+        Some(lease)
+    }
+
+    /// Returns the host that should run a gateway. A gateway stays on an unfit host while there is no better one.
+    fn choose_host(&mut self, current: Option<HostId>) -> Option<HostId> {
+        let world = self.world;
+        let current = current.and_then(|host| Some((host, world.hosts.get(&host)?)));
+        if let Some((host, entry)) = current {
+            let away_ms = entry.report.as_ref().and_then(|report| report.away_ms);
+            let is_present =
+                entry.alive || away_ms.is_some_and(|since| self.round.is_before(since + AWAY_GRACE_MS));
+            // Incomplete records mean that the cache is still catching up.
+            if is_present && is_suitable(entry) || entry.host.is_none() || entry.facts.is_none() {
+                return Some(host);
+            }
+        }
+        let candidates = self.candidates.get_or_insert_with(|| {
+            world
+                .hosts
+                .iter()
+                .filter(|(_, host)| host.alive && is_suitable(host))
+                .map(|(&id, _)| id)
+                .collect()
+        });
+        let load = |&host: &HostId| {
+            let plan = self.round.ledger.host_plan(host)?;
+            Some((plan.network.gateways.len(), plan.guests.len(), host))
+        };
+        candidates.iter().filter_map(load).min().map(|(.., host)| host).or(current.map(|(host, _)| host))
+    }
+}

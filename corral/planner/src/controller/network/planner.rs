@@ -1,0 +1,114 @@
+//! The network planner's state, and the zone-wide counters.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use corral_model::{
+    Epoch, GatewayReport, HostId, Lease, NetworkCommand, NetworkCounters, NetworkEntry, NetworkId,
+    NetworkSpec, Resource as _, Transaction, Versioned, World,
+};
+
+use super::addresses::Request;
+use crate::controller::job::CurrentJob;
+use crate::controller::round::Round;
+
+/// The highest identifier that fits into a VXLAN header.
+const VNI_MAX: u32 = (1 << 24) - 1;
+
+pub(super) type NetworkJob<'a> = CurrentJob<'a, NetworkCommand>;
+
+/// A network with its public addresses and unfinished jobs.
+pub(super) struct StoredNetwork<'a> {
+    pub(super) id: NetworkId,
+    pub(super) entry: &'a NetworkEntry,
+    pub(super) spec: &'a Versioned<NetworkSpec>,
+    pub(super) requests: Vec<Request<'a>>,
+    pub(super) jobs: Vec<NetworkJob<'a>>,
+}
+
+pub(super) struct NetworkPlanner<'r, 'w> {
+    pub(super) world: &'w World,
+    pub(super) round: &'r mut Round<'w>,
+    counters: NetworkCounters,
+    /// The counters' znode as the decisions so far leave it.
+    stored_counters: Option<Versioned<NetworkCounters>>,
+    /// The highest epoch that a host reports for each network's gateway.
+    pub(super) reported_epochs: BTreeMap<NetworkId, Epoch>,
+    /// The epoch that each network's gateway must exceed, because hosts have seen it.
+    pub(super) refused_epochs: BTreeMap<NetworkId, Epoch>,
+    /// The hosts that can take a gateway. Computed on first use.
+    pub(super) candidates: Option<Vec<HostId>>,
+    /// The allocated addresses on the uplink. Computed on first use.
+    pub(super) taken_on_uplink: Option<BTreeSet<Lease>>,
+}
+
+impl<'r, 'w> NetworkPlanner<'r, 'w> {
+    pub(super) fn new(round: &'r mut Round<'w>) -> Self {
+        let world = round.world;
+        let (mut reported_epochs, mut refused_epochs) = (BTreeMap::new(), BTreeMap::new());
+        let raise = |epochs: &mut BTreeMap<NetworkId, Epoch>, network, epoch: Epoch| {
+            epochs.entry(network).and_modify(|known| *known = epoch.max(*known)).or_insert(epoch);
+        };
+        for (_, report) in world.hosts.statuses() {
+            for (&network, gateway) in &report.network.gateways {
+                raise(&mut reported_epochs, network, gateway.epoch);
+            }
+            for (&network, &epoch) in &report.network.newer_gateways {
+                raise(&mut refused_epochs, network, epoch);
+            }
+        }
+        let stored_counters = world.network_counters.get(&round.zone).cloned();
+        let counters = stored_counters.as_ref().map(|stored| stored.record).unwrap_or_default();
+        let (candidates, taken_on_uplink) = (None, None);
+        Self {
+            world,
+            round,
+            counters,
+            stored_counters,
+            reported_epochs,
+            refused_epochs,
+            candidates,
+            taken_on_uplink,
+        }
+    }
+
+    pub(super) fn next_vni(&mut self) -> Option<u32> {
+        self.counters.vni = self.counters.vni.checked_add(1).filter(|vni| *vni <= VNI_MAX)?;
+        Some(self.counters.vni)
+    }
+
+    /// Returns an epoch above that of every earlier gateway in the zone. Hosts can know higher epochs than the
+    /// counter does after a restore from a backup.
+    pub(super) fn next_epoch(&mut self) -> Epoch {
+        let known = self.reported_epochs.values().chain(self.refused_epochs.values());
+        self.counters.epoch = known.copied().fold(self.counters.epoch, Epoch::max).next();
+        self.counters.epoch
+    }
+
+    /// Adds the counters to the current decision if it has advanced them.
+    pub(super) fn write_counters(&mut self) {
+        let stored = self.stored_counters.as_ref();
+        if stored.map(|stored| stored.record).unwrap_or_default() == self.counters {
+            return;
+        }
+        let path = NetworkCounters::path(self.round.zone, self.round.zone);
+        self.round.push(Transaction::default().put(path, stored, &self.counters));
+        match &mut self.stored_counters {
+            Some(stored) => (stored.record, stored.version) = (self.counters, stored.version + 1),
+            None => self.stored_counters = Some(Versioned::new(self.counters, 0)),
+        }
+    }
+}
+
+/// Returns the report of a network's current gateway, if its host has written one that can be trusted.
+pub(in crate::controller) fn gateway_report(world: &World, network: NetworkId) -> Option<&GatewayReport> {
+    let gateway = world.nets.status(network)?.gateway?;
+    let report = world.hosts.get(&gateway.host).filter(|host| !host.is_quiet())?.report.as_ref()?;
+    report.network.gateways.get(&network).filter(|report| report.epoch == gateway.epoch)
+}
+
+/// Returns the gateway's report if it shows the network's current addresses and rules.
+pub(super) fn current_report(world: &World, network: NetworkId) -> Option<&GatewayReport> {
+    let report = gateway_report(world, network)?;
+    (report.revision == world.nets.get(&network)?.gateway_revision()).then_some(report)
+}

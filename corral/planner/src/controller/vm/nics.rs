@@ -1,0 +1,65 @@
+//! The job that attaches and detaches NICs.
+
+use alloc::vec::Vec;
+
+use corral_model::{AllocatedNic, FailureKind, NicRequest, Vm, VmAllocation, VmCommand, VmState, path};
+
+use super::planner::{DeployedVm, VmJob, VmPlanner};
+use crate::controller::nic::{self, Refusal};
+
+impl VmPlanner<'_, '_> {
+    /// Gives the VM the NICs of its spec. A NIC that gets no address is taken out of the spec again.
+    pub(super) fn begin_nic_update(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
+        let (zone, Some(spec)) = (self.round.zone, self.world.vms.spec(vm.id)) else { return };
+        let before: Vec<_> = vm.allocation.allocated_nics(zone, vm.id).collect();
+        match nic::allocate(self.round, vm.id, spec, &before) {
+            Ok((nics, reserved)) => {
+                self.round.push(reserved.check(path::vm(zone, vm.id), spec));
+                let transaction = self.set_allocation(vm, &with_nics(vm.copy_allocation(), spec, nics));
+                job.begin_waiting(self.round, transaction, vm.allocation.epoch);
+            }
+            Err(Refusal { nic, failure, guard }) => {
+                let mut nics = spec.nics.clone();
+                let refused = nics.iter().rposition(|request| request.id == nic);
+                refused.into_iter().for_each(|index| _ = nics.remove(index));
+                if nics.is_empty() {
+                    let request =
+                        |nic: &AllocatedNic| NicRequest { id: nic.id, network: nic.network, address: None };
+                    nics = vm.allocation.nics.iter().map(request).collect();
+                }
+                self.round.push(guard.set(path::vm(zone, vm.id), spec, &Vm { nics, ..spec.record.clone() }));
+                self.fail(job, vm, failure.kind, failure.text);
+            }
+        }
+    }
+
+    /// Finishes the job once the VM's host reports exactly the planned NICs, or the VM does not run.
+    pub(super) fn await_nics(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
+        let host = vm.allocation.host.and_then(|host| self.world.hosts.get(&host));
+        let host = host.filter(|_| VmState::of(self.world, vm.id) == VmState::Running);
+        let Some((plan, report)) = host.and_then(|host| host.plan.as_ref().zip(host.report.as_ref())) else {
+            return self.succeed(job, vm);
+        };
+        let (planned, attached) = (&plan.network.nics, &report.network.nics);
+        let has_new = self.world.nics_of(vm.id).all(|nic| attached.contains(&nic.id));
+        // The report does not say which VM a detached NIC belonged to.
+        let has_old = attached.iter().any(|id| !planned.values().flatten().any(|nic| nic.id == *id));
+        let is_in_time =
+            job.is_in_time(self.round) && !job.queued.contains(&VmCommand::Stop { forced: true });
+        if has_new && !(has_old && is_in_time) {
+            self.succeed(job, vm);
+        } else if is_in_time {
+            self.supervise(vm);
+        } else {
+            let text =
+                "the host has not attached the NIC to the running VM; the VM gets it at its next start";
+            self.fail(job, vm, FailureKind::Host, text.into());
+        }
+    }
+}
+
+/// Stores `nics` in an allocation. A VM that requests no NICs lists none, which earlier versions can read.
+pub(super) fn with_nics(allocation: VmAllocation, spec: &Vm, nics: Vec<AllocatedNic>) -> VmAllocation {
+    let lease = nics.first().map_or(allocation.lease, |nic| nic.lease);
+    VmAllocation { lease, nics: if spec.nics.is_empty() { Vec::new() } else { nics }, ..allocation }
+}
