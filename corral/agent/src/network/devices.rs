@@ -90,7 +90,9 @@ impl Observed<'_> {
             (VXLAN, _) => layout.underlay.is_some_and(|address| {
                 let settings = &link.linkinfo["info_data"];
                 let local = settings["local"].as_str().or_else(|| settings["local6"].as_str());
-                settings["id"] == layout.vni && local.and_then(|text| text.parse().ok()) == Some(address)
+                settings["id"] == layout.vni
+                    && settings["learning"] == true
+                    && local.and_then(|text| text.parse().ok()) == Some(address)
             }),
             (_, None) => false,
             (NAT_PORT, _) => outer(NAT_INTERFACE).is_some_and(|end| end.master.as_deref() == Some(NETWORK)),

@@ -28,7 +28,7 @@ pub(super) struct Speaker {
 pub(super) struct Fence {
     /// Whether the table's rules must be written again, because another program may have changed them.
     needs_rules: bool,
-    speakers: BTreeSet<Speaker>,
+    pub(super) speakers: BTreeSet<Speaker>,
 }
 
 impl Fence {

@@ -30,6 +30,8 @@ mod program;
 mod segment;
 mod shared_dns;
 mod task;
+#[cfg(test)]
+mod tests;
 mod view;
 mod watcher;
 

@@ -1,0 +1,254 @@
+//! Tests that follow records through the layout to the rendered commands, and one that loads them into the kernel.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use corral_model::{
+    AccountId, AllocatedNic, Endpoint, EndpointOwner, Epoch, GroupRule, HostId, Lease, NetworkAllocation,
+    NetworkEntry, NetworkId, NetworkSpec, NicId, Notes, Page, Ports, Remote, RuleId, SecurityGroup,
+    SecurityGroupId, Traffic, Transport, Versioned, VmId, ZoneId,
+};
+use serde_json::json;
+
+use super::data_plane::DataPlane;
+use super::devices::Observed;
+use super::fence::Fence;
+use super::forwarding::Forwarding;
+use super::groups::Groups;
+use super::layout::Layout;
+use super::mac::Mac;
+use super::names::Names;
+use super::view::View;
+use super::{filter, links, program};
+use crate::guest::tap_name;
+
+const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
+const SHARED: NetworkId = NetworkId::default_of(ZONE);
+const GROUP: SecurityGroupId = SecurityGroupId::from_bytes([7; 16]);
+
+fn host(number: u8) -> HostId {
+    HostId::from_bytes([number; 16])
+}
+
+fn vm(number: u32) -> VmId {
+    VmId::from_bytes(u128::from(number).to_be_bytes())
+}
+
+fn lease(number: u32) -> Lease {
+    Lease(Ipv4Addr::from_bits(Ipv4Addr::new(10, 77, 0, 0).to_bits() + number))
+}
+
+fn tap(number: u32) -> String {
+    tap_name(NicId::primary_of(vm(number)))
+}
+
+/// Returns the view of host 1, in a shared network without VMs. The group accepts TCP from its members.
+fn empty_view() -> View {
+    let spec = json!({
+        "name": "guests", "display_text": "", "account": null, "range": "10.77.0.0/16", "router": "10.77.0.1",
+        "domain": "", "mtu": NetworkSpec::MTU, "egress_allowed": true, "created_ms": 0,
+    });
+    let traffic = Traffic::Ports { transport: Transport::Tcp, ports: Some(Ports { first: 0, last: 90 }) };
+    let group = SecurityGroup {
+        name: "web".into(),
+        description: String::new(),
+        account: AccountId::from_bytes([1; 16]),
+        ingress: [(RuleId::from_bytes([1; 16]), GroupRule { traffic, remote: Remote::Group(GROUP) })].into(),
+        egress: [].into(),
+        notes: Notes::default(),
+    };
+    let network = NetworkEntry {
+        spec: Some(Versioned::new(serde_json::from_value(spec).unwrap(), 0)),
+        status: Some(Versioned::new(NetworkAllocation { vni: 5, ..NetworkAllocation::default() }, 0)),
+        groups: [(GROUP, Versioned::new(group, 0))].into(),
+        ..NetworkEntry::default()
+    };
+    let peer = |number| serde_json::from_value(json!({ "address": format!("10.99.0.{number}") })).unwrap();
+    let mut view = View::new(ZONE, host(1));
+    view.plan.networks.insert(SHARED);
+    view.networks.insert(SHARED, Arc::new(network));
+    view.peers = Arc::new((1..=3).map(|number| (host(number), peer(number))).collect());
+    view
+}
+
+fn place(view: &mut View, number: u32, on: u8, groups: &[SecurityGroupId]) {
+    let endpoint = Endpoint::new(EndpointOwner::Vm(vm(number)), Some(host(on)), Epoch(1));
+    let pages = &mut Arc::make_mut(view.networks.get_mut(&SHARED).unwrap()).pages;
+    let page =
+        pages.entry(Page::number_of(lease(number))).or_insert_with(|| Versioned::new(Page::default(), 0));
+    page.record
+        .endpoints
+        .insert(lease(number), Endpoint { groups: groups.iter().copied().collect(), ..endpoint });
+}
+
+fn assign(view: &mut View, number: u32) {
+    let nic = AllocatedNic { id: NicId::primary_of(vm(number)), network: SHARED, lease: lease(number) };
+    view.plan.nics.insert(vm(number), vec![nic]);
+}
+
+fn layout(view: &View) -> Layout {
+    Layout::new(view, (SHARED, &view.networks[&SHARED]), true).unwrap()
+}
+
+fn groups(view: &View) -> Groups {
+    Groups::new(&layout(view), &view.networks[&SHARED])
+}
+
+#[test]
+fn tap_is_admitted_only_while_plan_and_page_agree() {
+    let mut view = empty_view();
+    // VM 2 runs here, 3 is arriving or stale, 4 is not assigned yet, and the host of 5 is unknown.
+    for (number, on) in [(2, 1), (3, 2), (4, 1), (5, 9)] {
+        place(&mut view, number, on, &[]);
+    }
+    assign(&mut view, 2);
+    assign(&mut view, 3);
+    // The address of VM 4 in the plan of another VM.
+    view.plan
+        .nics
+        .insert(vm(6), vec![AllocatedNic { id: NicId::primary_of(vm(6)), network: SHARED, lease: lease(4) }]);
+    let layout = layout(&view);
+    let admitted: Vec<_> = layout.admitted().collect();
+    assert_eq!(admitted.iter().map(|(name, _)| *name).collect::<Vec<_>>(), [&tap(2), "nat"]);
+    assert!(layout.ports.contains_key(&tap(3)));
+    assert_eq!(layout.remotes, [(lease(3), [10, 99, 0, 2].into())].into());
+    let script = filter::script(&layout, &admitted, Mac::of(lease(1)));
+    assert!(script.contains(&tap(2)) && !script.contains(&tap(3)) && !script.contains(&tap(6)), "{script}");
+}
+
+#[test]
+fn single_host_uses_no_vxlan() {
+    let mut view = empty_view();
+    place(&mut view, 2, 2, &[]);
+    let layout = Layout::new(&view, (SHARED, &view.networks[&SHARED]), false).unwrap();
+    assert_eq!((layout.underlay, layout.remotes.len()), (None, 0));
+}
+
+#[test]
+fn migration_between_other_hosts_changes_one_forwarding_entry() {
+    let mut view = empty_view();
+    (2..10_002).for_each(|number| place(&mut view, number, 2, &[]));
+    let tables = |view: &View| Forwarding::new(&layout(view), &[], Mac::of(lease(1)), true);
+    let before = tables(&view);
+    place(&mut view, 9, 3, &[]);
+    let expected = "fdb replace 52:54:00:4d:00:09 dev vx self permanent dst 10.99.0.3\n";
+    assert_eq!(tables(&view).commands(&before), (expected.into(), String::new()));
+}
+
+#[test]
+fn new_member_and_handover_do_not_reload_security_groups() {
+    let mut view = empty_view();
+    place(&mut view, 2, 2, &[GROUP]);
+    assign(&mut view, 2);
+    let arriving = groups(&view);
+    assert!(!arriving.script(None).contains("10.77.0.2 drop"), "the VM is still filtered by its old host");
+    place(&mut view, 2, 1, &[GROUP]);
+    let arrived = groups(&view);
+    let script = arrived.script(Some(&arriving));
+    assert!(script.contains("inbound ip daddr 10.77.0.2 drop") && !script.contains("table"), "{script}");
+    assert!(!script.contains("outbound ip saddr"), "a VM without egress rules may connect anywhere");
+    place(&mut view, 3, 3, &[GROUP]);
+    let set = "07".repeat(16);
+    assert_eq!(
+        groups(&view).script(Some(&arrived)),
+        format!("add element ip corral_groups members_{set} {{ 10.77.0.3, }}\n")
+    );
+}
+
+#[test]
+fn unknown_security_group_allows_nothing() {
+    let mut view = empty_view();
+    place(&mut view, 2, 1, &[SecurityGroupId::from_bytes([8; 16])]);
+    assign(&mut view, 2);
+    let script = groups(&view).script(None);
+    assert!(script.contains("inbound ip daddr 10.77.0.2 drop") && !script.contains("jump"), "{script}");
+}
+
+#[test]
+fn libvirts_tap_is_adopted_and_an_unplanned_tap_is_moved_out() {
+    let mut view = empty_view();
+    place(&mut view, 2, 1, &[]);
+    assign(&mut view, 2);
+    let outer = json!([
+        { "ifname": "vnet1", "master": "virbr0", "address": "fe:54:00:4d:00:02" },
+        { "ifname": "vnet2", "master": "corral0", "address": "fe:54:00:4d:00:02" },
+        { "ifname": "vnet3", "master": "corral0", "address": "fe:54:00:4d:00:03" },
+    ]);
+    let inner = json!([{ "ifname": tap(9) }, { "ifname": "gw0a4d00fe" }]);
+    let [inner, outer] = &[inner, outer].map(|listing| links::parse(&listing.to_string()).unwrap());
+    let changes = Observed { namespace: "ns", inner, outer, process: 42 }.changes(&layout(&view));
+    assert_eq!(changes.removals, format!("link set dev {} netns 42\n", tap(9)));
+    assert!(changes.additions.ends_with(&format!("learning\nlink set dev vnet2 netns ns name {}\n", tap(2))));
+    assert_eq!(changes.attached, [tap(2), "vx".into()].into());
+}
+
+/// Prints how long the kernel takes for each kind of change.
+#[tokio::test]
+#[ignore = "needs root, iproute2 and nftables"]
+async fn kernel_follows_a_network_of_10000_nics() {
+    const INSIDE: &str = "CORRAL_TEST_IN_NAMESPACES";
+    if std::env::var_os(INSIDE).is_none() {
+        let status = std::process::Command::new("unshare")
+            .args(["--net", "--mount", "sh", "-c", r#"mount -t tmpfs test /run && exec "$@""#, "-"])
+            .arg(std::env::current_exe().unwrap())
+            .args(["--ignored", "--nocapture", "kernel_follows_a_network_of_10000_nics"])
+            .env(INSIDE, "1")
+            .status();
+        return assert!(status.unwrap().success());
+    }
+    assert_eq!(super::detect_network_facts().await.overlay_problem, None);
+    let (names, mut view) = (Names::new(host(1)), empty_view());
+    (2..10_002).for_each(|number| place(&mut view, number, 2, &[GROUP]));
+    assign(&mut view, 2);
+    let devices = format!("link add corral0 up address 52:54:00:4d:00:01 type bridge\nlink add {} type veth peer name guest\n", tap(2));
+    program::ip(None, &devices).await.unwrap();
+    let apply = async |plane: &mut DataPlane, view: &View, what: &str| {
+        let began = Instant::now();
+        let status = plane.apply(view, &BTreeSet::new()).await;
+        println!("{what}: {:.0?}", began.elapsed());
+        assert!(status.troubles.is_empty(), "{what}: {status:?}");
+        status
+    };
+    let read =
+        async || (Fence::read().await.unwrap(), Forwarding::read(&names.network(SHARED)).await.unwrap());
+
+    let mut plane = DataPlane::new(names.clone(), true);
+    assert_eq!(apply(&mut plane, &view, "first load").await.nics.len(), 1);
+    place(&mut view, 9, 3, &[GROUP]);
+    apply(&mut plane, &view, "migration between other hosts").await;
+    place(&mut view, 2, 1, &[GROUP]);
+    view.arrivals.insert(vm(2));
+    apply(&mut plane, &view, "migration to this host").await;
+    let expected = read().await;
+    assert_eq!(expected.0.script(None).matches("10.99.0.").count(), 9_999);
+    assert_eq!(expected.1.commands(&Forwarding::default()).1.lines().count(), 10_001);
+
+    program::nft(None, "add element inet corral_fence speakers { 10.99.0.2 . 5 . 0x5254004d0009 }\n")
+        .await
+        .unwrap();
+    let damage =
+        "fdb del 52:54:00:4d:00:05 dev vx master\nfdb add 52:54:00:00:00:01 dev vx self dst 10.99.0.7\n";
+    program::bridge(Some(&names.network(SHARED)), damage).await.unwrap();
+    plane.begin_audit();
+    while plane.is_auditing() {
+        let began = Instant::now();
+        plane.audit_step().await;
+        println!("comparison, reading: {:.0?}", began.elapsed());
+        apply(&mut plane, &view, "comparison, writing").await;
+    }
+    let differences = async || {
+        let (fence, forwarding) = read().await;
+        let (entries, neighbors) = expected.1.commands(&forwarding);
+        Fence::new(fence.speakers).script(Some(&Fence::new(expected.0.speakers.clone()))) + &entries + &neighbors
+    };
+    assert_eq!(differences().await, "", "the comparison should repair the tables");
+    let mut plane = DataPlane::new(names.clone(), true);
+    apply(&mut plane, &view, "restart").await;
+    assert_eq!(differences().await, "", "a restarted agent should keep the tables");
+
+    assert!(apply(&mut plane, &View::new(ZONE, host(1)), "removal").await.present.is_empty());
+    assert_eq!((program::namespaces(), Fence::read().await), (Vec::new(), None));
+    assert!(links::read(None).await.unwrap().contains_key(&tap(2)), "the tap should survive its network");
+}
