@@ -62,3 +62,17 @@ SCRIPT
     # Otherwise the shell prints the script above when libvirtd is killed.
     disown
 }
+
+# Ends the processes in the network namespaces of the Corral host whose data is in DIRECTORY, and deletes those namespaces.
+# Usage: remove_networks DIRECTORY
+remove_networks() {
+    local id path name
+    id=$(tr -d - 2>/dev/null <"$1/host.id") || return 0
+    for path in "/run/netns/corral-${id:0:12}-"*; do
+        name=${path##*/}
+        [[ -e $path ]] || continue
+        ip netns pids "$name" | xargs -r kill -KILL || true
+        ip netns del "$name"
+        rm -rf "/run/corral/$name"
+    done
+}
