@@ -104,8 +104,8 @@ impl Agent {
             None => Presence::acquire(&store, &path::alive(zone, id), &setup.name, &setup.directory).await?,
         };
         publish_facts(&setup, &store, &cache, &facts).await?;
-        let (directory, has_peers) = (setup.directory.clone(), setup.address.is_some());
-        let task = NetworkSetup { backend, store: store.clone(), zone, host: id, directory, has_peers };
+        let disk_port = setup.address.map(|address| address.port());
+        let task = NetworkSetup { backend, store: store.clone(), zone, host: id, disk_port };
         let network = NetworkReconciler::new(network, store.clone(), zone, setup.network.start(task).await);
         let reported = cache.world().hosts.status(id).cloned();
         let reported = reported.unwrap_or_else(|| Versioned::new(HostReport::default(), 0));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use corral_model::Network;
 
-use crate::compute::{HypervisorDriver, Libvirt, SimulatedHypervisor};
+use crate::compute::{HypervisorDriver, Libvirt, SimulatedHypervisor, has_namespace_guests};
 use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::network::{Backend, NetworkDriver};
@@ -32,15 +32,8 @@ impl Drivers {
             hypervisor: HypervisorDriver::Simulated(SimulatedHypervisor::open(directory)?),
             disks,
             network: None,
-            backend: Backend::Simulated,
+            backend: if has_namespace_guests() { Backend::Kernel(None) } else { Backend::Simulated },
         })
-    }
-
-    /// Makes simulated VMs use the kernel's bridges, for tests.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_kernel_networks(self) -> Self {
-        Self { backend: Backend::Kernel(None), ..self }
     }
 
     /// Connects to libvirt and creates the guest network, unless it exists.

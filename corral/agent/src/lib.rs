@@ -28,6 +28,8 @@ mod xml;
 
 pub use agent::{Agent, HostSetup};
 pub use compute::TransferTasks;
+#[doc(hidden)]
+pub use compute::has_namespace_guests;
 pub use connection::LibvirtOptions;
 pub use drivers::Drivers;
 pub use error::Error;

@@ -8,6 +8,7 @@ use corral_model::{Facts, VmId};
 
 use super::libvirt::Libvirt;
 use super::meter::Meter;
+use super::namespace_guests::{NamespaceGuest, has_namespace_guests};
 use super::simulated::SimulatedHypervisor;
 use super::transfer::Transfer;
 use super::transfers::TransferSide;
@@ -77,7 +78,12 @@ impl HypervisorDriver {
     pub(crate) fn start(&mut self, guest: &GuestSpec, files: &GuestFiles) -> Work {
         match self {
             Self::Libvirt(libvirt) => libvirt.start(guest, files),
-            Self::Simulated(simulated) => Box::pin(ready(simulated.start(guest.vm, guest.epoch))),
+            Self::Simulated(simulated) => {
+                let (started, nics) = (simulated.start(guest.vm, guest.epoch), guest.nics.clone());
+                with_namespace(simulated.namespace(guest.vm), started, move |guest| async move {
+                    guest.boot(&nics).await
+                })
+            }
         }
     }
 
@@ -85,8 +91,12 @@ impl HypervisorDriver {
     pub(crate) fn change(&mut self, vm: VmId, call: Call) -> Work {
         match self {
             Self::Libvirt(libvirt) => libvirt.change(vm, call),
-            Self::Simulated(simulated) if call == Call::Resume => Box::pin(ready(simulated.resume(vm))),
-            Self::Simulated(simulated) => Box::pin(ready(simulated.stop(vm))),
+            Self::Simulated(simulated) if call == Call::Resume => {
+                with_namespace(simulated.namespace(vm), simulated.resume(vm), NamespaceGuest::resume)
+            }
+            Self::Simulated(simulated) => {
+                with_namespace(simulated.namespace(vm), simulated.stop(vm), NamespaceGuest::leave)
+            }
         }
     }
 
@@ -94,14 +104,26 @@ impl HypervisorDriver {
     pub(crate) fn set_nics(&mut self, vm: VmId, nics: &[GuestNic]) -> Work {
         match self {
             Self::Libvirt(libvirt) if libvirt.options.is_real() => libvirt.set_nics(vm, nics.to_vec()),
-            Self::Libvirt(_) | Self::Simulated(_) => Box::pin(ready(Ok(()))),
+            Self::Libvirt(_) => Box::pin(ready(Ok(()))),
+            Self::Simulated(simulated) => {
+                let nics = nics.to_vec();
+                with_namespace(simulated.namespace(vm), Ok(()), move |guest| async move {
+                    guest.set_nics(&nics).await?;
+                    guest.resume().await
+                })
+            }
         }
     }
 
     /// Returns a future that live-migrates a VM to another host.
     pub(crate) fn send(&self, transfer: Transfer, own: HostSpecifics) -> Work {
         let Self::Libvirt(libvirt) = self else {
-            return Box::pin(async move { transfer.send_simulated().await });
+            let guest =
+                has_namespace_guests().then_some(NamespaceGuest { vm: transfer.vm, epoch: own.epoch });
+            return Box::pin(async move {
+                transfer.send_simulated().await?;
+                with_namespace(guest, Ok(()), NamespaceGuest::leave).await
+            });
         };
         let options = libvirt.options.clone();
         Box::pin(async move { transfer.send(&options.connect().await?, own, options.kvm).await })
@@ -116,7 +138,19 @@ impl HypervisorDriver {
         (nics, wiring): (Vec<GuestNic>, Wiring),
     ) -> Work {
         let Self::Libvirt(libvirt) = self else {
-            return Box::pin(async move { transfer.receive_simulated().await });
+            if !has_namespace_guests() {
+                return Box::pin(async move { transfer.receive_simulated().await });
+            }
+            return Box::pin(async move {
+                let guest = NamespaceGuest { vm: transfer.vm, epoch: own.epoch };
+                guest.set_nics(&nics).await?;
+                wiring.connect_nics(&nics).await;
+                let received = transfer.receive_simulated().await;
+                if received.is_err() {
+                    guest.leave().await?;
+                }
+                received
+            });
         };
         let (options, is_filtered) = (libvirt.options.clone(), libvirt.is_filtered);
         Box::pin(async move {
@@ -140,5 +174,17 @@ impl HypervisorDriver {
     /// Whether VMs run under QEMU and therefore need bootable volumes.
     pub(crate) const fn is_real(&self) -> bool {
         matches!(self, Self::Libvirt(libvirt) if libvirt.options.is_real())
+    }
+}
+
+/// Returns a future with the result of a simulated call, which then applies `change` to the VM's namespace if it has one.
+fn with_namespace<F: Future<Output = Result<(), Error>> + Send + 'static>(
+    guest: Option<NamespaceGuest>,
+    simulated: Result<(), Error>,
+    change: impl FnOnce(NamespaceGuest) -> F,
+) -> Work {
+    match guest {
+        Some(guest) if simulated.is_ok() => Box::pin(change(guest)),
+        _ => Box::pin(ready(simulated)),
     }
 }

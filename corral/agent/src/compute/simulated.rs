@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use corral_model::{Epoch, Facts, Hypervisor, VmId};
 
+use super::namespace_guests::{NamespaceGuest, has_namespace_guests};
 use super::types::RunningGuest;
 use crate::error::Error;
 
@@ -52,6 +53,12 @@ impl SimulatedHypervisor {
             ..RunningGuest::of(epoch)
         };
         self.guests.iter().chain(&self.arrivals).map(|(&vm, &epoch)| (vm, guest(vm, epoch))).collect()
+    }
+
+    /// Returns the namespace that stands in for a running or arriving VM, if VMs have namespaces.
+    pub(super) fn namespace(&self, vm: VmId) -> Option<NamespaceGuest> {
+        let &epoch = self.arrivals.get(&vm).or(self.guests.get(&vm))?;
+        has_namespace_guests().then_some(NamespaceGuest { vm, epoch })
     }
 
     pub(crate) fn receive(&mut self, vm: VmId, epoch: Epoch) {

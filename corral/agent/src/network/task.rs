@@ -3,7 +3,6 @@
 //! Each of the three has its own loop, so a slow program or a hung libvirt call delays no table change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,9 +46,9 @@ pub(crate) struct NetworkSetup {
     pub(crate) store: Store,
     pub(crate) zone: ZoneId,
     pub(crate) host: HostId,
-    pub(crate) directory: PathBuf,
-    /// Whether the cloud can have other hosts. Otherwise no VXLAN port is opened.
-    pub(crate) has_peers: bool,
+    /// The port on which this host serves disks, if the cloud can have other hosts. Otherwise no VXLAN port is
+    /// opened.
+    pub(crate) disk_port: Option<u16>,
 }
 
 /// The task that maintains a host's networks. It outlives the agent that started it, so the host keeps following
@@ -68,7 +67,6 @@ struct Running {
     handle: NetworkHandle,
     loops: JoinSet<()>,
     views: watch::Receiver<Option<View>>,
-    directory: PathBuf,
 }
 
 impl NetworkTask {
@@ -101,7 +99,7 @@ impl NetworkTask {
         if serves_other_hosts(&view) || links::has_taps(&names).await {
             return true;
         }
-        Gateways::new(names.clone(), running.directory, running.handle.wiring).remove_all().await;
+        Gateways::new(names.clone(), None, running.handle.wiring).remove_all().await;
         let status =
             DataPlane::new(names, false).apply(&View::new(view.zone, view.host), &BTreeSet::new()).await;
         !status.present.is_empty()
@@ -118,7 +116,7 @@ fn serves_other_hosts(view: &View) -> bool {
 
 impl Running {
     fn start(setup: NetworkSetup, problem: Option<String>) -> Self {
-        let NetworkSetup { backend, store, zone, host, directory, has_peers } = setup;
+        let NetworkSetup { backend, store, zone, host, disk_port } = setup;
         let (rescans, requests) = mpsc::unbounded_channel();
         let (status_sender, status) = watch::channel(None);
         let (gateway_sender, gateways) = watch::channel(None);
@@ -129,8 +127,8 @@ impl Running {
             (Backend::Kernel(libvirt), None) => {
                 facts::check_mount_namespace();
                 let names = Names::new(host);
-                loops.spawn(tables.run(DataPlane::new(names.clone(), has_peers)));
-                let manager = Gateways::new(names.clone(), directory.clone(), wiring.clone());
+                loops.spawn(tables.run(DataPlane::new(names.clone(), disk_port.is_some())));
+                let manager = Gateways::new(names.clone(), disk_port, wiring.clone());
                 loops.spawn(run_gateways(manager, views.clone(), gateway_sender));
                 if let Some((options, network)) = libvirt {
                     loops.spawn(shared_dns::run(options, network, views.clone()));
@@ -142,7 +140,7 @@ impl Running {
                 None
             }
         };
-        Self { handle: NetworkHandle { wiring, gateways, names }, loops, views, directory }
+        Self { handle: NetworkHandle { wiring, gateways, names }, loops, views }
     }
 }
 
@@ -238,10 +236,8 @@ async fn run_gateways(
         if is_full {
             audit_at = Instant::now() + AUDIT_INTERVAL;
         }
-        let mut wake_at = audit_at;
         if let Some(view) = view {
-            let outcome = gateways.reconcile(&view, is_full).await;
-            wake_at = outcome.again_in.map_or(audit_at, |delay| audit_at.min(Instant::now() + delay));
+            let outcome = gateways.reconcile(&view, is_full);
             let report = HostNetworkReport {
                 gateways: outcome.reports,
                 troubles: outcome.troubles,
@@ -254,7 +250,7 @@ async fn run_gateways(
         tokio::select! {
             Ok(()) = views.changed() => {}
             () = gateways.changed() => {}
-            () = sleep_until(wake_at) => {}
+            () = sleep_until(audit_at) => {}
         }
     }
 }

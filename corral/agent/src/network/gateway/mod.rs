@@ -1,50 +1,260 @@
-//! The gateways that run on this host.
+//! The gateways that run on this host. A gateway is a network namespace with dnsmasq, HAProxy and nftables rules.
+//!
+//! Each gateway has its own task, so a slow one delays no other. `plan` validates the records. `links`, `ruleset`, `fence`,
+//! `dnsmasq` and `haproxy` render text from the plan, and `instance`, `balancer` and `daemon` apply it.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+mod balancer;
+mod daemon;
+mod dnsmasq;
+mod fence;
+mod haproxy;
+mod instance;
+mod links;
+mod plan;
+mod ruleset;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use corral_model::{GatewayReport, NetworkId};
+use corral_model::{Epoch, GatewayReport, NetworkEntry, NetworkId};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
-use super::names::Names;
+use self::daemon::Home;
+use self::instance::{CHECK_INTERVAL, Instance};
+use self::plan::{GatewayPlan, Segment, Site};
+use super::names::{Names, TUNNEL_PORT, VXLAN_PORT};
+use super::program;
 use super::view::View;
 use crate::wiring::Wiring;
+
+/// The first of the five TCP ports that hosts use by default: three for the ensemble, then disks and migration.
+const FIRST_CLUSTER_PORT: u16 = 8091;
+
+/// The files that name the host's DNS servers. With systemd-resolved, the first names only a loopback address.
+const RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
+
+/// The longest delay before a failed change is tried again.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The state of this host's gateways.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct GatewayOutcome {
     pub(super) reports: BTreeMap<NetworkId, GatewayReport>,
     pub(super) troubles: BTreeMap<NetworkId, String>,
-    /// The time after which the gateways must be reconciled again, even if no record changes.
-    pub(super) again_in: Option<Duration>,
 }
 
+/// The instruction for a gateway's task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Order {
+    /// Leave the gateway as it is, because its records are incomplete.
+    Keep,
+    Run(Arc<GatewayPlan>),
+    /// Remove the gateway and end. This order is final.
+    Remove,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Status {
+    report: GatewayReport,
+    trouble: Option<String>,
+}
+
+/// The manager's end of a gateway's task.
+struct Slot {
+    orders: watch::Sender<Order>,
+    status: watch::Receiver<Status>,
+    /// The inputs from which the current plan was built.
+    source: Option<(Arc<NetworkEntry>, Site)>,
+}
+
+/// Creates, updates and removes this host's gateways. Dropping it leaves them running.
 pub(super) struct Gateways {
     names: Names,
+    wiring: Wiring,
+    /// The port on which this host serves disks, from which its other cluster ports follow.
+    disk_port: Option<u16>,
+    resolvers: Vec<Ipv4Addr>,
+    slots: BTreeMap<NetworkId, Slot>,
+    tasks: JoinSet<()>,
+    changed: Arc<Notify>,
 }
 
 impl Gateways {
-    pub(super) fn new(names: Names, _directory: PathBuf, _wiring: Wiring) -> Self {
-        Self { names }
+    pub(super) fn new(names: Names, disk_port: Option<u16>, wiring: Wiring) -> Self {
+        let (slots, tasks, changed) = Default::default();
+        Self { names, wiring, disk_port, resolvers: host_resolvers(), slots, tasks, changed }
     }
 
-    /// Creates, updates and removes gateways. `is_full` asks for a comparison with the kernel.
-    pub(super) async fn reconcile(&mut self, _view: &View, _is_full: bool) -> GatewayOutcome {
-        let leftovers = self.names.gateways().into_iter();
-        let troubles = leftovers.map(|id| (id, format!("{} is not managed", self.names.gateway(id))));
-        GatewayOutcome { troubles: troubles.collect(), ..GatewayOutcome::default() }
+    /// Passes `view` to the gateways' tasks, and returns their latest state. A planned gateway is listed at once,
+    /// and every gateway stays listed until it is gone. `is_full` also reads the host's DNS settings again.
+    pub(super) fn reconcile(&mut self, view: &View, is_full: bool) -> GatewayOutcome {
+        if is_full {
+            self.resolvers = host_resolvers();
+        }
+        self.slots.retain(|_, slot| !slot.orders.is_closed());
+        let site = self.site(view);
+        let known = self.names.gateways().into_iter().chain(self.slots.keys().copied());
+        let mut outcome = GatewayOutcome::default();
+        for id in known.chain(view.plan.gateways.keys().copied()).collect::<BTreeSet<_>>() {
+            let namespace = self.names.network(id);
+            let slot = self.slot(id);
+            let planned = slot.follow(view, &site, id, namespace);
+            let status = slot.status.borrow().clone();
+            outcome.reports.insert(id, status.report);
+            outcome.troubles.extend(planned.err().or(status.trouble).map(|trouble| (id, trouble)));
+        }
+        outcome
     }
 
     /// Waits until `reconcile` has something new to report. This method is cancel safe.
     pub(super) async fn changed(&mut self) {
-        std::future::pending().await
+        tokio::select! {
+            () = self.changed.notified() => {}
+            Some(_) = self.tasks.join_next() => {}
+        }
     }
 
     /// Removes all gateways from this host.
-    pub(super) async fn remove_all(&mut self) {}
+    pub(super) async fn remove_all(mut self) {
+        self.tasks.shutdown().await;
+        for id in self.names.gateways() {
+            if let Err(error) = self.open(id).remove().await {
+                tracing::warn!(network = %id, %error, "failed to remove a gateway");
+            }
+        }
+    }
+
+    fn open(&self, id: NetworkId) -> Instance {
+        Instance::open(Home::new(self.names.gateway(id)), self.wiring.clone())
+    }
+
+    /// Returns the slot of a gateway, after starting its task if necessary.
+    fn slot(&mut self, id: NetworkId) -> &mut Slot {
+        if !self.slots.contains_key(&id) {
+            let instance = self.open(id);
+            let (orders, received) = watch::channel(Order::Keep);
+            let (sender, status) = watch::channel(Status { report: instance.report(), trouble: None });
+            self.tasks.spawn(supervise(instance, received, sender, Arc::clone(&self.changed)));
+            self.slots.insert(id, Slot { orders, status, source: None });
+        }
+        self.slots.get_mut(&id).expect("the slot should exist after its insertion")
+    }
+
+    fn site(&self, view: &View) -> Site {
+        let network = NetworkId::default_of(view.zone);
+        let spec = view.networks.get(&network).and_then(|entry| entry.spec.as_ref());
+        let mut cluster_ports = vec![FIRST_CLUSTER_PORT..=FIRST_CLUSTER_PORT + 4, VXLAN_PORT..=TUNNEL_PORT];
+        cluster_ports.extend(self.disk_port.map(|port| port.saturating_sub(3)..=port.saturating_add(1)));
+        Site {
+            zone: view.zone,
+            uplink: view.networking.uplink.clone(),
+            shared: spec.map(|spec| Segment {
+                network,
+                namespace: self.names.network(network),
+                mtu: spec.mtu,
+            }),
+            resolvers: self.resolvers.clone(),
+            cluster_ports,
+        }
+    }
+}
+
+impl Slot {
+    /// Gives the task its order. Fails if the records are invalid, in which case the last order stands.
+    fn follow(&mut self, view: &View, site: &Site, id: NetworkId, namespace: String) -> Result<(), String> {
+        let Some(&planned) = view.plan.gateways.get(&id) else {
+            self.order(Order::Remove);
+            return Ok(());
+        };
+        // The host's plan and the network's records arrive in either order.
+        let Some(entry) = view.networks.get(&id).filter(|entry| is_buildable(view, id, entry, planned))
+        else {
+            return Ok(());
+        };
+        if !self.source.as_ref().is_some_and(|source| Arc::ptr_eq(&source.0, entry) && source.1 == *site) {
+            self.order(Order::Run(Arc::new(GatewayPlan::new(site, id, namespace, entry)?)));
+            self.source = Some((Arc::clone(entry), site.clone()));
+        }
+        Ok(())
+    }
+
+    fn order(&self, order: Order) {
+        if ![&Order::Remove, &order].contains(&&*self.orders.borrow()) {
+            self.orders.send_replace(order);
+        }
+    }
+}
+
+/// Whether the records name the planned gateway, and the networks that it connects to exist on this host.
+fn is_buildable(view: &View, id: NetworkId, entry: &NetworkEntry, planned: Epoch) -> bool {
+    entry.status.as_ref().is_some_and(|status| {
+        let needs_shared = status.addresses.values().any(|address| address.allocation.range.is_none());
+        status.gateway.is_some_and(|gateway| gateway.host == view.host && gateway.epoch == planned)
+            && view.ready.contains(&id)
+            && (!needs_shared || view.ready.contains(&NetworkId::default_of(view.zone)))
+    })
+}
+
+/// The task of one gateway. It ends when the gateway has been removed.
+async fn supervise(
+    mut instance: Instance,
+    mut orders: watch::Receiver<Order>,
+    status: watch::Sender<Status>,
+    changed: Arc<Notify>,
+) {
+    let mut retry_delay = Duration::ZERO;
+    loop {
+        let order = orders.borrow_and_update().clone();
+        let (result, omission) = match &order {
+            Order::Keep => (Ok(()), None),
+            Order::Run(plan) => (instance.reconcile(plan).await, plan.omissions.first().cloned()),
+            Order::Remove => match instance.remove().await {
+                Ok(()) => return,
+                failed => (failed, None),
+            },
+        };
+        retry_delay =
+            (retry_delay * 2).clamp(CHECK_INTERVAL / 4, RETRY_DELAY_MAX) * u32::from(result.is_err());
+        let delay = if result.is_ok() { instance.next_check() } else { retry_delay };
+        let trouble = result.err().map(|error| error.to_string()).or(omission);
+        let current =
+            Status { report: instance.report(), trouble: trouble.map(|it| format!("gateway: {it}")) };
+        if *status.borrow() != current {
+            if let Some(trouble) =
+                current.trouble.as_ref().filter(|_| status.borrow().trouble != current.trouble)
+            {
+                tracing::warn!(trouble, "a gateway is not working as planned");
+            }
+            status.send_replace(current);
+            changed.notify_one();
+        }
+        tokio::select! {
+            Ok(()) = orders.changed() => {}
+            () = sleep(delay) => {}
+        }
+    }
+}
+
+fn host_resolvers() -> Vec<Ipv4Addr> {
+    let read = |file| dnsmasq::resolvers(&std::fs::read_to_string(file).unwrap_or_default());
+    RESOLV_CONFS.into_iter().map(read).find(|servers| !servers.is_empty()).unwrap_or_default()
 }
 
 /// Returns the reason why this host cannot run gateways.
 pub(super) async fn problem() -> Option<String> {
-    Some("this version of Corral has no gateways".into())
+    if let Some(missing) = program::missing(&["ip", "nft", "dnsmasq", "haproxy", "arping", "conntrack"]) {
+        return Some(missing);
+    }
+    let probe = "table ip corral_probe { chain nat { type nat hook prerouting priority 0; \
+                 ct state new dnat to numgen inc mod 1 map { 0 : 127.0.0.1 }; }; }";
+    let error = program::run("nft", &["--check", "-f", "-"], probe).await.err()?;
+    Some(format!(
+        "the kernel cannot do NAT ({error}); run `sudo modprobe -a nft_chain_nat nft_nat nft_ct nft_numgen`"
+    ))
 }

@@ -1,0 +1,170 @@
+//! Runs a gateway's HAProxy, and observes the health and the open connections of its members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use corral_model::{RuleId, VmId};
+use rustix::process::Pid;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+use super::daemon::{Home, User};
+use super::haproxy::{self, Servers, State};
+use super::plan::GatewayPlan;
+use crate::error::Error;
+
+const PROGRAM: &str = "haproxy";
+
+/// The configuration of the running process.
+const CONFIG: &str = "haproxy.cfg";
+
+/// The configuration of a process that is starting.
+const NEXT_CONFIG: &str = "haproxy.next.cfg";
+
+/// How long HAProxy may take to answer a runtime command before it counts as hung.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The observed state of a gateway's TCP load balancers.
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    /// The members that fail their health check.
+    pub(super) unhealthy: BTreeMap<RuleId, BTreeSet<VmId>>,
+    /// The draining members that have open connections, or that must stay until another member is healthy.
+    pub(super) busy: BTreeSet<VmId>,
+}
+
+/// Starts, updates, reloads or stops HAProxy, so that it provides the plan's TCP load balancers.
+pub(super) async fn reconcile(home: &Home, plan: &GatewayPlan) -> Result<Health, Error> {
+    if plan.tcp_balancers().next().is_none() {
+        if home.read(CONFIG).is_some() {
+            stop(home).await?;
+            fs::remove_file(home.path(CONFIG)).map_err(Error::file("removing", home.path(CONFIG)))?;
+        }
+        return Ok(Health::default());
+    }
+    let (mut running, mut servers) = (home.process(PROGRAM, PROGRAM), Servers::default());
+    if let Some(pid) = running {
+        match show_servers(home).await {
+            Ok(shown) => servers = shown,
+            Err(error) => {
+                tracing::warn!(%error, namespace = home.namespace, "HAProxy does not answer; restarting it");
+                home.kill(pid, PROGRAM).await?;
+                running = None;
+            }
+        }
+    }
+    let user = User::for_program(PROGRAM);
+    let config = haproxy::config(plan, &servers, &home.directory, (user.uid, user.gid));
+    let loaded = home.read(CONFIG).unwrap_or_default();
+    if running.is_none() || haproxy::without_servers(&loaded).ne(haproxy::without_servers(&config)) {
+        servers = start(home, &config, running).await?;
+    }
+    let servers = match update_members(home, plan, servers).await {
+        Ok(servers) => servers,
+        // HAProxy before 2.6 cannot add servers with health checks at runtime.
+        Err(error) => {
+            tracing::info!(%error, namespace = home.namespace, "reloading HAProxy to change its members");
+            let servers = start(home, &config, home.process(PROGRAM, PROGRAM)).await?;
+            update_members(home, plan, servers).await?
+        }
+    };
+    home.write(CONFIG, &config, None)?;
+    observe(home, plan, &servers)
+}
+
+/// Ends all HAProxy processes, including those that still serve connections from before a reload.
+pub(super) async fn stop(home: &Home) -> Result<(), Error> {
+    home.kill_all(PROGRAM).await
+}
+
+/// Starts HAProxy. The new process takes over the listening sockets of `running`, so no connection is refused.
+async fn start(home: &Home, config: &str, running: Option<Pid>) -> Result<Servers, Error> {
+    let jail = home.path(haproxy::JAIL);
+    fs::create_dir_all(&jail).map_err(Error::file("creating", jail))?;
+    home.write(NEXT_CONFIG, config, None)?;
+    let (file, pid_file, socket) =
+        (home.path(NEXT_CONFIG), home.path("haproxy.pid"), home.path(haproxy::SOCKET));
+    let old = running.map(|pid| pid.as_raw_nonzero().to_string());
+    let mut args = vec!["-D", "-f", &file, "-p", &pid_file];
+    if let Some(old) = &old {
+        args.extend(["-x", &socket, "-sf", old]);
+    }
+    if let Err(error) = home.run(PROGRAM, &args, "").await {
+        // HAProxy empties its PID file before it knows whether it can start.
+        if let Some(old) = old {
+            home.write("haproxy.pid", &old, None)?;
+        }
+        return Err(error);
+    }
+    fs::rename(&file, home.path(CONFIG)).map_err(Error::file("renaming", &file))?;
+    // The old process shares the runtime socket until it has handled its signal.
+    let new = home.process(PROGRAM, PROGRAM).ok_or_else(|| failure("exited after starting".into()))?;
+    let line = format!("Pid: {}", new.as_raw_nonzero());
+    for _ in 0..100 {
+        if send(home, "show info").await?.lines().any(|shown| shown == line) {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    show_servers(home).await
+}
+
+async fn update_members(home: &Home, plan: &GatewayPlan, servers: Servers) -> Result<Servers, Error> {
+    let commands = servers.commands(plan);
+    for command in &commands {
+        let answer = send(home, command).await?;
+        if !haproxy::is_accepted(command, &answer) {
+            return Err(failure(format!("`{command}` failed: {}", answer.trim())));
+        }
+    }
+    if commands.is_empty() { Ok(servers) } else { show_servers(home).await }
+}
+
+fn observe(home: &Home, plan: &GatewayPlan, servers: &Servers) -> Result<Health, Error> {
+    let mut connected = BTreeSet::new();
+    if plan.tcp_balancers().any(|service| service.members.iter().any(|member| member.is_draining)) {
+        let pid = home.process(PROGRAM, PROGRAM).ok_or_else(|| failure("exited unexpectedly".into()))?;
+        let file = format!("/proc/{}/net/tcp", pid.as_raw_nonzero());
+        connected.extend(haproxy::open_connections(
+            &fs::read_to_string(&file).map_err(Error::file("reading", &file))?,
+        ));
+    }
+    let mut health = Health::default();
+    for service in plan.tcp_balancers() {
+        for member in &service.members {
+            let state = servers.state(service, member);
+            if state == Some(State::Down) {
+                health.unhealthy.entry(service.id).or_default().insert(member.vm);
+            }
+            let is_needed = state == Some(State::Up) && !service.is_all_draining();
+            if member.is_draining
+                && (is_needed || connected.contains(&SocketAddrV4::new(member.ip, service.private_port)))
+            {
+                health.busy.insert(member.vm);
+            }
+        }
+    }
+    Ok(health)
+}
+
+async fn show_servers(home: &Home) -> Result<Servers, Error> {
+    Ok(Servers::parse(&send(home, haproxy::SHOW_SERVERS).await?))
+}
+
+async fn send(home: &Home, command: &str) -> Result<String, Error> {
+    let exchange = async {
+        let mut socket = UnixStream::connect(home.path(haproxy::SOCKET)).await?;
+        socket.write_all(format!("{command}\n").as_bytes()).await?;
+        let mut answer = String::new();
+        socket.read_to_string(&mut answer).await.map(|_| answer)
+    };
+    let answer = timeout(ANSWER_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    answer.map_err(|error| failure(format!("cannot send `{command}` to its runtime socket: {error}")))
+}
+
+const fn failure(reason: String) -> Error {
+    Error::Program { program: PROGRAM, reason }
+}

@@ -1,0 +1,174 @@
+//! The dnsmasq and HAProxy processes of a gateway. They detach from the agent, which finds them again by their PID files.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::sleep;
+
+use super::dnsmasq;
+use crate::error::Error;
+use crate::network::program;
+
+/// The directory of the gateways' files. Like the namespaces, it does not survive a reboot.
+const RUNTIME_DIRECTORY: &str = "/run/corral";
+
+/// A gateway's network namespace and its directory of runtime files.
+#[derive(Clone, Debug)]
+pub(super) struct Home {
+    pub(super) namespace: String,
+    pub(super) directory: PathBuf,
+}
+
+/// The unprivileged user as which a daemon runs.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct User {
+    name: &'static str,
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+}
+
+impl User {
+    /// Returns the user that the distribution created for `program`, or else `nobody`.
+    pub(super) fn for_program(program: &'static str) -> Self {
+        let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
+        let find = |name: &'static str| {
+            let line = passwd.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+            let mut ids = line.split(':').skip(1).map(|id| id.parse::<u32>().ok());
+            Some(Self { name, uid: ids.next()??, gid: ids.next()?? }).filter(|user| user.uid != 0)
+        };
+        find(program).or_else(|| find("nobody")).unwrap_or(Self { name: "nobody", uid: 65534, gid: 65534 })
+    }
+}
+
+impl Home {
+    pub(super) fn new(namespace: String) -> Self {
+        Self { directory: Path::new(RUNTIME_DIRECTORY).join(&namespace), namespace }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        program::is_mounted(&self.namespace)
+    }
+
+    fn namespace_file(&self) -> PathBuf {
+        Path::new("/run/netns").join(&self.namespace)
+    }
+
+    /// Creates the directory, so that unprivileged daemons can open their own files in it.
+    pub(super) fn create_directory(&self) -> Result<(), Error> {
+        fs::create_dir_all(&self.directory).map_err(Error::file("creating", &self.directory))?;
+        for directory in [Path::new(RUNTIME_DIRECTORY), &self.directory] {
+            fs::set_permissions(directory, Permissions::from_mode(0o711))
+                .map_err(Error::file("setting the permissions of", directory))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_directory(&self) -> Result<(), Error> {
+        match fs::remove_dir_all(&self.directory) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(Error::file("removing", &self.directory)),
+        }
+    }
+
+    /// Returns the contents of a file in the directory, or nothing if it cannot be read.
+    pub(super) fn read(&self, name: &str) -> Option<String> {
+        fs::read_to_string(self.directory.join(name)).ok()
+    }
+
+    /// Atomically replaces a file that only root and `reader` may read. Returns whether its contents changed.
+    pub(super) fn write(&self, name: &str, text: &str, reader: Option<&User>) -> Result<bool, Error> {
+        if self.read(name).as_deref() == Some(text) {
+            return Ok(false);
+        }
+        let (file, next) = (self.directory.join(name), self.directory.join(format!("{name}.tmp")));
+        let write = || {
+            fs::write(&next, text)?;
+            fs::set_permissions(&next, Permissions::from_mode(0o400))?;
+            chown(&next, reader.map(|user| user.uid), None)?;
+            fs::rename(&next, &file)
+        };
+        write().map(|()| true).map_err(Error::file("writing", &file))
+    }
+
+    pub(super) fn path(&self, name: &str) -> String {
+        self.directory.join(name).display().to_string()
+    }
+
+    pub(super) async fn run(
+        &self,
+        program: &'static str,
+        args: &[&str],
+        input: &str,
+    ) -> Result<String, Error> {
+        program::run_in(Some(&self.namespace), program, args, input).await
+    }
+
+    /// Returns the process named in `NAME.pid`, if it still runs `program` in this namespace.
+    pub(super) fn process(&self, name: &str, program: &str) -> Option<Pid> {
+        let pid =
+            Pid::from_raw(self.read(&format!("{name}.pid"))?.trim().parse::<u32>().ok()?.try_into().ok()?)?;
+        self.runs(pid, program).then_some(pid)
+    }
+
+    /// Checks the namespace as well as the program, because the PID may belong to another process by now.
+    fn runs(&self, pid: Pid, program: &str) -> bool {
+        let process = PathBuf::from(format!("/proc/{}", pid.as_raw_nonzero()));
+        let identity = |path: PathBuf| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        fs::read_to_string(process.join("comm")).is_ok_and(|name| name.trim_end() == program)
+            && identity(process.join("ns/net"))
+                .is_some_and(|own| Some(own) == identity(self.namespace_file()))
+    }
+
+    /// Kills all processes of `program` in this namespace, and waits until they have exited.
+    pub(super) async fn kill_all(&self, program: &'static str) -> Result<(), Error> {
+        let entries = fs::read_dir("/proc").map_err(Error::file("listing", "/proc"))?;
+        let pids = entries.filter_map(|entry| Pid::from_raw(entry.ok()?.file_name().to_str()?.parse().ok()?));
+        for pid in pids.filter(|&pid| self.runs(pid, program)).collect::<Vec<_>>() {
+            self.kill(pid, program).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn kill(&self, pid: Pid, program: &'static str) -> Result<(), Error> {
+        // The call fails if the process has just exited, which the loop detects.
+        let _ = kill_process(pid, Signal::KILL);
+        for _ in 0..1000 {
+            if !self.runs(pid, program) {
+                return Ok(());
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+        let reason = format!("process {} did not exit after SIGKILL", pid.as_raw_nonzero());
+        Err(Error::Program { program, reason })
+    }
+
+    /// Starts, restarts or reloads the dnsmasq process called `name`, so that it runs with `config`.
+    pub(super) async fn ensure_dnsmasq(&self, name: &str, config: &dnsmasq::Config) -> Result<(), Error> {
+        let (user, file) = (User::for_program("dnsmasq"), format!("{name}.conf"));
+        let main = format!("user={}\npid-file={}.pid\n{}", user.name, self.path(name), config.main);
+        for (table, text) in &config.tables {
+            self.write(table, text, Some(&user))?;
+        }
+        // This copy is written after the signal, so that an agent that dies in between repeats the signal.
+        let (loaded, tables) = (format!("{name}.loaded"), format!("{:?}", config.tables));
+        match self.process(name, "dnsmasq") {
+            Some(pid) if self.read(&file).as_ref() == Some(&main) => {
+                if self.read(&loaded).as_ref() != Some(&tables) {
+                    kill_process(pid, Signal::HUP)
+                        .map_err(|error| Error::Program { program: "dnsmasq", reason: error.to_string() })?;
+                }
+            }
+            running => {
+                if let Some(pid) = running {
+                    self.kill(pid, "dnsmasq").await?;
+                }
+                self.write(&file, &main, None)?;
+                self.run("dnsmasq", &[&format!("--conf-file={}", self.path(&file))], "").await?;
+            }
+        }
+        self.write(&loaded, &tables, None).map(drop)
+    }
+}

@@ -1,0 +1,98 @@
+//! Renders the configuration of a gateway's DHCP and DNS servers.
+//!
+//! Two dnsmasq processes provide them. A single process would answer DNS queries from its DHCP leases too, and so keep the
+//! name of a deleted VM until its lease expired.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use super::links::INNER;
+use super::plan::GatewayPlan;
+
+/// The files of one dnsmasq process.
+#[derive(Debug)]
+pub(super) struct Config {
+    /// The main configuration. dnsmasq must restart when it changes.
+    pub(super) main: String,
+    /// The names and contents of the files that dnsmasq reads again on `SIGHUP`.
+    pub(super) tables: Vec<(&'static str, String)>,
+}
+
+pub(super) fn dhcp(plan: &GatewayPlan, directory: &Path) -> Config {
+    let (GatewayPlan { range, domain, .. }, inner, directory) = (plan, plan.inner.0, directory.display());
+    // Every address is reserved, so the server needs no lease file, and a new gateway can renew the old one's leases.
+    let main = format!(
+        "port=0
+interface={INNER}
+bind-interfaces
+no-hosts
+no-resolv
+no-ping
+quiet-dhcp
+leasefile-ro
+dhcp-authoritative
+dhcp-ignore-clid
+dhcp-ignore-names
+dhcp-lease-max=65536
+dhcp-range={},static,{},12h
+dhcp-option=tag:!secondary,option:router,{inner}
+dhcp-option=tag:secondary,option:router
+dhcp-option=option:dns-server,{inner}
+dhcp-option=option:domain-name,\"{domain}\"
+dhcp-option-force=option:mtu,{}
+dhcp-hostsfile={directory}/reservations
+dhcp-optsfile={directory}/options
+",
+        range.address(),
+        range.netmask(),
+        plan.segment.mtu
+    );
+    let (mut reservations, mut options) = (String::new(), String::new());
+    for guest in plan.guests.values() {
+        let (ip, mac) = (guest.lease.0, guest.lease.mac());
+        let (tag, secondary) = (ip.to_bits(), if guest.is_secondary { "set:secondary," } else { "" });
+        reservations += &format!("{mac},set:nic{tag},{secondary}{ip}\n");
+        // In a reservation, dnsmasq would read a name such as `ignore` or `infinite` as a keyword.
+        options.extend(guest.name.as_ref().map(|name| format!("tag:nic{tag},12,\"{name}\"\n")));
+    }
+    Config { main, tables: vec![("reservations", reservations), ("options", options)] }
+}
+
+pub(super) fn dns(plan: &GatewayPlan, directory: &Path) -> Config {
+    let (domain, inner, directory) = (&plan.domain, plan.inner.0, directory.display());
+    let main = format!(
+        "listen-address={inner}
+bind-interfaces
+no-hosts
+no-resolv
+no-poll
+domain-needed
+bogus-priv
+local=/{domain}/
+addn-hosts={directory}/names
+servers-file={directory}/servers
+"
+    );
+    let names = plan.guests.values().filter_map(|guest| {
+        guest.name.as_ref().map(|name| format!("{} {name}.{domain} {name}\n", guest.lease.0))
+    });
+    let servers = match plan.primary() {
+        Some(address) if address.is_on_uplink && !plan.site.resolvers.is_empty() => {
+            plan.site.resolvers.clone()
+        }
+        // The shared network's router is the host's own DNS forwarder.
+        Some(address) => vec![address.router],
+        None => Vec::new(),
+    };
+    let servers = servers.iter().map(|server| format!("server={server}\n"));
+    Config { main, tables: vec![("names", names.collect()), ("servers", servers.collect())] }
+}
+
+/// Returns the servers in a `resolv.conf` file that can be reached from another network namespace.
+pub(super) fn resolvers(resolv_conf: &str) -> Vec<Ipv4Addr> {
+    let server = |line: &str| {
+        let mut words = line.split_whitespace();
+        words.next().filter(|&word| word == "nameserver").and(words.next())?.parse::<Ipv4Addr>().ok()
+    };
+    resolv_conf.lines().filter_map(server).filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).collect()
+}

@@ -1,0 +1,325 @@
+//! Builds, repairs and removes one gateway.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corral_model::{Epoch, GatewayReport, PublicAddressId, VmId};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::daemon::Home;
+use super::links::{self, OUTER, Observed};
+use super::plan::{GatewayPlan, Translation};
+use super::{balancer, dnsmasq, fence, ruleset};
+use crate::error::Error;
+use crate::network::program;
+use crate::wiring::Wiring;
+
+/// How often the processes, the members' health and the fence are checked.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often the connections of draining members are counted.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often the interfaces, routes and rules are applied again, to undo changes by other programs.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long the UDP flows of a draining member continue, so that replies in flight reach their clients.
+const UDP_DRAIN: Duration = Duration::from_secs(1);
+
+/// How often a new address is announced in quick succession.
+const FIRST_ANNOUNCEMENTS: u32 = 3;
+
+const RECORD_FILE: &str = "gateway.json";
+
+/// The facts about a gateway that a restarted agent cannot read from the kernel.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    epoch: Epoch,
+    /// The addresses that the gateway may hold. An address is added before it is configured.
+    addresses: BTreeSet<PublicAddressId>,
+    /// The host's interface on which the outer interface was created.
+    uplink: Option<String>,
+    /// The NAT mappings that connections may be using.
+    translations: BTreeSet<Translation>,
+}
+
+/// One gateway on this host.
+#[derive(Debug)]
+pub(super) struct Instance {
+    home: Home,
+    wiring: Wiring,
+    record: Record,
+    /// The results of the last checks. Its epoch and addresses are in `record`.
+    report: GatewayReport,
+    has_sysctls: bool,
+    /// The plan that was last applied without an error, and when.
+    applied: Option<(Arc<GatewayPlan>, Instant)>,
+    /// The rules that were last loaded.
+    ruleset: String,
+    /// The start of each draining VM's drain.
+    draining: BTreeMap<(VmId, Epoch), Instant>,
+    /// The number of announcements of each address on the uplink, and the time of the last one.
+    announced: BTreeMap<Ipv4Addr, (u32, Instant)>,
+    announcements: JoinSet<Result<String, Error>>,
+}
+
+impl Instance {
+    /// Adopts the gateway in `home`, if there is one.
+    pub(super) fn open(home: Home, wiring: Wiring) -> Self {
+        let record = home.read(RECORD_FILE).filter(|_| home.exists());
+        Self {
+            record: record.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default(),
+            home,
+            wiring,
+            report: GatewayReport::default(),
+            has_sysctls: false,
+            applied: None,
+            ruleset: String::new(),
+            draining: BTreeMap::new(),
+            announced: BTreeMap::new(),
+            announcements: JoinSet::new(),
+        }
+    }
+
+    pub(super) fn report(&self) -> GatewayReport {
+        GatewayReport {
+            epoch: self.record.epoch,
+            addresses: self.record.addresses.clone(),
+            ..self.report.clone()
+        }
+    }
+
+    /// Returns how soon [`reconcile`](Self::reconcile) must run again if the plan does not change.
+    pub(super) fn next_check(&self) -> Duration {
+        let is_draining = self.draining.keys().any(|(vm, _)| !self.report.drained.contains_key(vm));
+        if is_draining { DRAIN_INTERVAL } else { CHECK_INTERVAL }
+    }
+
+    /// Makes the gateway match `plan`. A part that fails does not keep the other parts from working, except that
+    /// nothing is connected without the firewall.
+    pub(super) async fn reconcile(&mut self, plan: &Arc<GatewayPlan>) -> Result<(), Error> {
+        if self.record.epoch != plan.epoch || !self.home.exists() {
+            self.remove().await?;
+            program::ensure_namespace(&self.home.namespace).await?;
+            self.record.epoch = plan.epoch;
+        }
+        let applied = self.applied.take().filter(|(_, at)| at.elapsed() < REPAIR_INTERVAL);
+        let is_changed = applied.as_ref().is_none_or(|(applied, _)| applied != plan);
+        let mut linked = Ok(());
+        if is_changed {
+            self.load_rules(plan, applied.is_none()).await?;
+        }
+        if applied.as_ref().is_none_or(|(applied, _)| !applied.has_links_of(plan)) {
+            linked = self.connect(plan).await;
+        }
+        let home = &self.home;
+        let serve_guests = async {
+            if plan.is_router() {
+                let is_due = |name| is_changed || home.process(name, "dnsmasq").is_none();
+                if is_due("dhcp") {
+                    home.ensure_dnsmasq("dhcp", &dnsmasq::dhcp(plan, &home.directory)).await?;
+                }
+                if is_due("dns") {
+                    home.ensure_dnsmasq("dns", &dnsmasq::dns(plan, &home.directory)).await?;
+                }
+            }
+            Ok(())
+        };
+        let (served, balanced) = tokio::join!(serve_guests, balancer::reconcile(home, plan));
+        // Announcing an address before HAProxy listens on it would make clients' connections fail.
+        let announced = self.announce(plan);
+        let drained = match balanced {
+            Ok(health) => self.drain(plan, health).await,
+            Err(error) => Err(error),
+        };
+        let fenced = self.check_fence(plan).await;
+        linked.and(served).and(drained).and(fenced)?;
+        if plan.omissions.is_empty() {
+            self.report.revision = plan.revision;
+        }
+        self.applied = Some((Arc::clone(plan), applied.map_or_else(Instant::now, |(_, at)| at)));
+        announced
+    }
+
+    /// Removes the gateway's interfaces, processes, files and namespace.
+    pub(super) async fn remove(&mut self) -> Result<(), Error> {
+        self.announcements.shutdown().await;
+        if self.home.exists() {
+            // The kernel destroys a deleted namespace later, and not at all while a process is in it.
+            // Deleting the interfaces ensures that the addresses are free when this function returns.
+            self.ip(&self.observe().await?.delete_all()).await?;
+            balancer::stop(&self.home).await?;
+            self.home.kill_all("dnsmasq").await?;
+        }
+        self.home.remove_directory()?;
+        program::delete_namespace(&self.home.namespace).await?;
+        *self = Self::open(self.home.clone(), self.wiring.clone());
+        Ok(())
+    }
+
+    fn save(&self) -> Result<(), Error> {
+        let json = serde_json::to_string(&self.record).expect("a gateway's record should serialize to JSON");
+        self.home.write(RECORD_FILE, &json, None).map(drop)
+    }
+
+    async fn ip(&self, script: &str) -> Result<(), Error> {
+        program::ip(Some(&self.home.namespace), script).await
+    }
+
+    async fn observe(&self) -> Result<Observed, Error> {
+        let output = self.home.run("ip", &["-json", "-batch", "-"], links::OBSERVE).await?;
+        Observed::parse(&output)
+            .map_err(|error| Error::Program { program: "ip", reason: format!("unexpected output: {error}") })
+    }
+
+    async fn load_rules(&mut self, plan: &GatewayPlan, is_repair: bool) -> Result<(), Error> {
+        self.home.create_directory()?;
+        self.record.addresses.extend(plan.addresses.iter().map(|address| address.id));
+        self.record.translations.extend(plan.translations(&BTreeSet::new()));
+        self.save()?;
+        let ruleset = ruleset::render(plan);
+        if is_repair || ruleset != self.ruleset {
+            program::nft(Some(&self.home.namespace), &ruleset).await?;
+            self.ruleset = ruleset;
+        }
+        if !self.has_sysctls {
+            for (value, files) in links::SYSCTLS {
+                self.home.run("tee", files, value).await?;
+            }
+            self.has_sysctls = true;
+        }
+        Ok(())
+    }
+
+    /// Gives the gateway the plan's interfaces, addresses and routes. Removals come first.
+    async fn connect(&mut self, plan: &GatewayPlan) -> Result<(), Error> {
+        let mut observed = self.observe().await?;
+        let mut removals = observed.delete_unplanned(plan);
+        let needs_uplink = plan.uplink_addresses().next().is_some();
+        if needs_uplink && observed.has(OUTER) && self.record.uplink != plan.site.uplink {
+            removals += &format!("link delete dev {OUTER}\n");
+        }
+        if !removals.is_empty() {
+            self.ip(&removals).await?;
+            observed = self.observe().await?;
+        }
+        self.record.addresses = plan.addresses.iter().map(|address| address.id).collect();
+        self.record.uplink.clone_from(&plan.site.uplink);
+        self.save()?;
+
+        let veths = links::veths(plan);
+        let missing: Vec<_> = veths.iter().filter(|veth| !observed.has(&veth.name)).collect();
+        let mut script: String = missing.iter().map(|veth| veth.create()).collect();
+        script += &links::configure_inner(plan);
+        let configure = |is_on_uplink| -> String {
+            let addresses = plan.addresses.iter().filter(|address| address.is_on_uplink == is_on_uplink);
+            addresses.map(|address| observed.configure(plan, address)).collect()
+        };
+        self.ip(&(script + &configure(false))).await?;
+        let attach = async {
+            for network in missing.iter().map(|veth| veth.segment.network).collect::<BTreeSet<_>>() {
+                self.wiring.connect(network).await;
+            }
+        };
+        let join_uplink = async {
+            let Some(uplink) = plan.site.uplink.as_ref().filter(|_| needs_uplink) else { return Ok(()) };
+            if !observed.has(OUTER) {
+                let created =
+                    program::ip(None, &links::create_outer(plan, uplink, &self.home.namespace)).await;
+                created.map_err(|error| {
+                    Error::Network(format!(
+                        "cannot attach the gateway to the uplink {uplink} ({error}); set network.uplink to an interface \
+                         that every host has, and that is not a port of a bridge"
+                    ))
+                })?;
+            }
+            // The interface stays disabled until it has its fence.
+            program::nft(Some(&self.home.namespace), &fence::render(plan)).await.map_err(|error| {
+                Error::Network(format!(
+                    "cannot fence the gateway on the uplink, which needs Linux 5.16 or later: {error}"
+                ))
+            })?;
+            self.ip(&configure(true)).await
+        };
+        let ((), joined) = tokio::join!(attach, join_uplink);
+        self.announced.retain(|&ip, _| plan.addresses.iter().any(|it| it.ip == ip && observed.holds(it)));
+        joined
+    }
+
+    /// Sends gratuitous ARP for the addresses that are due. Returns the error of an earlier announcement, if any.
+    ///
+    /// Announcements update the neighbours' ARP caches, and close the fence of an earlier gateway that still runs.
+    fn announce(&mut self, plan: &GatewayPlan) -> Result<(), Error> {
+        let mut result = Ok(());
+        while let Some(ended) = self.announcements.try_join_next() {
+            // A silenced gateway cannot send, and is replaced anyway.
+            if let (Ok(Err(error)), false) = (ended, self.report.silenced) {
+                result = Err(error);
+            }
+        }
+        for ip in plan.uplink_addresses() {
+            let (count, last) = self.announced.entry(ip).or_insert((0, Instant::now()));
+            let interval = match *count {
+                0 => Duration::ZERO,
+                1..FIRST_ANNOUNCEMENTS => Duration::from_millis(500),
+                _ if plan.has_predecessor => Duration::from_secs(2),
+                _ => Duration::from_secs(60),
+            };
+            if last.elapsed() >= interval {
+                (*count, *last) = (count.saturating_add(1), Instant::now());
+                let home = self.home.clone();
+                self.announcements.spawn(async move {
+                    home.run("arping", &["-U", "-c", "1", "-I", OUTER, &ip.to_string()], "").await
+                });
+            }
+        }
+        result
+    }
+
+    async fn check_fence(&mut self, plan: &GatewayPlan) -> Result<(), Error> {
+        if !self.report.silenced && plan.uplink_addresses().next().is_some() {
+            self.report.silenced = fence::is_silenced(&self.home.run("nft", fence::LIST, "").await?);
+        }
+        Ok(())
+    }
+
+    /// Ends the connections of NAT mappings that are gone, and records which draining VMs have no connections left.
+    async fn drain(&mut self, plan: &GatewayPlan, health: balancer::Health) -> Result<(), Error> {
+        let draining =
+            plan.guests.iter().filter(|(_, guest)| guest.is_draining).map(|(&vm, guest)| (vm, guest.epoch));
+        let since = |key| self.draining.get(&key).copied().unwrap_or_else(Instant::now);
+        self.draining = draining.map(|key| (key, since(key))).collect();
+        let is_udp_member =
+            |vm| plan.udp_balancers().any(|it| it.members.iter().any(|member| member.vm == vm));
+        let recent = self.draining.iter().filter(|(_, since)| since.elapsed() < UDP_DRAIN);
+        let lingering: BTreeSet<_> = recent.map(|(&(vm, _), _)| vm).filter(|&vm| is_udp_member(vm)).collect();
+
+        let current = plan.translations(&lingering);
+        let outdated: Vec<_> = self.record.translations.difference(&current).copied().collect();
+        for translation in outdated {
+            for args in ruleset::forget(translation) {
+                match self.home.run("conntrack", &args.split(' ').collect::<Vec<_>>(), "").await {
+                    // `conntrack` fails if nothing matches.
+                    Err(error) if !error.to_string().contains(" 0 flow entries") => return Err(error),
+                    _ => {}
+                }
+            }
+            self.record.translations.remove(&translation);
+            self.save()?;
+        }
+
+        // A VM stays drained, because health checks open connections too.
+        let is_drained = |(vm, epoch): &(VmId, Epoch)| {
+            self.report.drained.get(vm) == Some(epoch)
+                || !(health.busy.contains(vm) || lingering.contains(vm))
+        };
+        self.report.drained = self.draining.keys().copied().filter(is_drained).collect();
+        self.report.unhealthy = health.unhealthy;
+        Ok(())
+    }
+}

@@ -1,0 +1,394 @@
+//! The desired state of one gateway, derived from the records of its network.
+//!
+//! All text that users control is validated here, so the modules that render configuration can use a plan as it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+
+use corral_model::{
+    Algorithm, Balancer, BalancerProtocol, Cidr, EgressRule, EndpointOwner, Epoch, FirewallRule, ForwardRule,
+    GatewayAddress, HealthCheck, Lease, NetworkEntry, NetworkId, Ports, PublicAddressId, RuleAction, RuleId,
+    Traffic, Transport, VmId, ZoneId,
+};
+use serde::{Deserialize, Serialize};
+
+/// The settings that all gateways of a host share.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Site {
+    pub(super) zone: ZoneId,
+    /// The host's interface on which gateways hold public addresses.
+    pub(super) uplink: Option<String>,
+    /// The zone's shared network, if it exists on this host.
+    pub(super) shared: Option<Segment>,
+    /// The DNS servers that the host uses.
+    pub(super) resolvers: Vec<Ipv4Addr>,
+    /// The TCP and UDP ports that hosts use to communicate with each other.
+    pub(super) cluster_ports: Vec<RangeInclusive<u16>>,
+}
+
+/// A network's bridge on this host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Segment {
+    pub(super) network: NetworkId,
+    /// The namespace that contains the bridge.
+    pub(super) namespace: String,
+    pub(super) mtu: u16,
+}
+
+/// Everything that one gateway must provide.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct GatewayPlan {
+    pub(super) site: Site,
+    pub(super) segment: Segment,
+    pub(super) epoch: Epoch,
+    pub(super) revision: u64,
+    pub(super) range: Cidr,
+    pub(super) inner: Lease,
+    pub(super) domain: String,
+    pub(super) egress_allowed: bool,
+    pub(super) egress: Vec<EgressRule>,
+    pub(super) addresses: Vec<Address>,
+    pub(super) guests: BTreeMap<VmId, Guest>,
+    pub(super) balancers: Vec<Service>,
+    /// Whether an earlier gateway of the network may still be running.
+    pub(super) has_predecessor: bool,
+    /// The reasons why addresses or rules of the records are missing from this plan.
+    pub(super) omissions: Vec<String>,
+}
+
+/// A public address with its rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Address {
+    pub(super) id: PublicAddressId,
+    pub(super) ip: Ipv4Addr,
+    pub(super) subnet: Cidr,
+    pub(super) router: Ipv4Addr,
+    /// Whether the address is on the uplink, rather than in the shared network.
+    pub(super) is_on_uplink: bool,
+    pub(super) is_source_nat: bool,
+    /// The private address to which static NAT forwards connections.
+    pub(super) static_nat: Option<Ipv4Addr>,
+    /// The traffic that the firewall allows, with its sources.
+    pub(super) openings: Vec<(Traffic, Vec<Cidr>)>,
+    /// The port forwarding rules, each with the private address of its VM.
+    pub(super) forwards: Vec<(ForwardRule, Ipv4Addr)>,
+}
+
+/// A VM's NIC in the gateway's network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Guest {
+    pub(super) lease: Lease,
+    /// The VM's name, if it is a valid DNS label.
+    pub(super) name: Option<String>,
+    pub(super) is_secondary: bool,
+    pub(super) is_running: bool,
+    pub(super) is_draining: bool,
+    pub(super) epoch: Epoch,
+}
+
+/// A load balancer with its running members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Service {
+    pub(super) id: RuleId,
+    pub(super) ip: Ipv4Addr,
+    pub(super) protocol: BalancerProtocol,
+    pub(super) public_port: u16,
+    pub(super) private_port: u16,
+    pub(super) algorithm: Algorithm,
+    pub(super) sources: Vec<Cidr>,
+    pub(super) health_check: Option<HealthCheck>,
+    pub(super) members: Vec<Member>,
+}
+
+/// A running member of a load balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    pub(super) vm: VmId,
+    pub(super) ip: Ipv4Addr,
+    pub(super) is_draining: bool,
+}
+
+/// A NAT mapping that the kernel's connection tracking remembers after the rule for it is gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Translation {
+    /// Outgoing connections use this public address.
+    Source(Ipv4Addr),
+    /// Connections in both directions between a public and a private address.
+    Static { public: Ipv4Addr, private: Ipv4Addr },
+    /// Incoming connections to these ports of a public address.
+    Ports { public: Ipv4Addr, transport: Transport, ports: Ports, private: Ipv4Addr, private_port: u16 },
+}
+
+impl GatewayPlan {
+    /// Builds the plan of the gateway that `entry` describes. `namespace` contains the network's bridge.
+    pub(super) fn new(
+        site: &Site,
+        network: NetworkId,
+        namespace: String,
+        entry: &NetworkEntry,
+    ) -> Result<Self, String> {
+        let gateway = entry.status.as_ref().and_then(|status| Some((status, status.gateway?)));
+        let (spec, (status, gateway)) =
+            entry.spec.as_ref().zip(gateway).ok_or("the network's records name no gateway")?;
+        if !is_domain(&spec.domain) {
+            return Err(format!("the network's domain {:?} is not a valid DNS name", spec.domain));
+        }
+        if u32::try_from(gateway.epoch.0).is_err() {
+            return Err(format!("the gateway's epoch {} does not fit into a MAC address", gateway.epoch));
+        }
+        let mut plan = Self {
+            site: site.clone(),
+            segment: Segment { network, namespace, mtu: spec.mtu },
+            epoch: gateway.epoch,
+            revision: entry.gateway_revision(),
+            range: spec.range,
+            inner: gateway.inner,
+            domain: spec.domain.to_ascii_lowercase(),
+            egress_allowed: spec.egress_allowed,
+            egress: Vec::new(),
+            addresses: Vec::new(),
+            guests: guests(entry),
+            balancers: Vec::new(),
+            has_predecessor: !status.previous_gateways.is_empty(),
+            omissions: Vec::new(),
+        };
+        for (&id, address) in &status.addresses {
+            if let Err(reason) = plan.add_address(id, address) {
+                plan.omissions.push(format!("cannot hold {}: {reason}", address.allocation.address));
+            }
+        }
+        for (&id, rule) in &entry.rules {
+            let added = match &rule.action {
+                RuleAction::Firewall(rule) => plan.add_opening(rule),
+                RuleAction::Egress(rule) => plan.add_egress(rule),
+                RuleAction::Forward(rule) => plan.add_forward(rule),
+                RuleAction::Balance(rule) => plan.add_balancer(id, rule),
+            };
+            if let Err(reason) = added {
+                plan.omissions.push(format!("cannot apply rule {id}: {reason}"));
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Whether the gateway is the default route of its network. The shared network's gateway is not.
+    pub(super) fn is_router(&self) -> bool {
+        self.segment.network != NetworkId::default_of(self.site.zone)
+    }
+
+    /// Whether `other` needs the same interfaces, addresses and routes.
+    pub(super) fn has_links_of(&self, other: &Self) -> bool {
+        let link = |it: &Address| (it.id, it.ip, it.subnet, it.router, it.is_on_uplink, it.is_source_nat);
+        (&self.site, &self.segment, self.range, self.inner)
+            == (&other.site, &other.segment, other.range, other.inner)
+            && self.addresses.iter().map(link).eq(other.addresses.iter().map(link))
+    }
+
+    pub(super) fn source_nat(&self) -> Option<&Address> {
+        self.addresses.iter().find(|address| address.is_source_nat)
+    }
+
+    /// Returns the address whose router is the gateway's default route.
+    pub(super) fn primary(&self) -> Option<&Address> {
+        self.source_nat().or(self.addresses.first())
+    }
+
+    pub(super) fn uplink_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        self.addresses.iter().filter(|address| address.is_on_uplink).map(|address| address.ip)
+    }
+
+    pub(super) fn tcp_balancers(&self) -> impl Iterator<Item = &Service> {
+        self.balancers.iter().filter(|service| service.protocol != BalancerProtocol::Udp)
+    }
+
+    pub(super) fn udp_balancers(&self) -> impl Iterator<Item = &Service> {
+        self.balancers.iter().filter(|service| service.protocol == BalancerProtocol::Udp)
+    }
+
+    /// Returns the NAT mappings whose connections may continue. The UDP flows of a draining member continue
+    /// only while the member is in `lingering`.
+    pub(super) fn translations(&self, lingering: &BTreeSet<VmId>) -> BTreeSet<Translation> {
+        let mut all = BTreeSet::new();
+        for address in &self.addresses {
+            let public = address.ip;
+            all.extend(address.is_source_nat.then_some(Translation::Source(public)));
+            all.extend(address.static_nat.map(|private| Translation::Static { public, private }));
+            all.extend(address.forwards.iter().map(|(rule, private)| Translation::Ports {
+                public,
+                transport: rule.transport,
+                ports: rule.public,
+                private: *private,
+                private_port: rule.private.first,
+            }));
+        }
+        for service in self.udp_balancers() {
+            let lingering = service.members.iter().filter(|member| lingering.contains(&member.vm));
+            all.extend(service.serving().chain(lingering).map(|member| Translation::Ports {
+                public: service.ip,
+                transport: Transport::Udp,
+                ports: Ports { first: service.public_port, last: service.public_port },
+                private: member.ip,
+                private_port: service.private_port,
+            }));
+        }
+        all
+    }
+
+    fn add_address(&mut self, id: PublicAddressId, record: &GatewayAddress) -> Result<(), String> {
+        let allocation = record.allocation;
+        let is_on_uplink = allocation.range.is_some();
+        match &self.site.uplink {
+            None if is_on_uplink => {
+                return Err("no uplink is set; run `corral set network.uplink INTERFACE`".into());
+            }
+            Some(name) if is_on_uplink && !is_interface_name(name) => {
+                return Err(format!("network.uplink is {name:?}, which is not a valid interface name"));
+            }
+            _ if !is_on_uplink && self.site.shared.is_none() => {
+                return Err("the shared network does not exist on the gateway's host yet".into());
+            }
+            _ => {}
+        }
+        if (self.is_router() || is_on_uplink) && allocation.subnet.overlaps(self.range) {
+            return Err(format!("its subnet {} overlaps the network's {}", allocation.subnet, self.range));
+        }
+        self.addresses.push(Address {
+            id,
+            ip: allocation.address,
+            subnet: allocation.subnet,
+            router: allocation.router,
+            is_on_uplink,
+            is_source_nat: record.source_nat && self.is_router(),
+            static_nat: record.static_nat.and_then(|vm| self.private_address(vm)),
+            openings: Vec::new(),
+            forwards: Vec::new(),
+        });
+        Ok(())
+    }
+
+    fn private_address(&self, vm: VmId) -> Option<Ipv4Addr> {
+        self.guests.get(&vm).map(|guest| guest.lease.0)
+    }
+
+    /// Looks up the address of a rule. A rule has no effect until its address is allocated.
+    fn address(&mut self, id: PublicAddressId) -> Option<&mut Address> {
+        self.addresses.iter_mut().find(|address| address.id == id)
+    }
+
+    fn add_opening(&mut self, rule: &FirewallRule) -> Result<(), &'static str> {
+        check_traffic(rule.traffic)?;
+        if let Some(address) = self.address(rule.address).filter(|_| !rule.sources.is_empty()) {
+            address.openings.push((rule.traffic, rule.sources.clone()));
+        }
+        Ok(())
+    }
+
+    fn add_egress(&mut self, rule: &EgressRule) -> Result<(), &'static str> {
+        let checked = check_traffic(rule.traffic);
+        if checked.is_ok() {
+            self.egress.push(rule.clone());
+        } else if self.egress_allowed {
+            // Skipping a rule that forbids traffic would fail open.
+            self.egress.push(EgressRule { traffic: Traffic::All, ..rule.clone() });
+        }
+        checked
+    }
+
+    fn add_forward(&mut self, rule: &ForwardRule) -> Result<(), &'static str> {
+        let length = |ports: Ports| ports.last.checked_sub(ports.first).filter(|_| ports.first > 0);
+        if length(rule.public).is_none() || length(rule.public) != length(rule.private) {
+            return Err("its public and private port ranges are invalid or differ in length");
+        }
+        if let Some((private, address)) = self.private_address(rule.vm).zip(self.address(rule.address)) {
+            address.forwards.push((rule.clone(), private));
+        }
+        Ok(())
+    }
+
+    fn add_balancer(&mut self, id: RuleId, rule: &Balancer) -> Result<(), &'static str> {
+        if rule.public_port == 0 || rule.private_port == 0 {
+            return Err("its port is 0");
+        }
+        if rule.health_check.as_ref().is_some_and(|check| !is_url_path(&check.path)) {
+            return Err("the path of its health check contains unsupported characters");
+        }
+        let Some(ip) = self.address(rule.address).map(|address| address.ip) else { return Ok(()) };
+        let member = |&vm: &VmId| {
+            let guest = self.guests.get(&vm).filter(|guest| guest.is_running)?;
+            Some(Member { vm, ip: guest.lease.0, is_draining: guest.is_draining })
+        };
+        self.balancers.push(Service {
+            id,
+            ip,
+            protocol: rule.protocol,
+            public_port: rule.public_port,
+            private_port: rule.private_port,
+            algorithm: rule.algorithm,
+            sources: rule.sources.clone(),
+            health_check: rule.health_check.clone(),
+            members: rule.members.iter().filter_map(member).collect(),
+        });
+        Ok(())
+    }
+}
+
+impl Service {
+    /// Whether all running members are draining. They then keep receiving connections, which would otherwise fail.
+    pub(super) fn is_all_draining(&self) -> bool {
+        self.members.iter().all(|member| member.is_draining)
+    }
+
+    /// Returns the members that should receive new connections, regardless of their health.
+    pub(super) fn serving(&self) -> impl Iterator<Item = &Member> {
+        let is_all_draining = self.is_all_draining();
+        self.members.iter().filter(move |member| is_all_draining || !member.is_draining)
+    }
+}
+
+fn guests(entry: &NetworkEntry) -> BTreeMap<VmId, Guest> {
+    let guests = entry.endpoints().filter_map(|(lease, endpoint)| {
+        let EndpointOwner::Vm(vm) = endpoint.owner else { return None };
+        let guest = Guest {
+            lease,
+            name: is_label(&endpoint.name).then(|| endpoint.name.to_ascii_lowercase()),
+            is_secondary: endpoint.secondary,
+            is_running: endpoint.host.is_some(),
+            is_draining: endpoint.draining,
+            epoch: endpoint.epoch,
+        };
+        Some((vm, guest))
+    });
+    guests.collect()
+}
+
+fn check_traffic(traffic: Traffic) -> Result<(), &'static str> {
+    match traffic {
+        Traffic::Ports { ports: Some(ports), .. } if ports.first > ports.last => {
+            Err("its port range ends before it starts")
+        }
+        _ => Ok(()),
+    }
+}
+
+fn consists_of(text: &str, lengths: RangeInclusive<usize>, punctuation: &str) -> bool {
+    lengths.contains(&text.len())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
+}
+
+fn is_label(text: &str) -> bool {
+    consists_of(text, 1..=63, "-")
+}
+
+fn is_domain(text: &str) -> bool {
+    text.len() <= 253 && text.split('.').all(is_label)
+}
+
+fn is_interface_name(text: &str) -> bool {
+    consists_of(text, 1..=15, "._-")
+}
+
+fn is_url_path(text: &str) -> bool {
+    text.starts_with('/') && consists_of(text, 1..=1024, "/._~?=&%+,:@-")
+}

@@ -1,0 +1,418 @@
+//! Tests of the gateway's pure parts. `corral/testing/network` runs the rendered text against the real programs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::Path;
+
+use corral_model::{
+    AccountId, Algorithm, Balancer, BalancerProtocol, EgressRule, Endpoint, EndpointOwner, Epoch,
+    FirewallRule, ForwardRule, Gateway, GatewayAddress, HealthCheck, HostId, Lease, NetworkAllocation,
+    NetworkEntry, NetworkId, NetworkSpec, Notes, Page, Ports, PublicAddressId, PublicAllocation,
+    PublicRangeId, Rule, RuleAction, RuleId, Traffic, Transport, Versioned, VmId, ZoneId,
+};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::haproxy::Servers;
+use super::links::Observed;
+use super::plan::{GatewayPlan, Segment, Site};
+use super::{dnsmasq, fence, haproxy, links, ruleset};
+
+const ZONE: ZoneId = ZoneId::from_bytes([0xc7; 16]);
+const HOST: HostId = HostId::from_bytes([1; 16]);
+const ADDRESS: PublicAddressId = PublicAddressId::from_bytes([2; 16]);
+const RULE: RuleId = RuleId::from_bytes([0; 16]);
+
+const fn vm(number: u8) -> VmId {
+    VmId::from_bytes([number; 16])
+}
+
+const fn lease(number: u8) -> Lease {
+    Lease(Ipv4Addr::new(10, 1, 0, number))
+}
+
+/// The records of a network with the VMs 2, 3 and 4, and one public address on the uplink.
+struct Records {
+    site: Site,
+    network: NetworkId,
+    spec: NetworkSpec,
+    address: GatewayAddress,
+    page: Page,
+    rules: Vec<RuleAction>,
+}
+
+impl Records {
+    fn new(rules: impl Into<Vec<RuleAction>>) -> Self {
+        let endpoint = |number| Endpoint {
+            owner: EndpointOwner::Vm(vm(number)),
+            name: format!("Web{number}"),
+            host: Some(HOST),
+            epoch: Epoch(1),
+            secondary: false,
+            groups: BTreeSet::new(),
+            draining: false,
+        };
+        let shared = Segment { network: NetworkId::default_of(ZONE), namespace: "shared".into(), mtu: 1500 };
+        Self {
+            site: Site {
+                zone: ZONE,
+                uplink: Some("eth1".into()),
+                shared: Some(shared),
+                resolvers: vec![[203, 0, 113, 53].into()],
+                cluster_ports: vec![8091..=8097],
+            },
+            network: NetworkId::from_bytes([3; 16]),
+            spec: NetworkSpec {
+                name: "web".into(),
+                display_text: String::new(),
+                account: None,
+                range: "10.1.0.0/24".parse().unwrap(),
+                router: lease(1).0,
+                domain: "web.internal".into(),
+                mtu: 1370,
+                egress_allowed: false,
+                deleted: false,
+                created_ms: 0,
+                notes: Notes::default(),
+            },
+            address: GatewayAddress {
+                allocation: PublicAllocation {
+                    address: [198, 51, 100, 10].into(),
+                    subnet: "198.51.100.0/24".parse().unwrap(),
+                    router: [198, 51, 100, 1].into(),
+                    range: Some(PublicRangeId::from_bytes([4; 16])),
+                },
+                source_nat: true,
+                static_nat: None,
+            },
+            page: Page { endpoints: (2..=4).map(|number| (lease(number), endpoint(number))).collect() },
+            rules: rules.into(),
+        }
+    }
+
+    fn endpoint(&mut self, number: u8) -> &mut Endpoint {
+        self.page.endpoints.get_mut(&lease(number)).unwrap()
+    }
+
+    fn try_plan(&self) -> Result<GatewayPlan, String> {
+        let status = NetworkAllocation {
+            gateway: Some(Gateway { host: HOST, epoch: Epoch(0x0102), inner: lease(1) }),
+            addresses: BTreeMap::from([(ADDRESS, self.address)]),
+            ..NetworkAllocation::default()
+        };
+        let rule = |(number, action): (u8, &RuleAction)| {
+            let (account, notes) = (AccountId::from_bytes([5; 16]), Notes::default());
+            let rule = Rule { account, action: action.clone(), created_ms: 0, notes };
+            (RuleId::from_bytes([number; 16]), Versioned::new(rule, 0))
+        };
+        let entry = NetworkEntry {
+            spec: Some(Versioned::new(self.spec.clone(), 0)),
+            status: Some(Versioned::new(status, 0)),
+            pages: BTreeMap::from([(Page::number_of(lease(1)), Versioned::new(self.page.clone(), 0))]),
+            rules: (0..).zip(&self.rules).map(rule).collect(),
+            ..NetworkEntry::default()
+        };
+        GatewayPlan::new(&self.site, self.network, "net".into(), &entry)
+    }
+
+    fn plan(&self) -> GatewayPlan {
+        self.try_plan().unwrap()
+    }
+
+    /// Returns the rules of one nftables chain, without its hook.
+    fn chain(&self, name: &str) -> Vec<String> {
+        let (text, start) = (ruleset::render(&self.plan()), format!("chain {name} {{"));
+        let lines = text.lines().map(str::trim).skip_while(|line| *line != start).skip(1);
+        lines
+            .take_while(|line| *line != "}")
+            .filter(|line| !line.starts_with("type "))
+            .map(Into::into)
+            .collect()
+    }
+
+    /// Returns the runtime commands for an HAProxy whose servers have the given states.
+    fn commands(&self, states: &[(u8, &str)]) -> Vec<String> {
+        let commands = servers(states).commands(&self.plan());
+        commands.iter().map(|command| command.replace(&format!("{RULE}/10.1.0."), "")).collect()
+    }
+
+    fn haproxy(&self, states: &[(u8, &str)]) -> String {
+        haproxy::config(&self.plan(), &servers(states), Path::new("/run/g"), (1, 1))
+    }
+}
+
+fn servers(states: &[(u8, &str)]) -> Servers {
+    let line = |(number, state): &(u8, &str)| format!("{RULE},10.1.0.{number}{}{state},1\n", ",".repeat(16));
+    Servers::parse(&states.iter().map(line).collect::<String>())
+}
+
+fn balancer(protocol: BalancerProtocol, members: &[u8]) -> Balancer {
+    Balancer {
+        name: "free text".into(),
+        description: String::new(),
+        address: ADDRESS,
+        protocol,
+        public_port: 80,
+        private_port: 8080,
+        algorithm: Algorithm::RoundRobin,
+        sources: Vec::new(),
+        members: members.iter().copied().map(vm).collect(),
+        health_check: None,
+    }
+}
+
+fn balanced(members: &[u8]) -> Records {
+    Records::new([RuleAction::Balance(balancer(BalancerProtocol::Tcp, members))])
+}
+
+fn tcp(first: u16, last: u16) -> Traffic {
+    Traffic::Ports { transport: Transport::Tcp, ports: Some(Ports { first, last }) }
+}
+
+fn egress(traffic: Traffic) -> RuleAction {
+    RuleAction::Egress(EgressRule { traffic, sources: Vec::new(), destinations: Vec::new() })
+}
+
+fn forward((first, last): (u16, u16), private: (u16, u16)) -> RuleAction {
+    let (public, private) = (Ports { first, last }, Ports { first: private.0, last: private.1 });
+    RuleAction::Forward(ForwardRule {
+        address: ADDRESS,
+        transport: Transport::Tcp,
+        public,
+        private,
+        vm: vm(2),
+    })
+}
+
+#[test]
+fn firewall_drops_what_no_rule_allows() {
+    let open = |traffic, sources: &[&str]| {
+        let sources = sources.iter().map(|source| source.parse().unwrap()).collect();
+        RuleAction::Firewall(FirewallRule { address: ADDRESS, traffic, sources, opened_by: None })
+    };
+    let ping = Traffic::Icmp { kind: Some(8), code: None };
+    let records =
+        Records::new([open(tcp(80, 81), &["203.0.113.0/24"]), open(ping, &["0.0.0.0/0"]), open(ping, &[])]);
+    let expected = [
+        "ip saddr { 203.0.113.0/24 } tcp dport 80-81 accept",
+        "ip saddr { 0.0.0.0/0 } meta l4proto icmp icmp type 8 accept",
+        "drop",
+    ];
+    assert_eq!(records.chain("firewall_c633640a")[1..], expected);
+}
+
+#[test]
+fn cluster_ports_and_link_local_addresses_are_dropped_before_egress_rules() {
+    let rules = Records::new([egress(Traffic::All)]).chain("forward");
+    let expected = [
+        "ip daddr 169.254.0.0/16 drop",
+        "meta l4proto { tcp, udp } th dport 8091-8097 drop",
+        "accept",
+        "drop",
+    ];
+    assert_eq!(rules[rules.len() - 4..], expected);
+}
+
+#[test]
+fn invalid_egress_rule_fails_closed_under_both_policies() {
+    let mut records = Records::new([egress(tcp(81, 80))]);
+    assert_eq!(records.chain("forward"), Records::new([]).chain("forward"));
+    records.spec.egress_allowed = true;
+    assert!(records.chain("forward").ends_with(&["drop".into(), "accept".into()]));
+    assert_eq!(records.plan().omissions.len(), 1);
+}
+
+#[test]
+fn only_static_nat_vms_get_out_without_a_source_nat_address() {
+    let mut records = Records::new([]);
+    (records.address.source_nat, records.address.static_nat) = (false, Some(vm(3)));
+    assert!(records.chain("forward").contains(&"ip saddr != { 10.1.0.3 } drop".into()));
+    assert_eq!(records.chain("inbound"), ["ip daddr 198.51.100.10 dnat to 10.1.0.3"]);
+}
+
+#[test]
+fn shared_network_gateway_forwards_only_translated_connections() {
+    let mut records = Records::new([egress(Traffic::All)]);
+    records.network = NetworkId::default_of(ZONE);
+    assert_eq!(records.chain("forward").last().unwrap(), "ct status dnat oifname \"in\" accept");
+    assert_eq!(records.chain("outbound"), ["ct status dnat snat to 10.1.0.1"]);
+}
+
+#[test]
+fn forwarded_ranges_are_shifted_and_invalid_ones_are_reported() {
+    let records = Records::new([
+        forward((22, 22), (2222, 2222)),
+        forward((100, 200), (100, 200)),
+        forward((80, 81), (90, 91)),
+        forward((1, 2), (1, 3)),
+        forward((0, 0), (0, 0)),
+    ]);
+    let expected = [
+        "ip daddr 198.51.100.10 tcp dport 22 dnat to 10.1.0.2:2222",
+        "ip daddr 198.51.100.10 tcp dport 100-200 dnat to 10.1.0.2",
+        "ip daddr 198.51.100.10 tcp dport 80-81 dnat to 10.1.0.2 : tcp dport map { 80 : 90, 81 : 91 }",
+    ];
+    assert_eq!(records.chain("inbound"), expected);
+    assert_eq!(records.plan().omissions.len(), 2);
+}
+
+#[test]
+fn address_without_uplink_or_with_overlapping_subnet_is_reported() {
+    let mut records = Records::new([]);
+    records.site.uplink = None;
+    assert!(records.plan().omissions[0].contains("network.uplink"));
+    let mut records = Records::new([]);
+    records.address.allocation.subnet = "10.0.0.0/8".parse().unwrap();
+    assert!(records.plan().omissions[0].contains("overlaps"));
+    assert_eq!(records.plan().addresses, []);
+}
+
+#[test]
+fn draining_udp_member_gets_no_new_flows_but_keeps_old_ones_for_a_while() {
+    let mut records = Records::new([RuleAction::Balance(balancer(BalancerProtocol::Udp, &[2, 3, 4]))]);
+    (records.endpoint(2).draining, records.endpoint(3).host) = (true, None);
+    let rule = "ip daddr 198.51.100.10 udp dport 80 dnat to numgen inc mod 1 map { 0 : 10.1.0.4 } : 8080";
+    assert_eq!(records.chain("inbound"), [rule]);
+    let (during, after) =
+        (records.plan().translations(&[vm(2)].into()), records.plan().translations(&[].into()));
+    let ended: Vec<_> = during.difference(&after).copied().flat_map(ruleset::forget).collect();
+    assert_eq!(ended, ["-D --orig-dst 198.51.100.10 --reply-src 10.1.0.2 -p udp --dport 80"]);
+}
+
+#[test]
+fn new_member_waits_for_its_health_check_unless_no_member_is_healthy() {
+    let commands = balanced(&[2, 3]).commands(&[(2, "UP")]);
+    assert!(commands[0].starts_with("add server 3 10.1.0.3:8080 id 4 check"), "{commands:?}");
+    let rest = [
+        "enable health 3",
+        "set server 3 state drain",
+        "set server 3 health down",
+        "set server 3 state ready",
+    ];
+    assert_eq!(commands[1..], rest);
+    assert_eq!(
+        balanced(&[2, 3]).commands(&[(2, "DOWN")])[1..],
+        ["enable health 3", "set server 3 state ready"]
+    );
+    assert_eq!(balanced(&[2, 3]).commands(&[(2, "UP 1/2"), (3, "DOWN")]), [""; 0]);
+}
+
+#[test]
+fn member_drains_only_while_another_is_healthy() {
+    let mut records = balanced(&[2, 3]);
+    records.endpoint(2).draining = true;
+    assert_eq!(records.commands(&[(2, "UP"), (3, "UP")]), ["set server 2 state drain"]);
+    assert_eq!(records.commands(&[(2, "UP"), (3, "DOWN")]), [""; 0]);
+    assert_eq!(records.commands(&[(2, "DRAIN"), (3, "DOWN")]), ["set server 2 state ready"]);
+}
+
+#[test]
+fn removed_member_keeps_its_connections_unless_it_has_stopped() {
+    let mut records = balanced(&[2]);
+    assert_eq!(records.commands(&[(2, "UP"), (3, "UP")]), ["set server 3 state maint", "del server 3"]);
+    records.endpoint(3).host = None;
+    assert_eq!(records.commands(&[(2, "UP"), (3, "MAINT")]), ["shutdown sessions server 3", "del server 3"]);
+}
+
+#[test]
+fn only_changes_other_than_members_need_a_reload() {
+    let needs_reload = |records: Records| {
+        haproxy::without_servers(&records.haproxy(&[]))
+            .ne(haproxy::without_servers(&balanced(&[2]).haproxy(&[])))
+    };
+    assert!(!needs_reload(balanced(&[3, 4])));
+    let plain = balancer(BalancerProtocol::Tcp, &[2]);
+    for changed in [
+        Balancer { private_port: 81, ..plain.clone() },
+        Balancer { algorithm: Algorithm::Source, ..plain.clone() },
+        Balancer { protocol: BalancerProtocol::TcpProxy, ..plain },
+    ] {
+        assert!(needs_reload(Records::new([RuleAction::Balance(changed)])));
+    }
+}
+
+#[test]
+fn reload_keeps_unhealthy_and_draining_members_disabled() {
+    let mut records = balanced(&[2, 3, 4]);
+    records.endpoint(4).draining = true;
+    let config = records.haproxy(&[(2, "UP"), (3, "DOWN"), (4, "DRAIN")]);
+    let servers = config.lines().filter(|line| line.starts_with("  server"));
+    assert_eq!(servers.map(|line| line.ends_with("disabled")).collect::<Vec<_>>(), [false, true, true]);
+}
+
+#[test]
+fn closed_sockets_are_not_open_connections() {
+    let remote = format!("{:08X}", u32::from_ne_bytes([10, 1, 0, 2]));
+    let line = |port, inode| format!("0: 00000000:9C40 {remote}:{port} 01 0:0 00:0 0 104 0 {inode} 1\n");
+    let table = format!("sl local_address rem_address st\n{}{}", line("0050", 7), line("0051", 0));
+    assert_eq!(haproxy::open_connections(&table).collect::<Vec<_>>(), [SocketAddrV4::new(lease(2).0, 80)]);
+}
+
+#[test]
+fn macs_are_local_unicast_addresses_in_the_order_of_their_epochs() {
+    assert_eq!(fence::mac(ZONE, Epoch(0x0102)), "c6:c7:00:00:01:02");
+    let rules = fence::render(&Records::new([]).plan());
+    assert!(rules.contains("ether > c6:c7:00:00:01:02 arp saddr ether <= c6:c7:ff:ff:ff:ff"), "{rules}");
+}
+
+#[test]
+fn unplanned_interfaces_addresses_and_routing_rules_are_deleted() {
+    let output = r#"[{"ifname":"lo"},{"ifname":"sit0"},{"ifname":"in"},{"ifname":"pub0a4d00fe"},
+        {"ifname":"out","addr_info":[{"local":"198.51.100.10"},{"local":"198.51.100.11"}]}]
+        [{"priority":0,"table":"local"},{"priority":100,"table":"7"},{"priority":100,"table":"3325256714"}]"#;
+    let (observed, plan) = (Observed::parse(output).unwrap(), Records::new([]).plan());
+    let expected = "link delete dev pub0a4d00fe\naddress delete 198.51.100.11/32 dev out\n\
+                    rule delete pref 100 fwmark 7 lookup 7\nroute flush table 7\n";
+    assert_eq!(observed.delete_unplanned(&plan), expected);
+    assert!(!observed.configure(&plan, &plan.addresses[0]).contains("rule add"));
+}
+
+#[test]
+fn loopback_and_ipv6_resolvers_are_skipped() {
+    let file = "# nameserver 203.0.113.1\nnameserver 127.0.0.53\nnameserver ::1\nnameserver\t203.0.113.53\nnameserver\n";
+    assert_eq!(dnsmasq::resolvers(file), [Ipv4Addr::new(203, 0, 113, 53)]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn text_with_syntax_characters_never_reaches_a_configuration(
+        text in "/?[a-z]{0,3}[\n\r \t\"'#;$\\\\{}][ -~]{0,3}",
+        field in 0..4,
+    ) {
+        let text = format!("{text}marker");
+        let mut rule = Balancer { name: text.clone(), description: text.clone(), ..balancer(BalancerProtocol::Tcp, &[2]) };
+        let mut records = Records::new([]);
+        match field {
+            0 => records.spec.domain = text,
+            1 => records.endpoint(2).name = text,
+            2 => records.site.uplink = Some(text),
+            _ => {
+                let description = String::new();
+                rule.health_check =
+                    Some(HealthCheck { id: RULE, description, path: text, interval_s: 1, timeout_s: 1, rise: 1, fall: 1 });
+            }
+        }
+        records.rules.push(RuleAction::Balance(rule));
+        if let Ok(plan) = records.try_plan() {
+            let (directory, uplink) = (Path::new("/run/g"), plan.uplink_addresses().next().and(plan.site.uplink.as_ref()));
+            let rendered = (
+                (dnsmasq::dhcp(&plan, directory), dnsmasq::dns(&plan, directory)),
+                (ruleset::render(&plan), records.haproxy(&[]), records.commands(&[])),
+                uplink.map(|uplink| links::create_outer(&plan, uplink, "g")),
+            );
+            let rendered = format!("{rendered:?}");
+            prop_assert!(!rendered.contains("marker"), "{}", rendered);
+        }
+    }
+
+    #[test]
+    fn parsers_of_program_output_accept_any_text(text in "([0-9A-Fa-f.:, \n]|UP|nameserver|\\PC){0,200}") {
+        let lines = text.lines().count();
+        prop_assert!(haproxy::open_connections(&text).count() <= lines);
+        prop_assert!(dnsmasq::resolvers(&text).len() <= lines);
+        prop_assert!(Servers::parse(&text).commands(&Records::new([]).plan()).len() <= 3 * lines);
+        prop_assert!(Observed::parse(&text).is_err());
+    }
+}
