@@ -109,6 +109,7 @@ impl Area {
             Self::Corral => {
                 upgrade::check(workspace)?;
                 product::debug(workspace)?.run_all(&[
+                    "corral/testing/network",
                     "corral/testing/guest",
                     "corral/testing/hosts",
                     "corral/testing/fleet",
