@@ -7,6 +7,7 @@
 )]
 
 mod admin;
+pub mod archive_settings;
 pub mod ask;
 pub mod bench;
 pub mod connection_check;

@@ -1,5 +1,6 @@
 //! The `zabra` binary: argument parsing, command dispatch and exit codes, with one module per command.
 
+mod archiving;
 mod cli;
 mod completions;
 mod container;

@@ -17,6 +17,7 @@ use zabra_server::{SecuredPort, Server, StartError, chain, check_logins, secured
 use zabra_tls::CertificateSummary;
 use zabra_tools::ensemble::{JoinArguments, JoinLocation, Joining, prepare_to_join};
 
+use crate::archiving::{self, Archiving};
 use crate::logging::{self, LogFormat};
 use crate::process::jps::JpsEntry;
 use crate::process::{file_limit, systemd, threads};
@@ -134,6 +135,9 @@ fn run_with(
         }
         check_certificates(&config, voice)?;
         check_logins(&config).map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
+        if let Some(archiving) = Archiving::prepare(&config)? {
+            voice.info(&archiving.summary());
+        }
         let is_rejected_by_zookeeper =
             notices.iter().any(|notice| notice.kind == NoticeKind::RefusedByZooKeeper);
         voice.info(if is_rejected_by_zookeeper {
@@ -275,11 +279,19 @@ async fn serve(
             }
         }
     });
-    let started = match zabra_console::pages(&config.admin) {
-        Some(pages) => Server::start_with_pages(config, pages).await,
-        None => Server::start(config).await,
+    // Report refusals first, because one of them keeps credentials in archive.url out of the log.
+    let archiving = if config.refusals().is_empty() { Archiving::prepare(&config)? } else { None };
+    let pages = zabra_console::pages(&config.admin);
+    let (server, feed) = Server::start_with_feed(config, pages).await.map_err(failure_of)?;
+    let archiver = archiving.zip(feed).map(|(archiving, feed)| archiving.start(server.config(), feed));
+    let archiver = match archiver.transpose() {
+        Ok(archiver) => archiver,
+        Err(failure) => {
+            // The archiver's failure is the one to report.
+            let _ = server.stop().await;
+            return Err(failure);
+        }
     };
-    let server = started.map_err(failure_of)?;
     voice.print_banner(&server);
     systemd::notify(systemd::READY);
     let mut outcome = Ok(ShutdownReason::Stopped);
@@ -287,7 +299,7 @@ async fn serve(
         Some(supervisor) => supervisor.watch(&server, voice),
         None => Box::pin(pending()),
     };
-    server
+    let stopped = server
         .run_until(async {
             tokio::select! {
                 () = ends.any() => {}
@@ -297,7 +309,12 @@ async fn serve(
             voice.info("stopping");
             systemd::notify(systemd::STOPPING);
         })
-        .await
+        .await;
+    // Archive even after a disk failure, since the archive may then be the best copy.
+    if let Some(archiver) = archiver {
+        archiving::finish(archiver).await;
+    }
+    stopped
         .map_err(|stopped| {
             let text = format!(
                 "{}\nNo write was acknowledged after this error, and all earlier writes are on disk. Fix the cause, then restart the server.",

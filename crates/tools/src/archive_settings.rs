@@ -1,0 +1,26 @@
+//! Opens the archive that a server's configuration names.
+
+use zabra_archive::{Store, StoreOptions};
+use zabra_config::{Archive, Secret};
+
+/// Opens the store of `archive.url` without sending a request. Returns `None` if archiving is off. The AWS
+/// environment variables supply the S3 settings that the configuration lacks.
+///
+/// # Errors
+/// Fails if the location is invalid, or if S3 credentials are missing.
+pub fn store_of(settings: &Archive) -> zabra_archive::Result<Option<Store>> {
+    let Some(url) = &settings.url else { return Ok(None) };
+    let s3 = &settings.s3;
+    let exposed = |secret: &Option<Secret>| secret.as_ref().map(|secret| secret.expose().to_owned());
+    let options = StoreOptions {
+        endpoint: s3.endpoint.clone(),
+        region: s3.region.clone(),
+        access_key_id: exposed(&s3.access_key_id),
+        secret_access_key: exposed(&s3.secret_access_key),
+        session_token: exposed(&s3.session_token),
+        ca_file: s3.ca_file.clone(),
+        instance_credentials: s3.instance_credentials,
+        timeout: None,
+    };
+    Store::open(url, &options.or_env()).map(Some)
+}

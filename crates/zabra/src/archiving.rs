@@ -1,0 +1,164 @@
+//! Connects a server's feed to the archiver. The server crate does not depend on the archive, so that embedded
+//! servers do not link the S3 client.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use zabra_archive::{
+    Actor, Archiver, ArchiverOptions, Entry, Lookup, Position, Recipient, Role, Signer, SnapshotMeta, Source,
+    State, Status, Store, seal,
+};
+use zabra_cli::exit::{Code, Failure};
+use zabra_config::{Config, Mode};
+use zabra_server::{ArchiveProgress, ArchiveState, ArchiveStatus, Feed, FeedRole, FeedSnapshot};
+use zabra_tools::archive_settings::store_of;
+use zabra_types::{OwnerRules, Zxid};
+
+/// The file in `dataDir` with the generated signing key.
+const SIGNING_KEY_NAME: &str = "archive-signing.key";
+/// The file in `dataDir` that records which archive the data belongs to.
+const STATE_NAME: &str = "archive.state";
+/// How long a stopping server waits for the store to take its last transactions.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Validated archive settings.
+pub(crate) struct Archiving {
+    store: Store,
+    recipients: Vec<Recipient>,
+    /// The key from `archive.signingKeyFile`.
+    signer: Option<Signer>,
+}
+
+impl Archiving {
+    /// Checks the location and loads the keys, without contacting the store or writing a file. Returns `None`
+    /// if archiving is off.
+    pub(crate) fn prepare(config: &Config) -> Result<Option<Self>, Failure> {
+        let settings = &config.archive;
+        let Some(store) = store_of(settings).map_err(|error| invalid("archive.url", error))? else {
+            return Ok(None);
+        };
+        let recipients = settings.recipients.iter().map(|key| key.parse()).collect::<Result<Vec<_>, _>>();
+        let recipients = recipients.map_err(|error| invalid("archive.recipients", error))?;
+        if !recipients.is_empty() {
+            // Some kinds of key cannot be combined.
+            seal(&recipients, &[]).map_err(|error| invalid("archive.recipients", error))?;
+        }
+        let signer = settings.signing_key_file.as_deref().map(Signer::read).transpose();
+        let signer = signer.map_err(|error| invalid("archive.signingKeyFile", error))?;
+        Ok(Some(Self { store, recipients, signer }))
+    }
+
+    /// Describes the settings, for `--check`.
+    pub(crate) fn summary(&self) -> String {
+        let encryption = if self.recipients.is_empty() { "unencrypted" } else { "encrypted" };
+        format!("archive.url: {}, {encryption}; the store was not contacted", self.store)
+    }
+
+    /// Starts archiving a running server, whose data directory therefore exists.
+    pub(crate) fn start(self, config: &Config, feed: Feed) -> Result<Archiver, Failure> {
+        let (settings, dir) = (&config.archive, &config.storage.data_dir);
+        let key_name = match &config.mode {
+            Mode::Ensemble(ensemble) => format!("zabra-server-{}", ensemble.id),
+            Mode::Standalone => "zabra-server".to_owned(),
+        };
+        let generated = || Signer::read_or_create(&dir.join(SIGNING_KEY_NAME), &key_name);
+        let signer = self.signer.map_or_else(generated, Ok);
+        let signer = signer.map_err(|error| Failure::new(Code::DataDirectory, error.to_string()))?;
+        let mut options = ArchiverOptions::new(signer, dir.join(STATE_NAME));
+        options.recipients = self.recipients;
+        options.retention = settings.retention;
+        options.interval = settings.interval;
+        options.takeover = settings.takeover;
+        options.poll = options.poll.min(settings.takeover / 2);
+        let owner_rules = OwnerRules {
+            extended_types: config.tree.extended_types,
+            emulate_353_ttl: config.tree.emulate_353_ttl,
+        };
+        Archiver::start(self.store, Arc::new(ServerSource { feed, owner_rules }), options)
+            .map_err(|error| Failure::new(Code::Unexpected, error.to_string()))
+    }
+}
+
+/// Archives the last transactions of a server that has stopped.
+pub(crate) async fn finish(archiver: Archiver) {
+    // The archiver logs a timeout itself.
+    let _ = tokio::task::spawn_blocking(move || archiver.stop(STOP_TIMEOUT)).await;
+}
+
+fn invalid(key: &str, error: impl Display) -> Failure {
+    Failure::new(Code::Invocation, format!("{key}: {error}"))
+}
+
+struct ServerSource {
+    feed: Feed,
+    owner_rules: OwnerRules,
+}
+
+impl Source for ServerSource {
+    fn position(&self) -> Position {
+        let (role, applied) = self.feed.position();
+        let role = match role {
+            FeedRole::Leader => Role::Leader,
+            FeedRole::Follower => Role::Follower,
+            FeedRole::Inactive => Role::Inactive,
+        };
+        Position { role, applied }
+    }
+
+    fn read(&self, after: Zxid, max_bytes: usize) -> io::Result<Option<Vec<Entry>>> {
+        let Some(entries) = self.feed.read(after, max_bytes)? else { return Ok(None) };
+        // The entries of one client share one actor. `entries` keeps the addresses of the originals unique.
+        let mut actors = HashMap::new();
+        let converted = entries.iter().map(|entry| {
+            let actor = entry.actor.as_ref().map(|actor| {
+                let convert = || {
+                    Arc::new(Actor { address: actor.address.clone(), identities: actor.identities.clone() })
+                };
+                Arc::clone(actors.entry(Arc::as_ptr(actor)).or_insert_with(convert))
+            });
+            Entry { zxid: entry.zxid, time: entry.time, payload: entry.payload.clone(), actor }
+        });
+        Ok(Some(converted.collect()))
+    }
+
+    fn lookup(&self, zxid: Zxid) -> io::Result<Lookup> {
+        Ok(match self.feed.lookup(zxid)? {
+            zabra_server::Lookup::Found(header) => Lookup::Found(header),
+            zabra_server::Lookup::Absent => Lookup::Absent,
+            zabra_server::Lookup::Unavailable => Lookup::Unavailable,
+        })
+    }
+
+    fn snapshot(&self, out: &mut dyn Write) -> io::Result<SnapshotMeta> {
+        let FeedSnapshot { zxid, last_zxid, members } = self.feed.snapshot(out)?;
+        Ok(SnapshotMeta { zxid, last_zxid, members, owner_rules: self.owner_rules })
+    }
+
+    fn report(&self, status: &Status) {
+        let Status { archived, oldest_pending, pieces, bases, bytes, gaps, errors, .. } = *status;
+        let state = match status.state {
+            State::Starting => ArchiveState::Starting,
+            State::Archiving => ArchiveState::Archiving,
+            State::Standby => ArchiveState::Standby,
+            State::Failing => ArchiveState::Failing,
+            State::Refused => ArchiveState::Refused,
+            State::Superseded => ArchiveState::Superseded,
+        };
+        let (error, last_base) = (status.error.clone(), status.last_base.map(|(_, time)| time.millis()));
+        let status = ArchiveStatus {
+            state,
+            error,
+            last_base,
+            pieces,
+            bases,
+            bytes,
+            gaps,
+            errors,
+            ..ArchiveStatus::default()
+        };
+        self.feed.report(ArchiveProgress { archived, oldest_pending, status });
+    }
+}
