@@ -33,7 +33,7 @@ pub use compute::has_namespace_guests;
 pub use connection::LibvirtOptions;
 pub use drivers::Drivers;
 pub use error::Error;
-pub use network::{NetworkTask, block_guest_access, detect_network_facts, remove_unused_network};
+pub use network::{NetworkTask, Tunnel, block_guest_access, detect_network_facts, remove_unused_network};
 pub use presence::Presence;
 #[doc(hidden)]
 pub use storage::fuzz_image;

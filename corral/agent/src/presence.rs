@@ -49,12 +49,7 @@ impl Presence {
     ///
     /// # Errors
     /// Another live agent holds the znode, which means that one data directory is a copy of the other.
-    pub(crate) async fn acquire(
-        store: &Store,
-        path: &str,
-        name: &str,
-        directory: &Path,
-    ) -> Result<Self, Error> {
+    pub async fn acquire(store: &Store, path: &str, name: &str, directory: &Path) -> Result<Self, Error> {
         let own = Holder::current(name, directory)?;
         let before = holder(store, path).await?;
         let text = serde_json::to_vec(&own).expect("the holder should serialize to JSON");

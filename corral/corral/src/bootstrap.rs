@@ -3,21 +3,27 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{ErrorKind, Write as _};
-use std::net::Ipv4Addr;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use corral_agent::{Tunnel, detect_network_facts};
 use corral_model::{
     AccessState, Account, AccountId, ApiKeys, Cloud, Domain, DomainId, Offering, OfferingId, Placement, Role,
-    Size, Transaction, User, UserId, Zone, ZoneId, path,
+    Size, Transaction, User, UserId, Zone, ZoneId, ZoneNetworking, path,
 };
 use corral_store::{StateCache, Store};
 use uuid::Uuid;
 
+use crate::cli::Up;
+use crate::encryption::needs_tunnel;
 use crate::failure::Failure;
+use crate::files::write_private;
+use crate::hypervisor::choose_first;
+use crate::keys::CloudKey;
+use crate::output::print_notice;
 
 /// The service offerings of a new cloud: name, CPUs, and memory in MiB.
 const OFFERINGS: [(&str, u32, u32); 4] =
@@ -50,11 +56,47 @@ impl FromStr for Network {
     }
 }
 
-/// Creates the initial cluster state, unless it already exists.
+/// Chooses the networking of a new cloud: everything that its first host, at `address`, can provide.
+pub(crate) async fn first_networking(
+    options: &Up,
+    address: Option<SocketAddr>,
+) -> Result<ZoneNetworking, Failure> {
+    let mut networking = ZoneNetworking {
+        overlay: true,
+        encrypted: !options.hosts.no_encryption,
+        ..ZoneNetworking::default()
+    };
+    if !choose_first(options)?.uses_kernel() {
+        return Ok(networking);
+    }
+    // A host without an address needs no tunnel now, but will when other hosts join it.
+    if networking.encrypted
+        && (address.is_none() || needs_tunnel(address))
+        && let Some(problem) = Tunnel::problem().await
+    {
+        if options.hosts.require_encryption {
+            return Err(Failure::Local(format!(
+                "--require-encryption was given, but this host cannot encrypt: {problem}"
+            )));
+        }
+        networking.encrypted = false;
+    }
+    if let Some(problem) = detect_network_facts().await.overlay_problem {
+        print_notice(format_args!(
+            "this cloud starts without isolated networks, load balancers and networks that span hosts: {problem}. Then run \
+             `corral set network.overlay true`"
+        ));
+        networking.overlay = false;
+    }
+    Ok(networking)
+}
+
+/// Creates the initial cluster state, unless it already exists. `networking` is awaited only for a new cloud.
 pub(crate) async fn bootstrap(
     store: &Store,
     cache: &StateCache,
     network: Option<Network>,
+    networking: impl Future<Output = Result<ZoneNetworking, Failure>>,
 ) -> Result<(), Failure> {
     if let Some((_, zone)) = cache.world().zone()
         && network.is_some_and(|asked| asked != Network { first: zone.network, prefix: zone.prefix })
@@ -77,18 +119,14 @@ pub(crate) async fn bootstrap(
             )))
         };
     }
+    let networking = networking.await?;
     let (zone, account): (ZoneId, AccountId) = (Uuid::new_v4().into(), Uuid::new_v4().into());
     let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
     store.create_missing_znodes(path::parents(zone)).await?;
     store.create_missing_znodes(std::iter::once(path::names(zone, account))).await?;
     let Network { first, prefix } = network.unwrap_or(Network { first: [10, 77, 0, 0].into(), prefix: 24 });
-    let here = Zone {
-        name: "here".into(),
-        network: first,
-        prefix,
-        placement: Placement::default(),
-        networking: Default::default(),
-    };
+    let here =
+        Zone { name: "here".into(), network: first, prefix, placement: Placement::default(), networking };
     let records = Transaction::default().create(path::zone(zone), &here);
     let records = with_admin(records, account, created_ms);
     let records = OFFERINGS.iter().fold(records, |records, (name, cpus, memory_mib)| {
@@ -144,28 +182,20 @@ fn with_admin(records: Transaction, account: AccountId, created_ms: i64) -> Tran
         .create(path::user(id), &user)
 }
 
-/// Reads a secret from a private file. Generates and saves one if the file is missing or empty.
-pub(crate) fn load_or_create_secret(file: &Path) -> Result<String, Failure> {
+/// Reads the cloud's key from a private file. Generates and saves one if the file is missing or empty.
+pub(crate) fn load_or_create_key(file: &Path) -> Result<CloudKey, Failure> {
     match fs::read_to_string(file) {
-        Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
+        Ok(text) if !text.trim().is_empty() => return Ok(CloudKey::new(text.trim().to_owned())),
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(Failure::file("read", file)(error)),
         _ => {}
     }
-    let secret = secret();
-    write_private(file, &secret)?;
-    Ok(secret)
-}
-
-/// Atomically writes a file that only its owner can read.
-pub(crate) fn write_private(file: &Path, text: &str) -> Result<(), Failure> {
-    let next = file.with_extension("next");
-    let open = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&next);
-    let written = open.and_then(|mut open| open.write_all(text.as_bytes()).and_then(|()| open.sync_all()));
-    written.and_then(|()| fs::rename(&next, file)).map_err(Failure::file("write", file))
+    let key = CloudKey::generate();
+    write_private(file, key.expose())?;
+    Ok(key)
 }
 
 /// Returns a random secret of 64 hex digits.
-pub(crate) fn secret() -> String {
+fn secret() -> String {
     [Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat().iter().fold(
         String::new(),
         |mut text, byte| {

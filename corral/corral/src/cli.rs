@@ -6,6 +6,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::bootstrap::Network;
 use crate::ensemble::ClusterOptions;
+use crate::listen::ListenOptions;
 
 /// Runs VMs through a CloudStack-compatible API, and never runs the same VM twice.
 #[derive(Debug, Parser)]
@@ -171,9 +172,11 @@ pub(crate) struct Up {
     /// The VM network of a new cloud, /16 to /24 (default: 10.77.0.0/24, enough for 253 VMs)
     #[arg(long, value_name = "ADDRESS/BITS")]
     pub(crate) network: Option<Network>,
-    /// The port of the API on 127.0.0.1
+    /// The port of the API
     #[arg(long, value_name = "PORT", default_value_t = 8090)]
     pub(crate) port: u16,
+    #[command(flatten)]
+    pub(crate) listen: ListenOptions,
     /// The maximum number of API connections from one client address; 0 for no limit
     #[arg(long, value_name = "N", default_value_t = 300)]
     pub(crate) max_connections_per_host: usize,

@@ -1,6 +1,6 @@
 //! The CLI's client for the Corral API. It uses the same public API as any other client.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::Duration;
 
@@ -12,9 +12,10 @@ use serde_json::{Value, json};
 use ureq::Body;
 use ureq::http::Response;
 
-use crate::bootstrap::write_private;
 use crate::console;
 use crate::failure::Failure;
+use crate::files::write_private;
+use crate::https::{Trust, agent};
 use crate::output;
 use crate::terminal::escape_value;
 
@@ -30,10 +31,22 @@ const RESPONSE_MAX: u64 = 1 << 30;
 /// Ensures that the warning about stale responses is printed only once.
 static WARNED: Once = Once::new();
 
+/// The addresses and certificates through which clients reach an API.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Access {
+    /// The URL for clients on any machine.
+    pub(crate) endpoint: String,
+    /// The file with the CA of the API's certificate, unless the operating system trusts that CA.
+    pub(crate) authority: Option<PathBuf>,
+    /// With HTTPS, the URL that commands on the same host use, and the file with the server's own certificate.
+    /// These commands therefore work without DNS, and with a certificate from any CA.
+    pub(crate) direct: Option<(String, PathBuf)>,
+}
+
 /// An API endpoint and the keys of one user.
 #[derive(Debug)]
 pub(crate) struct Client {
-    endpoint: String,
+    access: Access,
     key: String,
     secret: String,
 }
@@ -49,12 +62,12 @@ fn admin_keys(world: &World) -> Option<&ApiKeys> {
 }
 
 /// Rewrites `api.json` whenever the administrator's keys change. Never returns.
-pub(crate) async fn follow_keys(data: &Path, endpoint: &str, cache: &StateCache) {
+pub(crate) async fn follow_keys(data: &Path, access: &Access, cache: &StateCache) {
     let mut known = admin_keys(&cache.world()).cloned();
     while cache.until(|world| admin_keys(world) != known.as_ref()).await.is_ok() {
         let world = cache.world();
         known = admin_keys(&world).cloned();
-        if let Err(error) = write_api_file(data, endpoint, &world) {
+        if let Err(error) = write_api_file(data, access, &world) {
             tracing::warn!(%error, "failed to save the new API keys for the command line");
         }
     }
@@ -63,13 +76,19 @@ pub(crate) async fn follow_keys(data: &Path, endpoint: &str, cache: &StateCache)
 
 /// Writes the API endpoint, the administrator's API keys and this process's ID to `api.json`, where later CLI
 /// commands run by the same OS user read them.
-pub(crate) fn write_api_file(data: &Path, endpoint: &str, world: &World) -> Result<(), Failure> {
+pub(crate) fn write_api_file(data: &Path, access: &Access, world: &World) -> Result<(), Failure> {
     let Some(keys) = admin_keys(world) else {
         return Err(Failure::Local("no root administrator of this cloud has API keys".into()));
     };
     let process = std::process::id();
-    let api =
+    let Access { endpoint, authority, direct } = access;
+    let mut api =
         json!({ "endpoint": endpoint, "key": keys.api_key, "secret": keys.secret_key, "process": process });
+    if let Some((url, certificate)) = direct {
+        api["direct"] = json!(url);
+        api["certificate"] = json!(certificate.to_string_lossy());
+        api["authority"] = json!(authority.as_deref().map(Path::to_string_lossy));
+    }
     write_private(&data.join(FILE), &api.to_string())
 }
 
@@ -90,8 +109,10 @@ fn read(data: &Path) -> Result<Value, Failure> {
     serde_json::from_slice(&file).map_err(|_| Failure::NoCloud(data.into()))
 }
 
-fn agent() -> ureq::Agent {
-    ureq::Agent::config_builder().http_status_as_error(false).build().into()
+/// Quotes `text` for a POSIX shell, if it needs that.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 impl Client {
@@ -101,7 +122,11 @@ impl Client {
         if let (Some(endpoint), Some(key), Some(secret)) =
             (variable("ENDPOINT"), variable("KEY"), variable("SECRET"))
         {
-            return Ok(Self { endpoint, key, secret });
+            let authority = match variable("VERIFY") {
+                Some(word) if ["", "true"].contains(&&*word.to_ascii_lowercase()) => None,
+                file => file.map(PathBuf::from),
+            };
+            return Ok(Self { access: Access { endpoint, authority, direct: None }, key, secret });
         }
         Self::from_data_dir(data)
     }
@@ -110,27 +135,45 @@ impl Client {
     pub(crate) fn from_data_dir(data: &Path) -> Result<Self, Failure> {
         let api = read(data)?;
         let field = |name: &str| api[name].as_str().unwrap_or_default().to_owned();
-        Ok(Self { endpoint: field("endpoint"), key: field("key"), secret: field("secret") })
+        let file = |name: &str| api[name].as_str().map(PathBuf::from);
+        let direct = file("certificate").map(|certificate| (field("direct"), certificate));
+        let access = Access { endpoint: field("endpoint"), authority: file("authority"), direct };
+        Ok(Self { access, key: field("key"), secret: field("secret") })
     }
 
     /// Returns the API's URL.
     pub(crate) fn endpoint(&self) -> &str {
-        &self.endpoint
+        &self.access.endpoint
+    }
+
+    /// Returns an HTTP client, and the API's URL for it.
+    fn connection(&self) -> Result<(ureq::Agent, &str), Failure> {
+        let (url, trust) = match &self.access {
+            Access { direct: Some((url, certificate)), .. } => (url, Trust::Pinned(certificate.clone())),
+            Access { endpoint, authority, .. } => {
+                (endpoint, authority.clone().map_or(Trust::System, Trust::Authorities))
+            }
+        };
+        Ok((agent(url, &trust)?, url))
     }
 
     /// Prints shell `export` lines with the API endpoint and keys, for CloudStack clients such as the `cs`
     /// CLI, Ansible and Terraform.
     pub(crate) fn print_environment(&self) {
-        say!("export CLOUDSTACK_ENDPOINT={} CLOUDSTACK_API_URL={}", self.endpoint, self.endpoint);
+        say!("export CLOUDSTACK_ENDPOINT={} CLOUDSTACK_API_URL={}", self.endpoint(), self.endpoint());
         say!("export CLOUDSTACK_KEY={} CLOUDSTACK_API_KEY={}", self.key, self.key);
         say!("export CLOUDSTACK_SECRET={} CLOUDSTACK_SECRET_KEY={}", self.secret, self.secret);
+        if let Some(file) = &self.access.authority {
+            say!("export CLOUDSTACK_VERIFY={}", shell_word(&file.to_string_lossy()));
+        }
     }
 
     /// Prints a one-time URL that opens the console, logged in as this client's user.
     pub(crate) fn print_console(&self) -> Result<(), Failure> {
-        let place = format!("{}v1/ticket", console::page_of(&self.endpoint));
+        let (agent, url) = self.connection()?;
+        let place = format!("{}v1/ticket", console::page_of(url));
         let proof = format!("Basic {}", STANDARD.encode(format!("{}:{}", self.key, self.secret)));
-        let answer = self.parse_response(agent().post(place).header("Authorization", proof).send_empty())?;
+        let answer = self.parse_response(agent.post(place).header("Authorization", proof).send_empty())?;
         let refusal = || {
             answer["error"]
                 .as_str()
@@ -138,7 +181,7 @@ impl Client {
                 .to_owned()
         };
         let ticket = answer["ticket"].as_str().ok_or_else(|| Failure::Refused(refusal()))?;
-        say!("{}", console::address(&self.endpoint, ticket));
+        say!("{}", console::address(self.endpoint(), ticket));
         Ok(())
     }
 
@@ -149,7 +192,8 @@ impl Client {
         let mut all: Vec<_> = all.collect();
         all.push(("signature".into(), corral_api::sign(&all, &self.secret)));
         let form = all.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let answer = self.parse_response(agent().post(&self.endpoint).send_form(form))?;
+        let (agent, url) = self.connection()?;
+        let answer = self.parse_response(agent.post(url).send_form(form))?;
         let root = answer.as_object().and_then(|answer| answer.values().next()).cloned().unwrap_or_default();
         match root["errortext"].as_str() {
             Some(error) => Err(Failure::Refused(escape_value(error))),
@@ -160,7 +204,7 @@ impl Client {
     /// Parses a JSON response, and warns if it is marked as stale.
     fn parse_response(&self, sent: Result<Response<Body>, ureq::Error>) -> Result<Value, Failure> {
         let unreachable = |error: ureq::Error| Failure::Unreachable {
-            endpoint: self.endpoint.clone(),
+            endpoint: self.endpoint().to_owned(),
             reason: error.to_string(),
         };
         let mut response = sent.map_err(unreachable)?;
@@ -173,7 +217,7 @@ impl Client {
         let text =
             response.body_mut().with_config().limit(RESPONSE_MAX).read_to_string().map_err(unreachable)?;
         serde_json::from_str(&text)
-            .map_err(|_| Failure::Refused(format!("{} is not a CloudStack API", self.endpoint)))
+            .map_err(|_| Failure::Refused(format!("{} is not a CloudStack API", self.endpoint())))
     }
 
     /// Runs an asynchronous command and waits for its result.

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::cli::{Command, Host, Image};
 use crate::client::Client;
+use crate::encryption_status;
 use crate::failure::Failure;
 use crate::lookup::{all, id_by_name};
 use crate::output::aligned;
@@ -65,6 +66,9 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Set { name: Some(name), value: Some(value) } => {
             let set = client.call("updateConfiguration", &[("name", &name), ("value", &value)])?;
             say!("{name}  {}", set["configuration"]["value"].as_str().unwrap_or("-"));
+            if name == encryption_status::SETTING && set["configuration"]["value"] == "true" {
+                encryption_status::await_switch(client)?;
+            }
         }
         Command::Set { .. } => print(
             &all(client, "listConfigurations", "configuration", &[])?,
@@ -91,6 +95,9 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             let hosts = all(client, "listHosts", "host", &[])?;
             print(&hosts, json, &["name", "state", "resourcestate", "ipaddress", "capabilities"]);
             let pools = if json { Vec::new() } else { all(client, "listStoragePools", "storagepool", &[])? };
+            if !json && hosts.len() + pools.len() > 1 {
+                encryption_status::warn_about_plaintext(client);
+            }
             for pool in pools {
                 let [name, address] = ["name", "ipaddress"].map(|field| pool[field].as_str().unwrap_or("-"));
                 say!(

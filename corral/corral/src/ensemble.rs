@@ -1,32 +1,49 @@
 //! Starts or connects to the ensemble that stores the cluster state: an embedded standalone server, servers
 //! on several hosts, or an external ensemble.
 
-use std::fmt::Write as _;
-use std::fs::Permissions;
+use std::cell::Cell;
+use std::future::pending;
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use corral_model::EncryptionStage;
 use corral_store::Store;
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
-use tokio::time::timeout;
-use zabra_config::{Config, Flags};
+use tokio::time::{sleep, timeout};
+use zabra_client::{Client, Tls, TlsOptions};
 
+use crate::commitment::Commitment;
 use crate::failure::Failure;
+use crate::files::make_private;
+use crate::keys::CloudKey;
+use crate::server::{Server, TlsMode};
+use crate::transport::{EnsembleFiles, Transport, answers_plaintext, pem_store};
 
 /// The default base port for traffic between hosts, used as the ensemble's client port. The next four ports
 /// are the quorum port, the election port, the port for disks and images, and the port for incoming live
 /// migrations.
 const PORT: u16 = 8091;
 
+/// The distance from the base port to the last port of a host, which WireGuard uses.
+const LAST_PORT_OFFSET: u16 = 6;
+
 /// The default root znode of the cluster state, used unless `--ensemble` includes a path.
 const ROOT: &str = "/corral";
 
 /// How long to try connecting before printing that Corral is waiting for the other servers.
 const WAITING_NOTICE_DELAY: Duration = Duration::from_secs(5);
+
+/// How often a new ensemble host probes the servers that it has not reached yet.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The lock that makes the servers of the embedded ensemble restart one at a time.
+const RESTART_LOCK: &str = "/restarting";
+
+/// How long the holder of that lock waits for its restarted server to join the quorum.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+const WRONG_KEY: &str = "access to the cluster state was denied because it was created with another key; pass the same --key file as on the other hosts";
 
 /// Options for a cloud with several hosts.
 #[derive(Clone, Debug, Default, Args)]
@@ -42,10 +59,23 @@ pub(crate) struct ClusterOptions {
     /// Stores the cluster state in an external Apache ZooKeeper or Zabra ensemble: HOST:PORT,.../PATH
     #[arg(long, value_name = "SERVERS")]
     pub(crate) ensemble: Option<String>,
+    /// Connects to the external ensemble with TLS, and trusts the CA certificates in this PEM file
+    #[arg(long, value_name = "FILE", requires = "ensemble")]
+    pub(crate) ensemble_ca: Option<PathBuf>,
+    /// A PEM file with the client certificate and private key for the external ensemble
+    #[arg(long, value_name = "FILE", requires = "ensemble_ca")]
+    pub(crate) ensemble_cert: Option<PathBuf>,
+    /// Never sends plaintext to another host, and exits if the cloud is not encrypted
+    #[arg(long, conflicts_with = "no_encryption")]
+    pub(crate) require_encryption: bool,
+    /// Starts a new cloud without encryption between hosts. Pass it on each host. It has no effect once the
+    /// cloud is encrypted
+    #[arg(long)]
+    pub(crate) no_encryption: bool,
     /// The file with the cloud's secret, which must be the same on all hosts (default: generated in the data
     /// directory)
     #[arg(long, value_name = "FILE")]
-    pub(crate) key: Option<std::path::PathBuf>,
+    pub(crate) key: Option<PathBuf>,
     /// The address at which other hosts reach this one, as ADDRESS or ADDRESS:PORT (default: detected)
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<String>,
@@ -79,135 +109,250 @@ impl ClusterOptions {
     }
 }
 
-/// The address of the ensemble that stores the cluster state, and this host's server if it runs one.
+/// The connection settings for the ensemble that stores the cluster state, and this host's server if it runs
+/// one.
 pub(crate) struct Ensemble {
-    server: Option<Member>,
+    kind: Kind,
     servers: String,
     root: String,
+    data: PathBuf,
+    commitment: Cell<Commitment>,
+    /// Whether this is a new ensemble host that cannot tell from its key or its flags if the other servers
+    /// use TLS.
+    is_undecided: bool,
     /// The address at which other hosts reach this one. `None` in a single-host cloud.
     pub(crate) address: Option<SocketAddr>,
 }
 
-enum Member {
+enum Kind {
     /// A standalone server that only this machine uses.
     Standalone(Box<zabra_embedded::Server>),
-    /// A server that other hosts connect to.
-    Shared { end: oneshot::Sender<()>, ended: JoinHandle<()> },
+    /// Servers inside the `corral up` processes of some hosts, which may include this one.
+    Embedded(Transport, Option<Box<Server>>),
+    /// An ensemble that Corral does not run.
+    External(Option<Tls>),
 }
 
 impl Ensemble {
-    pub(crate) async fn open(data: &Path, hosts: &ClusterOptions) -> Result<Self, Failure> {
-        let own = hosts.address.as_deref().map(resolve).transpose()?;
-        let root = ROOT.to_owned();
-        if let Some(ensemble) = &hosts.ensemble {
+    pub(crate) async fn open(data: &Path, hosts: &ClusterOptions, key: &CloudKey) -> Result<Self, Failure> {
+        let own = hosts.address.as_deref().map(resolve_host).transpose()?;
+        let saved = Commitment::load(data)?;
+        // Only a host that joins with a key that may be from an earlier release allows plaintext by default.
+        let tls_only = !hosts.no_encryption && (key.implies_tls() || hosts.join.is_empty());
+        let mut commitment = saved.unwrap_or(Commitment { stage: EncryptionStage::Off, tls_only });
+        commitment.tls_only |= hosts.require_encryption;
+        let mut root = ROOT.to_owned();
+        let (kind, servers, address) = if let Some(ensemble) = &hosts.ensemble {
             let (servers, path) = ensemble.split_once('/').unwrap_or((ensemble, ""));
-            let root = if path.is_empty() { root } else { format!("/{path}") };
+            if !path.is_empty() {
+                root = format!("/{path}");
+            }
             let first = servers.split(',').next().unwrap_or_default();
             let first = if first.contains(':') { first.to_owned() } else { format!("{first}:2181") };
             let address = own.map_or_else(|| address_towards(&first), Ok)?;
-            return Ok(Self { server: None, servers: servers.to_owned(), root, address: Some(address) });
-        }
-        if !hosts.join.is_empty() {
+            (Kind::External(external_tls(hosts)?), servers.to_owned(), Some(address))
+        } else if !hosts.join.is_empty() {
             let servers = join(&resolve_all(&hosts.join)?);
             let address = own.map_or_else(|| address_towards(&hosts.join[0]), Ok)?;
-            return Ok(Self { server: None, servers, root, address: Some(address) });
-        }
-        if !hosts.hosts.is_empty() {
+            (Kind::Embedded(Transport::new(&EnsembleFiles::write(data, key)?)?, None), servers, Some(address))
+        } else if !hosts.hosts.is_empty() {
             let members = resolve_all(&hosts.hosts)?;
-            let number = own_number(&members, own)?;
-            let server = Some(start(&data.join("records"), &members, number).await?);
-            return Ok(Self { server, servers: join(&members), root, address: Some(members[number]) });
-        }
-        let directory = data.join("records");
-        make_private(&directory)?;
-        let server = zabra_embedded::Server::builder().data_dir(directory).durable();
-        let server = server.set("autopurge.purgeInterval", "1").tick_time(Duration::from_secs(1));
-        let server = server.start().await.map_err(Failure::local)?;
-        Ok(Self {
-            servers: server.connect_string(),
-            server: Some(Member::Standalone(Box::new(server))),
-            root,
-            address: own,
-        })
+            let (number, servers) = (own_number(&members, own)?, join(&members));
+            let files = EnsembleFiles::write(data, key)?;
+            let transport = Transport::new(&files)?;
+            let server = Server::new(data.join("records"), files, members, number);
+            server.start(commitment.tls_mode()).await?;
+            let address = server.address();
+            (Kind::Embedded(transport, Some(Box::new(server))), servers, Some(address))
+        } else {
+            let server = start_standalone(&data.join("records")).await?;
+            let servers = server.connect_string();
+            (Kind::Standalone(Box::new(server)), servers, own)
+        };
+        let is_undecided = saved.is_none() && tls_only && !key.implies_tls() && !hosts.require_encryption;
+        let (data, commitment) = (data.into(), Cell::new(commitment));
+        Ok(Self { kind, servers, root, data, commitment, is_undecided, address })
     }
 
     /// Connects to the ensemble, waiting until it has a quorum.
-    pub(crate) async fn connect(&self, secret: &str, session_timeout: Duration) -> Result<Store, Failure> {
-        let connecting = Store::connect(&self.servers, &self.root, secret, session_timeout);
-        tokio::pin!(connecting);
-        if let Ok(connected) = timeout(WAITING_NOTICE_DELAY, &mut connecting).await {
-            return connected.map_err(connect_failure);
+    pub(crate) async fn connect(&self, key: &CloudKey, session_timeout: Duration) -> Result<Store, Failure> {
+        let client = Client::builder().session_timeout(session_timeout);
+        let client = match &self.kind {
+            Kind::Standalone(_) | Kind::External(None) => client,
+            Kind::External(Some(tls)) => client.dial(tls.clone()),
+            Kind::Embedded(transport, _) => {
+                transport.allow_plaintext(self.tls_mode() == TlsMode::Accepted);
+                client.dial(transport.clone())
+            }
+        };
+        tokio::select! {
+            connected = Store::connect_with(client, &self.servers, &self.root, key.expose()) => {
+                connected.map_err(connect_failure)
+            }
+            () = self.until_key_is_refused() => Err(Failure::Local(WRONG_KEY.into())),
+            Err(failure) = self.adapt_to_plaintext_servers() => Err(failure),
+            never = self.explain_waiting() => match never {},
         }
+    }
+
+    /// Completes when most servers have presented a certificate that was not derived from this host's key.
+    async fn until_key_is_refused(&self) {
+        let Kind::Embedded(transport, _) = &self.kind else { return pending().await };
+        let servers = self.servers.split(',').count();
+        transport.until_refused(|refusals| refusals.foreign.len() > servers / 2).await;
+    }
+
+    async fn explain_waiting(&self) -> std::convert::Infallible {
+        sleep(WAITING_NOTICE_DELAY).await;
         say!("Waiting for the servers at {}: more than half of them must be running.", self.servers);
-        connecting.await.map_err(connect_failure)
+        if let Kind::Embedded(transport, _) = &self.kind {
+            transport.until_refused(|refusals| !refusals.without_tls.is_empty()).await;
+            say!(
+                "A server does not accept TLS, and this host sends no plaintext. If the servers run an earlier release, upgrade \
+                 them, or start a new host with --no-encryption."
+            );
+        }
+        pending().await
+    }
+
+    /// Lets a new ensemble host use plaintext if another server does, because the ensemble then belongs to an
+    /// unencrypted cloud.
+    async fn adapt_to_plaintext_servers(&self) -> Result<(), Failure> {
+        let (true, Kind::Embedded(transport, Some(server))) = (self.is_undecided, &self.kind) else {
+            return Ok(());
+        };
+        let mut unknown: Vec<_> = server.members.iter().filter(|other| **other != server.address()).collect();
+        while !unknown.is_empty() {
+            for other in std::mem::take(&mut unknown) {
+                match answers_plaintext(*other).await {
+                    Some(true) => {
+                        self.commitment.set(Commitment::default());
+                        transport.allow_plaintext(true);
+                        return server.start(TlsMode::Accepted).await;
+                    }
+                    Some(false) => {}
+                    None => unknown.push(other),
+                }
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn tls_mode(&self) -> TlsMode {
+        self.commitment.get().tls_mode()
+    }
+
+    /// Saves that the cloud has reached `stage`, and returns the stage that this host must apply. That is a
+    /// later stage if the cluster state has gone back.
+    pub(crate) fn commit_to(&self, stage: EncryptionStage) -> Result<EncryptionStage, Failure> {
+        let raised = self.commitment.get().raised_to(stage);
+        if Commitment::load(&self.data)? != Some(raised) {
+            raised.save(&self.data)?;
+        }
+        self.commitment.set(raised);
+        if let Kind::Embedded(transport, _) = &self.kind {
+            transport.allow_plaintext(raised.tls_mode() == TlsMode::Accepted);
+        }
+        Ok(stage.max(raised.stage))
+    }
+
+    /// Returns whether this host's server, if it has one, uses TLS as the host has committed to.
+    pub(crate) async fn is_server_current(&self) -> bool {
+        let Kind::Embedded(_, Some(server)) = &self.kind else { return true };
+        server.mode().await == Some(self.tls_mode())
+    }
+
+    /// Restarts this host's server if its TLS settings are out of date. This also closes its plaintext
+    /// connections.
+    pub(crate) async fn update_server(&self, store: &Store) -> Result<(), Failure> {
+        let Kind::Embedded(transport, Some(server)) = &self.kind else { return Ok(()) };
+        let restart = async {
+            server.start(self.tls_mode()).await?;
+            // A server accepts sessions only while it is in the quorum.
+            let own = server.address().to_string();
+            let joined = Client::builder().dial(transport.clone()).connect(&own);
+            if let Ok(Ok(client)) = timeout(REJOIN_TIMEOUT, joined).await {
+                let _ = client.close().await;
+            }
+            Ok(())
+        };
+        match server.mode().await {
+            Some(mode) if mode == self.tls_mode() => Ok(()),
+            Some(_) if server.members.len() > 1 => store.with_lock(RESTART_LOCK, restart).await?,
+            _ => restart.await,
+        }
+    }
+
+    /// Returns the addresses of all servers of the embedded ensemble, if this host runs one of them.
+    pub(crate) fn own_members(&self) -> &[SocketAddr] {
+        match &self.kind {
+            Kind::Embedded(_, Some(server)) => &server.members,
+            _ => &[],
+        }
+    }
+
+    /// Returns whether this host connects to an external ensemble on other machines without TLS.
+    pub(crate) fn is_external_plaintext(&self) -> bool {
+        matches!(self.kind, Kind::External(None)) && !is_loopback(&self.servers)
+    }
+
+    /// Returns whether all of this host's traffic with the ensemble is encrypted or stays on this machine.
+    pub(crate) fn is_protected(&self) -> bool {
+        match self.kind {
+            Kind::Embedded(..) => self.tls_mode() >= TlsMode::Used,
+            _ => !self.is_external_plaintext(),
+        }
     }
 
     /// Gracefully shuts down the ensemble server that runs on this host, if there is one.
     pub(crate) async fn stop(self) {
-        match self.server {
-            None => {}
-            Some(Member::Standalone(server)) => server.stop().await,
-            Some(Member::Shared { end, ended }) => {
-                let _ = end.send(());
-                let _ = ended.await;
-            }
+        match self.kind {
+            Kind::Standalone(server) => server.stop().await,
+            Kind::Embedded(_, Some(server)) => server.stop().await,
+            Kind::Embedded(_, None) | Kind::External(_) => {}
         }
     }
+}
+
+async fn start_standalone(directory: &Path) -> Result<zabra_embedded::Server, Failure> {
+    // The server's files hold the secret keys of all users.
+    make_private(directory)?;
+    let server = zabra_embedded::Server::builder().data_dir(directory).durable();
+    let server = server.set("autopurge.purgeInterval", "1").tick_time(Duration::from_secs(1));
+    server.start().await.map_err(Failure::local)
+}
+
+/// Returns the TLS transport for an external ensemble, or `None` for plaintext.
+fn external_tls(hosts: &ClusterOptions) -> Result<Option<Tls>, Failure> {
+    let Some(authority) = &hosts.ensemble_ca else {
+        let servers = hosts.ensemble.as_deref().and_then(|text| text.split('/').next()).unwrap_or_default();
+        if hosts.require_encryption && !is_loopback(servers) {
+            return Err(Failure::Local(
+                "--require-encryption with --ensemble also needs --ensemble-ca".into(),
+            ));
+        }
+        return Ok(None);
+    };
+    let key_store = hosts.ensemble_cert.as_deref().map(pem_store).unwrap_or_default();
+    let options = TlsOptions { trust_store: pem_store(authority), key_store, ..TlsOptions::client() };
+    Tls::new(options).map(Some).map_err(|error| {
+        Failure::Local(format!("cannot use --ensemble-ca or --ensemble-cert: {}", Failure::local(error)))
+    })
+}
+
+/// Returns whether all of the comma-separated `servers` have loopback addresses.
+fn is_loopback(servers: &str) -> bool {
+    servers.split(',').all(|server| resolve(server).is_ok_and(|address| address.ip().is_loopback()))
 }
 
 /// Converts an error from connecting to the ensemble into a `Failure`. If access was denied, the message
 /// advises passing the same `--key` file as on the other hosts.
 fn connect_failure(error: corral_store::Error) -> Failure {
     if error.is_denied() {
-        return Failure::Local(
-            "access to the cluster state was denied because it was created with another key; pass the same --key file as on the other hosts".into(),
-        );
+        return Failure::Local(WRONG_KEY.into());
     }
     error.into()
-}
-
-/// Creates the server's data directory with owner-only access, because its files hold the secret keys of all
-/// users.
-fn make_private(directory: &Path) -> Result<(), Failure> {
-    let made = std::fs::create_dir_all(directory);
-    let made = made.and_then(|()| std::fs::set_permissions(directory, Permissions::from_mode(0o700)));
-    made.map_err(Failure::file("create", directory))
-}
-
-/// Starts this host's server of the ensemble that stores the cluster state. `number` is this host's index in
-/// `members`.
-async fn start(directory: &Path, members: &[SocketAddr], number: usize) -> Result<Member, Failure> {
-    make_private(directory)?;
-    let own = members[number];
-    let mut text = format!(
-        "tickTime=1000\ninitLimit=20\nsyncLimit=4\ndataDir={}\nclientPortAddress={}\nclientPort={}\n\
-         maxClientCnxns=0\nautopurge.purgeInterval=1\nadmin.enableServer=false\n",
-        directory.display().to_string().replace('\\', "\\\\"),
-        own.ip(),
-        own.port()
-    );
-    if members.len() > 1 {
-        for (number, member) in (1..).zip(members) {
-            let (ip, port) = (member.ip(), member.port());
-            writeln!(text, "server.{number}={ip}:{}:{}", port + 1, port + 2)
-                .expect("writing to a String should not fail");
-        }
-        let file = directory.join("myid");
-        std::fs::write(&file, (number + 1).to_string()).map_err(Failure::file("write", file))?;
-    }
-    let config = Config::from_bytes(&directory.join("zoo.cfg"), text.as_bytes(), &Flags::default());
-    let config = config.map_err(Failure::local)?.config;
-    let server = zabra_server::Server::start(config).await.map_err(Failure::local)?;
-    let (end, stop_signal) = oneshot::channel();
-    let ended = tokio::spawn(async move {
-        if let Err(error) = server.run_until(async { drop(stop_signal.await) }).await {
-            tracing::error!(
-                error = zabra_server::chain(&error),
-                "the embedded Zabra server that stores the cluster state on this host has failed"
-            );
-        }
-    });
-    Ok(Member::Shared { end, ended })
 }
 
 /// Returns this machine's index in `members`.
@@ -231,7 +376,18 @@ fn own_number(members: &[SocketAddr], own: Option<SocketAddr>) -> Result<usize, 
 }
 
 fn resolve_all(hosts: &[String]) -> Result<Vec<SocketAddr>, Failure> {
-    hosts.iter().map(|host| resolve(host)).collect()
+    hosts.iter().map(|host| resolve_host(host)).collect()
+}
+
+/// Resolves the address and base port of a Corral host.
+fn resolve_host(host: &str) -> Result<SocketAddr, Failure> {
+    let address = resolve(host)?;
+    if address.port().checked_add(LAST_PORT_OFFSET).is_none() {
+        return Err(Failure::Local(format!(
+            "the port of {host} is too high: a host also uses the next six ports"
+        )));
+    }
+    Ok(address)
 }
 
 fn join(members: &[SocketAddr]) -> String {
@@ -273,14 +429,7 @@ mod tests {
         assert!(own_number(&two, None).unwrap_err().to_string().contains("--address"));
         assert!(own_number(&members[1..], None).unwrap_err().to_string().contains("192.0.2.1"));
         assert!(resolve("no such host:x").is_err());
-    }
-
-    #[test]
-    fn data_directory_is_private() {
-        let data = tempfile::tempdir().unwrap();
-        let directory = data.path().join("records");
-        make_private(&directory).unwrap();
-        assert_eq!(std::fs::metadata(directory).unwrap().permissions().mode() & 0o777, 0o700);
+        assert!(resolve_host("127.0.0.1:65530").unwrap_err().to_string().contains("too high"));
     }
 
     #[test]

@@ -11,13 +11,14 @@ use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
 use corral_api::BODY_MAX;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use zabra_console::{Exhausted, Pool};
 use zabra_net::http::HostLimit;
+use zabra_net::transport::Security;
 use zabra_net::{Peer, serve_http};
 
 const KIB: usize = 1 << 10;
@@ -55,6 +56,7 @@ struct Budget {
 /// Serves `router` until `stop` completes and the requests in progress have finished.
 pub(crate) async fn serve(
     listener: TcpListener,
+    security: Security,
     router: Router,
     host_connections_max: usize,
     stop: impl Future<Output = ()> + Send + 'static,
@@ -64,7 +66,19 @@ pub(crate) async fn serve(
         connections_max: NonZeroUsize::new(host_connections_max),
         setting: "corral up --max-connections-per-host",
     };
-    serve_http(listener, router.layer(from_fn_with_state(budget, limit)), IDLE_TIMEOUT, per_host, stop).await;
+    let router = if security.has_tls() { router.layer(map_response(secure_cookies)) } else { router };
+    let router = router.layer(from_fn_with_state(budget, limit));
+    serve_http(listener, security, router, IDLE_TIMEOUT, per_host, stop).await;
+}
+
+/// Marks all cookies as `Secure`, so that a browser never sends them over plain HTTP.
+async fn secure_cookies(mut response: Response) -> Response {
+    for (_, cookie) in response.headers_mut().iter_mut().filter(|(name, _)| *name == header::SET_COOKIE) {
+        if let Ok(secure) = HeaderValue::from_bytes(&[cookie.as_bytes(), b"; Secure"].concat()) {
+            *cookie = secure;
+        }
+    }
+    response
 }
 
 async fn limit(

@@ -29,6 +29,12 @@ impl HypervisorChoice {
     pub(crate) const fn is_real(&self) -> bool {
         matches!(self, Self::Qemu(_))
     }
+
+    /// Returns whether the host changes the kernel's networking. Simulated VMs do so only in Corral's own
+    /// network tests.
+    pub(crate) fn uses_kernel(&self) -> bool {
+        self.is_real() || std::env::var_os("CORRAL_TEST_NAMESPACE_GUESTS").is_some()
+    }
 }
 
 /// A missing dependency for running real VMs.
@@ -61,6 +67,11 @@ pub(crate) async fn choose(
 ) -> Result<HypervisorChoice, Failure> {
     let socket = options.libvirt.as_deref().unwrap_or(SOCKET.as_ref());
     decide(options, existing_hypervisor(store, zone, host, is_used).await?, missing(socket))
+}
+
+/// Chooses the hypervisor for the first host of a new cloud.
+pub(crate) fn choose_first(options: &Up) -> Result<HypervisorChoice, Failure> {
+    decide(options, None, missing(options.libvirt.as_deref().unwrap_or(SOCKET.as_ref())))
 }
 
 /// Returns the hypervisor that the cloud already uses, if any. Either all hosts of a cloud run real VMs or

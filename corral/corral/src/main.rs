@@ -7,18 +7,27 @@ mod bootstrap;
 mod cli;
 mod client;
 mod commands;
+mod commitment;
 mod console;
 mod down;
+mod encryption;
+mod encryption_status;
 mod ensemble;
 mod failure;
+mod files;
 mod hello;
 mod http;
+mod https;
 mod hypervisor;
 mod image;
 mod key_pair;
+mod keys;
+mod listen;
 mod lookup;
 mod serial_log;
+mod server;
 mod terminal;
+mod transport;
 mod up;
 
 use std::process::ExitCode;
@@ -36,7 +45,7 @@ fn main() -> ExitCode {
         Command::Up(options) => up::run(data, &options),
         Command::Down { force, all } => client().and_then(|named| down::run(data, &named, force, all)),
         Command::Key => {
-            say!("{}", bootstrap::secret());
+            say!("{}", keys::CloudKey::generate().expose());
             Ok(())
         }
         Command::Env => client().map(|client| client.print_environment()),

@@ -1,7 +1,7 @@
 //! `corral up`: runs all components of a cloud in one process.
 
 use std::fs::File;
-use std::io::IsTerminal as _;
+use std::io::{ErrorKind, IsTerminal as _};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use corral_agent::{
     TransferTasks, block_guest_access, remove_unused_network,
 };
 use corral_api::Api;
-use corral_model::{HostId, PoolId, Zone, ZoneId, path};
+use corral_model::{EncryptionStage, HostId, PoolId, Zone, ZoneId, path};
 use corral_store::{StateCache, Store, control};
 use rustix::fs::{FlockOperation, Mode, flock};
 use rustix::process::umask;
@@ -21,14 +21,18 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::bootstrap::{Network, bootstrap, load_or_create_secret, write_private};
+use crate::bootstrap::{bootstrap, first_networking, load_or_create_key};
 use crate::cli::Up;
 use crate::client;
 use crate::console;
+use crate::encryption::{Context, Encryption};
 use crate::ensemble::{ClusterOptions, Ensemble, HostRole};
 use crate::failure::Failure;
+use crate::files::write_private;
 use crate::hello::{self, FirstImage};
 use crate::hypervisor::{HypervisorChoice, choose};
+use crate::keys::CloudKey;
+use crate::listen::Listening;
 
 /// How long to wait before restarting a component that failed.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -68,18 +72,34 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     // umask makes new files private, including those that qemu-img writes.
     umask(Mode::RWXG | Mode::RWXO);
     let data = &std::path::absolute(data).map_err(Failure::file("find", data))?;
-    let listener = TcpListener::bind(("127.0.0.1", options.port)).await;
+    let listener = TcpListener::bind((options.listen.ip(), options.port)).await;
     let listener = listener.map_err(|error| {
-        Failure::Local(format!("cannot listen on port {}: {error}. Choose another with --port", options.port))
+        Failure::Local(match error.kind() {
+            ErrorKind::AddrNotAvailable => {
+                format!("--listen {} is not an address of this host", options.listen.ip())
+            }
+            _ => format!("cannot listen on port {}: {error}. Choose another with --port", options.port),
+        })
     })?;
     let address = listener.local_addr().map_err(Failure::local)?;
-    let records = Ensemble::open(data, &options.hosts).await?;
     let _held = lock_data_dir(data)?;
-    let secret = match &options.hosts.key {
-        Some(file) => std::fs::read_to_string(file).map_err(Failure::file("read", file))?.trim().to_owned(),
-        None => load_or_create_secret(&data.join("corral.key"))?,
+    let key = match &options.hosts.key {
+        Some(file) => {
+            CloudKey::new(std::fs::read_to_string(file).map_err(Failure::file("read", file))?.trim().into())
+        }
+        None => load_or_create_key(&data.join("corral.key"))?,
     };
-    let store = records.connect(&secret, Duration::from_secs(options.hosts.session_timeout)).await?;
+    let records = Ensemble::open(data, &options.hosts, &key).await?;
+    let name = host_name();
+    let listening = Listening::prepare(
+        &options.listen,
+        address,
+        (records.address.map(|own| own.ip()), &name),
+        data,
+        &key,
+    )?;
+    let (access, security) = (listening.access.clone(), listening.security.clone());
+    let store = records.connect(&key, Duration::from_secs(options.hosts.session_timeout)).await?;
     let is_for = |part| options.hosts.has_role(part);
     // Agents watch only the state that concerns them. Otherwise each of a thousand hosts would read every
     // change.
@@ -88,22 +108,43 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     } else {
         StateCache::of_catalog(&store).await?
     };
-    let founding = bootstrap_once(&store, &cache, options.network);
+    let founding = bootstrap_once(&store, &cache, options, records.address);
     if store.exists(path::CLOUD).await? {
         founding.await?
     } else {
         store.with_lock("/founding", founding).await??
     }
 
+    let stage = corral_planner::encryption::stage(&cache.world());
+    if options.hosts.require_encryption && stage < EncryptionStage::Enforcing {
+        return Err(Failure::Local(
+            "--require-encryption was given, but this cloud is not encrypted. Run `corral set network.encryption true` first"
+                .into(),
+        ));
+    }
+    // Save this before the host's id. A data directory with only an id is taken for that of an earlier release.
+    records.commit_to(stage)?;
+
     let host = ThisHost::find(data, options, store.clone(), cache.clone(), records.address).await?;
+    let context = Context {
+        data,
+        store: &store,
+        cache: &cache,
+        ensemble: &records,
+        zone: host.zone_id,
+        id: host.id,
+        name: &name,
+    };
+    let mut encryption = Encryption::start(context, &key, host.hypervisor.uses_kernel()).await?;
     let first_agent = host.start_agent(None).await?;
     let first_pool = host.start_pool().await?;
-    let endpoint = format!("http://{address}/client/api");
     let first_image =
         hello::ensure_first_image(&store, &cache, data, host.hypervisor.is_real(), host.id).await?;
-    client::write_api_file(data, &endpoint, &cache.world())?;
+    client::write_api_file(data, &access, &cache.world())?;
     let ending = ShutdownSignal::listen()?;
-    print_banner(is_for(HostRole::Api).then_some(&endpoint), data, &host.hypervisor, &first_image);
+    let hosts = records.address.map(|_| encryption.announce(&key));
+    let endpoint = is_for(HostRole::Api).then_some(&*access.endpoint);
+    print_banner(endpoint, data, &host.hypervisor, hosts, &first_image);
 
     let leader = path::leader(host.zone_id);
     let controller = async {
@@ -124,9 +165,11 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
         axum::Router::new().fallback((StatusCode::NOT_FOUND, NO_API))
     };
     tokio::select! {
-        () = crate::http::serve(listener, router, options.max_connections_per_host, ending.clone().wait()) => {}
+        () = crate::http::serve(listener, security, router, options.max_connections_per_host, ending.clone().wait()) => {}
         () = controller => {}
-        () = client::follow_keys(data, &endpoint, &cache) => {}
+        () = client::follow_keys(data, &access, &cache) => {}
+        () = listening.keep_certificate_current() => {}
+        () = encryption.run(is_for(HostRole::Api) || is_for(HostRole::Controller)) => {}
         () = host.supervise_agent(first_agent) => {}
         () = host.supervise_images() => {}
         () = host.supervise_pool(first_pool) => {}
@@ -144,6 +187,7 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     if let Some(error) = host.announce_shutdown().await.err() {
         tracing::warn!(%error, "failed to record this host's orderly shutdown in the cluster state");
     }
+    drop(encryption);
     // Close the ensemble session, so that the next start does not have to wait for it to expire.
     let _ = timeout(SHUTDOWN_TIMEOUT, store.close()).await;
     records.stop().await;
@@ -167,11 +211,21 @@ fn lock_data_dir(data: &Path) -> Result<File, Failure> {
 }
 
 /// Creates the initial cluster state, unless another host has done so.
-async fn bootstrap_once(store: &Store, cache: &StateCache, network: Option<Network>) -> Result<(), Failure> {
+async fn bootstrap_once(
+    store: &Store,
+    cache: &StateCache,
+    options: &Up,
+    address: Option<SocketAddr>,
+) -> Result<(), Failure> {
     if store.exists(path::CLOUD).await? {
         cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?;
     }
-    bootstrap(store, cache, network).await
+    bootstrap(store, cache, options.network, first_networking(options, address)).await
+}
+
+fn host_name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    if name.trim().is_empty() { "here".into() } else { name.trim().to_owned() }
 }
 
 /// Returns this host's persistent ID, generating it on first use.
@@ -246,11 +300,6 @@ impl<'a> ThisHost<'a> {
         Ok(Images::open(self.store.clone(), self.cache.clone(), self.data, is_real, exports)?)
     }
 
-    fn name(&self) -> String {
-        let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        if name.trim().is_empty() { "here".into() } else { name.trim().to_owned() }
-    }
-
     async fn start_agent(&self, kept: Option<Presence>) -> Result<Option<Agent>, Failure> {
         if !self.parts.has_role(HostRole::Agent) {
             return Ok(None);
@@ -264,7 +313,7 @@ impl<'a> ThisHost<'a> {
             }
         };
         self.block_cluster_ports().await;
-        let (zone, id, name) = (self.zone_id, self.id, self.name());
+        let (zone, id, name) = (self.zone_id, self.id, host_name());
         let setup = HostSetup {
             zone,
             id,
@@ -317,7 +366,7 @@ impl<'a> ThisHost<'a> {
         let setup = PoolSetup {
             zone: self.zone_id,
             id: PoolId::from_bytes(*self.id.as_bytes()),
-            name: self.name(),
+            name: host_name(),
             directory: self.data.to_path_buf(),
             address,
             is_simulated: !self.hypervisor.is_real(),
@@ -413,6 +462,7 @@ fn print_banner(
     endpoint: Option<&str>,
     data: &Path,
     hypervisor: &HypervisorChoice,
+    encryption: Option<&str>,
     first_image: &FirstImage,
 ) {
     say!("Corral is ready.");
@@ -430,6 +480,9 @@ fn print_banner(
                 say!("            {}", missing.explain());
             }
         }
+    }
+    if let Some(encryption) = encryption {
+        say!("  hosts     {encryption}");
     }
     let Some(endpoint) = endpoint else {
         say!("  data      {}", data.display());

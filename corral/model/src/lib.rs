@@ -14,6 +14,7 @@ extern crate alloc;
 mod capacity;
 mod catalog;
 mod cidr;
+mod encryption;
 mod fencing;
 mod history;
 mod host;
@@ -48,6 +49,7 @@ pub use catalog::{
     TemplateState, Tombstone, Zone,
 };
 pub use cidr::Cidr;
+pub use encryption::{EncryptionStage, Member, MemberEntry, TunnelPeer};
 pub use fencing::{Epoch, WriteGrant};
 pub use history::{Event, EventKind, History};
 pub use host::{
@@ -70,7 +72,7 @@ pub use network_records::{
 };
 pub use nic::Nic;
 pub use notes::Notes;
-pub use peer::{NetworkFacts, Peer, PeerPage, Tunnel, ZoneNetworking};
+pub use peer::{NetworkFacts, Peer, PeerPage, ZoneNetworking};
 pub use pool::{Pool, PoolEntry, PoolPlan, PoolReport, VolumePlan, VolumeReport, VolumeState};
 pub use public_address::{PublicAddress, PublicAllocation, PublicRange};
 pub use record::{Record, Versioned, Znode};

@@ -16,6 +16,9 @@
 //! /ZONE/hosts/ID                             Host
 //! /ZONE/hosts/ID/alive                       ephemeral: the agent is connected
 //! /ZONE/hosts/ID/facts|plan|report           Facts, HostPlan, HostReport
+//! /ZONE/members/ID                           Member
+//! /ZONE/members/ID/alive                     ephemeral: the process is connected
+//! /ZONE/tunnels/ID                           TunnelPeer
 //! /ZONE/pools/ID                             Pool
 //! /ZONE/pools/ID/alive                       ephemeral: the pool's agent is connected
 //! /ZONE/pools/ID/plan|report                 PoolPlan, PoolReport
@@ -41,6 +44,7 @@ use core::fmt::{Display, Write as _};
 use core::str::FromStr;
 
 use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
+use crate::encryption::Member;
 use crate::host::Host;
 use crate::id::{
     AccountId, DomainId, GroupId, HostId, JobId, KeyPairId, OfferingId, PoolId, TemplateId, UserId, VmId,
@@ -72,6 +76,11 @@ pub fn zone(zone: ZoneId) -> String {
 /// Returns the parent path of the ranges of public addresses.
 pub fn public_ranges() -> String {
     PublicRange::DIRECTORY.path(ZoneId::from_bytes([0; 16]))
+}
+
+/// Returns the path of the ephemeral znode that marks a `corral up` process as connected.
+pub fn member_alive(zone: ZoneId, host: HostId) -> String {
+    format!("{}/alive", Member::path(zone, host))
 }
 
 /// Returns the path of an offering.

@@ -1,11 +1,12 @@
-//! The addresses and keys through which hosts exchange guest traffic.
+//! The addresses through which hosts exchange guest traffic.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
-use core::net::{IpAddr, Ipv4Addr};
+use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::encryption::EncryptionStage;
 use crate::id::{HostId, PeerPageId};
 use crate::resource::{Directory, plain_resource};
 
@@ -37,18 +38,6 @@ pub struct PeerPage {
 pub struct Peer {
     /// The host's address on the physical network.
     pub address: IpAddr,
-    /// The host's WireGuard identity, if the host has one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tunnel: Option<Tunnel>,
-}
-
-/// A host's WireGuard identity.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tunnel {
-    /// The host's address inside the tunnel.
-    pub address: Ipv4Addr,
-    /// The host's public key, in base64.
-    pub public_key: String,
 }
 
 /// The networking settings of a zone.
@@ -57,25 +46,29 @@ pub struct ZoneNetworking {
     /// Whether networks span all hosts. Otherwise each host has its own separate copy of the shared network.
     #[serde(default)]
     pub overlay: bool,
-    /// Whether hosts exchange guest traffic, disks and VM memory only through WireGuard.
+    /// Whether hosts exchange guest traffic, disks and VM memory only through WireGuard, or are switching to that.
     #[serde(default)]
     pub encrypted: bool,
+    /// The current stage while a running cloud switches to encryption.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switching: Option<EncryptionStage>,
     /// The name of the hosts' network interface on which gateways hold public addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uplink: Option<String>,
 }
 
 impl ZoneNetworking {
+    /// Returns the stage of encryption that all hosts must reach.
+    pub fn encryption_stage(&self) -> EncryptionStage {
+        if self.encrypted {
+            self.switching.unwrap_or(EncryptionStage::Enforcing)
+        } else {
+            EncryptionStage::Off
+        }
+    }
+
     /// Returns whether all settings have their defaults.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
-    }
-}
-
-impl Peer {
-    /// Returns the address to which other hosts send VXLAN packets, or `None` if `encrypted` is set and the host has no
-    /// tunnel.
-    pub fn vxlan_address(&self, encrypted: bool) -> Option<IpAddr> {
-        if encrypted { self.tunnel.as_ref().map(|tunnel| tunnel.address.into()) } else { Some(self.address) }
     }
 }

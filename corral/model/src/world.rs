@@ -1,6 +1,7 @@
 //! The cluster state in memory: one table for each kind of resource.
 
 use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
+use crate::encryption::{Member, TunnelPeer};
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
 use crate::host_network::{GatewayReport, HostNetworkPlan, HostNetworkReport};
 use crate::id::{NetworkId, OfferingId, TemplateId, VmId, VolumeId, ZoneId};
@@ -49,6 +50,10 @@ define_world! {
     vms: Vm,
     /// Hosts.
     hosts: Host,
+    /// The encryption state of all `corral up` processes.
+    members: Member,
+    /// The WireGuard identities of hosts.
+    tunnels: TunnelPeer,
     /// Storage pools.
     pools: Pool,
     /// Networks that span hosts, with their addresses, rules and security groups.

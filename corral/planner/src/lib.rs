@@ -14,6 +14,7 @@ extern crate alloc;
 
 mod address_book;
 pub mod controller;
+pub mod encryption;
 pub mod fence;
 pub mod host;
 mod ledger;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corral_model::{HostId, PoolId, World, ZoneId, path};
+use corral_model::{HostId, PoolId, Resource as _, TunnelPeer, World, ZoneId, path};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use zabra_recipes::cache::{Cache, CacheEvent, CacheState, CachedNode};
@@ -64,6 +64,14 @@ impl StateCache {
     /// The ensemble cannot be reached.
     pub async fn of_pool(store: &Store, zone: ZoneId, pool: PoolId) -> Result<Self, Error> {
         Self::of_subtrees(store, &[&path::pool(zone, pool)], false).await
+    }
+
+    /// Caches the WireGuard identities of all hosts.
+    ///
+    /// # Errors
+    /// The ensemble cannot be reached.
+    pub async fn of_tunnels(store: &Store, zone: ZoneId) -> Result<Self, Error> {
+        Self::of_subtrees(store, &[&TunnelPeer::DIRECTORY.znodes(zone)[0]], false).await
     }
 
     pub(crate) async fn of_subtrees(

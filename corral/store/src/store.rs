@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corral_model::{Transaction, World, Write, ZoneId, path};
-use zabra_client::{Acl, Client, Outcome, Perms, RetryPolicy};
+use zabra_client::{Acl, Client, ClientBuilder, Outcome, Perms, RetryPolicy};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
 /// An error from reading or writing the cluster state.
@@ -54,9 +54,20 @@ impl Store {
         secret: &str,
         session_timeout: Duration,
     ) -> Result<Self, Error> {
-        let identity = format!("corral:{secret}");
-        let client = Client::builder().session_timeout(session_timeout).auth("digest", identity);
-        let client = client.connect(servers).await?;
+        Self::connect_with(Client::builder().session_timeout(session_timeout), servers, root, secret).await
+    }
+
+    /// Like [`connect`](Self::connect), with the session timeout and the transport of `client`.
+    ///
+    /// # Errors
+    /// No server accepts a session, or the cluster state was created with a different secret.
+    pub async fn connect_with(
+        client: ClientBuilder,
+        servers: &str,
+        root: &str,
+        secret: &str,
+    ) -> Result<Self, Error> {
+        let client = client.auth("digest", format!("corral:{secret}")).connect(servers).await?;
         // The ancestors of `root` may be shared with other applications.
         let above = root.match_indices('/').skip(1).map(|(end, _)| &root[..end]);
         for path in above {

@@ -8,6 +8,8 @@
 //! | `watcher`, `view`, `layout` | Turn the records into the desired state |
 //! | `fence`, `filter`, `groups`, `forwarding`, `devices`, `host_address` | Render the commands for one part of it |
 //! | `data_plane`, `segment`, `program` | Run those commands in a safe order |
+//!
+//! `tunnel` encrypts the traffic between hosts, independently of all these.
 
 mod data_plane;
 mod devices;
@@ -32,6 +34,7 @@ mod shared_dns;
 mod task;
 #[cfg(test)]
 mod tests;
+mod tunnel;
 mod view;
 mod watcher;
 
@@ -44,6 +47,7 @@ pub use self::facts::detect_network_facts;
 pub use self::firewall::block_guest_access;
 pub use self::task::NetworkTask;
 pub(crate) use self::task::{Backend, NetworkHandle, NetworkSetup};
+pub use self::tunnel::Tunnel;
 use crate::error::Error;
 use crate::guest::{GuestNic, GuestSpec};
 

@@ -202,7 +202,10 @@ async fn kernel_follows_a_network_of_10000_nics() {
     let (names, mut view) = (Names::new(host(1)), empty_view());
     (2..10_002).for_each(|number| place(&mut view, number, 2, &[GROUP]));
     assign(&mut view, 2);
-    let devices = format!("link add corral0 up address 52:54:00:4d:00:01 type bridge\nlink add {} type veth peer name guest\n", tap(2));
+    let devices = format!(
+        "link add corral0 up address 52:54:00:4d:00:01 type bridge\nlink add {} type veth peer name guest\n",
+        tap(2)
+    );
     program::ip(None, &devices).await.unwrap();
     let apply = async |plane: &mut DataPlane, view: &View, what: &str| {
         let began = Instant::now();
@@ -241,7 +244,9 @@ async fn kernel_follows_a_network_of_10000_nics() {
     let differences = async || {
         let (fence, forwarding) = read().await;
         let (entries, neighbors) = expected.1.commands(&forwarding);
-        Fence::new(fence.speakers).script(Some(&Fence::new(expected.0.speakers.clone()))) + &entries + &neighbors
+        Fence::new(fence.speakers).script(Some(&Fence::new(expected.0.speakers.clone())))
+            + &entries
+            + &neighbors
     };
     assert_eq!(differences().await, "", "the comparison should repair the tables");
     let mut plane = DataPlane::new(names.clone(), true);

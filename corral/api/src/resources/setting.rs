@@ -1,6 +1,7 @@
 //! Configuration settings for VM placement and networking in the zone.
 
-use corral_model::{Placement, Role, Strategy, Transaction, Zone, ZoneId, ZoneNetworking, path};
+use corral_model::{Placement, Role, Strategy, Transaction, World, Zone, ZoneId, ZoneNetworking, path};
+use corral_planner::encryption;
 use corral_planner::settings::{self, NetworkSetting};
 use serde::Serialize;
 
@@ -34,7 +35,7 @@ struct Setting {
     description: &'static str,
     /// A description of the accepted values, for error messages.
     accepted_values: &'static str,
-    get: fn(&Zone) -> String,
+    get: fn(&Zone, &World) -> String,
     /// Returns the change that gives the setting a value, or `None` if the value is invalid.
     set: fn(Placement, &str) -> Option<Update>,
 }
@@ -43,6 +44,7 @@ struct Setting {
 enum Update {
     Placement(Placement),
     Network(NetworkSetting),
+    Encryption(bool),
 }
 
 const SETTINGS: &[Setting] = &[
@@ -51,7 +53,7 @@ const SETTINGS: &[Setting] = &[
         kind: "Decimal",
         description: "CPU a host may allocate to VMs, as a multiple of its physical CPU",
         accepted_values: ACCEPTED_FACTORS,
-        get: |zone| factor(zone.placement.cpu_percent),
+        get: |zone, _| factor(zone.placement.cpu_percent),
         set: |placement, value| {
             Some(Update::Placement(Placement { cpu_percent: percent(value)?, ..placement }))
         },
@@ -61,7 +63,7 @@ const SETTINGS: &[Setting] = &[
         kind: "Boolean",
         description: "Whether running VMs are live-migrated from busy hosts to idle ones",
         accepted_values: "true or false",
-        get: |zone| zone.placement.balance.to_string(),
+        get: |zone, _| zone.placement.balance.to_string(),
         set: |placement, value| {
             Some(Update::Placement(Placement { balance: value.to_lowercase().parse().ok()?, ..placement }))
         },
@@ -71,7 +73,7 @@ const SETTINGS: &[Setting] = &[
         kind: "Decimal",
         description: "Memory a host may allocate to VMs, as a multiple of its physical memory",
         accepted_values: ACCEPTED_FACTORS,
-        get: |zone| factor(zone.placement.memory_percent),
+        get: |zone, _| factor(zone.placement.memory_percent),
         set: |placement, value| {
             Some(Update::Placement(Placement { memory_percent: percent(value)?, ..placement }))
         },
@@ -81,7 +83,7 @@ const SETTINGS: &[Setting] = &[
         kind: "String",
         description: "Whether a VM is placed on the emptiest host (spread) or the fullest (pack)",
         accepted_values: "spread or pack",
-        get: |zone| match zone.placement.strategy {
+        get: |zone, _| match zone.placement.strategy {
             Strategy::Spread => "spread".into(),
             Strategy::Pack => "pack".into(),
         },
@@ -93,11 +95,27 @@ const SETTINGS: &[Setting] = &[
         },
     },
     Setting {
+        name: "network.encryption",
+        kind: "Boolean",
+        description: "Whether hosts encrypt all traffic between them; cannot be turned off",
+        accepted_values: "true or false",
+        get: |zone, _| zone.networking.encrypted.to_string(),
+        set: |_, value| Some(Update::Encryption(value.to_lowercase().parse().ok()?)),
+    },
+    Setting {
+        name: "network.encryption.status",
+        kind: "String",
+        description: "How far the hosts have applied network.encryption; read-only",
+        accepted_values: "no value, because it is read-only",
+        get: |zone, world| if zone.networking.encrypted { encryption::status(world) } else { "off".into() },
+        set: |_, _| None,
+    },
+    Setting {
         name: "network.overlay",
         kind: "Boolean",
         description: "Whether networks span hosts, which isolated networks and load balancers need; cannot be turned off",
         accepted_values: "true or false",
-        get: |zone| zone.networking.overlay.to_string(),
+        get: |zone, _| zone.networking.overlay.to_string(),
         set: |_, value| Some(Update::Network(NetworkSetting::Overlay(value.to_lowercase().parse().ok()?))),
     },
     Setting {
@@ -105,7 +123,7 @@ const SETTINGS: &[Setting] = &[
         kind: "String",
         description: "The hosts' network interface for public addresses; if empty, they are addresses of the shared network",
         accepted_values: "the name of a network interface",
-        get: |zone| zone.networking.uplink.clone().unwrap_or_default(),
+        get: |zone, _| zone.networking.uplink.clone().unwrap_or_default(),
         set: |_, value| {
             Some(Update::Network(NetworkSetting::Uplink((!value.is_empty()).then(|| value.into()))))
         },
@@ -138,7 +156,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let found =
         SETTINGS.iter().filter(|setting| parts.iter().flatten().all(|part| setting.name.contains(part)));
     Ok(Page::from_parameters(request.parameters)?
-        .of("configuration", found.map(|setting| SettingAnswer::new(setting, zone)).collect()))
+        .of("configuration", found.map(|setting| SettingAnswer::new(setting, zone, request.world)).collect()))
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -163,6 +181,10 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             zone.placement = placement;
             Transaction::default().set(path::zone(id), known, &zone)
         }
+        Update::Encryption(is_on) => {
+            zone.networking.encrypted = is_on;
+            encryption::set(request.world, is_on).map_err(ApiError::parameter)?
+        }
         Update::Network(change) => {
             match &change {
                 NetworkSetting::Overlay(is_on) => zone.networking.overlay = *is_on,
@@ -171,7 +193,10 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             settings::change(request.world, change).map_err(ApiError::parameter)?
         }
     };
-    Ok(Change { transaction, answer: Answer::named("configuration", &SettingAnswer::new(setting, &zone)) })
+    Ok(Change {
+        transaction,
+        answer: Answer::named("configuration", &SettingAnswer::new(setting, &zone, request.world)),
+    })
 }
 
 #[derive(Serialize)]
@@ -188,13 +213,13 @@ struct SettingAnswer {
 }
 
 impl SettingAnswer {
-    fn new(setting: &Setting, zone: &Zone) -> Self {
+    fn new(setting: &Setting, zone: &Zone, world: &World) -> Self {
         let defaults =
             Zone { placement: Placement::default(), networking: ZoneNetworking::default(), ..zone.clone() };
         Self {
             name: setting.name,
-            value: (setting.get)(zone),
-            defaultvalue: (setting.get)(&defaults),
+            value: (setting.get)(zone, world),
+            defaultvalue: (setting.get)(&defaults, world),
             kind: setting.kind,
             description: setting.description,
             category: "Advanced",

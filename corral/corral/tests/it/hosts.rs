@@ -127,8 +127,11 @@ impl JoinedCloud {
     /// Changes the cluster state directly, bypassing all hosts.
     fn edit_cluster_state(&self, change: impl AsyncFnOnce(Store)) {
         tokio::runtime::Runtime::new().unwrap().block_on(async {
-            change(Store::connect(&self.address, "/corral", "of this test", FAILOVER_TIMEOUT).await.unwrap())
-                .await;
+            change(
+                crate::encryption::connect(&self.data.path().join("records"), &self.address, "of this test")
+                    .await,
+            )
+            .await;
         });
     }
 

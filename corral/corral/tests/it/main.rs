@@ -5,8 +5,10 @@
 mod accounts;
 mod clients;
 mod cloud;
+mod encryption;
 mod hosts;
 mod http_limits;
+mod https;
 mod imports;
 mod input;
 mod parameters;

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use zabra_testkit::free_ports;
 
 use crate::cloud::Cloud;
+use crate::encryption::{answers_plaintext, connect};
 
 const KEY: &str = "the key of this test";
 
@@ -104,9 +105,9 @@ impl TestCloud {
 
     /// Runs `access` with a direct connection to the ensemble, bypassing the API.
     fn with_store<T>(&self, access: impl AsyncFnOnce(&Store) -> T) -> T {
-        tokio::runtime::Runtime::new().unwrap().block_on(async {
-            access(&Store::connect(&self.members[0], "/corral", KEY, TIMEOUT).await.unwrap()).await
-        })
+        tokio::runtime::Runtime::new()
+            .unwrap()
+            .block_on(async { access(&connect(&self.file("0"), &self.members[0], KEY).await).await })
     }
 
     fn read(&self, path: &str) -> Value {
@@ -162,6 +163,8 @@ fn inventory(api: &Cloud) -> Value {
 /// the storage pool.
 fn life_cycle_in_a_mixed_cloud(controller: Version, storage: Version) {
     let site = TestCloud::new(1);
+    // Earlier releases cannot join a cloud that this version has created.
+    assert!(site.start(Old, "0", "storage").end("TERM"));
     let _storage = site.start(storage, "0", "storage");
     let _controller = site.start(controller, "controller", "controller");
     let apis = [site.start(Old, "old-api", "api"), site.start(New, "new-api", "api")];
@@ -266,6 +269,47 @@ fn rolling_upgrade_and_rollback_keep_vms_running_and_ids_unchanged() {
         assert_eq!(names.map(|name| site.guests(name)), guests);
     }
     site.assert_all_records_were_readable();
+}
+
+#[test]
+#[ignore = "needs the binary of an earlier release"]
+fn upgraded_cloud_switches_to_encryption_while_its_vms_run() {
+    let site = TestCloud::new(3);
+    let names = ["0", "1", "2"];
+    // The last host has no record of its own in the earlier release.
+    let parts = |name| if name == "2" { "controller" } else { "agent,api,controller,storage" };
+    let mut hosts = Vec::from(names.map(|name| site.spawn(Old, name, parts(name))).map(Cloud::ready));
+    for name in ["a", "b"] {
+        hosts[0].run_ok(&["run", "hello", "--name", name]);
+    }
+    let (before, guests) = (inventory(&hosts[0]), names.map(|name| site.guests(name)));
+    let switch = ["set", "network.encryption", "true"];
+    for (index, name) in names.into_iter().enumerate() {
+        if index > 0 {
+            let refusal = hosts[0].run_err(&switch);
+            assert!(
+                refusal.contains(&format!("{} is offline or runs an earlier", site.members[index])),
+                "{refusal}"
+            );
+        }
+        assert!(hosts.remove(index).end("TERM"));
+        hosts.insert(index, site.start(New, name, parts(name)));
+    }
+    assert!(site.members.iter().all(|member| answers_plaintext(member)));
+    site.until("the switch is accepted", || hosts[0].run(&switch).status.success());
+    assert!(!site.members.iter().any(|member| answers_plaintext(member)));
+    assert_eq!((inventory(&hosts[1]), names.map(|name| site.guests(name))), (before, guests));
+    hosts[1].run_ok(&["move", "a"]);
+    site.assert_all_records_were_readable();
+}
+
+#[test]
+#[ignore = "needs the binary of an earlier release"]
+fn an_empty_ensemble_host_joins_servers_of_an_earlier_release() {
+    let site = TestCloud::new(3);
+    // The two hosts have a quorum only together.
+    let hosts = [site.spawn(New, "0", "api"), site.spawn(Old, "1", "api")].map(Cloud::ready);
+    assert!(answers_plaintext(&site.members[0]), "{}", hosts[0].greeting);
 }
 
 /// A job command that only a future version of Corral would know.

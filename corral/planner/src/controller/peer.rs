@@ -25,7 +25,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
 /// Returns the entry for a host, unless its version of Corral or its address rules out networks across hosts.
 fn peer_of(host: &HostEntry) -> Option<Peer> {
     let facts = host.facts.as_ref().filter(|facts| facts.network.is_some())?;
-    Some(Peer { address: facts.address.parse().ok()?, tunnel: None })
+    Some(Peer { address: facts.address.parse().ok()? })
 }
 
 fn publish_peers(round: &mut Round<'_>) {

@@ -111,17 +111,18 @@ pub fn start(bound: BoundListener, service: HttpService, stop: &watch::Receiver<
     address
 }
 
-/// Serves `router` over plain HTTP for a program other than the Zabra server, with the same connection limits
+/// Serves `router` over HTTP or HTTPS for a program other than the Zabra server, with the same connection limits
 /// as Zabra's admin server. Returns once `stop` has completed and the requests in progress have been
 /// answered. Handlers can extract `ConnectInfo<`[`Peer`]`>`.
 pub async fn serve_http(
     listener: TcpListener,
+    security: Security,
     router: Router,
     idle_timeout: Duration,
     per_host: HostLimit,
     stop: impl Future<Output = ()> + Send + 'static,
 ) {
-    let acceptor = Acceptor::new("HTTP", listener.into(), Security::Plain, idle_timeout);
+    let acceptor = Acceptor::new("HTTP", listener.into(), security, idle_timeout);
     // The header size limit is high so that the router, rather than hyper, rejects long headers and can use
     // its API's error format.
     let limits = Limits { idle_timeout, head_len_max: 400 << 10, per_host };

@@ -1,0 +1,342 @@
+//! Keeps this host's tunnel and ensemble server at the cloud's [`EncryptionStage`], and reports the stage that
+//! the host has reached.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use corral_agent::{Presence, Tunnel};
+use corral_model::{EncryptionStage, HostId, Member, Resource as _, Transaction, TunnelPeer, ZoneId, path};
+use corral_planner::encryption::{advance, stage};
+use corral_store::{StateCache, Store};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::commitment;
+use crate::ensemble::Ensemble;
+use crate::failure::Failure;
+use crate::keys::CloudKey;
+use crate::output::print_notice;
+
+/// How often the kernel's state is compared with the cluster state.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long to wait before retrying a failed step, or checking for missing handshakes again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The minimum time between two updates of the tunnel. It batches the changes when many hosts join at once.
+const UPDATE_PAUSE: Duration = Duration::from_millis(100);
+
+/// The identity of this host, and the handles that its encryption uses.
+#[derive(Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub(crate) data: &'a Path,
+    pub(crate) store: &'a Store,
+    /// A cache that has at least the zone.
+    pub(crate) cache: &'a StateCache,
+    pub(crate) ensemble: &'a Ensemble,
+    pub(crate) zone: ZoneId,
+    pub(crate) id: HostId,
+    pub(crate) name: &'a str,
+}
+
+/// The state of the tunnel. A host that needs no tunnel reaches every stage at once.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Progress {
+    stage: EncryptionStage,
+    problem: Option<String>,
+    unreachable: BTreeSet<HostId>,
+}
+
+/// The encryption of one `corral up` process.
+pub(crate) struct Encryption<'a> {
+    context: Context<'a>,
+    tunnel: Option<TunnelKeeper<'a>>,
+    progress: watch::Sender<Progress>,
+    _presence: Presence,
+}
+
+/// Returns whether a host at `address` needs a tunnel, provided that its VMs use the kernel's networking.
+pub(crate) fn needs_tunnel(address: Option<SocketAddr>) -> bool {
+    address.is_some_and(|address| !address.ip().is_loopback())
+}
+
+impl<'a> Encryption<'a> {
+    /// Registers this host and brings its tunnel to the cloud's stage. Call it before the host serves or
+    /// opens any disk.
+    ///
+    /// # Errors
+    /// The cloud is encrypted and this host cannot encrypt, or another process has this host's id.
+    pub(crate) async fn start(
+        context: Context<'a>,
+        key: &CloudKey,
+        uses_kernel: bool,
+    ) -> Result<Self, Failure> {
+        let Context { data, store, ensemble, zone, id, name, .. } = context;
+        let wanted = context.wanted_stage()?;
+        if wanted > stage(&context.cache.world()) {
+            tracing::error!(
+                "this host has encrypted before, but the cluster state says that the cloud does not. The host keeps encrypting. \
+                 Run `corral set network.encryption true`, or stop Corral and delete {} on each host",
+                data.join(commitment::FILE).display()
+            );
+        }
+        let refuse = |problem: String| {
+            Failure::Local(format!(
+                "this cloud encrypts the traffic between its hosts, but this host cannot: {problem}"
+            ))
+        };
+        let address = ensemble.address.filter(|_| uses_kernel && needs_tunnel(ensemble.address));
+        let tunnel = address.map(|address| Tunnel::open(address, data, key.preshared_key())).transpose()?;
+        let problem = if tunnel.is_some() { Tunnel::problem().await } else { None };
+        if let Some(problem) = problem.clone().filter(|_| wanted > EncryptionStage::Off) {
+            return Err(refuse(problem));
+        }
+        // Hold the ephemeral znode before changing any record, so that a copy of this host changes nothing.
+        if !store.exists(&Member::path(zone, id)).await? {
+            context.publish(Progress::default()).await?;
+        }
+        let presence = Presence::acquire(store, &path::member_alive(zone, id), name, data).await?;
+        let mut tunnel = tunnel.map(|tunnel| TunnelKeeper { context, tunnel, peers: None, problem });
+        let progress = match &mut tunnel {
+            Some(keeper) => keeper.update(wanted, false).await,
+            None => Progress { stage: wanted, ..Progress::default() },
+        };
+        if let Some(problem) = progress.problem.clone().filter(|_| wanted > EncryptionStage::Off) {
+            return Err(refuse(problem));
+        }
+        // An outdated server is restarted later, because that interrupts the ensemble's clients.
+        let reached = if ensemble.is_server_current().await { progress.stage } else { EncryptionStage::Off };
+        context.publish(Progress { stage: reached, ..progress.clone() }).await?;
+        Ok(Self { context, tunnel, progress: watch::Sender::new(progress), _presence: presence })
+    }
+
+    /// Warns about everything that this host sends in plaintext, and returns a summary for the banner.
+    pub(crate) fn announce(&self, key: &CloudKey) -> &'static str {
+        let (progress, ensemble) = (self.progress.borrow(), self.context.ensemble);
+        let warn = |text: &str| print_notice(format_args!("WARNING: {text}"));
+        if progress.stage == EncryptionStage::Off {
+            let exposed = if ensemble.is_protected() {
+                "guest traffic, disks and VM memory"
+            } else {
+                "guest traffic, disks, VM memory, the cluster state and the cloud's key"
+            };
+            warn(&format!(
+                "TRAFFIC BETWEEN HOSTS IS NOT ENCRYPTED. Anyone on their network can read and change {exposed}."
+            ));
+            if let Some(problem) = &progress.problem {
+                warn(&format!("this host cannot encrypt: {problem}"));
+            }
+            warn("once all hosts can encrypt, run `corral set network.encryption true`. VMs keep running.");
+            return "NOT ENCRYPTED; to fix that: corral set network.encryption true";
+        }
+        if key.is_weak() {
+            warn(
+                "the cloud's key is short, so it may be guessed from captured traffic. `corral key` generates strong keys.",
+            );
+        }
+        if ensemble.is_external_plaintext() {
+            warn(
+                "THE CLUSTER STATE AND THE CLOUD'S KEY ARE SENT TO THE ENSEMBLE IN PLAINTEXT. Pass --ensemble-ca to use TLS.",
+            );
+            return "encrypted, EXCEPT for the connection to the external ensemble";
+        }
+        if progress.stage == EncryptionStage::Enforcing { "encrypted" } else { "switching to encryption" }
+    }
+
+    /// Follows the cloud's stage. With `coordinates`, which needs a cache of the whole cluster state, also
+    /// moves a switching cloud to its next stage. Never returns.
+    pub(crate) async fn run(&mut self, coordinates: bool) {
+        let context = self.context;
+        let coordinating = async {
+            if coordinates {
+                context.coordinate().await;
+            }
+        };
+        // The tunnel has its own loop, so that it is repaired even while the ensemble is unreachable.
+        let following = follow_stage(context, self.tunnel.as_mut(), &self.progress);
+        tokio::join!(following, context.report(self.progress.subscribe()), coordinating);
+        pending().await
+    }
+}
+
+/// Applies each new stage and each change of the peers, and sends the results to `progress`.
+async fn follow_stage(
+    context: Context<'_>,
+    mut keeper: Option<&mut TunnelKeeper<'_>>,
+    progress: &watch::Sender<Progress>,
+) {
+    let mut verify_at = Instant::now() + VERIFY_INTERVAL;
+    loop {
+        let seen = stage(&context.cache.world());
+        let verify = Instant::now() >= verify_at;
+        if verify {
+            verify_at = Instant::now() + VERIFY_INTERVAL;
+        }
+        let next = match (context.wanted_stage(), &mut keeper) {
+            (Ok(wanted), Some(keeper)) => keeper.update(wanted, verify).await,
+            (Ok(stage), None) => Progress { stage, ..Progress::default() },
+            (Err(error), _) => Progress { problem: Some(error.to_string()), ..Progress::default() },
+        };
+        let is_failing = seen > EncryptionStage::Off && next.problem.is_some();
+        if is_failing && next.problem != progress.borrow().problem {
+            tracing::error!(problem = next.problem, "cannot encrypt the traffic between hosts; retrying");
+        }
+        let retries = is_failing || !next.unreachable.is_empty();
+        progress.send_if_modified(|known| std::mem::replace(known, next) != *known);
+        sleep(UPDATE_PAUSE).await;
+        let peers_changed = async {
+            match keeper.as_mut().and_then(|keeper| keeper.peers.as_mut()) {
+                Some(peers) => peers.changed().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            Ok(()) = context.cache.until(|world| stage(world) != seen) => {}
+            Ok(()) = peers_changed => {}
+            () = sleep_until(if retries { Instant::now() + RETRY_DELAY } else { verify_at }) => {}
+        }
+    }
+}
+
+impl Context<'_> {
+    fn wanted_stage(self) -> Result<EncryptionStage, Failure> {
+        let current = stage(&self.cache.world());
+        self.ensemble.commit_to(current)
+    }
+
+    /// After each change of `progress`, updates this host's ensemble server and then reports the stage.
+    async fn report(self, mut progress: watch::Receiver<Progress>) {
+        loop {
+            let current = progress.borrow_and_update().clone();
+            let reported = async {
+                self.ensemble.update_server(self.store).await?;
+                self.publish(current).await
+            };
+            if let Err(error) = reported.await {
+                tracing::warn!(%error, "cannot apply or report this host's encryption; retrying");
+                sleep(RETRY_DELAY).await;
+            } else if progress.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Writes this host's record, unless it is up to date.
+    async fn publish(self, progress: Progress) -> Result<(), Failure> {
+        let member = Member {
+            name: self.name.to_owned(),
+            address: self.ensemble.address,
+            stage: progress.stage,
+            problem: progress.problem,
+            unreachable: progress.unreachable,
+            ensemble: self.ensemble.own_members().to_vec(),
+            plaintext_ensemble: self.ensemble.is_external_plaintext(),
+        };
+        let path = Member::path(self.zone, self.id);
+        let records = self.store.read([path.clone()]).await?;
+        let write = match records.members.spec(self.id) {
+            Some(known) if known.record == member => return Ok(()),
+            Some(known) => Transaction::default().replace(path, known, &member),
+            None => Transaction::default().create(path, &member),
+        };
+        Ok(self.store.commit(&write).await?)
+    }
+
+    /// Moves the cloud to its next stage whenever all hosts are ready. Several hosts may do this at once,
+    /// because the transaction checks the zone's version.
+    async fn coordinate(self) {
+        while self.cache.until(|world| advance(world).is_some()).await.is_ok() {
+            let next = advance(&self.cache.world());
+            if let Some(next) = next
+                && let Err(error) = self.store.commit(&next).await
+            {
+                tracing::debug!(%error, "the next stage of encryption was not recorded");
+            }
+            sleep(UPDATE_PAUSE).await;
+        }
+    }
+}
+
+/// Connects the tunnel to the records of the other hosts.
+struct TunnelKeeper<'a> {
+    context: Context<'a>,
+    tunnel: Tunnel,
+    /// The identities of all hosts. An unencrypted cloud does not watch them.
+    peers: Option<StateCache>,
+    /// The missing program or permission, if there is one.
+    problem: Option<String>,
+}
+
+impl TunnelKeeper<'_> {
+    async fn update(&mut self, stage: EncryptionStage, verify: bool) -> Progress {
+        // Check again, so that the administrator does not have to restart Corral after a fix.
+        if verify && self.problem.is_some() {
+            self.problem = Tunnel::problem().await;
+        }
+        let applied = match self.problem.clone() {
+            Some(problem) => Err(problem),
+            None => self.apply(stage, verify).await.map_err(|error| error.to_string()),
+        };
+        match applied {
+            Ok(unreachable) => Progress { stage, problem: None, unreachable },
+            Err(problem) => Progress { problem: Some(problem), ..Progress::default() },
+        }
+    }
+
+    /// Configures the tunnel, and returns the hosts that the cloud must wait for.
+    async fn apply(&mut self, stage: EncryptionStage, verify: bool) -> Result<BTreeSet<HostId>, Failure> {
+        let mut registered = Ok(());
+        if stage > EncryptionStage::Off {
+            let own = self.tunnel.identity().await?;
+            registered = timeout(VERIFY_INTERVAL, self.register(&own)).await.unwrap_or_else(|_| {
+                Err(Failure::Local(
+                    "timed out while writing this host's public key to the cluster state".into(),
+                ))
+            });
+        }
+        let peers = self.peers.as_mut().map(|cache| {
+            cache.world_and_mark_seen().tunnels.specs().map(|(id, peer)| (id, peer.record.clone())).collect()
+        });
+        // Without the list of peers, an update would remove those that the tunnel kept from the last run.
+        if peers.is_some() || stage == EncryptionStage::Off {
+            self.tunnel.apply(stage, &peers.unwrap_or_default(), verify).await?;
+        }
+        registered?;
+        Ok(if stage == EncryptionStage::Accepting {
+            self.tunnel.unreachable().await?
+        } else {
+            BTreeSet::new()
+        })
+    }
+
+    /// Publishes this host's identity, and waits until the cache shows it. The cache then also has every host
+    /// that registered earlier.
+    async fn register(&mut self, own: &TunnelPeer) -> Result<(), Failure> {
+        let Context { store, zone, id, .. } = self.context;
+        let cache = match &self.peers {
+            Some(cache) => cache,
+            None => self.peers.insert(StateCache::of_tunnels(store, zone).await?),
+        };
+        let path = TunnelPeer::path(zone, id);
+        let mut write = Transaction::default();
+        {
+            let world = cache.world();
+            write = match world.tunnels.get(&id) {
+                Some(known) if known.record == *own => return Ok(()),
+                Some(known) => write.replace(path, known, own),
+                None => write.create(path, own),
+            };
+            // Remove the identity of a previous host at this address.
+            for (other, _) in
+                world.tunnels.specs().filter(|(other, peer)| *other != id && peer.address == own.address)
+            {
+                write = write.delete(TunnelPeer::path(zone, other));
+            }
+        }
+        store.commit(&write).await?;
+        Ok(cache.until(|world| world.tunnels.get(&id).is_some_and(|known| known.record == *own)).await?)
+    }
+}

@@ -1,0 +1,121 @@
+//! The records through which hosts encrypt their traffic. Every `corral up` process writes its own, whatever
+//! its roles.
+//!
+//! ```text
+//! /ZONE/members/ID           Member
+//! /ZONE/members/ID/alive     ephemeral: the process is connected
+//! /ZONE/tunnels/ID           TunnelPeer
+//! ```
+//!
+//! Every host watches all [`TunnelPeer`] records, so the values that change more often are in [`Member`].
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::HostId;
+use crate::record::{Versioned, Znode};
+use crate::resource::{Directory, Entry, NoStatus, Resource, plain_resource, update, version_of};
+
+/// A step from plaintext to encryption. Hosts in adjacent stages can communicate, so a cloud moves to the
+/// next stage only when all its hosts have reached the current one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EncryptionStage {
+    /// Hosts have no tunnel.
+    #[default]
+    Off,
+    /// Hosts accept encrypted traffic, but send plaintext.
+    Accepting,
+    /// Hosts send encrypted traffic, but still accept plaintext. A host never goes back from this stage.
+    Sending,
+    /// Hosts refuse plaintext.
+    Enforcing,
+}
+
+/// The encryption state of one `corral up` process. Earlier versions of Corral do not write this record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// The host's name.
+    pub name: String,
+    /// The host's address and first port. `None` in a single-host cloud.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<SocketAddr>,
+    /// The stage that the host has reached.
+    pub stage: EncryptionStage,
+    /// The reason why the host cannot encrypt, with the command that fixes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// In the stage [`Accepting`](EncryptionStage::Accepting), the hosts with which no WireGuard handshake
+    /// has succeeded.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreachable: BTreeSet<HostId>,
+    /// The addresses of all servers of the embedded ensemble, if this host runs one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ensemble: Vec<SocketAddr>,
+    /// Whether the host connects to an external ensemble without TLS.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub plaintext_ensemble: bool,
+}
+
+/// All records of one `corral up` process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberEntry {
+    /// The state that the process last reported.
+    pub member: Option<Versioned<Member>>,
+    /// Whether the process has a ZooKeeper session.
+    pub alive: bool,
+}
+
+impl Resource for Member {
+    type Id = HostId;
+    type Spec = Self;
+    type Status = NoStatus;
+    type Entry = MemberEntry;
+
+    const DIRECTORY: Directory = Directory::Zone("members");
+}
+
+impl Entry<Member, NoStatus> for MemberEntry {
+    const CHILDREN: &'static [&'static str] = &["alive"];
+
+    fn spec(&self) -> Option<&Versioned<Member>> {
+        self.member.as_ref()
+    }
+
+    fn status(&self) -> Option<&Versioned<NoStatus>> {
+        None
+    }
+
+    fn version(&self, child: Option<&str>) -> Option<i32> {
+        if child.is_none() { version_of(&self.member) } else { self.alive.then_some(0) }
+    }
+
+    fn apply(
+        slot: &mut Option<Self>,
+        child: Option<&str>,
+        znode: Znode<'_>,
+    ) -> Result<(), serde_json::Error> {
+        update(slot, |entry| {
+            match child {
+                None => entry.member = Versioned::decode(znode)?,
+                Some(_) => entry.alive = znode.is_some(),
+            }
+            Ok(())
+        })
+    }
+}
+
+plain_resource!(TunnelPeer, HostId, Directory::Zone("tunnels"));
+
+/// A host's WireGuard identity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TunnelPeer {
+    /// The host's address and first port. The host has the same address inside the tunnel.
+    pub address: SocketAddr,
+    /// The host's public key, in base64.
+    pub public_key: String,
+}
