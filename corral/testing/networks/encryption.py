@@ -1,0 +1,252 @@
+"""Scenarios for encryption between hosts.
+
+Simulated VMs have no disks and no memory, so small servers stand in for them on their ports.
+`corral/testing/hosts capture` repeats the capture with a real guest.
+"""
+
+import contextlib
+import math
+import os
+import shutil
+import socket
+import struct
+import time
+from collections.abc import Iterator
+
+from node import Node, exchange, run, spawn, until
+from rig import WORK, Host, Rig, bare_scenario, scenario
+
+DISKS, MIGRATION, WIREGUARD = 8094, 8095, 8097
+ENSEMBLE = {8091, 8092, 8093}
+ETH_P_ALL = 3
+SO_RCVBUFFORCE = 33
+MARKERS = {"guest-marker", "disk-marker", "memory-marker", "state-marker"}
+
+
+class Capture:
+    """Records all frames on the switch between the hosts."""
+
+    def __init__(self, rig: Rig) -> None:
+        self.frames: list[bytes] = []
+        self.socket = rig.wire.open_socket(socket.SOCK_RAW, socket.AF_PACKET, socket.htons(ETH_P_ALL))
+        self.socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 64 << 20)
+        self.socket.settimeout(0.1)
+        self.end = math.inf
+        self.thread = spawn(self._record)
+
+    def _record(self) -> None:
+        while time.monotonic() < self.end:
+            with contextlib.suppress(TimeoutError):
+                self.frames.append(self.socket.recv(1 << 17))
+
+    def stop(self) -> set[str]:
+        """Ends the capture, and returns the markers that it contains. The cloud's key counts as the marker `key`."""
+        self.end = time.monotonic() + 1
+        self.thread.join()
+        self.socket.close()
+        assert self.frames, "the capture is empty"
+        texts = {marker: marker.encode() for marker in MARKERS} | {"key": (WORK / "key").read_bytes()}
+        return {name for name, text in texts.items() if any(text in frame for frame in self.frames)}
+
+    def unexpected_ports(self) -> set[tuple[int, int]]:
+        """Returns the ports of all TCP and UDP packets that belong neither to WireGuard nor to the ensemble."""
+        allowed = {socket.IPPROTO_TCP: ENSEMBLE, socket.IPPROTO_UDP: {WIREGUARD}}
+        found = set()
+        for frame in self.frames:
+            is_first_fragment = frame[12:14] == b"\x08\x00" and int.from_bytes(frame[20:22], "big") & 0x1FFF == 0
+            if is_first_fragment and frame[23] in allowed:
+                ports = struct.unpack_from("!HH", frame, 34)
+                if allowed[frame[23]].isdisjoint(ports):
+                    found.add(ports)
+        return found
+
+
+class Stream:
+    """Keeps one TCP connection busy with requests that span several packets."""
+
+    def __init__(self, client: Node, address: str, port: int, marker: str) -> None:
+        client.reach(address, port)
+        self.connection, self.marker = client.connect(address, port, timeout=60), marker
+        self.longest_pause, self.answers, self.is_broken = 0.0, 0, False
+        spawn(self._send)
+
+    def _send(self) -> None:
+        while not self.is_broken:
+            time.sleep(0.05)
+            began = time.monotonic()
+            self.is_broken = exchange(self.connection, self.marker * 400) is None
+            self.longest_pause = max(self.longest_pause, time.monotonic() - began)
+            self.answers += 1
+
+    def assert_alive(self) -> None:
+        before = self.answers
+        until(lambda: self.is_broken or self.answers > before + 1, f"the {self.marker} connection is answered")
+        assert not self.is_broken, f"the {self.marker} connection broke"
+
+
+class Workload:
+    """Open connections for a guest, a disk and a migration."""
+
+    def __init__(self, rig: Rig) -> None:
+        self.rig = rig
+        client, self.server = rig.deploy("client", rig.h1), rig.deploy("server", rig.h2)
+        self.server.serve(80)
+        rig.s.serve(DISKS, address=rig.s.address)
+        rig.h2.serve(MIGRATION, address=rig.h2.address)
+        self.streams = [
+            Stream(client, self.server.address, 80, "guest-marker"),
+            Stream(rig.h1, rig.s.address, DISKS, "disk-marker"),
+            Stream(rig.h1, rig.h2.address, MIGRATION, "memory-marker"),
+        ]
+
+    def assert_alive(self) -> None:
+        for stream in self.streams:
+            stream.assert_alive()
+
+    def capture(self, destination: Host) -> tuple[set[str], set[tuple[int, int]]]:
+        """Captures the connections, a migration, an ensemble write and a restart of a host. Returns the plaintext."""
+        capture = Capture(self.rig)
+        self.rig.migrate(self.server, destination)
+        self.rig.h1.corral("api", "createAffinityGroup", f"name=state-marker-{destination.name}", "type=host affinity")
+        self.rig.h1.stop()
+        self.rig.h1.start()
+        self.assert_alive()
+        return capture.stop(), capture.unexpected_ports()
+
+
+def status(rig: Rig) -> str:
+    return rig.api("listConfigurations", name="network.encryption.status")[0]["value"]
+
+
+def interface(host: Host) -> str:
+    """Returns the name of the host's WireGuard interface, or nothing."""
+    names = [line.split()[0] for line in host.run("ip", "-brief", "link").splitlines()]
+    return next((name for name in names if name.startswith("cwg")), "")
+
+
+@contextlib.contextmanager
+def without(program: str) -> Iterator[None]:
+    """Hides a program from everything in the rig."""
+    path = shutil.which(program)
+    assert path
+    run("mount", "--bind", "/dev/null", path)
+    try:
+        yield
+    finally:
+        run("umount", path)
+
+
+@bare_scenario
+def new_cloud_sends_no_plaintext(rig: Rig) -> None:
+    """From the first packet on, the switch sees only WireGuard and TLS."""
+    founding = Capture(rig)
+    rig.start()
+    assert status(rig) == "on"
+    assert (founding.stop(), founding.unexpected_ports()) == (set(), set())
+    assert Workload(rig).capture(rig.h3) == (set(), set())
+
+
+@bare_scenario
+def running_cloud_switches_over(rig: Rig) -> None:
+    """The capture finds every marker in an unencrypted cloud, and none after the switch. No connection breaks."""
+    for host in [rig.s, *rig.hosts]:
+        host.run("busybox", "sysctl", "-w", "net.ipv4.conf.all.rp_filter=1")
+    rig.start("--no-encryption")
+    assert "NOT ENCRYPTED" in rig.h1.log.read_text()
+    workload = Workload(rig)
+    assert workload.capture(rig.h3)[0] == MARKERS | {"key"}
+
+    # A firewall in the way holds the switch back before any traffic depends on the tunnel.
+    rig.h2.nft(f"table ip own {{ chain in {{ type filter hook input priority 0; udp dport {WIREGUARD} drop; }}; }}")
+    rig.api("updateConfiguration", name="network.encryption", value=True)
+    until(lambda: "h2 has no WireGuard handshake" in status(rig), "the status names the blocked host")
+    workload.assert_alive()
+    rig.s.corral("set", "network.encryption", "false")
+    until(lambda: not any(map(interface, rig.hosts)), "the cancelled tunnel is removed")
+    rig.h2.nft("delete table ip own")
+
+    for stream in workload.streams:
+        stream.longest_pause = 0
+    began = time.monotonic()
+    assert "All traffic between hosts is encrypted" in rig.s.corral("set", "network.encryption", "true")
+    workload.assert_alive()
+    pause = max(stream.longest_pause for stream in workload.streams)
+    print(f"   the switch took {time.monotonic() - began:.1f} s, and paused a connection for {pause:.2f} s")
+    assert workload.capture(rig.h2) == (set(), set())
+
+
+@scenario
+def listed_host_with_a_wrong_key_gets_nothing(rig: Rig) -> None:
+    """A host's own key pair and address are not enough without the cloud's key, through the tunnel or beside it."""
+    rig.s.serve(DISKS, address=rig.s.address)
+    rig.h3.reach(rig.s.address, DISKS)
+    assert rig.outside.pings(rig.s.address) and not rig.outside.ask(rig.s.address, DISKS)
+    rig.h3.stop()
+    (WORK / "wrong").write_text("a key of another cloud")
+    rig.h3.start(wait=False, key="wrong")
+    assert rig.h3.process and rig.h3.process.wait(60) == 1 and "--key" in rig.h3.log.read_text()
+
+    tunnel = interface(rig.h3)
+    right = rig.h3.run("wg", "showconf", tunnel)
+    preshared = next(line.split()[2] for line in right.splitlines() if line.startswith("PresharedKey"))
+    # `setconf` discards the sessions, so each configuration needs a new handshake.
+    rig.h3.run("wg", "setconf", tunnel, "/dev/stdin", stdin=right.replace(preshared, rig.h3.run("wg", "genpsk")))
+    assert not rig.h3.ask(rig.s.address, DISKS, timeout=8)
+    rig.h3.run("wg", "setconf", tunnel, "/dev/stdin", stdin=right)
+    rig.h3.reach(rig.s.address, DISKS)
+
+    rig.h3.ip("rule flush table 8097")
+    rig.h3.nft("delete table inet corral_tunnel_8097")
+    assert rig.h3.pings(rig.s.address) and not rig.h3.ask(rig.s.address, DISKS)
+    # The control: without its own rules, the storage host answers plaintext.
+    rig.s.stop()
+    rig.s.ip("rule flush table 8097")
+    rig.s.nft("delete table inet corral_tunnel_8097")
+    rig.outside.reach(rig.s.address, DISKS)
+
+
+@scenario
+def tunnel_outlives_corral_and_fails_closed(rig: Rig) -> None:
+    """Traffic goes on without Corral. If a part of the tunnel is lost, traffic waits until Corral repairs it."""
+    workload, capture = Workload(rig), Capture(rig)
+    rig.h1.ip("rule flush table 8097")
+    workload.assert_alive()
+    rig.h1.nft("delete table inet corral_tunnel_8097")
+    rig.h1.ip(f"link delete {interface(rig.h1)}")
+    workload.assert_alive()
+    rig.h1.stop()
+    workload.assert_alive()
+    rig.h1.ip(f"link delete {interface(rig.h1)}")
+    assert not rig.h1.ask(rig.s.address, DISKS)
+    rig.h1.start()
+    workload.assert_alive()
+    assert (capture.stop(), capture.unexpected_ports()) == (set(), set())
+
+
+@bare_scenario
+def host_without_wireguard(rig: Rig) -> None:
+    """Such a host starts a new cloud with a warning, but does not join an encrypted one."""
+    with without("wg"):
+        rig.s.start("--hosts", rig.s.address, "--only", "api,controller,storage")
+        rig.connect(rig.s)
+        assert all(text in rig.s.log.read_text() for text in ["NOT ENCRYPTED", "install wireguard-tools"])
+        rig.s.corral("set", "network.encryption", "true", check=False)
+        assert status(rig) == "off"
+    until(lambda: "is encrypted" in rig.s.corral("set", "network.encryption", "true", check=False), "the switch ends")
+    with without("wg"):
+        rig.h1.start("--join", rig.s.address, wait=False)
+        assert rig.h1.process and rig.h1.process.wait(60) == 1
+    assert "install wireguard-tools" in rig.h1.log.read_text() and not rig.api("listHosts")
+
+
+@bare_scenario
+def api_beyond_loopback(rig: Rig) -> None:
+    """Another machine uses the API over HTTPS with the variables from `corral env`, and plain HTTP gets no answer."""
+    rig.s.start("--hosts", rig.s.address, "--only", "api,controller,storage", "--listen", "0.0.0.0")
+    variables = [word for word in rig.s.corral("env").split() if "=" in word]
+    assert f"CLOUDSTACK_ENDPOINT=https://{rig.s.address}:8090/client/api" in variables
+    remote = ["env", "-i", *variables, os.environ["CORRAL_BIN"]]
+    assert "here" in rig.outside.run(*remote, "api", "listZones")
+    with rig.outside.connect(rig.s.address, 8090) as connection, contextlib.suppress(ConnectionResetError):
+        connection.sendall(b"GET /client/ HTTP/1.0\r\n\r\n")
+        assert not connection.recv(100).startswith(b"HTTP")
