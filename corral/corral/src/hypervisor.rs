@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use corral_agent::LibvirtOptions;
+use corral_agent::{LibvirtOptions, has_namespace_guests};
 use corral_model::{HostId, Hypervisor, ZoneId, path};
 use corral_store::Store;
 
@@ -33,7 +33,7 @@ impl HypervisorChoice {
     /// Returns whether the host changes the kernel's networking. Simulated VMs do so only in Corral's own
     /// network tests.
     pub(crate) fn uses_kernel(&self) -> bool {
-        self.is_real() || std::env::var_os("CORRAL_TEST_NAMESPACE_GUESTS").is_some()
+        self.is_real() || has_namespace_guests()
     }
 }
 

@@ -136,7 +136,7 @@ fn invalid_commands_print_helpful_errors() {
     let taken = second(&data.path().join("other"), &port);
     assert!(taken.contains(&format!("port {port}")) && taken.contains("--port"), "{taken}");
     let held = second(data.path(), "0");
-    assert!(held.contains("is in use by process"), "{held}");
+    assert!(held.contains("another `corral up` uses"), "{held}");
     assert!(cloud.run_ok(&["ls"]).contains("Running"), "the first process keeps working");
 }
 
