@@ -168,6 +168,13 @@ impl Log {
         }
     }
 
+    /// Returns the header of the first of these pieces that is not damaged. Damage in one part of the log
+    /// must not prevent a restore from another part.
+    pub(crate) fn first_intact(&self, numbers: impl Iterator<Item = u64>) -> Result<Option<Header>> {
+        let mut headers = numbers.map(|number| self.head(number).map(|head| head.header));
+        headers.find(|header| !matches!(header, Err(Error::Damaged { .. }))).transpose()
+    }
+
     pub(crate) fn last_head(&self) -> Result<Option<Head>> {
         self.objects.last().map(|object| self.head(object.last)).transpose()
     }
@@ -178,10 +185,10 @@ impl Log {
         let (mut low, mut high) = (0, self.objects.len());
         while high - low > 1 {
             let middle = low + (high - low) / 2;
-            if is_early(&self.head(self.objects[middle].first)?.header) {
-                low = middle;
-            } else {
-                high = middle;
+            let probe = self.first_intact(self.objects[middle..high].iter().map(|object| object.first))?;
+            match probe.filter(&is_early) {
+                Some(header) => low = self.objects.partition_point(|object| object.first < header.number),
+                None => high = middle,
             }
         }
         Ok(if low == 0 { self.start } else { self.objects[low].first.max(self.start) })

@@ -85,14 +85,16 @@ pub(crate) fn spans(log: &Log, last: Option<&Head>) -> Result<Vec<Span>> {
     let (mut spans, mut end) = (Vec::new(), last.map(|head| head.header.clone()));
     while let Some(header) = end {
         let (after, first_time) = if header.span.piece < log.start {
-            let oldest = log.head(log.start)?.header;
+            let starts = log.objects.iter().map(|object| object.first.max(log.start));
+            let oldest = log.first_intact(starts.take_while(|&number| number < header.number))?;
+            let oldest = oldest.as_ref().unwrap_or(&header);
             (oldest.after, oldest.first_time)
         } else {
             (header.span.after, header.span.time)
         };
         spans.push(Span { after, last: header.last, first_time, last_time: header.last_time });
-        end =
-            if header.span.piece > log.start { Some(log.head(header.span.piece - 1)?.header) } else { None };
+        let earlier = log.objects.iter().rev().filter(|object| object.first.max(log.start) < header.span.piece);
+        end = log.first_intact(earlier.map(|object| object.last.min(header.span.piece - 1)))?;
     }
     spans.reverse();
     Ok(spans)
@@ -199,10 +201,8 @@ impl Archive {
         let mut highest = Epoch::default();
         for epoch in layout::timelines(&self.store)? {
             let log = Log::list(&self.place(epoch))?;
-            // A restore to an earlier zxid must remain possible when the newest pieces are damaged.
-            let mut heads = log.objects.iter().rev().map(|object| log.head(object.last));
-            let last = heads.find(|head| !matches!(head, Err(Error::Damaged { .. }))).transpose()?;
-            highest = highest.max(epoch).max(last.map_or(epoch, |head| head.header.last.epoch()));
+            let last = log.first_intact(log.objects.iter().rev().map(|object| object.last))?;
+            highest = highest.max(epoch).max(last.map_or(epoch, |header| header.last.epoch()));
         }
         Ok(highest)
     }

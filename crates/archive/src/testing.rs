@@ -20,7 +20,7 @@ use crate::proof::Proof;
 pub use crate::store::faults::{Fault, Faults};
 use crate::writer::{Lookup, Position, Role, Source};
 
-/// A [`Source`] with a tree and a log in memory. It starts as a leader with an empty tree.
+/// A [`Source`] with a tree and a log in memory. It starts as a standalone server with an empty tree.
 pub struct MemorySource(Mutex<Memory>);
 
 struct Memory {
@@ -45,7 +45,7 @@ impl MemorySource {
 
     /// Creates a source with this tree and an empty log.
     pub fn with_tree(tree: Tree) -> Self {
-        Self(Mutex::new(Memory { role: Role::Leader, log_start: tree.last_zxid(), tree, log: Vec::new() }))
+        Self(Mutex::new(Memory { role: Role::Standalone, log_start: tree.last_zxid(), tree, log: Vec::new() }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Memory> {

@@ -59,7 +59,7 @@ pub struct Verified {
 pub struct Report {
     /// The verified part of each timeline, oldest first.
     pub timelines: Vec<Verified>,
-    /// The defects. The log of a timeline is not checked beyond its first defect.
+    /// The defects. The log of a timeline is not checked beyond its first bad piece.
     pub findings: Vec<Finding>,
     /// The keys that signed the verified data.
     pub signers: BTreeSet<Verifier>,
@@ -93,7 +93,7 @@ impl Archive {
         for timeline in epochs {
             let verified = Verified { timeline, ..Verified::default() };
             let mut check =
-                Check { archive: self, options, report: &mut report, verified, last: None, suspect: None };
+                Check { archive: self, options, report: &mut report, verified, last: None, suspect: None, diverged: Zxid::NONE };
             let result = check.run(&mut progress);
             let first_bad = check.suspect.or_else(|| check.after_last());
             check.note(result, first_bad)?;
@@ -114,6 +114,8 @@ struct Check<'a> {
     last: Option<Head>,
     /// The first bad zxid if the current step fails, where it is known exactly.
     suspect: Option<Zxid>,
+ /// The zxid after the last one at which the restored tree was wrong. Earlier bases do not lead beyond it.
+ diverged: Zxid,
 }
 
 impl Check<'_> {
@@ -211,7 +213,8 @@ impl Check<'_> {
             let trusted = self.trust(&base.signer, &place.store.name(&base.manifest_key()));
             let result =
                 trusted.and_then(|()| Chunks::new(&place, &base).try_for_each(|chunk| chunk.map(drop)));
-            if self.note(result, None)? {
+            let has_expired = result.is_err() && place.store.get(&base.manifest_key())?.is_none();
+            if !has_expired && self.note(result, None)? {
                 self.verified.bases += 1;
                 intact.push(base);
             }
@@ -222,13 +225,13 @@ impl Check<'_> {
     fn check_piece(&mut self, piece: &Piece, replay: &mut Replay<'_>) -> Result<()> {
         let header = &piece.head.header;
         if self.last.is_none() || header.starts_span() {
-            replay.restart(header.after)?;
+            self.note(replay.restart(header.after), None)?;
         }
         if header.count == 0 {
             return piece.check_body();
         }
         if !self.is_readable(header.encrypted) {
-            replay.restart(header.last)?;
+            self.note(replay.restart(header.last), None)?;
             return piece.check_body();
         }
         // The oldest retained piece has no edge before it. Its signed body hash still covers it.
@@ -242,8 +245,12 @@ impl Check<'_> {
             return Err(Error::damaged(&piece.object, "its transactions do not match its Merkle root"));
         }
         for entry in &entries {
-            self.suspect = Some(entry.zxid);
-            self.verified.digests += u64::from(replay.apply(entry)?);
+            let result = replay.apply(entry).map(|is_checked| self.verified.digests += u64::from(is_checked));
+            // The log itself is authentic, so the check goes on, and the next base gives a new tree.
+            if !self.note(result, Some(entry.zxid))? {
+                self.diverged = Zxid::from_raw(entry.zxid.raw().saturating_add(1));
+                replay.discard(self.diverged);
+            }
         }
         Ok(())
     }
@@ -256,7 +263,7 @@ impl Check<'_> {
         }
         self.verified.range = Some((start, header.last));
         self.verified.transactions += u64::from(header.count);
-        let span_start = header.span.after.max(start);
+        let span_start = header.span.after.max(start).max(self.diverged);
         if bases.iter().any(|base| span_start <= base.zxid && base.last_zxid <= header.last) {
             self.report.restorable = Some(header.last);
         }

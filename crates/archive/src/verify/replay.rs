@@ -31,9 +31,14 @@ impl<'a> Replay<'a> {
 
     /// Drops the trees, because the log continues after `after` without the transactions before it.
     pub(super) fn restart(&mut self, after: Zxid) -> Result<()> {
-        (self.exact, self.fuzzy) = (None, None);
-        self.waiting.retain(|base| base.zxid >= after);
+        self.discard(after);
         self.reach(after)
+    }
+
+    /// Drops the trees, and the bases before `zxid`.
+    pub(super) fn discard(&mut self, zxid: Zxid) {
+        (self.exact, self.fuzzy) = (None, None);
+        self.waiting.retain(|base| base.zxid >= zxid);
     }
 
     /// Applies the next transaction. Returns whether its digest was checked.

@@ -14,7 +14,7 @@ use crate::codec::now;
 use crate::entry::{Entry, fingerprint};
 use crate::error::{Error, Result};
 use crate::layout::{self, Claim, Place};
-use crate::log::{list_objects, object_key, read_head};
+use crate::log::{expiry_records, list_objects, object_key, read_head};
 use crate::piece::{self, Head, Predecessor};
 
 /// While nothing is pending, the store is checked this many times less often.
@@ -55,7 +55,9 @@ pub(super) struct Appender {
     is_standing_in: bool,
     /// Since when the archive has been behind this server without advancing.
     stalled_since: Option<Instant>,
-    last_write: Option<Instant>,
+    /// Since when this server has lacked the next transactions while the store worked.
+ lacking_since: Option<Instant>,
+ last_write: Option<Instant>,
     checkpoint_logged: Option<Instant>,
 }
 
@@ -69,7 +71,7 @@ impl Appender {
             is_store_checked: false,
             is_standing_in: false,
             stalled_since: None,
-            last_write: None,
+            lacking_since: None, last_write: None,
             checkpoint_logged: None,
         }
     }
@@ -102,7 +104,7 @@ impl Appender {
     }
 
     fn fail(&mut self, error: &Error) {
-        self.refreshed = None;
+ (self.refreshed, self.lacking_since) = (None, None);
         self.shared.set_written(None);
         let state = match error {
             Error::Superseded { .. } => State::Superseded,
@@ -119,7 +121,8 @@ impl Appender {
         if role == Role::Inactive {
             // The data may be replaced before the server serves again, and others may write meanwhile.
             (self.refreshed, self.is_standing_in, self.stalled_since) = (None, false, None);
-            self.view.iter_mut().for_each(|view| view.is_checked = false);
+            self.lacking_since = None;
+ self.view.iter_mut().for_each(|view| view.is_checked = false);
             return Ok(self.stand_by());
         }
         // The lag must be known before the first request, which may hang.
@@ -148,7 +151,11 @@ impl Appender {
         if role == Role::Follower && !self.is_standing_in {
             return Ok(self.stand_by());
         }
-        self.write(applied, phase)
+        let next = self.write(applied, phase)?;
+        if shared.written().is_some() {
+            shared.update(|status| status.state = State::Archiving);
+        }
+        Ok(next)
     }
 
     fn stand_by(&self) -> Next {
@@ -210,7 +217,7 @@ impl Appender {
         if has_moved && let Some(head) = &head {
             // A piece with this server's key is one whose reply was lost.
             self.is_standing_in &= head.header.signer == self.shared.options.signer.verifier();
-            self.stalled_since = None;
+ (self.stalled_since, self.lacking_since) = (None, None);
         }
         self.view = Some(View { place, claim, head, is_checked });
         self.refreshed = Some(Instant::now());
@@ -233,7 +240,7 @@ impl Appender {
             return Ok(());
         };
         let is_behind = applied < head.header.last;
-        if is_behind && role == Role::Leader {
+        if is_behind && matches!(role, Role::Standalone | Role::Leader) {
             return Err(Error::Foreign(format!(
                 "{} has reached {}, but this server is at {applied}; the archive belongs to another ensemble, or \
                  this server has old data. Use an empty location, or run `zabra restore`",
@@ -345,7 +352,6 @@ impl Appender {
         if !is_new_timeline {
             shared.set_written(Some(head.header.clone()));
         }
-        shared.update(|status| status.state = State::Archiving);
         let is_due = self.last_write.is_none_or(|last| last.elapsed() >= shared.options.interval);
         if applied == head.header.last || !(is_due || phase == Phase::Finishing) {
             return Ok(Next::Later);
@@ -375,6 +381,12 @@ impl Appender {
                 // The log may be unavailable because the data was replaced or the leader lost just now.
                 let position = shared.source.position();
                 if position.role == Role::Inactive || position.applied.epoch() != applied.epoch() {
+                    return Ok(Next::Later);
+                }
+                // A member that received a whole database has no older log, but another member may have it.
+                let grace = shared.options.takeover.saturating_add(shared.options.poll.saturating_mul(2));
+                if position.role != Role::Standalone && self.lacking_since.get_or_insert(started).elapsed() < grace {
+                    self.last_write = Some(started);
                     return Ok(Next::Later);
                 }
                 self.start_span(&view, position.applied)
@@ -412,6 +424,11 @@ impl Appender {
         let Place { archive, timeline, .. } = &view.place;
         let predecessor = match &view.head {
             Some(head) => Predecessor::Piece(head),
+            // Readers would take new pieces with low numbers for expired ones.
+            None if !expiry_records(&view.place)?.is_empty() => {
+                let name = view.place.store.name(&view.place.key("log"));
+                return Err(Error::damaged(name, "it has been deleted; archive to an empty location"));
+            }
             None => Predecessor::Claim { archive, timeline: *timeline, hash: view.claim.hash },
         };
         let fingerprint = match self.shared.source.lookup(after).map_err(Error::Source)? {
@@ -443,8 +460,8 @@ impl Appender {
         if head.header.starts_span() {
             self.membership.join(place)?;
         }
-        self.stalled_since = None;
-        self.shared.update(|status| (status.pieces, status.bytes) = (status.pieces + 1, status.bytes + len));
+        (self.stalled_since, self.lacking_since) = (None, None);
+ self.shared.update(|status| (status.pieces, status.bytes) = (status.pieces + 1, status.bytes + len));
         self.publish(&head);
         if let Some(view) = &mut self.view {
             (view.head, view.is_checked) = (Some(head), true);

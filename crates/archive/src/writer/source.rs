@@ -11,8 +11,10 @@ use crate::entry::Entry;
 /// A server's part in archiving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The leader, or a standalone server. It archives at once.
-    Leader,
+    /// A standalone server. It archives at once.
+ Standalone,
+ /// The leader. It archives at once, but gives followers time to supply transactions that it lacks.
+ Leader,
     /// A follower or observer. It archives only when the archive falls behind.
     Follower,
     /// A member without a leader. Its tree may hold uncommitted transactions, so it archives nothing.

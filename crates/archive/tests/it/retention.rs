@@ -1,0 +1,116 @@
+//! New bases, joining and retention.
+
+use std::fs;
+use std::time::Duration;
+
+use zabra_archive::{Error, VerifyOptions};
+use zabra_types::{Epoch, Zxid};
+
+use crate::archiver::restored_tree;
+use crate::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
+
+/// Starts the server with immediate joining, and waits until the log is two objects.
+pub(crate) fn join(site: &Site, server: &mut Server) {
+    let usual = std::mem::replace(&mut server.options.join_interval, Duration::from_millis(10));
+    server.start();
+    wait_until("the pieces are joined", || site.files("0000000000/log").len() == 2);
+    server.stop();
+    server.options.join_interval = usual;
+}
+
+/// Runs the server until it has sent a base of its current tree.
+pub(crate) fn send_base(server: &mut Server) {
+    let usual = std::mem::replace(&mut server.options.base_interval, Duration::ZERO);
+    server.start();
+    server.wait("there is a new base", |status| status.bases == 1);
+    server.stop();
+    server.options.base_interval = usual;
+}
+
+/// Returns an archive with a base at zxid 15, whose pieces before zxid 13 have expired.
+pub(crate) fn expired() -> (Site, Server) {
+    let (site, mut server) = five_pieces(|_, _| {});
+    send_base(&mut server);
+    server.options.retention = Some(Duration::ZERO);
+    server.write_piece(3);
+    wait_until("the old pieces are deleted", || site.files("0000000000/log").len() == 2);
+    server.stop();
+    (site, server)
+}
+
+#[test]
+fn joining_changes_no_entry_or_checkpoint_and_needs_no_private_key() {
+    let (site, mut server) = five_pieces(encrypt);
+    let (entries, checkpoint) = (site.entries(0, Zxid::ZERO), site.open().checkpoint().unwrap());
+    let second = fs::read(site.piece(2)).unwrap();
+    join(&site, &mut server);
+    for after in [0, 4, 12] {
+        assert_eq!(site.entries(0, zxid(0, after)), entries[after as usize..]);
+    }
+    assert_eq!(site.open().checkpoint().unwrap(), checkpoint);
+
+    // An interrupted join leaves pieces that readers skip and the next pass deletes.
+    fs::write(site.piece(2), second).unwrap();
+    assert_eq!(site.assert_intact().timelines[0].transactions, 15);
+    join(&site, &mut server);
+}
+
+#[test]
+fn a_reader_follows_pieces_that_are_joined_meanwhile() {
+    let (site, mut server) = five_pieces(|_, _| {});
+    let entries = site.open().entries(Epoch::new(0), zxid(0, 4), None).unwrap();
+    join(&site, &mut server);
+    assert!(entries.map(|entry| entry.unwrap().zxid.counter()).eq(5..=15));
+}
+
+#[test]
+fn a_log_that_outgrows_the_tree_causes_a_base() {
+    let site = Site::new();
+    let mut server = site.server("one");
+    (server.options.base_spacing, server.options.base_log_len) = (Duration::ZERO, 0);
+    server.begin();
+    server.write(100);
+    server.wait("there is a second base", |status| status.bases >= 2);
+    server.stop();
+    assert_eq!(site.assert_intact().timelines[0].digests, 100);
+}
+
+#[test]
+fn retention_keeps_the_newest_old_base_and_the_log_after_it() {
+    let (site, server) = expired();
+    let timeline = site.open().timelines().unwrap().remove(0);
+    assert_eq!(timeline.bases.iter().map(|base| base.zxid).collect::<Vec<_>>(), [zxid(0, 15)]);
+    assert_eq!((timeline.spans[0].after, timeline.spans[0].last), (zxid(0, 12), zxid(0, 18)));
+    assert_eq!(site.files("0000000000/base").len(), 2);
+    assert!(matches!(
+        site.open().entries(Epoch::new(0), Zxid::ZERO, None).unwrap().next(),
+        Some(Err(Error::Gap { .. }))
+    ));
+    let report = site.verify(&VerifyOptions { trusted: vec![server.key()], since: Vec::new() });
+    assert_eq!((report.findings, report.restorable), (Vec::new(), Some(zxid(0, 18))));
+    site.open().prove_inclusion(zxid(0, 16), None).unwrap().check(&[server.key()]).unwrap();
+}
+
+#[test]
+fn retention_does_not_rely_on_a_damaged_base() {
+    let (site, mut server) = five_pieces(|_, _| {});
+    send_base(&mut server);
+    fs::write(&site.files("0000000000/base")[2], "damage").unwrap();
+    server.options.retention = Some(Duration::ZERO);
+    server.start();
+    let status = server.wait("the damage is reported", |status| status.error.is_some());
+    assert!(status.error.unwrap().contains("signed hash"));
+    assert_eq!((site.files("0000000000/log").len(), site.files("0000000000/base").len()), (6, 4));
+}
+
+#[test]
+fn an_old_timeline_expires_once_its_successor_has_an_old_base() {
+    let (site, mut server) = five_pieces(|_, _| {});
+    server.source.replace(restored_tree(Epoch::new(0)));
+    server.options.retention = Some(Duration::ZERO);
+    server.begin();
+    wait_until("the old log is deleted", || site.files("0000000000/log").is_empty());
+    let timelines = site.open().timelines().unwrap();
+    assert_eq!((timelines[0].spans.len(), timelines[0].bytes, timelines[1].bases.len()), (0, 0, 1));
+    site.assert_intact();
+}
