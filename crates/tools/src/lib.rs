@@ -7,6 +7,7 @@
 )]
 
 mod admin;
+pub mod archive;
 pub mod archive_settings;
 pub mod ask;
 pub mod bench;

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 use zabra_shell::ShellArguments;
+use zabra_tools::archive::ArchiveCommand;
 use zabra_tools::ask::AskArguments;
 use zabra_tools::bench::BenchCommand;
 use zabra_tools::connection_check::ConnectionCheckArguments;
@@ -88,6 +89,9 @@ pub(crate) enum Command {
     /// Inspect, verify, truncate and purge snapshots and transaction logs
     #[command(subcommand)]
     Data(DataCommand),
+    /// Inspect and verify a continuous archive, and create proofs and keys
+    #[command(subcommand)]
+    Archive(ArchiveCommand),
     /// Benchmark any server that speaks the ZooKeeper protocol
     #[command(subcommand)]
     Bench(BenchCommand),

@@ -61,6 +61,7 @@ fn run(command: cli::Command) -> Result<(), Failure> {
         cli::Command::Ask(arguments) => ask::run(&arguments),
         cli::Command::Digest(arguments) => digest::run(&arguments),
         cli::Command::Data(command) => data::run(&command),
+        cli::Command::Archive(command) => zabra_tools::archive::run(&command),
         cli::Command::ManPages { dir } => man_pages::run(&dir),
         cli::Command::Script(command) => script::run(&command),
         cli::Command::Completions(arguments) => completions::run(arguments.shell),

@@ -5,6 +5,7 @@
 mod container;
 mod data;
 mod ensemble;
+mod ledger;
 mod log;
 mod members;
 mod released;

@@ -1,0 +1,26 @@
+//! `zabra archive`: inspects and verifies a continuous archive, and creates proofs and keys.
+
+mod access;
+mod arguments;
+mod files;
+mod info;
+mod keygen;
+mod proofs;
+mod verify;
+
+pub(crate) use access::{AccessArguments, failure};
+pub use arguments::ArchiveCommand;
+
+use zabra_cli::exit::Failure;
+
+/// Runs a `zabra archive` subcommand.
+pub fn run(command: &ArchiveCommand) -> Result<(), Failure> {
+    match command {
+        ArchiveCommand::Info(arguments) => info::run(arguments),
+        ArchiveCommand::Verify(arguments) => verify::run(arguments),
+        ArchiveCommand::Checkpoint(arguments) => proofs::checkpoint(arguments),
+        ArchiveCommand::Prove(arguments) => proofs::prove(arguments),
+        ArchiveCommand::CheckProof(arguments) => proofs::check(arguments),
+        ArchiveCommand::Keygen(arguments) => keygen::run(arguments),
+    }
+}

@@ -1,0 +1,109 @@
+//! Command-line definitions of `zabra archive`.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand};
+use zabra_types::Zxid;
+
+use super::AccessArguments;
+
+/// The `zabra archive` subcommands.
+#[derive(Debug, Subcommand)]
+pub enum ArchiveCommand {
+    /// Show an archive's timelines and the points that can be restored
+    #[command(visible_alias = "list")]
+    Info(ArchiveArguments),
+    /// Check that nothing in an archive was damaged, altered, dropped or reordered
+    Verify(VerifyArguments),
+    /// Print the newest signed checkpoint, to be kept outside the archive
+    Checkpoint(ArchiveArguments),
+    /// Print a proof, as JSON, that the archive includes a transaction or extends a checkpoint
+    Prove(ProveArguments),
+    /// Check a proof without access to the archive
+    CheckProof(CheckProofArguments),
+    /// Generate an encryption key or a signing key
+    Keygen(KeygenArguments),
+}
+
+/// Arguments that all commands on an archive take.
+#[derive(Args, Debug)]
+pub struct ArchiveArguments {
+    /// The archive: a directory, file:///DIR or s3://BUCKET/PREFIX
+    #[arg(value_name = "ARCHIVE")]
+    pub(super) location: String,
+    #[command(flatten)]
+    pub(super) access: AccessArguments,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+/// Arguments of `zabra archive verify`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Exits with 1 if the archive has a defect, or has no base to restore from. Without --key, only accidental \
+damage is detected. Without --since, a log whose end was cut off passes.")]
+pub struct VerifyArguments {
+    #[command(flatten)]
+    pub(super) archive: ArchiveArguments,
+    /// A server's public signing key, or a file with one key on each line; may be repeated
+    #[arg(long, value_name = "KEY")]
+    pub(super) key: Vec<String>,
+    /// File with an earlier checkpoint that the archive must still contain; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub(super) since: Vec<PathBuf>,
+}
+
+/// Arguments of `zabra archive prove`.
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("subject").required(true), after_help = "\
+A proof for --zxid contains that transaction and its client unencrypted, and only hashes of all others.")]
+pub struct ProveArguments {
+    #[command(flatten)]
+    pub(super) archive: ArchiveArguments,
+    /// Prove that the archive includes this transaction
+    #[arg(long, group = "subject", value_parser = parse_zxid)]
+    pub(super) zxid: Option<Zxid>,
+    /// Prove that the archive extends the checkpoint in this file
+    #[arg(long, group = "subject", value_name = "FILE")]
+    pub(super) since: Option<PathBuf>,
+    /// Prove against the checkpoint in this file instead of the newest one
+    #[arg(long, value_name = "FILE")]
+    pub(super) checkpoint: Option<PathBuf>,
+}
+
+/// Arguments of `zabra archive check-proof`.
+#[derive(Args, Debug)]
+#[command(after_help = "Exits with 1 if the proof does not hold.")]
+pub struct CheckProofArguments {
+    /// File with the output of zabra archive prove
+    #[arg(value_name = "FILE")]
+    pub(super) proof: PathBuf,
+    /// A server's public signing key, or a file with one key on each line; may be repeated
+    #[arg(long, value_name = "KEY", required = true)]
+    pub(super) key: Vec<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+/// Arguments of `zabra archive keygen`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Prints the public key, and also writes it to FILE.pub. An encryption key is a post-quantum age key.")]
+pub struct KeygenArguments {
+    /// File for the private key; must not exist
+    pub(super) file: PathBuf,
+    /// Generate a signing key with this name, for archive.signingKeyFile
+    #[arg(long, value_name = "NAME")]
+    pub(super) signing: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+fn parse_zxid(text: &str) -> Result<Zxid, String> {
+    let raw = text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| i64::from_str_radix(hex, 16));
+    let raw = raw.ok().filter(|raw| *raw >= 0);
+    raw.map(Zxid::from_raw).ok_or_else(|| "expected a zxid such as 0x100000012".to_owned())
+}
