@@ -93,7 +93,8 @@ pub(crate) fn spans(log: &Log, last: Option<&Head>) -> Result<Vec<Span>> {
             (header.span.after, header.span.time)
         };
         spans.push(Span { after, last: header.last, first_time, last_time: header.last_time });
-        let earlier = log.objects.iter().rev().filter(|object| object.first.max(log.start) < header.span.piece);
+        let earlier =
+            log.objects.iter().rev().filter(|object| object.first.max(log.start) < header.span.piece);
         end = log.first_intact(earlier.map(|object| object.last.min(header.span.piece - 1)))?;
     }
     spans.reverse();

@@ -45,7 +45,12 @@ impl MemorySource {
 
     /// Creates a source with this tree and an empty log.
     pub fn with_tree(tree: Tree) -> Self {
-        Self(Mutex::new(Memory { role: Role::Standalone, log_start: tree.last_zxid(), tree, log: Vec::new() }))
+        Self(Mutex::new(Memory {
+            role: Role::Standalone,
+            log_start: tree.last_zxid(),
+            tree,
+            log: Vec::new(),
+        }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Memory> {

@@ -92,8 +92,15 @@ impl Archive {
         }
         for timeline in epochs {
             let verified = Verified { timeline, ..Verified::default() };
-            let mut check =
-                Check { archive: self, options, report: &mut report, verified, last: None, suspect: None, diverged: Zxid::NONE };
+            let mut check = Check {
+                archive: self,
+                options,
+                report: &mut report,
+                verified,
+                last: None,
+                suspect: None,
+                diverged: Zxid::NONE,
+            };
             let result = check.run(&mut progress);
             let first_bad = check.suspect.or_else(|| check.after_last());
             check.note(result, first_bad)?;
@@ -114,8 +121,8 @@ struct Check<'a> {
     last: Option<Head>,
     /// The first bad zxid if the current step fails, where it is known exactly.
     suspect: Option<Zxid>,
- /// The zxid after the last one at which the restored tree was wrong. Earlier bases do not lead beyond it.
- diverged: Zxid,
+    /// The zxid after the last one at which the restored tree was wrong. Earlier bases do not lead beyond it.
+    diverged: Zxid,
 }
 
 impl Check<'_> {

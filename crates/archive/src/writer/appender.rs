@@ -56,8 +56,10 @@ pub(super) struct Appender {
     /// Since when the archive has been behind this server without advancing.
     stalled_since: Option<Instant>,
     /// Since when this server has lacked the next transactions while the store worked.
- lacking_since: Option<Instant>,
- last_write: Option<Instant>,
+    lacking_since: Option<Instant>,
+    /// The start of an epoch without transactions, at which the log was found to have nothing pending.
+    idle_at: Option<Zxid>,
+    last_write: Option<Instant>,
     checkpoint_logged: Option<Instant>,
 }
 
@@ -71,7 +73,9 @@ impl Appender {
             is_store_checked: false,
             is_standing_in: false,
             stalled_since: None,
-            lacking_since: None, last_write: None,
+            lacking_since: None,
+            idle_at: None,
+            last_write: None,
             checkpoint_logged: None,
         }
     }
@@ -104,7 +108,7 @@ impl Appender {
     }
 
     fn fail(&mut self, error: &Error) {
- (self.refreshed, self.lacking_since) = (None, None);
+        (self.refreshed, self.lacking_since) = (None, None);
         self.shared.set_written(None);
         let state = match error {
             Error::Superseded { .. } => State::Superseded,
@@ -122,7 +126,7 @@ impl Appender {
             // The data may be replaced before the server serves again, and others may write meanwhile.
             (self.refreshed, self.is_standing_in, self.stalled_since) = (None, false, None);
             self.lacking_since = None;
- self.view.iter_mut().for_each(|view| view.is_checked = false);
+            self.view.iter_mut().for_each(|view| view.is_checked = false);
             return Ok(self.stand_by());
         }
         // The lag must be known before the first request, which may hang.
@@ -174,9 +178,12 @@ impl Appender {
         let oldest = match (status.oldest_pending, status.archived) {
             (_, Some(archived)) if archived == applied => None,
             (Some(oldest), _) => Some(oldest),
-            (None, Some(archived)) if archived > applied => None,
+            (None, Some(archived)) if archived > applied || self.idle_at == Some(applied) => None,
             (None, Some(archived)) => match self.shared.source.read(archived, 1).map_err(Error::Source)? {
-                Some(entries) => entries.first().map(|entry| entry.time),
+                Some(entries) => {
+                    self.idle_at = (entries.is_empty() && applied.counter() == 0).then_some(applied);
+                    entries.first().map(|entry| entry.time)
+                }
                 None => Some(now()),
             },
             (None, None) => Some(now()),
@@ -217,7 +224,7 @@ impl Appender {
         if has_moved && let Some(head) = &head {
             // A piece with this server's key is one whose reply was lost.
             self.is_standing_in &= head.header.signer == self.shared.options.signer.verifier();
- (self.stalled_since, self.lacking_since) = (None, None);
+            (self.stalled_since, self.lacking_since) = (None, None);
         }
         self.view = Some(View { place, claim, head, is_checked });
         self.refreshed = Some(Instant::now());
@@ -260,8 +267,11 @@ impl Appender {
         let Some(View { place, head: Some(head), is_checked, .. }) = &mut self.view else {
             return Ok(Comparison::Unknown);
         };
-        let comparison =
-            if *is_checked { Comparison::Same } else { compare(&*self.shared.source, &head.header)? };
+        let comparison = if *is_checked {
+            Comparison::Same
+        } else {
+            compare(&*self.shared.source, &head.header, applied)?
+        };
         match comparison {
             Comparison::Same if !*is_checked => {
                 self.membership.join(place)?;
@@ -353,7 +363,8 @@ impl Appender {
             shared.set_written(Some(head.header.clone()));
         }
         let is_due = self.last_write.is_none_or(|last| last.elapsed() >= shared.options.interval);
-        if applied == head.header.last || !(is_due || phase == Phase::Finishing) {
+        let is_idle = applied == head.header.last || (self.idle_at == Some(applied) && !is_new_timeline);
+        if is_idle || !(is_due || phase == Phase::Finishing) {
             return Ok(Next::Later);
         }
 
@@ -385,7 +396,9 @@ impl Appender {
                 }
                 // A member that received a whole database has no older log, but another member may have it.
                 let grace = shared.options.takeover.saturating_add(shared.options.poll.saturating_mul(2));
-                if position.role != Role::Standalone && self.lacking_since.get_or_insert(started).elapsed() < grace {
+                if position.role != Role::Standalone
+                    && self.lacking_since.get_or_insert(started).elapsed() < grace
+                {
                     self.last_write = Some(started);
                     return Ok(Next::Later);
                 }
@@ -461,7 +474,7 @@ impl Appender {
             self.membership.join(place)?;
         }
         (self.stalled_since, self.lacking_since) = (None, None);
- self.shared.update(|status| (status.pieces, status.bytes) = (status.pieces + 1, status.bytes + len));
+        self.shared.update(|status| (status.pieces, status.bytes) = (status.pieces + 1, status.bytes + len));
         self.publish(&head);
         if let Some(view) = &mut self.view {
             (view.head, view.is_checked) = (Some(head), true);

@@ -7,7 +7,7 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
-use zabra_types::Epoch;
+use zabra_types::{Epoch, Zxid};
 
 use super::source::{Lookup, Source};
 use crate::entry::fingerprint;
@@ -33,7 +33,7 @@ pub(super) enum Comparison {
     Unknown,
 }
 
-pub(super) fn compare(source: &dyn Source, end: &Header) -> Result<Comparison> {
+pub(super) fn compare(source: &dyn Source, end: &Header, applied: Zxid) -> Result<Comparison> {
     let Some(expected) = end.fingerprint else {
         // The span is still empty and started at a zxid that is in no log, so continuity is all there is.
         let continues = source.read(end.last, 1).map_err(Error::Source)?.is_some();
@@ -42,6 +42,8 @@ pub(super) fn compare(source: &dyn Source, end: &Header) -> Result<Comparison> {
     Ok(match source.lookup(end.last).map_err(Error::Source)? {
         Lookup::Found(header) if fingerprint(&header) == expected => Comparison::Same,
         Lookup::Found(_) | Lookup::Absent => Comparison::Different,
+        // A member that has just received the whole database has no log yet.
+        Lookup::Unavailable if applied == end.last => Comparison::Same,
         Lookup::Unavailable => Comparison::Unknown,
     })
 }

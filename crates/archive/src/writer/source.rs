@@ -12,9 +12,9 @@ use crate::entry::Entry;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// A standalone server. It archives at once.
- Standalone,
- /// The leader. It archives at once, but gives followers time to supply transactions that it lacks.
- Leader,
+    Standalone,
+    /// The leader. It archives at once, but gives followers time to supply transactions that it lacks.
+    Leader,
     /// A follower or observer. It archives only when the archive falls behind.
     Follower,
     /// A member without a leader. Its tree may hold uncommitted transactions, so it archives nothing.

@@ -27,11 +27,13 @@ pub(super) struct Upkeep {
     /// The timeline whose bases were listed, and the newest base in it.
     newest: Option<(Place, Option<Base>)>,
     cleaned: Option<Instant>,
+    /// The pause after a failed cleanup, or zero. A prompt retry ends the alarm soon after an outage.
+    cleanup_backoff: Duration,
 }
 
 impl Upkeep {
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        Self { shared: Arc::clone(shared), newest: None, cleaned: None }
+        Self { shared: Arc::clone(shared), newest: None, cleaned: None, cleanup_backoff: Duration::ZERO }
     }
 
     pub(super) fn run(mut self) {
@@ -61,15 +63,27 @@ impl Upkeep {
                 continue;
             }
             backoff = Duration::ZERO;
-            if self.cleaned.is_none_or(|cleaned| cleaned.elapsed() >= options.join_interval) {
-                self.cleaned = Some(Instant::now());
-                // Listing the bases again replaces one that somebody has deleted.
-                self.newest = None;
-                let joined = join(&place, options.join_interval / JOIN_AGE_DIVISOR);
-                let expired = expire(&place, options.retention, &options.signer);
-                shared.record(Task::Cleanup, joined.and(expired).as_ref().err());
-            }
+            self.clean_up(&place);
         }
+    }
+
+    /// Joins pieces and applies the retention, if that is due.
+    fn clean_up(&mut self, place: &Place) {
+        let options = &self.shared.options;
+        let pause = if self.cleanup_backoff.is_zero() { options.join_interval } else { self.cleanup_backoff };
+        if self.cleaned.is_some_and(|cleaned| cleaned.elapsed() < pause) {
+            return;
+        }
+        // Listing the bases again replaces one that somebody has deleted.
+        self.newest = None;
+        let joined = join(place, options.join_interval / JOIN_AGE_DIVISOR);
+        let result = joined.and(expire(place, options.retention, &options.signer));
+        self.cleaned = Some(Instant::now());
+        self.cleanup_backoff = match result {
+            Ok(()) => Duration::ZERO,
+            Err(_) => (self.cleanup_backoff * 2).max(options.poll).min(options.join_interval),
+        };
+        self.shared.record(Task::Cleanup, result.as_ref().err());
     }
 
     fn keep_base_fresh(&mut self, place: &Place, end: &Header) -> Result<()> {

@@ -37,7 +37,7 @@ fn ranges_of_entries_read_back() {
     let written: Vec<_> = (0..4).flat_map(|_| server.write_piece(3)).collect();
     let archive = site.open();
     for after in 0..=12 {
- for through in [after, after + 1, after + 3, 13] {
+        for through in [after, after + 1, after + 3, 13] {
             let entries = archive.entries(Epoch::new(0), zxid(0, after), Some(zxid(0, through))).unwrap();
             let entries: Vec<_> = entries.map(Result::unwrap).collect();
             assert_eq!(entries, written[after as usize..through.min(12) as usize]);
@@ -126,6 +126,16 @@ fn a_new_leader_continues_the_log() {
 }
 
 #[test]
+fn a_new_member_without_a_log_sees_that_nothing_is_pending() {
+    let (site, _) = five_pieces(|_, _| {});
+    let mut member = follower(&site, "new");
+    member.replicate(&site.entries(0, Zxid::ZERO));
+    member.source.purge();
+    member.start();
+    assert_eq!(member.wait_archived().oldest_pending, None);
+}
+
+#[test]
 fn an_inactive_member_archives_nothing() {
     let site = Site::new();
     let mut server = site.server("one");
@@ -199,9 +209,10 @@ fn an_outage_shows_in_the_status_and_is_made_up_for() {
         server.begin();
         server.faults.set(fault);
         let written = server.write(3);
-        let status =
-            server.wait("it fails", |status| status.error.is_some() && status.oldest_pending.is_some());
-        assert_eq!((status.state, status.archived), (State::Failing, Some(Zxid::ZERO)), "{fault:?}");
+        let status = server.wait("it fails", |status| {
+            status.state == State::Failing && status.error.is_some() && status.oldest_pending.is_some()
+        });
+        assert_eq!(status.archived, Some(Zxid::ZERO), "{fault:?}");
         assert_eq!(status.oldest_pending, Some(written[0].time));
 
         server.faults.set(Fault::None);
@@ -272,7 +283,8 @@ fn a_leader_records_a_gap_that_no_follower_fills() {
     leader.write(1);
     leader.source.purge();
     leader.start();
-    assert_eq!(leader.wait_archived().gaps, 1);
+    let status = leader.wait("there is a gap", |status| status.gaps == 1);
+    assert_eq!(status.archived, Some(zxid(0, 16)));
 }
 
 #[test]

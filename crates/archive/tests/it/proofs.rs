@@ -34,7 +34,7 @@ fn every_transaction_and_checkpoint_has_a_proof() {
             join(&site, &mut server);
         }
         let step = if is_joined { 4 } else { 1 };
- for entry in site.entries(0, Zxid::ZERO).into_iter().step_by(step) {
+        for entry in site.entries(0, Zxid::ZERO).into_iter().step_by(step) {
             let proof: Proof =
                 archive.prove_inclusion(entry.zxid, None).unwrap().to_string().parse().unwrap();
             proof.check(&keys).unwrap();

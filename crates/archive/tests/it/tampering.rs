@@ -51,7 +51,7 @@ fn a_change_to_any_field_of_a_piece_is_found() {
     server.stop();
     let original = fs::read(site.piece(2)).unwrap();
     // No field is shorter than four bytes.
- for at in (0..original.len()).step_by(4) {
+    for at in (0..original.len()).step_by(4) {
         let mut altered = original.clone();
         altered[at] ^= 1 << (at / 4 % 8);
         fs::write(site.piece(2), altered).unwrap();
@@ -114,7 +114,9 @@ fn servers_archive_again_what_was_removed_from_a_damaged_end() {
     let entries = site.entries(0, Zxid::ZERO);
     edit(&site.piece(5), Vec::clear);
     server.start();
-    server.wait("it fails", |status| status.error.as_ref().is_some_and(|text| text.contains("000005 is damaged")));
+    server.wait("it fails", |status| {
+        status.error.as_ref().is_some_and(|text| text.contains("000005 is damaged"))
+    });
     fs::remove_file(site.piece(5)).unwrap();
     server.wait_archived();
     assert_eq!(site.entries(0, Zxid::ZERO), entries);
