@@ -77,8 +77,16 @@ impl Archiving {
             extended_types: config.tree.extended_types,
             emulate_353_ttl: config.tree.emulate_353_ttl,
         };
-        Archiver::start(self.store, Arc::new(ServerSource { feed, owner_rules }), options)
-            .map_err(|error| Failure::new(Code::Unexpected, error.to_string()))
+        Archiver::start(
+            self.store,
+            Arc::new(ServerSource {
+                feed,
+                owner_rules,
+                is_standalone: matches!(config.mode, Mode::Standalone),
+            }),
+            options,
+        )
+        .map_err(|error| Failure::new(Code::Unexpected, error.to_string()))
     }
 }
 
@@ -95,12 +103,14 @@ fn invalid(key: &str, error: impl Display) -> Failure {
 struct ServerSource {
     feed: Feed,
     owner_rules: OwnerRules,
+    is_standalone: bool,
 }
 
 impl Source for ServerSource {
     fn position(&self) -> Position {
         let (role, applied) = self.feed.position();
         let role = match role {
+            FeedRole::Leader if self.is_standalone => Role::Standalone,
             FeedRole::Leader => Role::Leader,
             FeedRole::Follower => Role::Follower,
             FeedRole::Inactive => Role::Inactive,
