@@ -6,6 +6,7 @@ use corral_model::{
     AccountId, Cidr, NetworkCommand, NetworkId, NetworkSpec, Notes, PublicAddress, Resource as _, Role,
     RuleAction, Transaction, Versioned, World, ZoneId,
 };
+use corral_planner::controller::network_obstacle;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -283,15 +284,11 @@ fn operation(
 }
 
 /// Returns the reason why a network is not ready. The full reason can name hosts, which only root administrators see.
-fn obstacle(request: &Request<'_>, network: &NetworkView<'_>) -> Option<String> {
-    if !has_overlay(request.world) || network.entry.is_none() && network.account.is_some() {
-        return None;
-    }
-    let reason = network.entry?.status.as_ref()?.remark.clone()?;
-    Some(if request.caller.role == Role::Admin { reason } else { HIDDEN_REASON.into() })
+fn obstacle(request: &Request<'_>, network: NetworkId) -> Option<String> {
+    let reason = network_obstacle(request.world, network)?;
+    let summary = "The network is not ready. A root administrator can see the reason.";
+    Some(if request.caller.role == Role::Admin { reason } else { summary.into() })
 }
-
-const HIDDEN_REASON: &str = "the network is not ready; a root administrator can see the reason";
 
 #[derive(Serialize)]
 struct NetworkAnswer {
@@ -396,7 +393,7 @@ impl NetworkAnswer {
             tags: tags.unwrap_or_default(),
             overlay,
             owner: network.account.and_then(|account| Owner::new(world, account)),
-            corralreason: obstacle(request, network),
+            corralreason: obstacle(request, network.id),
             gatewayhostname: host.and_then(|gateway| Some(world.hosts.spec(gateway.host)?.name.clone())),
         }
     }
