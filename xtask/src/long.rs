@@ -64,14 +64,19 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     steps.finish("long")
 }
 
+/// The nextest filter for the tests of Corral's networks with `cs`, Libcloud and Ansible.
+const NETWORK_CLIENTS: &str = "package(corral)&test(/^network_clients::/)";
+
 impl Area {
     fn run(self, workspace: &Workspace) -> Result<()> {
         match self {
             Self::RustOnly => rust_only::check(workspace),
             // Exclude the upgrade tests, which need a build of an earlier release. `cargo xtask long corral`
-            // runs them.
-            Self::External => product::debug(workspace)?
-                .run(&format!("cargo nextest run --locked --run-ignored=only -E !({})", upgrade::TESTS)),
+            // runs them, and the tests of networks with CloudStack's clients.
+            Self::External => product::debug(workspace)?.run(&format!(
+                "cargo nextest run --locked --run-ignored=only -E !({}|{NETWORK_CLIENTS})",
+                upgrade::TESTS
+            )),
             Self::Tools => tools(workspace),
             Self::Compatibility => product::debug(workspace)?.run("cargo run --locked -p zabra-promises"),
             Self::Sim => harness(
@@ -108,6 +113,8 @@ impl Area {
             Self::Console => product::release(&product::debug(workspace)?)?.run("testing/console/run"),
             Self::Corral => {
                 upgrade::check(workspace)?;
+                product::debug(workspace)?
+                    .run(&format!("cargo nextest run --locked --run-ignored=all -E {NETWORK_CLIENTS}"))?;
                 product::debug(workspace)?.run_all(&[
                     "corral/testing/network",
                     "corral/testing/guest",

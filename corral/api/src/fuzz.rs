@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use corral_model::{Role, Transaction, World, Write, path};
+use corral_model::{NetworkSpec, PublicAddress, Resource as _, Role, Transaction, World, Write, path};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -22,9 +22,39 @@ static CLOUD: LazyLock<World> = LazyLock::new(|| {
     let root = corral_model::DomainId::ROOT;
     let size = json!({ "cpus": 1, "mhz": 500, "memory_mib": 512, "disk_mib": 0 });
     let ready = json!({ "ready": { "disk_mib": 1024, "file_bytes": 1 } });
+    let nic = json!({ "id": ID, "network": ID, "lease": "10.1.1.2" });
+    let balancer = json!({
+        "name": "a", "description": "", "address": ID, "protocol": "tcp", "public_port": 80, "private_port": 80,
+        "algorithm": "source", "sources": [], "members": [],
+    });
     let records = [
         (path::CLOUD.into(), json!({ "layout": 1, "zone": ID.to_string() })),
-        (path::zone(ID.into()), json!({ "network": "10.77.0.0" })),
+        (path::zone(ID.into()), json!({ "network": "10.77.0.0", "networking": { "overlay": true } })),
+        (
+            NetworkSpec::path(ID.into(), ID.into()),
+            json!({ "display_text": "a", "range": "10.1.1.0/24", "router": "10.1.1.1", "domain": "a", "mtu": 1370, "egress_allowed": false }),
+        ),
+        (PublicAddress::path(ID.into(), ID.into()), json!({ "network": ID, "source_nat": false })),
+        (
+            PublicAddress::status_path(ID.into(), ID.into()),
+            json!({ "address": "10.77.0.254", "subnet": "10.77.0.0/24", "router": "10.77.0.1" }),
+        ),
+        (
+            NetworkSpec::rule_path(ID.into(), ID.into(), ID.into()),
+            json!({ "action": { "balance": balancer } }),
+        ),
+        (
+            NetworkSpec::group_path(ID.into(), ID.into()),
+            json!({ "description": "", "ingress": {}, "egress": {} }),
+        ),
+        (
+            path::vm(ID.into(), ID.into()),
+            json!({ "display_name": "a", "template": ID, "offering": ID, "size": size, "restart": true, "nics": [nic] }),
+        ),
+        (
+            path::allocation(ID.into(), ID.into()),
+            json!({ "wanted": "stopped", "epoch": 0, "lease": "10.1.1.2", "nics": [nic] }),
+        ),
         (path::domain(root), json!({})),
         (path::account(ID.into()), json!({ "domain": root, "role": Role::Admin, "standing": "enabled" })),
         (
@@ -49,7 +79,7 @@ static CLOUD: LazyLock<World> = LazyLock::new(|| {
         let command = available(caller(Role::Admin)).find(|command| command.name == name);
         run(&mut world, Role::Admin, command.expect("the command should exist"), &mut std::iter::empty());
     }
-    assert!(!world.vms.is_empty(), "the cloud has no VM to run commands on");
+    assert!(world.vms.len() > 1, "the cloud has no VM to run commands on");
     world
 });
 
@@ -75,6 +105,7 @@ fn caller(role: Role) -> Caller {
 fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterator<Item = &[u8]>) {
     let mut ids = vec![ID.to_string(), corral_model::DomainId::ROOT.to_string()];
     ids.extend(world.vms.keys().map(ToString::to_string).chain(world.jobs.keys().map(ToString::to_string)));
+    ids.extend(world.nets.values().flat_map(|network| network.rules.keys()).map(ToString::to_string));
     let mut pairs = Vec::new();
     for parameter in command.all_parameters() {
         let value = match values.next().unwrap_or_default() {
@@ -120,7 +151,7 @@ mod tests {
         #[test]
         fn arbitrary_command_parameters_never_cause_a_panic(
             command in 0..=u8::MAX,
-            values in prop::collection::vec("|@.|-?[0-9]{1,20}|true|tags\\[[0-9]\\]\\.key=.|.{0,8}", 0..12),
+            values in prop::collection::vec("|@.|-?[0-9]{1,20}|true|tcp|10\\.1\\.1\\.[0-9]{1,3}(/32)?|tags\\[[0-9]\\]\\.key=.|.{0,8}", 0..12),
         ) {
             super::fuzz_commands(&[&[0, command], values.join("\0").as_bytes()].concat());
         }

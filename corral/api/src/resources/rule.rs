@@ -349,3 +349,42 @@ impl<'a, T> Found<'a, T> {
 
 /// The state of a rule that the gateway has applied. The result of a job always has it, because the job waits for the gateway.
 pub(super) const ACTIVE: &str = "Active";
+
+#[cfg(test)]
+mod tests {
+    use corral_model::{NetworkEntry, Write, ZoneId};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn transaction_requires_listed_rules_that_are_not_cached_to_be_absent() {
+        let [any, uncached, cached] = [1, 2, 3].map(|byte| Uuid::from_bytes([byte; 16]));
+        let spec = json!({"account": any, "network": any, "source_nat": false, "created_ms": 0, "rules": [uncached, cached]});
+        let spec = Versioned::new(serde_json::from_value::<PublicAddress>(spec).unwrap(), 7);
+        let action =
+            FirewallRule { address: any.into(), traffic: Traffic::All, sources: vec![], opened_by: None };
+        let rule = Versioned::new(new_rule(any.into(), RuleAction::Firewall(action)), 0);
+        let entry = NetworkEntry { rules: [(cached.into(), rule)].into(), ..NetworkEntry::default() };
+        let (ip, zone) = (Ipv4Addr::UNSPECIFIED, ZoneId::from(any));
+        let network = NetworkView {
+            id: any.into(),
+            zone,
+            name: "",
+            account: None,
+            range: Cidr::ALL,
+            router: ip,
+            entry: Some(&entry),
+        };
+        let address = Address { id: any.into(), spec: &spec, ip, network };
+
+        let writes = address.create_rules(&[]).unwrap().writes;
+        let [_, Write::Create { path, .. }, Write::Delete { .. }, Write::Set { data, version: 7, .. }] =
+            &writes[..]
+        else {
+            panic!("{writes:?}");
+        };
+        assert_eq!(*path, address.rule_path(uncached.into()));
+        assert_eq!(serde_json::from_slice::<PublicAddress>(data).unwrap().rules, [cached.into()].into());
+    }
+}

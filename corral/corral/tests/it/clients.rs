@@ -7,20 +7,31 @@ use std::process::Command;
 use crate::cloud::Cloud;
 
 /// Returns the path of a program in the virtual environment of the CloudStack clients.
-fn installed(program: &str) -> PathBuf {
+pub(crate) fn installed(program: &str) -> PathBuf {
     let program = root().join("testing/interop/.cache/cs/bin").join(program);
     assert!(program.exists(), "{} is missing: run `testing/interop/install cs`", program.display());
     program
 }
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Runs a client with the cloud's environment variables, and returns its stdout and stderr.
-fn run_client(client: &mut Command, cloud: &Cloud) -> String {
+pub(crate) fn run_client(client: &mut Command, cloud: &Cloud) -> String {
     let output = client.envs(cloud.environment()).env("NO_PROXY", "127.0.0.1").output().unwrap();
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
+/// Runs a playbook of `corral/testing/ansible` with one `NAME=VALUE` variable, and returns Ansible's output.
+pub(crate) fn play(cloud: &Cloud, data: &Path, playbook: &str, variable: &str) -> String {
+    let program = installed("ansible-playbook");
+    let home = program.parent().unwrap().parent().unwrap();
+    let mut ansible = Command::new(&program);
+    ansible.arg(root().join("corral/testing/ansible").join(playbook)).args(["-e", variable]);
+    ansible.env("ANSIBLE_COLLECTIONS_PATH", home.join("collections")).env("ANSIBLE_PIPELINING", "true");
+    ansible.env("ANSIBLE_PYTHON_INTERPRETER", home.join("bin/python")).env("ANSIBLE_HOME", data);
+    run_client(&mut ansible, cloud)
 }
 
 #[test]
@@ -48,21 +59,12 @@ fn libcloud_client_completes_vm_lifecycle() {
 #[test]
 #[ignore = "needs CloudStack's clients"]
 fn ansible_playbook_creates_and_removes_vms_idempotently() {
-    let playbook = installed("ansible-playbook");
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
-    let home = playbook.parent().unwrap().parent().unwrap();
-    let play = |wanted: &str| {
-        let mut ansible = Command::new(&playbook);
-        ansible.arg(root().join("corral/testing/ansible/playbook.yml")).args(["-e", wanted]);
-        ansible.env("ANSIBLE_COLLECTIONS_PATH", home.join("collections")).env("ANSIBLE_PIPELINING", "true");
-        ansible.env("ANSIBLE_PYTHON_INTERPRETER", home.join("bin/python")).env("ANSIBLE_HOME", data.path());
-        run_client(&mut ansible, &cloud)
-    };
     for (wanted, changes) in
         [("wanted=present", "changed=6 "), ("wanted=present", "changed=0 "), ("wanted=absent", "changed=6 ")]
     {
-        let said = play(wanted);
+        let said = play(&cloud, data.path(), "playbook.yml", wanted);
         assert!(said.contains(changes) && said.contains("failed=0"), "{wanted}: {said}");
     }
     assert_eq!(cloud.api(&["listVirtualMachines"]), serde_json::json!({}));

@@ -11,6 +11,8 @@ mod http_limits;
 mod https;
 mod imports;
 mod input;
+mod network_clients;
+mod networks;
 mod parameters;
 mod quick_start;
 mod released;

@@ -14,14 +14,18 @@ const UNKNOWN: &str = "11111111-1111-4111-8111-111111111111";
 /// Parameters of list commands that select fields or include more results, and so never filter out rows.
 const NOT_FILTERS: &[&str] = &[
     "accumulate",
+    "allocatedonly",
     "details",
     "isrecursive",
+    "lbvmips",
     "listall",
     "listsystemvms",
+    "peers",
     "showcapacities",
     "showicon",
     "showunique",
     "storagecustomstats",
+    "system",
     "tag",
     "userdata",
 ];
@@ -44,6 +48,10 @@ const WITHOUT_EFFECT: &[&str] = &[
     "keyboard",
     "nicmultiqueuenumber",
     "nicpackedvirtqueuesenabled",
+    // A gateway is always rebuilt from the records, and no failure has to be overridden.
+    "deleteNetwork.forced",
+    "restartNetwork.cleanup",
+    "updateNetwork.forced",
 ];
 
 /// Returns the names and types of the parameters that CloudStack defines for each API command.
@@ -107,6 +115,28 @@ fn list_apis_parameter_names_and_types_match_cloudstack() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+/// Creates one networking resource of each kind for `vm`, which is on the shared network. Returns the load balancer's ID.
+fn create_networking(admin: &User, vm: &str) -> String {
+    let network = admin.create_network("name=app");
+    admin.send(&format!("createEgressFirewallRule networkid={network} protocol=all"));
+    let shared = admin.send("listNetworks type=shared");
+    let [address, translated] = [(); 2].map(|()| admin.acquire(text(&shared["network"][0]["id"])));
+    admin.send(&format!("enableStaticNat ipaddressid={translated} virtualmachineid={vm}"));
+    let ports = "protocol=tcp privateport=1";
+    admin.send(&format!(
+        "createPortForwardingRule ipaddressid={address} virtualmachineid={vm} {ports} publicport=1"
+    ));
+    let created = admin.send(&format!(
+        "createLoadBalancerRule publicipid={address} name=a algorithm=source {ports} publicport=2"
+    ));
+    let balancer = text(&created["loadbalancer"]["id"]);
+    admin.send(&format!("assignToLoadBalancerRule id={balancer} virtualmachineids={vm}"));
+    admin.send(&format!("createLBHealthCheckPolicy lbruleid={balancer}"));
+    admin.send("createSecurityGroup name=web");
+    admin.send("createVlanIpRange gateway=203.0.113.1 netmask=255.255.255.0 startip=203.0.113.10");
+    balancer.into()
+}
+
 #[test]
 fn every_cloudstack_list_filter_is_applied_or_rejected() {
     let data = tempfile::tempdir().unwrap();
@@ -123,7 +153,10 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
     admin.ok("createTags", &[("resourceids", vm), ("resourcetype", "UserVm"), ("tags[0].a", "b")]);
     // Create an account without VMs, for which `listZones` with `available=false` returns no zone.
     let newcomer = admin.create_account("newcomer");
-    let has_rows = |answer: &Value| answer.as_object().unwrap().values().any(Value::is_array);
+    let balancer = create_networking(&admin, vm);
+    let rows =
+        |answer: &Value| answer.as_object().unwrap().values().find_map(Value::as_array).map_or(0, Vec::len);
+    let has_rows = |answer: &Value| rows(answer) > 0;
 
     let mut ignored = Vec::new();
     for (command, parameters) in reference().into_iter().filter(|(command, _)| is_list(command)) {
@@ -131,6 +164,8 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
             "listCapabilities" => continue,
             "listTemplates" => (&admin, vec![("templatefilter", "all")]),
             "listNics" => (&admin, vec![("virtualmachineid", vm)]),
+            "listLBHealthCheckPolicies" => (&admin, vec![("lbruleid", &*balancer)]),
+            "listLoadBalancerRuleInstances" => (&admin, vec![("id", &*balancer)]),
             "listZones" => (&newcomer, vec![]),
             _ => (&admin, vec![]),
         };
@@ -138,6 +173,8 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
         for (name, kind) in parameters.into_iter().filter(|(name, _)| !NOT_FILTERS.contains(name)) {
             let has_effect =
                 probes(name, kind).iter().any(|probe| match user.call(command, &with(&base, probe)) {
+                    // Both values of a flag can match some rows.
+                    Ok(answer) if kind == "boolean" => rows(&answer) < rows(&user.ok(command, &base)),
                     Ok(answer) => !has_rows(&answer),
                     Err((code, _)) => code == 431,
                 });

@@ -87,7 +87,11 @@ fn assert_answers(cloud: &Cloud, answers: &[(&String, &Value)]) {
     let deadline = Instant::now() + Duration::from_secs(20);
     for (query, recorded) in answers {
         loop {
-            let found = differences("$", recorded, &cloud.api(&query.split(' ').collect::<Vec<_>>()));
+            let found = differences(
+                "$",
+                recorded,
+                &without_new_settings(recorded, cloud.api(&query.split(' ').collect::<Vec<_>>())),
+            );
             if found.is_empty() {
                 break;
             }
@@ -95,6 +99,17 @@ fn assert_answers(cloud: &Cloud, answers: &[(&String, &Value)]) {
             std::thread::sleep(Duration::from_millis(200));
         }
     }
+}
+
+/// Removes the settings that were added after the release from a `listConfigurations` response.
+fn without_new_settings(recorded: &Value, mut found: Value) -> Value {
+    if let (Some(known), Some(Value::Array(rows))) =
+        (recorded["configuration"].as_array(), found.get_mut("configuration"))
+    {
+        rows.retain(|row| known.iter().any(|setting| setting["name"] == row["name"]));
+        found["count"] = rows.len().into();
+    }
+    found
 }
 
 /// Compares two JSON responses and lists the recorded values that are missing or different in `found`. Extra

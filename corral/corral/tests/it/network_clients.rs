@@ -1,0 +1,45 @@
+//! Tests of networks and load balancers with unmodified third-party CloudStack clients.
+
+use std::process::Command;
+
+use serde_json::json;
+
+use crate::clients::{installed, play, root, run_client};
+use crate::cloud::Cloud;
+
+fn assert_passes(script: &str) {
+    let data = tempfile::tempdir().unwrap();
+    let mut python = Command::new(installed("python"));
+    let output = run_client(python.arg(root().join(script)), &Cloud::start(data.path()));
+    assert!(output.ends_with("passed\n"), "{output}");
+}
+
+#[test]
+#[ignore = "needs CloudStack's clients"]
+fn python_cs_client_publishes_a_service() {
+    assert_passes("corral/testing/cs/networks.py");
+}
+
+#[test]
+#[ignore = "needs CloudStack's clients"]
+fn libcloud_manages_load_balancers_and_rules() {
+    assert_passes("corral/testing/libcloud/networks.py");
+}
+
+#[test]
+#[ignore = "needs CloudStack's clients"]
+fn second_ansible_run_changes_nothing() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    cloud.api(&["updateConfiguration", "name=network.uplink", "value=eth1"]);
+    for (wanted, changes) in [("present", 16), ("present", 0), ("absent", 13)] {
+        let output = play(&cloud, data.path(), "networks.yml", &format!("wanted={wanted}"));
+        assert!(
+            output.contains(&format!("changed={changes} ")) && output.contains("failed=0"),
+            "{wanted}: {output}"
+        );
+    }
+    for list in ["listVirtualMachines", "listPublicIpAddresses", "listSecurityGroups", "listVlanIpRanges"] {
+        assert_eq!(cloud.api(&[list]), json!({}), "{list}");
+    }
+}
