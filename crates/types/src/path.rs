@@ -125,6 +125,10 @@ pub fn parent_of(path: &str) -> Option<&str> {
     }
 }
 
+/// The start of the name with which the super user raises a parent's sequence counter. Creating a znode with
+/// this prefix and a number makes that number the parent's next sequence number, unless the counter is higher.
+pub const SEQUENCE_MARKER: &str = ".zabra-sequence-";
+
 /// A validated znode path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ZnodePath(Box<str>);

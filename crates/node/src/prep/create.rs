@@ -7,7 +7,10 @@ use alloc::borrow::Cow;
 use alloc::string::String;
 use zabra_proto::{Create, CreateKind, CreateTxn, Txn, TxnType};
 use zabra_tree::{CONFIG_PATH, Hint, NodeLocation, SERVER_IDS_PATH};
-use zabra_types::{CreateMode, EphemeralOwner, KeeperError, Perms, StatPersisted, TTL_MS_MAX, validate_path};
+use zabra_types::{
+    CreateMode, EphemeralOwner, Identity, KeeperError, Perms, SEQUENCE_MARKER, StatPersisted, TTL_MS_MAX,
+    validate_path,
+};
 
 /// Returns the transaction type for a kind of create.
 pub(super) const fn txn_type(kind: CreateKind) -> TxnType {
@@ -71,7 +74,12 @@ impl Preparer {
             _ if mode.is_ephemeral() => EphemeralOwner::Session(from.session),
             _ => EphemeralOwner::Persistent,
         };
-        let parent_cversion = creations.wrapping_add(1);
+        let mut parent_cversion = creations.wrapping_add(1);
+        if let Some(counter) = requested_counter(&path, parent_path)
+            && from.identities.iter().any(Identity::is_super)
+        {
+            parent_cversion = parent_cversion.max(counter);
+        }
         let record = CreateTxn {
             path: Cow::from(&*path),
             data: create.data,
@@ -130,6 +138,13 @@ impl Preparer {
         // the resulting transaction then stops the server.
         if create.kind == CreateKind::Ttl { Err(KeeperError::BadArguments) } else { Ok((mode, 0)) }
     }
+}
+
+/// Returns the number in the name of a [`SEQUENCE_MARKER`]. A subtree restore creates such a znode, because a
+/// parent that was created again would otherwise assign its old sequence numbers a second time.
+fn requested_counter(path: &str, parent: &str) -> Option<i32> {
+    let name = path.get(if parent.len() > 1 { parent.len() + 1 } else { 1 }..)?;
+    name.strip_prefix(SEQUENCE_MARKER)?.parse().ok()
 }
 
 /// Appends the sequence number to `path` as `%010d`. The digits are written manually, because `format!` would

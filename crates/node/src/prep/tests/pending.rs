@@ -122,3 +122,20 @@ fn exhausted_sequence_counter_never_repeats_a_name() {
     world.tree.apply(&TxnHeader { kind: 5, ..header }, &set("/p".into(), -2), &mut ());
     assert_eq!(shown(&world.prepare(ALICE, &set_data("/p", b"", -2))), "setData /p -1");
 }
+
+#[test]
+fn only_the_super_user_raises_a_sequence_counter_with_a_marker() {
+    let mut world = World::new(extended());
+    world.set_up(ALICE, &[create("/p", 0)]);
+    for (session, path, counter) in [
+        (ALICE, "/p/.zabra-sequence-70", 1),
+        (ROOT, "/p/.zabra-sequence-500", 500),
+        (ROOT, "/p/.zabra-sequence-9", 501),
+        (ROOT, "/p/.zabra-sequence-x", 502),
+        (ROOT, "/.zabra-sequence-30", 30),
+    ] {
+        assert_eq!(shown(&world.prepare(session, &create(path, 0))), format!("create {path} {counter}"));
+    }
+    assert_eq!(shown(&world.prepare(ALICE, &create("/p/s", 2))), "create /p/s0000000502 503");
+    world.apply_all();
+}
