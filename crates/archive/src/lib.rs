@@ -7,6 +7,7 @@
 //!
 //! All calls block. The crate keeps its asynchronous work on a private runtime.
 
+pub mod backup;
 mod base;
 mod checkpoint;
 mod codec;
@@ -21,6 +22,7 @@ mod note;
 mod piece;
 mod proof;
 mod reader;
+pub mod replay;
 mod store;
 #[cfg(feature = "testing")]
 pub mod testing;

@@ -1,0 +1,140 @@
+//! Chooses the snapshot and the transactions that give the tree at a zxid or time.
+
+use std::ops::ControlFlow::{Break, Continue};
+
+use zabra_types::{WallTime, Zxid};
+
+use super::replayer::{Replayed, Replayer};
+use super::source::{ReplayError, Source, Step, scan};
+
+/// The point in history to rebuild.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// The last transaction of the source.
+    End,
+    /// This transaction, inclusive.
+    Zxid(Zxid),
+    /// The transaction before the first one that is later than this time. Times come from the clocks of
+    /// different leaders and can go back, so a transaction after that point may have an earlier time.
+    Time(WallTime),
+}
+
+/// Rebuilds the tree as it was at `until`. `progress` is called for each transaction that is read.
+///
+/// # Errors
+/// Fails if the source cannot give exactly that state.
+pub fn rebuild(source: &dyn Source, until: Until, progress: &dyn Fn()) -> Result<Replayed, ReplayError> {
+    let mut warnings = Vec::new();
+    let wanted = match until {
+        Until::End => None,
+        Until::Zxid(zxid) => Some(zxid),
+        Until::Time(time) => Some(zxid_at(source, time, progress, &mut warnings)?),
+    };
+    let oldest = source.bases().first().ok_or(ReplayError::NoBase)?.zxid;
+    let mut failure = wanted.map(|wanted| ReplayError::ZxidTooEarly { wanted, earliest: oldest });
+    // The newest snapshot that cannot be loaded. The older data must reach it, or writes would be lost.
+    let mut skipped = None;
+    for (index, base) in source.bases().iter().enumerate().rev() {
+        if wanted.is_some_and(|wanted| base.zxid > wanted) {
+            continue;
+        }
+        let replayer = match source.load(index) {
+            Ok(loaded) => Replayer::new(loaded),
+            Err(error) => {
+                warnings.push(format!("skipped a snapshot: {error}"));
+                if base.zxid.counter() != 0 {
+                    skipped.get_or_insert((base.zxid, error.to_string()));
+                }
+                failure = Some(error);
+                continue;
+            }
+        };
+        match (replay(source, replayer, wanted, progress), wanted) {
+            (Err(ReplayError::Uncovered { end, .. }), Some(wanted)) if end > wanted => {
+                failure = Some(ReplayError::ZxidTooEarly { wanted, earliest: end });
+            }
+            (Err(error), _) => return Err(error),
+            (Ok(mut replayed), _) => {
+                let last = replayed.tree.last_zxid();
+                if let Some((_, reason)) = skipped.filter(|(zxid, _)| *zxid > last) {
+                    return Err(ReplayError::Interrupted { last, reason });
+                }
+                replayed.warnings.append(&mut warnings);
+                return Ok(replayed);
+            }
+        }
+    }
+    Err(failure.unwrap_or(ReplayError::NoBase))
+}
+
+fn replay(
+    source: &dyn Source,
+    mut replayer: Replayer,
+    wanted: Option<Zxid>,
+    progress: &dyn Fn(),
+) -> Result<Replayed, ReplayError> {
+    let (start, end) = (replayer.last_zxid(), replayer.exact_from());
+    if wanted.is_some_and(|wanted| wanted < end) {
+        return Err(ReplayError::Uncovered { last: start, end });
+    }
+    let mut has_later = false;
+    if wanted != Some(start) {
+        source.read(start, &mut |entry| {
+            has_later = wanted.is_some_and(|wanted| entry.zxid > wanted);
+            if has_later {
+                return Ok(Break(()));
+            }
+            replayer.apply(entry)?;
+            progress();
+            Ok(if wanted == Some(entry.zxid) { Break(()) } else { Continue(()) })
+        })?;
+    }
+    let last = replayer.last_zxid();
+    match wanted {
+        // After an election, servers report the start of the epoch as their last zxid.
+        Some(wanted) if wanted != last && !(wanted.counter() == 0 && has_later) => {
+            Err(ReplayError::NoSuchZxid { wanted, last })
+        }
+        _ => replayer.finish(),
+    }
+}
+
+/// Returns the zxid before the first transaction that is later than `time`.
+fn zxid_at(
+    source: &dyn Source,
+    time: WallTime,
+    progress: &dyn Fn(),
+    warnings: &mut Vec<String>,
+) -> Result<Zxid, ReplayError> {
+    let (mut last, mut gap_after, mut earliest) = (None, None, None);
+    scan(source, source.base_before(time), |step| {
+        match step {
+            Step::Base { index, missing_after } => {
+                let base = source.bases()[index];
+                gap_after = missing_after;
+                earliest = earliest.or(base.time);
+                if base.time.is_some_and(|complete| complete <= time) {
+                    last = Some(base.zxid);
+                }
+            }
+            Step::Txn(entry) => {
+                let written = entry.decode()?.0.time;
+                if written > time {
+                    earliest = earliest.into_iter().chain([written]).min();
+                    return Ok(Break(()));
+                }
+                last = Some(entry.zxid);
+                progress();
+            }
+        }
+        Ok(Continue(()))
+    })?;
+    let last = last.ok_or(ReplayError::TimeTooEarly { earliest })?;
+    if gap_after == Some(last) {
+        warnings.push(format!(
+            "the history is interrupted after {last} by a restore or by missing transactions, so writes before the requested \
+             time may be missing"
+        ));
+    }
+    Ok(last)
+}

@@ -1,0 +1,111 @@
+//! Applies transactions to a fuzzy snapshot until the tree is exact.
+
+use zabra_storage::LoadedSnapshot;
+use zabra_tree::{DigestCheck, NodeRef, Tree, ZOOKEEPER_PATH};
+use zabra_types::{WallTime, Zxid};
+
+use super::source::{Entry, ReplayError};
+
+/// A tree that is exact at its last zxid.
+#[derive(Debug)]
+pub struct Replayed {
+    /// The tree.
+    pub tree: Tree,
+    /// The time of the last transaction, if any was applied to the snapshot.
+    pub last_write: Option<WallTime>,
+    /// Anomalies that the operator should know about.
+    pub warnings: Vec<String>,
+}
+
+/// A snapshot to which transactions are being applied.
+#[derive(Debug)]
+pub struct Replayer {
+    tree: Tree,
+    /// The last zxid that the snapshot may reflect. Snapshots of ZooKeeper 3.5 and older do not record it.
+    end: Option<Zxid>,
+    last_write: Option<WallTime>,
+    first_mismatch: Option<Zxid>,
+}
+
+impl Replayer {
+    /// Starts at a snapshot.
+    pub fn new(base: LoadedSnapshot) -> Self {
+        // The start of an epoch is not a transaction, so no log can reach it.
+        let ends = [base.last_zxid, base.digest.map(|(zxid, _)| zxid)].into_iter().flatten();
+        let end = ends.map(|end| if end.counter() == 0 { base.zxid } else { end.max(base.zxid) }).max();
+        Self { tree: base.tree, end, last_write: None, first_mismatch: None }
+    }
+
+    /// Returns the first zxid at which the tree can be exact.
+    pub fn exact_from(&self) -> Zxid {
+        self.end.unwrap_or(self.tree.last_zxid())
+    }
+
+    /// Returns the zxid of the last transaction applied.
+    pub fn last_zxid(&self) -> Zxid {
+        self.tree.last_zxid()
+    }
+
+    /// Applies the next transaction.
+    ///
+    /// # Errors
+    /// Fails if the transaction cannot be decoded.
+    pub fn apply(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {
+        let (header, txn, digest) = entry.decode()?;
+        self.tree.apply(&header, &txn, &mut ());
+        self.last_write = Some(header.time);
+        if header.zxid > self.exact_from()
+            && let DigestCheck::Mismatch { .. } = self.tree.check_digest(header.zxid, digest)
+        {
+            self.first_mismatch.get_or_insert(header.zxid);
+        }
+        Ok(())
+    }
+
+    /// Returns the tree.
+    ///
+    /// # Errors
+    /// Fails if the snapshot reflects transactions that have not been applied.
+    pub fn finish(self) -> Result<Replayed, ReplayError> {
+        let last = self.tree.last_zxid();
+        let end = self.end.unwrap_or_else(|| newest_zxid(&self.tree));
+        if end > last {
+            return Err(ReplayError::Uncovered { last, end });
+        }
+        let mismatch = self.first_mismatch.map(|zxid| {
+            format!(
+                "the data does not match the digest of transaction {zxid}, so this copy may differ from the leader's. Compare it \
+                 with the data of another member"
+            )
+        });
+        Ok(Replayed {
+            tree: self.tree,
+            last_write: self.last_write,
+            warnings: mismatch.into_iter().collect(),
+        })
+    }
+}
+
+/// Returns the highest zxid in any Stat. The system znodes are left out, because servers change them without
+/// transactions.
+fn newest_zxid(tree: &Tree) -> Zxid {
+    let mut newest = 0;
+    walk(tree, "/", |path, node| {
+        let stat = node.persisted();
+        newest = newest.max(stat.mzxid).max(stat.pzxid);
+        path != ZOOKEEPER_PATH
+    });
+    Zxid::from_raw(newest)
+}
+
+/// Visits the znodes of the subtree at `root`, parents before children and siblings in the order of their
+/// names. `visit` returns whether to descend into a znode.
+pub fn walk<'a>(tree: &'a Tree, root: &str, mut visit: impl FnMut(&str, NodeRef<'a>) -> bool) {
+    let mut pending = vec![root.to_owned()];
+    while let Some(path) = pending.pop() {
+        let Some(node) = tree.get(&path).filter(|node| visit(&path, *node)) else { continue };
+        let mut names: Vec<_> = node.children().collect();
+        names.sort_unstable();
+        pending.extend(names.iter().rev().map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
+    }
+}
