@@ -27,11 +27,11 @@ const BODY_LEN_MAX: usize = 64 << 20;
 
 /// The address and credentials of an admin server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct AdminServer {
+pub(crate) struct AdminServer {
     /// `host:port`.
-    address: String,
+    pub(crate) address: String,
     /// Credentials as `user:password`.
-    login: Option<String>,
+    pub(crate) login: Option<String>,
 }
 
 /// Returns whether `server` is an admin server URL rather than a `host:port` address.
@@ -93,7 +93,7 @@ fn table(members: &[Member]) -> String {
 }
 
 impl AdminServer {
-    fn from_url(url: &str) -> Result<Self, Failure> {
+    pub(crate) fn from_url(url: &str) -> Result<Self, Failure> {
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let authority = rest.split('/').next().unwrap_or_default();
         let (login, address) = match authority.rsplit_once('@') {

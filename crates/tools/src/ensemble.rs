@@ -21,6 +21,7 @@ pub use join::{
 };
 use members::format_ids;
 pub use members::{MembershipCommand, PlanArguments};
+pub(crate) use recover::{NewServerOptions, PlacementArguments, restore_into_directory};
 pub use recover::{RecoverArguments, RetireArguments};
 
 use std::path::PathBuf;

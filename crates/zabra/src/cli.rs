@@ -13,11 +13,14 @@ use clap::{Args, Parser, Subcommand};
 use zabra_shell::ShellArguments;
 use zabra_tools::archive::ArchiveCommand;
 use zabra_tools::ask::AskArguments;
+use zabra_tools::backup::BackupArguments;
 use zabra_tools::bench::BenchCommand;
 use zabra_tools::connection_check::ConnectionCheckArguments;
 use zabra_tools::data::DataCommand;
 use zabra_tools::digest::DigestArguments;
 use zabra_tools::ensemble::EnsembleCommand;
+use zabra_tools::history::HistoryArguments;
+use zabra_tools::restore::RestoreArguments;
 use zabra_tools::status::StatusArguments;
 
 use crate::container::ContainerArguments;
@@ -78,6 +81,12 @@ pub(crate) enum Command {
     /// Run a local ensemble, or change the membership of any running ensemble
     #[command(subcommand)]
     Ensemble(EnsembleCommand),
+    /// Write an exact backup of a server, an ensemble or a data directory to a file
+    Backup(BackupArguments),
+    /// Restore all data or one subtree from a backup, an archive or a server's logs
+    Restore(RestoreArguments),
+    /// Show who changed a znode, how and when
+    History(HistoryArguments),
     /// Show the status of servers, like zkServer.sh status
     Status(StatusArguments),
     /// Send a four-letter word, such as ruok, srvr or mntr, to a server

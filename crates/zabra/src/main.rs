@@ -38,6 +38,7 @@ fn run(command: cli::Command) -> Result<(), Failure> {
         | cli::Command::ZkCli(_)
         | cli::Command::Bench(_)
         | cli::Command::Ensemble(_)
+        | cli::Command::Restore(_)
         | cli::Command::ConnectionCheck(_)
         | cli::Command::TlsCheck(_) => {
             krb5_conf::export_from_flags(&client_configuration::environment())?;
@@ -49,6 +50,9 @@ fn run(command: cli::Command) -> Result<(), Failure> {
         cli::Command::Container(command) => container::run(&command),
         cli::Command::Bench(command) => bench::run(&command),
         cli::Command::Ensemble(command) => ensemble::run(&command),
+        cli::Command::Backup(arguments) => zabra_tools::backup::run(&arguments),
+        cli::Command::Restore(arguments) => zabra_tools::restore::run(&arguments),
+        cli::Command::History(arguments) => zabra_tools::history::run(&arguments),
         cli::Command::Status(arguments) => status::run(&arguments),
         cli::Command::ConnectionCheck(arguments) => {
             connection_check::run(&arguments, connection_check::Security::AsConfigured)

@@ -4,8 +4,9 @@ use zabra_cli::client_configuration::{ClientConfiguration, ConnectArguments};
 use zabra_probe as probe;
 use zabra_types::{Members, ServerId};
 
-use super::members::{CredentialArguments, EnsembleSession};
+use super::members::EnsembleSession;
 use super::resolve::is_this_machine;
+use crate::credentials::CredentialArguments;
 
 /// Returns the id of the ensemble member whose address belongs to this machine, or `None` if there is no such
 /// member or more than one.

@@ -26,10 +26,8 @@ use self::files::JoinFiles;
 pub use self::files::{JoinLocation, came_by_joining, choose_line, is_joining};
 use self::listing::Listing;
 use self::registration::{Registered, Registration};
-use super::members::{
-    ApplyOutcome, CredentialArguments, Credentials, EnsembleSession, Goal, PlanStep, Removal, apply_change,
-    client_address,
-};
+use super::members::{ApplyOutcome, EnsembleSession, Goal, PlanStep, Removal, apply_change, client_address};
+use crate::credentials::{CredentialArguments, Credentials};
 
 /// Interval at which a joining server checks whether an operator has added it, or another server has taken
 /// its id.

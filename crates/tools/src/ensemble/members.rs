@@ -8,8 +8,6 @@ mod plan;
 mod rolling;
 mod view;
 
-use std::io::{self, BufRead, IsTerminal};
-
 use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{print, print_stderr};
@@ -19,13 +17,13 @@ use self::apply::not_authorized_message;
 pub(super) use self::apply::{
     ApplyOutcome, Removal, apply_change, is_retryable, reconfig_disabled_message, reconfig_failure,
 };
-pub(crate) use self::arguments::{CredentialArguments, Credentials};
 pub use self::arguments::{MembershipCommand, PlanArguments};
 pub(super) use self::ids::UsedIds;
 use self::plan::{Change, PlanError};
 pub(super) use self::plan::{Goal, PlanStep, format_ids, has_same_addresses};
 use self::view::EnsembleView;
 pub(super) use self::view::{EnsembleSession, Reconfiguration, client_address, has_no_plain_port};
+use crate::confirm::confirm;
 
 /// Shows the steps of a membership change, asks for confirmation, and applies it.
 pub(super) async fn change(wish: &MembershipCommand) -> Result<(), Failure> {
@@ -182,20 +180,4 @@ fn format_steps(steps: &[PlanStep]) -> String {
 fn numbered(lines: &[String]) -> String {
     let lines = (1..).zip(lines).map(|(number, line)| format!("{number}. {line}"));
     lines.collect::<Vec<_>>().join("\n")
-}
-
-/// Asks the user for confirmation on the terminal.
-fn confirm() -> Result<(), Failure> {
-    let stop = |text: &str| Failure::new(Code::Invocation, text);
-    if !io::stdin().is_terminal() {
-        return Err(stop("nothing was changed; pass --yes to proceed without confirmation"));
-    }
-    print_stderr("Proceed? [y/N]");
-    let mut answer = String::new();
-    let read = io::stdin().lock().read_line(&mut answer);
-    if read.is_ok() && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
-        Ok(())
-    } else {
-        Err(stop("nothing was changed"))
-    }
 }

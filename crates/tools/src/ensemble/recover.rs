@@ -1,10 +1,14 @@
 //! `zabra ensemble recover`: disaster recovery after a majority of the servers is permanently lost.
 
+mod archived;
 mod arguments;
 mod create;
 mod files;
 mod liveness;
+mod restored;
 mod retire;
+mod running;
+mod staging;
 mod survey;
 
 use std::collections::BTreeSet;
@@ -12,16 +16,21 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{print, print_stderr};
-use zabra_storage::RealDisk;
+use zabra_storage::{RealDisk, Timeline};
 use zabra_system::{chain, guard};
+use zabra_types::Zxid;
 
+use self::archived::SurvivingArchive;
+pub(crate) use self::arguments::PlacementArguments;
 pub use self::arguments::{RecoverArguments, RetireArguments};
-use self::create::RecoveredServer;
+use self::create::NewMember;
 use self::files::ServerFiles;
-use self::survey::{OldQuorum, Survivor};
+pub(crate) use self::restored::{NewServerOptions, restore_into_directory};
+use self::staging::Staging;
+use self::survey::{Medium, OldQuorum, Survivor};
 use super::children::quoted;
 use super::{format_ids, private_file, super_user};
 
@@ -33,8 +42,10 @@ pub(super) fn retire(arguments: &RetireArguments) -> Result<(), Failure> {
 /// Inspects the surviving data directories and, with `--to`, creates a new ensemble from the most up-to-date
 /// one.
 pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
+    let (addresses, places): (Vec<_>, Vec<_>) =
+        arguments.places.iter().partition(|place| running::is_address(place));
     let mut places =
-        arguments.places.iter().map(|place| ServerFiles::read(place)).collect::<Result<Vec<_>, _>>()?;
+        places.into_iter().map(|place| ServerFiles::read(place)).collect::<Result<Vec<_>, _>>()?;
     let mut seen = BTreeSet::new();
     places.retain(|place| {
         seen.insert(place.data_dir.canonicalize().unwrap_or_else(|_| place.data_dir.clone()))
@@ -47,7 +58,11 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
             guard.map_err(|in_use| Failure::new(Code::Unexpected, format!("{in_use}; stop it first")))?,
         );
     }
-    let survivors: Vec<_> = places.into_iter().map(Survivor::inspect).collect();
+    let archive = SurvivingArchive::find(arguments, &places)?;
+    // In a tie the first survivor wins, and a directory is the best one to copy.
+    let mut survivors: Vec<_> = places.into_iter().map(Survivor::inspect).collect();
+    survivors.extend(archive.as_ref().map(SurvivingArchive::inspect));
+    survivors.extend(addresses.into_iter().map(|address| running::inspect(address, arguments)));
     let Some(best) = survey::best(&survivors) else {
         print(&if arguments.json {
             survey::json(&survivors).to_string()
@@ -67,49 +82,22 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
     }
     let mut json = json!({ "survivors": survey::json(&survivors), "missing": missing });
     if let Some(to) = &arguments.to {
-        if arguments.keep_sessions && !missing.starts_with(survey::NOTHING_MISSING) {
+        let is_proved = missing.starts_with(survey::NOTHING_MISSING)
+            && survivors.iter().all(|survivor| survivor.medium != Medium::Running);
+        if arguments.keep_sessions && !is_proved {
             return Err(Failure::new(
                 Code::Invocation,
                 "cannot keep sessions because acknowledged writes may be missing, so two clients could hold the same lock; \
                  pass the zoo.cfg of more servers, or omit --keep-sessions",
             ));
         }
-        let target = std::path::absolute(to).unwrap_or_else(|_| to.clone());
-        let reason = format!("the ensemble of this server was recovered into {}", target.display());
-        check_unused(&survivors, &reason, target.join("myid").exists())?;
-        liveness::check_related(&survivors)?;
-        let configured = survey::configured(&survivors, best);
-        for members in survey::possible_members(&survivors) {
-            liveness::check_not_serving(members, configured.client_port.unwrap_or(2181)).await?;
-            if let Some(port) = configured.secure_port {
-                liveness::check_not_serving_tls(members, port).await?;
-            }
-        }
-        let line = create::line(arguments, &survivors, best)?;
-        let renewed = create::create_server(to, line, &survivors, best, arguments.keep_sessions, || {
-            retire_all(&survivors, &reason)
-        })?;
-        if let Err(error) = add_super_user(&renewed.dir) {
-            print_stderr(&format!(
-                "warning: cannot create a super user for the new server: {error}. Other servers cannot become voters until its zoo.cfg has \
-                 DigestAuthenticationProvider.superDigest"
-            ));
-        }
-        json["server"] = json!({
-            "id": renewed.server.id.get(),
-            "dir": renewed.dir,
-            "config": renewed.dir.join("zoo.cfg"),
-            "last_zxid": renewed.last.to_string(),
-            "clients": renewed.clients,
-            "epoch": renewed.timeline.epoch.get(),
-            "sessions_ended": renewed.timeline.sessions_ended,
-            "ephemerals_removed": renewed.timeline.ephemerals_removed,
-            "auth_file": super_user::login_file(&renewed.dir),
-        });
+        let (member, last, timeline) =
+            create_member(arguments, to, &survivors, best, archive.as_ref()).await?;
+        json["server"] = member_json(&member, last, &timeline);
         if !arguments.json {
-            print(&format_next_steps(&renewed))?;
+            print(&format_next_steps(&member, last))?;
         }
-        print_stderr(&renewed.timeline.to_string());
+        print_stderr(&timeline.to_string());
         warn(&survivors);
     } else {
         print_stderr(
@@ -117,6 +105,61 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
         );
     }
     if arguments.json { print(&json.to_string()) } else { Ok(()) }
+}
+
+/// Creates the first server of the new ensemble in `to`. Returns it with the last zxid of the old ensemble.
+async fn create_member(
+    arguments: &RecoverArguments,
+    to: &Path,
+    survivors: &[Survivor],
+    best: &Survivor,
+    archive: Option<&SurvivingArchive>,
+) -> Result<(NewMember, Zxid, Timeline), Failure> {
+    running::check_usable(survivors, best)?;
+    let archived = archive.map(SurvivingArchive::opened).transpose()?.flatten();
+    let target = std::path::absolute(to).unwrap_or_else(|_| to.to_owned());
+    let reason = format!("the ensemble of this server was recovered into {}", target.display());
+    check_unused(survivors, &reason, target.join("myid").exists())?;
+    liveness::check_related(survivors)?;
+    let configured = survey::configured(survivors, best);
+    liveness::check_stopped(survivors, configured, &arguments.connect).await?;
+    let line = create::line(&arguments.placement, survivors, best)?;
+
+    let staging = Staging::begin(to)?;
+    let tree = match archived.filter(|_| best.medium == Medium::Archive) {
+        Some(archived) => {
+            let mut tree = archived::rebuild(archived, survey::best_disk(survivors))?;
+            staging.make_private()?;
+            create::write_tree(&mut tree, &staging, configured)?;
+            tree
+        }
+        None => create::copy(best, &staging)?,
+    };
+    let last = tree.last_zxid();
+    let known_epoch = create::known_epoch(survivors).max(archived::highest_epoch(archived)?);
+    let timeline = create::write_timeline(tree, &staging, known_epoch, arguments.keep_sessions)?;
+    let member = create::configure(&staging, line, configured, "")?;
+    if let Some(archived) = archived {
+        archived::claim(archived, &timeline, last, "zabra ensemble recover")?;
+    }
+    retire_all(survivors, &reason)?;
+    staging.commit()?;
+    ensure_super_user(&member.dir);
+    Ok((member, last, timeline))
+}
+
+fn member_json(member: &NewMember, last: Zxid, timeline: &Timeline) -> Value {
+    json!({
+        "id": member.server.id.get(),
+        "dir": member.dir,
+        "config": member.dir.join("zoo.cfg"),
+        "last_zxid": last.to_string(),
+        "clients": member.clients,
+        "epoch": timeline.epoch.get(),
+        "sessions_ended": timeline.sessions_ended,
+        "ephemerals_removed": timeline.ephemerals_removed,
+        "auth_file": super_user::login_file(&member.dir),
+    })
 }
 
 /// Fails if a directory has already been recovered into another ensemble. Recovering it twice would create
@@ -140,7 +183,8 @@ fn check_unused(survivors: &[Survivor], reason: &str, is_complete: bool) -> Resu
 /// Prevents all old servers from starting again. Directories on a read-only file system only produce a
 /// warning.
 fn retire_all(survivors: &[Survivor], reason: &str) -> Result<(), Failure> {
-    for dir in survivors.iter().map(|survivor| &survivor.files.data_dir) {
+    let disks = survivors.iter().filter(|survivor| survivor.medium == Medium::Disk);
+    for dir in disks.map(|survivor| &survivor.files.data_dir) {
         match retire::retire(dir, reason) {
             Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => print_stderr(&format!(
                 "{} is read-only, so the old server cannot be retired: never start it again",
@@ -153,6 +197,15 @@ fn retire_all(survivors: &[Survivor], reason: &str) -> Result<(), Failure> {
 }
 
 /// Ensures that the new server has a super user, which is needed to promote other servers.
+fn ensure_super_user(dir: &Path) {
+    if let Err(error) = add_super_user(dir) {
+        print_stderr(&format!(
+            "warning: cannot create a super user for the new server: {error}. Other servers cannot become voters until its zoo.cfg has \
+             DigestAuthenticationProvider.superDigest"
+        ));
+    }
+}
+
 fn add_super_user(dir: &Path) -> io::Result<()> {
     let file = dir.join("zoo.cfg");
     let text = fs::read(&file)?;
@@ -163,8 +216,8 @@ fn add_super_user(dir: &Path) -> io::Result<()> {
     }
 }
 
-fn format_next_steps(renewed: &RecoveredServer) -> String {
-    let RecoveredServer { dir, server, clients: at, last, has_settings, .. } = renewed;
+fn format_next_steps(member: &NewMember, last: Zxid) -> String {
+    let NewMember { dir, server, clients: at, has_settings } = member;
     let place = if server.client.is_some() {
         "--data DIR"
     } else {

@@ -9,8 +9,8 @@ use zabra_cli::local_ensemble::LOGIN_FILE;
 use zabra_config::properties::escape;
 use zabra_config::{self as config, Config, Flags};
 
-use super::members::CredentialArguments;
 use super::private_file;
+use crate::credentials::CredentialArguments;
 use crate::server_files::{MEMBER_KEYS, without_keys};
 
 /// The prefix of the super user's credentials, which is followed by the password.

@@ -113,48 +113,112 @@ fn migration_commands_start_a_server_from_a_zookeeper_configuration() {
     assert!(output.ends_with("standalone\n"), "{output}");
 }
 
+/// Runs a script of the backup page with its system paths inside the working directory. A script has no
+/// terminal on which to confirm a restore.
+fn run_backup_page(script: &str) -> String {
+    let script = script.replace("/etc/zookeeper/conf/", "./").replace("/var/lib/", "./");
+    run(&format!(
+        "zabra() {{ if [[ $1 == restore ]]; then command zabra \"$@\" --yes; else exec_or_run \"$@\"; fi; }}
+        # A server in the background must get the signal that is sent to `$!`.
+        exec_or_run() {{ if [[ $BASHPID == $$ ]]; then command zabra \"$@\"; else exec zabra \"$@\"; fi; }}
+        {script}"
+    ))
+}
+
 #[test]
-fn a_standalone_server_is_restored_as_documented() {
-    let [backup] = section_blocks(BACKUP, "Take a backup");
-    let [restore] = section_blocks(BACKUP, "Restore a standalone server");
-    let output = run(&format!(
-        "SERVER_JVMFLAGS=-Dzookeeper.admin.serverPort=8080 zabra server --port 2181 &
+fn a_standalone_server_is_backed_up_and_restored_as_documented() {
+    let [backup, backup_files] = section_blocks(BACKUP, "Take a backup");
+    let [history] = section_blocks(BACKUP, "Find out who changed a znode");
+    let [subtree] = section_blocks(BACKUP, "Restore a subtree");
+    let [restore] = section_blocks(BACKUP, "Restore all data");
+    let [drill] = section_blocks(BACKUP, "Rehearse a restore");
+    let [recreate] = section_blocks(BACKUP, "All servers are lost");
+    let [curl] = section_blocks(BACKUP, "ZooKeeper's snapshot and restore commands");
+    let output = run_backup_page(&format!(
+        "printf '%s\\n' dataDir=./data clientPortAddress=127.0.0.1 clientPort=2181 admin.serverAddress=127.0.0.1 \
+             admin.serverPort=8080 admin.rateLimiterIntervalInMS=0 > zoo.cfg
         export ZABRA_SERVER=127.0.0.1:2181
+        zabra server zoo.cfg & server=$!
+        zabra shell -waitforconnection create /app
+        zabra shell create /app/config replicas=3
+        {backup}{backup_files}
+        before=$(date +%s%3N)
+        zabra shell deleteall /app
+        {history}{subtree}
+        zabra shell get /app/config
+        zabra shell create /after
+        {restore}{curl}
+        echo; zabra shell ls /
+        {drill}
+        kill $server; wait
+        {recreate}
+        zabra server zabra-new/zoo.cfg &
+        zabra shell -waitforconnection ls /
+        kill $!; wait $!",
+        subtree = subtree.replace("'10 minutes ago'", "$before"),
+    ));
+    assert!(output.contains("delete  /app/config  v0  by session"), "{output}");
+    assert!(output.contains("2 created, 0 changed, 0 deleted\nreplicas=3"), "{output}");
+    assert_eq!(output.matches("[app, zookeeper]\n").count(), 3, "{output}");
+}
+
+#[test]
+fn an_ensemble_is_restored_and_recovered_as_documented() {
+    let [backup, _] = section_blocks(BACKUP, "Take a backup");
+    let [restore] = section_blocks(BACKUP, "Restore all data");
+    let [compare, recover] = section_blocks(BACKUP, "A majority is permanently lost");
+    let output = run_backup_page(&format!(
+        "export ZABRA_SERVER=127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183
+        zabra ensemble up --port-base 2181 >&2 &
+        until zabra status >&2; do sleep 0.2; done
         zabra shell -waitforconnection create /before
         {backup}
         zabra shell create /after
         {restore}
-        zabra shell ls /
-        kill $!; wait $!"
+        for port in 2181 2182 2183; do zabra shell -s 127.0.0.1:$port -waitforconnection ls /; done
+        kill $!; wait $!
+        cp zabra-ensemble/server.1/zoo.cfg .
+        zabra server zabra-ensemble/server.3/zoo.cfg &
+        until command zabra ask 127.0.0.1:2183 srvr >&2; do sleep 0.2; done
+        {compare}
+        kill $!; wait $!
+        {recover}
+        zabra server zabra-new/zoo.cfg &
+        zabra shell -s 127.0.0.1:2181 -waitforconnection ls /
+        kill $!; wait $!",
+        compare = compare.replace("zoo3:2181", "127.0.0.1:2183"),
+        recover = recover.replace('\n', " --address 127.0.0.1:2190:8090"),
     ));
-    assert!(output.ends_with("[before, zookeeper]\n"), "{output}");
+    assert_eq!(output.matches("[before, zookeeper]\n").count(), 4, "{output}");
+    assert!(output.contains("  running  127.0.0.1:"), "{output}");
 }
 
 #[test]
-fn an_ensemble_is_restored_as_documented() {
-    let [backup] = section_blocks(BACKUP, "Take a backup");
-    let [move_away, restore, copy] = section_blocks(BACKUP, "Restore an ensemble");
-    let output = run(&format!(
-        "export ZABRA_SERVER=127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183
+#[ignore = "needs the corral binary"]
+fn a_corral_cloud_is_backed_up_and_restored_as_documented() {
+    let [backup, restore] = section_blocks(BACKUP, "Back up a Corral cloud");
+    let beside = || fs::canonicalize(crate::zabra_bin()).unwrap().with_file_name("corral");
+    let corral = env::var_os("CORRAL_BIN").map_or_else(beside, Into::into);
+    let output = run_backup_page(
+        &format!(
+            "ln -s \"$1\" ../bin/corral
         start() {{
-            zabra ensemble up --port-base 2181 >&2 &
-            ensemble=$!
-            until zabra status >&2; do sleep 0.2; done
+            corral up --pretend --port 0 >&2 &
+            until corral ls >&2; do sleep 0.2; done
         }}
-        stop() {{ kill $ensemble; wait $ensemble; }}
         start
-        zabra shell -s 127.0.0.1:2181 create /before
-        admin=127.0.0.1:$((2181 + 300))
+        corral run hello --name before >&2
         {backup}
-        zabra shell create /after
-        stop
-        EPOCH=$(for DATA_DIR in zabra-ensemble/server.*/data; do {move_away} echo; done | sort -n | tail -1)
+        corral run hello --name after >&2
+        kill $!; wait $!
         {restore}
-        for DATA_DIR in zabra-ensemble/server.*/data; do {copy} done
         start
-        for port in 2181 2182 2183; do zabra shell -s 127.0.0.1:$port ls /; done
-        stop",
-        backup = backup.replace("127.0.0.1:8080", "$admin"),
-    ));
-    assert!(output.ends_with(&"[before, zookeeper]\n".repeat(3)), "{output}");
+        corral ls --json
+        corral stop before
+        kill $!; wait $!"
+        )
+        .replace("\"$1\"", &format!("'{}'", corral.display())),
+    );
+    assert!(output.contains("\"before\"") && !output.contains("\"after\""), "{output}");
+    assert!(output.ends_with("Stopped\n"), "{output}");
 }

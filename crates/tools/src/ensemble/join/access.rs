@@ -11,7 +11,8 @@ use zabra_system::chain;
 use zabra_types::KeeperError;
 
 use super::files::JoinFiles;
-use crate::ensemble::members::{Credentials, EnsembleSession, client_address};
+use crate::credentials::Credentials;
+use crate::ensemble::members::{EnsembleSession, client_address};
 use crate::ensemble::super_user;
 
 /// The timeout for the request that tests whether the ensemble accepts unauthenticated clients.

@@ -6,7 +6,6 @@
     reason = "these doc comments are --help text, not Markdown"
 )]
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -16,10 +15,7 @@ use zabra_cli::exit::{Code, Failure};
 use zabra_types::{Endpoint, Host, PeerRole, ServerId, ServerSpec};
 
 use super::plan::Goal;
-
-/// Environment variable for credentials. Unlike arguments, it is not visible to other users in the process
-/// list.
-const AUTH_VARIABLE: &str = "ZABRA_AUTH";
+use crate::credentials::CredentialArguments;
 
 /// Options for connecting and authenticating to an ensemble.
 #[derive(Args, Clone, Debug, Default)]
@@ -34,23 +30,6 @@ pub(crate) struct EnsembleConnectArguments {
     /// Print a JSON object instead of a table
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-/// Authentication options.
-#[derive(Args, Clone, Debug, Default)]
-pub(crate) struct CredentialArguments {
-    /// Credentials as for `addauth`, such as digest:super:PASSWORD [default: $ZABRA_AUTH]
-    #[arg(long, value_name = "SCHEME:AUTH")]
-    pub(crate) auth: Option<String>,
-}
-
-/// An authentication scheme and its secret.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Credentials {
-    /// The scheme, such as `digest`.
-    pub(crate) scheme: String,
-    /// The authentication data, such as `super:secret`.
-    pub(crate) auth: String,
 }
 
 /// Options for applying a membership change.
@@ -259,34 +238,6 @@ impl ApplyArguments {
     /// Returns how long to wait for a new server to catch up.
     pub(super) fn catch_up_timeout(&self) -> Duration {
         Duration::from_secs(self.wait.into())
-    }
-}
-
-impl CredentialArguments {
-    /// Returns the credentials from `--auth` or `ZABRA_AUTH`, if any.
-    pub(crate) fn read(&self) -> Result<Option<Credentials>, Failure> {
-        let (text, place) = match (&self.auth, std::env::var(AUTH_VARIABLE)) {
-            (Some(text), _) => (text.clone(), "--auth"),
-            (None, Ok(text)) if !text.is_empty() => (text, AUTH_VARIABLE),
-            _ => return Ok(None),
-        };
-        match text.split_once(':') {
-            Some((scheme, auth)) if !scheme.is_empty() => {
-                Ok(Some(Credentials { scheme: scheme.to_owned(), auth: auth.to_owned() }))
-            }
-            // Do not echo the value, since it may be a password.
-            _ => Err(Failure::new(
-                Code::Invocation,
-                format!("{place} must have the form SCHEME:AUTH, as in digest:super:PASSWORD"),
-            )),
-        }
-    }
-}
-
-impl fmt::Debug for Credentials {
-    /// Omits the secret.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Credentials({}:…)", self.scheme)
     }
 }
 

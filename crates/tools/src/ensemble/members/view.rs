@@ -14,9 +14,10 @@ use zabra_config::{is_loopback, is_same_server_address};
 use zabra_probe::{self as probe, ProbeResult};
 use zabra_types::{Endpoint, Host, KeeperError, Members, PeerRole, ServerId, ServerSpec};
 
-use super::arguments::{ClientPorts, Credentials, EnsembleConnectArguments};
+use super::arguments::{ClientPorts, EnsembleConnectArguments};
 use super::ids::IdRecord;
 use super::plan::{Change, EnsembleState, Goal, SyncStatus, format_ids};
+use crate::credentials::Credentials;
 use crate::ensemble::resolve::is_this_machine;
 
 /// Timeout for finding a responsive server, both initially and after losing the connection.

@@ -9,6 +9,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use zabra_cli::client_configuration::ConnectArguments;
+
+use crate::archive::AccessArguments;
+use crate::credentials::CredentialArguments;
 
 /// Arguments of `zabra ensemble recover`.
 #[derive(Args, Debug)]
@@ -18,12 +22,38 @@ best, and what may be missing. With --to, creates the first server of a new ense
 `zabra server --join`. The old directories keep all their data, but servers can no longer start from them. All sessions
 expire and their ephemeral nodes are removed. If writes were lost, node versions and sequence numbers go backwards.")]
 pub struct RecoverArguments {
-    /// The zoo.cfg or dataDir of each surviving server; copies from other machines also work
+    /// The zoo.cfg or dataDir of each surviving server; copies from other machines also work. To compare a running
+    /// server without copying its data, pass its client address or the URL of its admin server
     #[arg(value_name = "PLACE", required = true)]
     pub(crate) places: Vec<PathBuf>,
     /// Create the new server in this directory, which must not exist yet
     #[arg(long, value_name = "DIR")]
     pub(crate) to: Option<PathBuf>,
+    /// Use this archive as one more survivor [default: archive.url in the zoo.cfg]
+    #[arg(long, value_name = "URL")]
+    pub(crate) archive: Option<String>,
+    /// Ignore the archive that the zoo.cfg names
+    #[arg(long, conflicts_with = "archive")]
+    pub(crate) no_archive: bool,
+    #[command(flatten)]
+    pub(crate) placement: PlacementArguments,
+    /// Keep sessions and ephemeral nodes; refused if acknowledged writes may be missing
+    #[arg(long, requires = "to")]
+    pub(crate) keep_sessions: bool,
+    /// Print a JSON object instead of a table
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) credentials: CredentialArguments,
+    #[command(flatten)]
+    pub(crate) connect: ConnectArguments,
+    #[command(flatten)]
+    pub(crate) access: AccessArguments,
+}
+
+/// The id and the addresses of a new server.
+#[derive(Args, Debug)]
+pub(crate) struct PlacementArguments {
     /// Host, quorum port and election port of the new server [default: the old host, with ports that no old
     /// server uses]
     #[arg(long, value_name = "HOST:PORT:PORT", requires = "to")]
@@ -34,12 +64,6 @@ pub struct RecoverArguments {
     /// Client port of the new server [default: that of the old server]
     #[arg(long, requires = "to")]
     pub(crate) port: Option<u16>,
-    /// Keep sessions and ephemeral nodes; refused if acknowledged writes may be missing
-    #[arg(long, requires = "to")]
-    pub(crate) keep_sessions: bool,
-    /// Print a JSON object instead of a table
-    #[arg(long)]
-    pub(crate) json: bool,
 }
 
 /// Arguments of `zabra ensemble retire`.

@@ -8,51 +8,54 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use zabra_cli::exit::{Code, Failure};
 use zabra_config::properties::escape;
 use zabra_storage::{
-    DataDirs, Disk, RealDisk, Timeline, TimelineOptions, VERSION_DIR, begin_timeline, restore,
-    write_accepted_epoch, write_current_epoch,
+    DataDirs, Disk, RealDisk, SnapshotOptions, Timeline, TimelineOptions, begin_timeline, restore,
+    write_accepted_epoch, write_current_epoch, write_snapshot,
 };
-use zabra_system::chain;
+use zabra_system::{Clock, chain};
 use zabra_tree::Tree;
-use zabra_types::{Endpoint, Members, PeerRole, ServerId, ServerSpec, WallTime, Zxid};
+use zabra_types::{Endpoint, Epoch, Members, PeerRole, ServerId, ServerSpec};
 
-use super::arguments::RecoverArguments;
+use super::arguments::PlacementArguments;
+use super::files::ServerFiles;
+use super::staging::Staging;
 use super::survey::{self, DirContents, Survivor};
 use crate::ensemble::join::free_id;
 use crate::ensemble::members::client_address;
 use crate::ensemble::resolve::is_this_machine;
-use crate::server_files::{MEMBER_KEYS, without_keys, write_atomically};
+use crate::ensemble::super_user;
+use crate::progress;
+use crate::server_files::{MEMBER_KEYS, without_keys};
 
 /// The lowest quorum and election ports tried for the new server.
 const QUORUM_PORT: u16 = 2889;
 const ELECTION_PORT: u16 = 3889;
 
-/// The first server of a new ensemble, created by `zabra ensemble recover` from the old ensemble's data.
+/// The settings of a new server if the old ones are unknown.
+pub(super) const USUAL_SETTINGS: &[u8] =
+    b"tickTime=2000\ninitLimit=10\nsyncLimit=5\nadmin.serverAddress=127.0.0.1\n\
+    autopurge.snapRetainCount=3\nautopurge.purgeInterval=1\n";
+
+/// The first server of a new ensemble.
 #[derive(Debug)]
-pub(super) struct RecoveredServer {
+pub(super) struct NewMember {
     pub(super) dir: PathBuf,
     pub(super) server: ServerSpec,
     /// The address for clients. It is the TLS address if the `server.N` line has no plaintext client port.
     pub(super) clients: String,
-    /// The zxid of the last transaction that was recovered from the old ensemble.
-    pub(super) last: Zxid,
-    pub(super) timeline: Timeline,
     /// Whether the settings were copied from an old server.
     pub(super) has_settings: bool,
 }
 
 /// Chooses the id and addresses of the new server.
 pub(super) fn line(
-    arguments: &RecoverArguments,
+    arguments: &PlacementArguments,
     survivors: &[Survivor],
     best: &Survivor,
 ) -> Result<ServerSpec, Failure> {
@@ -124,82 +127,48 @@ fn ports(members: &Members) -> BTreeSet<u16> {
         .collect()
 }
 
-/// Builds the new server's directory under a temporary name, then renames it into place. `before_commit`
-/// runs just before the rename, after everything else has succeeded.
-pub(super) fn create_server(
-    to: &Path,
+/// Writes the `myid` and `zoo.cfg` of the first server of a new ensemble. `extra` is appended to the old settings.
+pub(super) fn configure(
+    staging: &Staging,
     server: ServerSpec,
-    survivors: &[Survivor],
-    best: &Survivor,
-    keep_sessions: bool,
-    before_commit: impl FnOnce() -> Result<(), Failure>,
-) -> Result<RecoveredServer, Failure> {
-    let unusable = |path: &Path| {
-        let path = path.to_owned();
-        move |error: io::Error| {
-            Failure::new(Code::DataDirectory, format!("cannot use {}: {error}", path.display()))
-        }
-    };
-    let dir = std::path::absolute(to).map_err(unusable(to))?;
-    if fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some()) {
-        let text = format!("{} is not empty; choose a directory that does not exist yet", dir.display());
-        return Err(Failure::new(Code::Invocation, text));
-    }
-    if is_mounted(&dir) {
-        let text =
-            format!("{0} is a mount point; choose a directory inside it, such as {0}/data", dir.display());
-        return Err(Failure::new(Code::Invocation, text));
-    }
-    let mut part = dir.clone().into_os_string();
-    part.push(".part");
-    let part = PathBuf::from(part);
-    if part.exists() {
-        if !is_leftover_from_recovery(&part) {
-            let text = format!("{} already exists; move it elsewhere", part.display());
-            return Err(Failure::new(Code::Invocation, text));
-        }
-        // Remove the temporary directory left by an interrupted recovery.
-        fs::remove_dir_all(&part).map_err(unusable(&part))?;
-    }
-    let data = part.join(VERSION_DIR);
-    fs::create_dir_all(&data).map_err(unusable(&data))?;
-    let tree = copy(best, &part, &data)?;
-    let last = tree.last_zxid();
-    let timeline = write_timeline(tree, &data, survivors, keep_sessions)?;
-    let configured = survey::configured(survivors, best);
+    configured: &ServerFiles,
+    extra: &str,
+) -> Result<NewMember, Failure> {
     let settings = configured.settings.as_deref();
-    let number = format!("{}\n", server.id).into_bytes();
-    for (name, text) in [("myid", number), ("zoo.cfg", configuration(&dir, &server, settings))] {
-        write_atomically(&part.join(name), &text).map_err(unusable(&part.join(name)))?;
-    }
-    before_commit()?;
-    fs::rename(&part, &dir).map_err(unusable(&dir))?;
-    let parent = dir.parent().unwrap_or(Path::new("/"));
-    File::open(parent).and_then(|parent| parent.sync_all()).map_err(unusable(parent))?;
+    staging.write("myid", format!("{}\n", server.id).as_bytes())?;
+    staging.write(
+        "zoo.cfg",
+        &[&configuration(&staging.dir, &server, settings)[..], extra.as_bytes()].concat(),
+    )?;
     let secure = || Some(format!("{}:{}", server.addresses.first()?.host, configured.secure_port?));
     let clients = client_address(&server).or_else(secure).unwrap_or_default();
-    Ok(RecoveredServer { dir, server, clients, last, timeline, has_settings: settings.is_some() })
+    Ok(NewMember { dir: staging.dir.clone(), server, clients, has_settings: settings.is_some() })
 }
 
-/// Returns whether a directory is a mount point, which cannot be replaced by a rename.
-fn is_mounted(dir: &Path) -> bool {
-    let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
-    let (own, parent) = (device(dir), dir.parent().and_then(device));
-    own.is_some() && own != parent
+/// Writes `tree` as the new server's only snapshot, in the format that its settings demand.
+pub(super) fn write_tree(
+    tree: &mut Tree,
+    staging: &Staging,
+    configured: &ServerFiles,
+) -> Result<(), Failure> {
+    // Clients that track `/zookeeper/config` must not be sent to the old members.
+    tree.set_config(b"", 0, Clock::wall());
+    let settings = configured.settings.as_deref();
+    let config = settings.and_then(|text| super_user::load_settings(&staging.dir.join("zoo.cfg"), text).ok());
+    let options = config.map_or_else(SnapshotOptions::default, |config| SnapshotOptions {
+        digest: config.storage.digest,
+        last_zxid: config.storage.serialize_last_zxid,
+        ..SnapshotOptions::default()
+    });
+    let _bar = progress::spinner("writing the snapshot");
+    let written = write_snapshot(&RealDisk, &staging.data(), &*tree, options);
+    written.map(drop).map_err(|error| Failure::new(Code::Storage, chain(&error)))
 }
 
-/// Returns whether the directory `part` is the temporary directory of an interrupted recovery, meaning that
-/// it contains only files that [`create_server`] writes.
-fn is_leftover_from_recovery(part: &Path) -> bool {
-    let ours = [VERSION_DIR, "myid", "zoo.cfg", "myid.new", "zoo.cfg.new"];
-    fs::read_dir(part).is_ok_and(|entries| {
-        entries.flatten().all(|entry| ours.iter().any(|name| entry.file_name() == *name))
-    })
-}
-
-/// Copies the snapshot and logs of the most up-to-date surviving server into `data`, truncates the copied log
+/// Copies the snapshot and logs of the most up-to-date surviving server, truncates the copied log
 /// if it is corrupt, and returns the tree loaded from the copy.
-fn copy(best: &Survivor, dir: &Path, data: &Path) -> Result<Tree, Failure> {
+pub(super) fn copy(best: &Survivor, staging: &Staging) -> Result<Tree, Failure> {
+    let (dir, data) = (&staging.part, &staging.data());
     let failed = |text: String| Failure::new(Code::Storage, text);
     let files = survey::files(best).map_err(|error| failed(chain(&error)))?;
     for file in files {
@@ -223,22 +192,26 @@ fn copy(best: &Survivor, dir: &Path, data: &Path) -> Result<Tree, Failure> {
         .tree)
 }
 
-/// Starts a new epoch, far above all epochs of the old ensemble, in the copied data directory `data`. `tree`
-/// is the data loaded from it.
-fn write_timeline(
-    mut tree: Tree,
-    data: &Path,
-    survivors: &[Survivor],
-    keep_sessions: bool,
-) -> Result<Timeline, Failure> {
+/// Returns the highest epoch that any survivor has seen.
+pub(super) fn known_epoch(survivors: &[Survivor]) -> Epoch {
     let epochs = survivors.iter().filter_map(|survivor| survivor.epochs).map(|epochs| epochs.accepted);
     let logged =
         survivors.iter().filter_map(|survivor| survivor.contents.database()).map(|found| found.last.epoch());
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    epochs.chain(logged).max().unwrap_or_default()
+}
+
+/// Starts a new epoch, far above `known_epoch`, in the new directory. `tree` is the data in that directory.
+pub(super) fn write_timeline(
+    mut tree: Tree,
+    staging: &Staging,
+    known_epoch: Epoch,
+    keep_sessions: bool,
+) -> Result<Timeline, Failure> {
+    let data = &staging.data();
     let options = TimelineOptions {
-        known_epoch: epochs.chain(logged).max().unwrap_or_default(),
+        known_epoch,
         jitter: fastrand::u16(..),
-        time: WallTime::from_millis(i64::try_from(now.as_millis()).unwrap_or(i64::MAX)),
+        time: Clock::wall(),
         replaced: None,
         keep_sessions,
     };
@@ -258,13 +231,13 @@ fn write_timeline(
 /// Returns the new server's `zoo.cfg`. It keeps an old server's settings, if known, except for directories,
 /// client port and members.
 fn configuration(dir: &Path, server: &ServerSpec, old: Option<&[u8]>) -> Vec<u8> {
-    const USUAL: &[u8] = b"tickTime=2000\ninitLimit=10\nsyncLimit=5\nadmin.serverAddress=127.0.0.1\n\
-        autopurge.snapRetainCount=3\nautopurge.purgeInterval=1\n";
     let places = ["dataDir", "dataLogDir", "clientPort"];
-    let settings =
-        old.map_or_else(|| USUAL.to_vec(), |old| without_keys(&without_keys(old, &MEMBER_KEYS), &places));
+    let settings = old.map_or_else(
+        || USUAL_SETTINGS.to_vec(),
+        |old| without_keys(&without_keys(old, &MEMBER_KEYS), &places),
+    );
     let head = format!(
-        "# Server {}, the first of a new ensemble, generated by `zabra ensemble recover`. You can edit this file.\n",
+        "# Server {}, the first of a new ensemble, generated by zabra. You can edit this file.\n",
         server.id
     );
     let rest = format!(

@@ -26,12 +26,14 @@ pub(super) struct ServerFiles {
     pub(super) client_port: Option<u16>,
     /// The configured `secureClientPort`.
     pub(super) secure_port: Option<u16>,
+    /// Whether the server has an `oraclePath`, or `None` if its settings are unknown.
+    pub(super) has_oracle: Option<bool>,
 }
 
 impl ServerFiles {
-    /// Returns whether the `zoo.cfg` sets `oraclePath`, or `None` if no `zoo.cfg` was given.
-    pub(super) fn has_oracle(&self) -> Option<bool> {
-        Some(Properties::read(self.settings.as_ref()?).ok()?.get("oraclePath").is_some())
+    /// Describes a source of data that is not a directory on this machine. `name` takes the place of `dataDir`.
+    pub(super) fn elsewhere(name: &str) -> Self {
+        Self { id: None, ..Self::from_dirs(name.into(), Path::new(name)) }
     }
 
     /// Locates a server's directories from a `zoo.cfg` or a data directory. Other errors in the file are
@@ -57,6 +59,7 @@ impl ServerFiles {
             settings: Some(bytes),
             client_port,
             secure_port,
+            has_oracle: Some(properties.get("oraclePath").is_some()),
             ..Self::from_dirs(data_dir, &log_dir)
         })
     }
@@ -64,6 +67,15 @@ impl ServerFiles {
     fn from_dirs(data_dir: PathBuf, log_dir: &Path) -> Self {
         let dirs = DataDirs::new(&data_dir, log_dir);
         let id = retire::id_in(&data_dir);
-        Self { data_dir, dirs, id, members: None, settings: None, client_port: None, secure_port: None }
+        Self {
+            data_dir,
+            dirs,
+            id,
+            members: None,
+            settings: None,
+            client_port: None,
+            secure_port: None,
+            has_oracle: None,
+        }
     }
 }

@@ -11,15 +11,30 @@ use zabra_client::{Dial, Tcp};
 use zabra_probe as probe;
 use zabra_types::{Members, ServerSpec};
 
-use super::survey::{self, OldQuorum, Survivor};
+use super::files::ServerFiles;
+use super::survey::{self, Medium, OldQuorum, Survivor};
 use crate::ensemble::members::client_address;
 use crate::ensemble::resolve::is_this_machine;
 
 /// Timeout for checking whether a port is open.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fails if the old ensemble is still serving, to avoid creating a second one.
-pub(super) async fn check_not_serving(members: &Members, client_port: u16) -> Result<(), Failure> {
+/// Fails if any of the old members is still serving, to avoid creating a second ensemble.
+pub(super) async fn check_stopped(
+    survivors: &[Survivor],
+    configured: &ServerFiles,
+    connect: &ConnectArguments,
+) -> Result<(), Failure> {
+    for members in survey::possible_members(survivors) {
+        check_not_serving(members, configured.client_port.unwrap_or(2181)).await?;
+        if let Some(port) = configured.secure_port {
+            check_not_serving_tls(members, port, connect).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn check_not_serving(members: &Members, client_port: u16) -> Result<(), Failure> {
     let dial: Arc<dyn Dial> = Arc::new(Tcp);
     let addresses: Vec<_> = members
         .servers
@@ -32,8 +47,12 @@ pub(super) async fn check_not_serving(members: &Members, client_port: u16) -> Re
 
 /// Fails if the old ensemble is still serving on the members' `secureClientPort`. Also fails if a server
 /// listens there but cannot be queried, since it may be serving.
-pub(super) async fn check_not_serving_tls(members: &Members, port: u16) -> Result<(), Failure> {
-    let dial = ConnectArguments { secure: Some(true), ..ConnectArguments::default() }.dial()?;
+async fn check_not_serving_tls(
+    members: &Members,
+    port: u16,
+    connect: &ConnectArguments,
+) -> Result<(), Failure> {
+    let dial = ConnectArguments { secure: Some(true), ..connect.clone() }.dial()?;
     let addresses: Vec<_> = members.servers.values().map(|server| address_with_port(server, port)).collect();
     let answers = probe::query_srvr_all(&dial, &addresses).await;
     check_answers(members, &addresses, &answers)?;
@@ -96,7 +115,9 @@ pub(super) fn check_related(survivors: &[Survivor]) -> Result<(), Failure> {
 /// (retire) a server only if the server is on this machine and its data directory was passed to the command.
 pub(super) fn unretired_servers(survivors: &[Survivor]) -> Vec<&ServerSpec> {
     let is_retired = |server: &ServerSpec| {
-        survivors.iter().any(|survivor| survivor.files.id == Some(server.id))
+        survivors
+            .iter()
+            .any(|survivor| survivor.medium == Medium::Disk && survivor.files.id == Some(server.id))
             && server.addresses.iter().any(|at| is_this_machine(&at.host))
     };
     let mut servers: Vec<_> =

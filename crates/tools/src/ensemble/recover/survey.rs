@@ -33,6 +33,7 @@ pub(super) const NOTHING_MISSING: &str = "Nothing that was acknowledged is missi
 /// The result of inspecting a surviving data directory.
 #[derive(Debug)]
 pub(super) struct Survivor {
+    pub(super) medium: Medium,
     pub(super) files: ServerFiles,
     /// The data that can be recovered from the directory.
     pub(super) contents: DirContents,
@@ -41,6 +42,17 @@ pub(super) struct Survivor {
     pub(super) epochs: Option<Epochs>,
     /// The members of the old ensemble.
     pub(super) members: Option<Members>,
+}
+
+/// Where the data of a [`Survivor`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Medium {
+    /// A directory on this machine.
+    Disk,
+    /// A running server that answered a survey. Its data can be compared, but not copied.
+    Running,
+    /// An archive or a backup.
+    Archive,
 }
 
 /// The state of the data in a directory.
@@ -119,7 +131,7 @@ impl Survivor {
         };
         let last = holds.database().map_or(Zxid::ZERO, |database| database.last);
         let epochs = inspect_epochs(&*disk, &place.dirs.snapshots, last).ok();
-        Self { files: place, contents: holds, epochs, members }
+        Self { medium: Medium::Disk, files: place, contents: holds, epochs, members }
     }
 
     /// Returns a sort key for how up to date the data is. As in leader election, it compares the epoch and
@@ -138,7 +150,8 @@ impl Survivor {
     }
 
     fn name(&self) -> String {
-        self.files.id.map_or_else(|| "-".to_owned(), |id| id.to_string())
+        let nameless = if self.medium == Medium::Archive { "archive" } else { "-" };
+        self.files.id.map_or_else(|| nameless.to_owned(), |id| id.to_string())
     }
 }
 
@@ -189,6 +202,11 @@ pub(super) fn best(survivors: &[Survivor]) -> Option<&Survivor> {
     survivors.iter().rev().filter(|survivor| survivor.rank().is_some()).max_by_key(|survivor| survivor.rank())
 }
 
+/// Returns the most up-to-date directory on this machine.
+pub(super) fn best_disk(survivors: &[Survivor]) -> Option<&Survivor> {
+    best(&survivors[..survivors.partition_point(|survivor| survivor.medium == Medium::Disk)])
+}
+
 /// Returns the files of the old server whose `zoo.cfg` the new server inherits. This is the most up-to-date
 /// server, `best`, if the user supplied its `zoo.cfg`, and otherwise the first server for which one was
 /// supplied.
@@ -199,7 +217,14 @@ pub(super) fn configured<'a>(survivors: &'a [Survivor], best: &'a Survivor) -> &
 
 /// Returns the member list with the highest version among the surviving data directories.
 pub(super) fn members(survivors: &[Survivor]) -> Option<&Members> {
-    survivors.iter().filter_map(|survivor| survivor.members.as_ref()).max_by_key(|members| members.version)
+    // In a tie, the last one wins. Prefer the servers to an archive, whose list may be a day old.
+    let (archives, servers): (Vec<_>, Vec<_>) =
+        survivors.iter().partition(|survivor| survivor.medium == Medium::Archive);
+    archives
+        .into_iter()
+        .chain(servers)
+        .filter_map(|survivor| survivor.members.as_ref())
+        .max_by_key(|members| members.version)
 }
 
 /// Returns the zxid of the last reconfiguration if it was logged but may not have been committed. It counts
@@ -241,7 +266,7 @@ pub(super) fn quorum_among(survivors: &[Survivor], is_among: impl Fn(ServerId) -
     if let Some(members) = possible_members(survivors).find(|members| members.is_quorum_of(&is_among)) {
         return Some(OldQuorum::Majority(among(members)));
     }
-    let told = survivors.iter().filter_map(|survivor| survivor.files.has_oracle()).max();
+    let told = survivors.iter().filter_map(|survivor| survivor.files.has_oracle).max();
     let mut pairs = possible_members(survivors).filter(|members| members.voters().count() == 2);
     pairs.find_map(|members| among(members).pop()).filter(|_| told != Some(false)).map(OldQuorum::WithOracle)
 }
@@ -321,6 +346,7 @@ pub(super) fn table(survivors: &[Survivor]) -> String {
 
 fn state(survivor: &Survivor) -> String {
     match &survivor.contents {
+        DirContents::Intact(_) if survivor.medium == Medium::Running => "running".to_owned(),
         DirContents::Intact(_) => "whole".to_owned(),
         DirContents::Damaged(..) => "damaged after that".to_owned(),
         DirContents::Torn(..) => "logs are missing".to_owned(),
@@ -386,6 +412,7 @@ mod tests {
             .unwrap();
         let last = Zxid::new(Epoch::new(epoch), 9);
         Survivor {
+            medium: Medium::Disk,
             files: ServerFiles::read(if settings.is_some() { &file } else { dir.path() }).unwrap(),
             contents: DirContents::Intact(Database {
                 last,

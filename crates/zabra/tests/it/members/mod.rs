@@ -2,6 +2,7 @@
 //! and ZooKeeper servers, and of less common ensemble layouts.
 
 mod addresses;
+mod archived;
 mod clients;
 mod growing;
 mod helpers;

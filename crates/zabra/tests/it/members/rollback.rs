@@ -1,4 +1,4 @@
-//! Sessions expire when the data is rolled back by the admin command `restore` or by
+//! Sessions expire when the data is rolled back by `zabra restore`, by the admin command `restore` or by
 //! `zabra ensemble recover`.
 
 use std::io::{BufRead, BufReader, Lines, Read, Write};
@@ -225,6 +225,10 @@ fn restore_ends_the_sessions_of_curator_and_kazoo() {
 }
 
 fn start_three(root: &TempDir) -> [Server; 3] {
+    start_three_with(root, "")
+}
+
+pub(super) fn start_three_with(root: &TempDir, settings: &str) -> [Server; 3] {
     let mut servers = ["one", "two", "three"].map(|name| Server::new(root, name));
     let line = |(id, server): (i64, &Server)| {
         format!(
@@ -236,11 +240,63 @@ fn start_three(root: &TempDir) -> [Server; 3] {
     };
     let lines: String = (1..).zip(&servers).map(line).collect();
     for (id, server) in (1..).zip(&mut servers) {
-        server.configure(id, &format!("{LONG_SESSIONS}{lines}"));
+        server.configure(id, &format!("{LONG_SESSIONS}{settings}{lines}"));
         server.run_zabra(&server.config());
     }
     servers.iter().for_each(Server::wait_serving);
     servers
+}
+
+/// Restores a backup into a running ensemble, or into a new one after all servers are lost.
+fn restore_backup(is_lost: bool, zookeeper: Option<&ZooKeeperInstall>) {
+    let root = TempDir::new().unwrap();
+    let mut servers = start_three(&root);
+    let all = servers.each_ref().map(Server::client_address).join(",");
+    let follower =
+        servers.iter().find(|server| server.mode().unwrap() == "follower").unwrap().client_address();
+    let holders = Holders::start(&servers[0], &all, zookeeper);
+    let run = |words: &[&str]| zabra(words).current_dir(&root).output().unwrap();
+    let succeed = |words: &[&str]| {
+        let output = run(words);
+        assert!(output.status.success(), "{}", output_text(&output));
+    };
+    servers.iter().for_each(|server| assert!(server.has("/ephemeral")));
+    succeed(&["backup", "zk.backup", "-s", &follower]);
+    let holders = holders.hand_over();
+
+    let recreate = ["restore", "zk.backup", "--to", "new", "--config", "one/zoo.cfg"];
+    if is_lost {
+        assert!(output_text(&run(&recreate)).contains("is serving clients"));
+        servers.iter_mut().for_each(Server::kill);
+        succeed(&recreate);
+        servers[0].dir = root.path().join("new");
+        servers[0].run_zabra(&servers[0].config());
+    } else {
+        succeed(&["restore", "zk.backup", "--yes", "-s", &follower]);
+    }
+    let owner = holders.check_expired(&servers[0]);
+    if is_lost {
+        return check_durable(&mut servers[0], &owner, zookeeper);
+    }
+    servers.iter().for_each(|server| check_ended(server, &owner));
+}
+
+#[test]
+fn restoring_a_running_ensemble_expires_all_sessions() {
+    restore_backup(false, None);
+}
+
+#[test]
+fn restoring_into_a_new_ensemble_expires_all_sessions() {
+    restore_backup(true, None);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper and kazoo"]
+fn restoring_a_backup_ends_the_sessions_of_curator_and_kazoo() {
+    for is_lost in [false, true] {
+        restore_backup(is_lost, Some(&ZooKeeperInstall::require()));
+    }
 }
 
 fn run_recover(survivors: &[&Server], to: &Path, options: &[&str]) -> Output {
@@ -322,7 +378,6 @@ fn recover_keeps_sessions_only_if_no_write_can_be_missing() {
     assert!(one.has("/ephemeral") && can_renew(&one, &owner));
 }
 
-/// Follows "Restore an ensemble" in `docs/operate/running.md`.
 #[test]
 fn ensemble_is_restored_through_a_standalone_server() {
     let root = TempDir::new().unwrap();

@@ -106,3 +106,39 @@ fn membership_changes_never_open_a_plaintext_port() {
     assert!(!plain.status.success());
     check_contains(text(&plain.stdout), "the server uses TLS on this port").unwrap();
 }
+
+#[test]
+#[ignore = "needs openssl"]
+fn a_tls_only_ensemble_is_backed_up_and_restored_by_its_super_user() {
+    let ca = TestCa::new();
+    ca.issue("stranger", "");
+    let run_as = |user: &str, words: &[&str]| {
+        let done = zabra(words, &ca.flags(user));
+        if done.status.success() { Ok(text(&done.stdout).to_owned()) } else { Err(format!("{done:?}")) }
+    };
+    let run = |words: &[&str]| run_as("server", words);
+    let members = format!("server.1={}\nserver.2={}\n", address(), address());
+    let [one, two] = [1, 2].map(|id| Member::start(&ca, id, &members, &[]));
+    let (both, file) = (format!("{},{}", one.address, two.address), ca.file("zk.backup"));
+    eventually(|| run(&["shell", "-s", &both, "create", "/secret", "old", "x509:CN=owner:cdrwa"]));
+
+    check_contains(&run_as("stranger", &["backup", &file, "-s", &both]).unwrap_err(), "super user").unwrap();
+    let plain = zabra(&["backup", &file, "-s", &both], "");
+    check_contains(text(&plain.stderr), "--secure").unwrap();
+    assert!(!fs::exists(&file).unwrap());
+    run(&["backup", &file, "-s", &both]).unwrap();
+
+    for subtree in [&["--path", "/secret"][..], &[]] {
+        run(&["shell", "-s", &both, "set", "/secret", "new"]).unwrap();
+        let restore = [&["restore", &file, "--yes", "-s", &both], subtree].concat();
+        check_contains(&run_as("stranger", &restore).unwrap_err(), "super user").unwrap();
+        run(&restore).unwrap();
+        for member in [&one, &two] {
+            eventually(|| check_contains(&run(&["shell", "-s", &member.address, "get", "/secret"])?, "old"));
+        }
+    }
+
+    run(&["restore", &file, "--to", &ca.file("drill"), "--drill", "--config", &one.file]).unwrap();
+    let settings = fs::read_to_string(ca.file("drill/zoo.cfg")).unwrap();
+    assert!(settings.contains("\nsecureClientPort=") && !settings.contains("\nclientPort"), "{settings}");
+}

@@ -1,0 +1,70 @@
+//! Shows how the data or the ACL of a znode differs between two states.
+
+use std::time::Duration;
+
+use similar::{ChangeTag, TextDiff};
+use zabra_types::Acl;
+
+/// After this time, the diff of two large values is cut short and becomes less precise.
+const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+const CONTEXT_LINES: usize = 2;
+
+/// Returns the lines of a unified diff without headers. Binary data is summarized by its length.
+pub(crate) fn data(before: &[u8], after: &[u8]) -> Vec<String> {
+    let (Some(old), Some(new)) = (as_text(before), as_text(after)) else {
+        let sides =
+            [('-', before), ('+', after)].into_iter().filter(|(_, data)| before != after && !data.is_empty());
+        return sides
+            .map(|(sign, data)| format!("{sign} ({} bytes, compared as binary)", data.len()))
+            .collect();
+    };
+    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(old, new);
+    let mut lines = Vec::new();
+    for group in diff.grouped_ops(CONTEXT_LINES) {
+        if !lines.is_empty() {
+            lines.push("  ...".to_owned());
+        }
+        lines.extend(group.iter().flat_map(|op| diff.iter_changes(op)).map(|change| {
+            let sign = match change.tag() {
+                ChangeTag::Delete => '-',
+                ChangeTag::Insert => '+',
+                ChangeTag::Equal => ' ',
+            };
+            format!("{sign} {}", change.value().trim_end_matches(['\r', '\n']))
+        }));
+    }
+    lines
+}
+
+/// Formats an ACL as `scheme:id:perms,…`. The hash of a digest identity is left out, because it can be used to
+/// guess the password.
+pub(crate) fn acl(acl: &[Acl]) -> String {
+    let entry = |Acl { perms, scheme, id }: &Acl| {
+        let id = if scheme == "digest" { id.split(':').next().unwrap_or(id) } else { id };
+        format!("{scheme}:{id}:{perms}")
+    };
+    acl.iter().map(entry).collect::<Vec<_>>().join(",")
+}
+
+fn as_text(data: &[u8]) -> Option<&str> {
+    str::from_utf8(data).ok().filter(|text| !text.contains('\0'))
+}
+
+#[cfg(test)]
+mod tests {
+    use zabra_types::Perms;
+
+    use super::*;
+
+    #[test]
+    fn text_is_compared_by_lines_and_binary_data_by_length() {
+        assert_eq!(data(b"a\nb\nc\nd\ne", b"a\nb\nc\nd\nE"), ["  c", "  d", "- e", "+ E"]);
+        assert_eq!(data(b"", b"\xff\0"), ["+ (2 bytes, compared as binary)"]);
+        assert!(data(b"\xff", b"\xff").is_empty());
+    }
+
+    #[test]
+    fn password_hashes_are_hidden() {
+        assert_eq!(acl(&[Acl::new(Perms::READ, "digest", "ann:hash")]), "digest:ann:r");
+    }
+}

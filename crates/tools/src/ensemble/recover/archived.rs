@@ -1,0 +1,149 @@
+//! The archive as a survivor of an ensemble, and the start of a new timeline in it.
+
+use zabra_archive::replay::{self, Archived, LocalFiles, Source as _, Until};
+use zabra_archive::{Archive, Error, Identities};
+use zabra_cli::exit::{Code, Failure};
+use zabra_cli::stdio::print_stderr;
+use zabra_storage::Timeline;
+use zabra_system::chain;
+use zabra_tree::Tree;
+use zabra_types::{Epoch, Zxid};
+
+use super::arguments::RecoverArguments;
+use super::files::ServerFiles;
+use super::survey::{Database, DirContents, Medium, Survivor};
+use crate::archive::failure;
+use crate::archive_settings::store_of;
+use crate::ensemble::super_user;
+use crate::progress;
+use crate::source::{State, USUAL_RULES, parse_members};
+
+/// The archive of the old ensemble.
+pub(super) struct SurvivingArchive {
+    name: String,
+    /// `None` if the servers never wrote to the location.
+    opened: Result<Option<Archived>, String>,
+}
+
+impl SurvivingArchive {
+    /// Opens the archive that the arguments or the settings of a surviving server name.
+    pub(super) fn find(
+        arguments: &RecoverArguments,
+        places: &[ServerFiles],
+    ) -> Result<Option<Self>, Failure> {
+        if let Some(url) = &arguments.archive {
+            let opened = list(arguments.access.open(url)?).map(Some);
+            return Ok(Some(Self { name: url.clone(), opened }));
+        }
+        let identities = arguments.access.identities()?;
+        let mut configured = places.iter().filter(|_| !arguments.no_archive);
+        Ok(configured.find_map(|place| Self::configured(place, identities.clone())))
+    }
+
+    /// Opens the archive in a server's settings, with that server's credentials for the store.
+    pub(super) fn configured(place: &ServerFiles, identities: Identities) -> Option<Self> {
+        let text = place.settings.as_deref()?;
+        let settings = match super_user::load_settings(&place.data_dir.join("zoo.cfg"), text) {
+            Ok(config) => config.archive,
+            Err(error) => {
+                let has_archive = text.windows(b"archive.url".len()).any(|bytes| bytes == b"archive.url");
+                return has_archive
+                    .then(|| Self { name: "archive.url".to_owned(), opened: Err(chain(&error)) });
+            }
+        };
+        let store = store_of(&settings).transpose()?;
+        let opened = match store.and_then(|store| Archive::open(store, identities)) {
+            Ok(archive) => list(archive).map(Some),
+            Err(Error::NotAnArchive { .. }) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        };
+        Some(Self { name: settings.url?, opened })
+    }
+
+    /// Returns the archive, or the reason why it cannot be read.
+    pub(super) fn get(&self) -> Result<Option<&Archived>, &str> {
+        self.opened.as_ref().map(Option::as_ref).map_err(String::as_str)
+    }
+
+    /// Returns the archive for a recovery, which must not silently do without the writes that it may have.
+    pub(super) fn opened(&self) -> Result<Option<&Archived>, Failure> {
+        self.get().map_err(|problem| {
+            let text = format!(
+                "nothing was changed: the archive may have later writes, but cannot be read: {problem}. Pass --archive URL, or \
+                 --no-archive to recover without it"
+            );
+            Failure::new(Code::Storage, text)
+        })
+    }
+
+    /// Finds the last archived transaction. This needs no decryption key.
+    pub(super) fn inspect(&self) -> Survivor {
+        let newest = self.get().map_err(str::to_owned).and_then(|archived| {
+            let archived = archived.ok_or("it is empty")?;
+            let timelines = archived.archive().timelines().map_err(|error| error.to_string())?;
+            let timeline = timelines.iter().rfind(|timeline| timeline.last_zxid().is_some());
+            let (last, span) =
+                timeline.and_then(|it| Some((it.last_zxid()?, it.spans.last()))).ok_or("it is empty")?;
+            let written = span.filter(|span| span.last > span.after).map(|span| span.last_time.millis());
+            let snapshot = archived.bases().last().map_or(Zxid::ZERO, |base| base.zxid);
+            Ok((
+                Database { last, written, snapshot, nodes: None },
+                archived.members_at(last).and_then(parse_members),
+            ))
+        });
+        let (contents, members) = match newest {
+            Ok((database, members)) => (DirContents::Intact(database), members),
+            Err(problem) => (DirContents::Unusable(problem), None),
+        };
+        Survivor {
+            medium: Medium::Archive,
+            files: ServerFiles::elsewhere(&self.name),
+            contents,
+            epochs: None,
+            members,
+        }
+    }
+}
+
+fn list(archive: Archive) -> Result<Archived, String> {
+    Archived::open(archive).map_err(|error| error.to_string())
+}
+
+/// Returns the tree at the end of the archive. The archive has only committed transactions, so it also overrules
+/// a `disk` that ends in transactions of a deposed leader. The disk is used only if the archive lacks a snapshot.
+pub(super) fn rebuild(archived: &Archived, disk: Option<&Survivor>) -> Result<Tree, Failure> {
+    let bar = progress::counter("reading the archive");
+    let replayed = replay::rebuild(archived, Until::End, &|| bar.inc(1)).or_else(|error| {
+        let files = disk.and_then(|disk| LocalFiles::open(disk.files.dirs.clone(), USUAL_RULES).ok());
+        let local = files.and_then(|files| replay::rebuild(&files, Until::End, &|| bar.inc(1)).ok());
+        local.and_then(|local| archived.extend(local.tree).ok()).ok_or(error)
+    });
+    drop(bar);
+    let replayed = replayed.map_err(|error| {
+        let text = format!(
+            "nothing was changed: cannot use the archive: {error}. To recover without it, pass --no-archive"
+        );
+        Failure::new(Code::Storage, text)
+    })?;
+    Ok(State::new(replayed, None, USUAL_RULES).tree)
+}
+
+pub(super) fn highest_epoch(archived: Option<&Archived>) -> Result<Epoch, Failure> {
+    archived.map_or(Ok(Epoch::default()), |archived| archived.archive().highest_epoch().map_err(failure))
+}
+
+/// Reserves the archive for the new server, whose data continues from `last`.
+pub(super) fn claim(
+    archived: &Archived,
+    timeline: &Timeline,
+    last: Zxid,
+    reason: &str,
+) -> Result<(), Failure> {
+    let parent = archived.timeline_of(last).map(|parent| (parent, last));
+    archived.archive().claim_timeline(timeline.epoch, parent, reason).map_err(failure)?;
+    print_stderr(&format!(
+        "The archive has a new timeline, {}. The old servers can no longer write to the archive.",
+        timeline.epoch
+    ));
+    Ok(())
+}

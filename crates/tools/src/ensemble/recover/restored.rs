@@ -1,0 +1,224 @@
+//! `zabra restore --to`: creates a new server from restored data, in the same way as a recovery.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::Path;
+
+use serde_json::{Value, json};
+use zabra_archive::Identities;
+use zabra_archive::replay::{Archived, walk};
+use zabra_cli::client_configuration::ConnectArguments;
+use zabra_cli::exit::{Code, Failure};
+use zabra_cli::stdio::print_stderr;
+use zabra_cli::target::listens;
+use zabra_config::properties::escape;
+use zabra_types::{EphemeralOwner, Epoch};
+
+use super::archived::{self, SurvivingArchive};
+use super::arguments::PlacementArguments;
+use super::files::ServerFiles;
+use super::staging::Staging;
+use super::survey::{DirContents, Medium, Survivor};
+use super::{create, ensure_super_user, format_next_steps, liveness, member_json, warn};
+use crate::ensemble::children::quoted;
+use crate::server_files::{MEMBER_KEYS, without_keys};
+use crate::source::State;
+
+const DEFAULT_PORT: u16 = 2181;
+
+/// Prefixes of the settings with which a drill would listen on a public port or write to the archive.
+const NOT_IN_A_DRILL: [&str; 7] = [
+    "clientPort",
+    "secureClientPort",
+    "admin.",
+    "archive.",
+    "metricsProvider.",
+    "observerMasterPort",
+    "oraclePath",
+];
+
+/// How to create a server from restored data.
+pub(crate) struct NewServerOptions<'a> {
+    pub(crate) to: &'a Path,
+    /// The `zoo.cfg` whose settings the new server inherits.
+    pub(crate) config: Option<&'a Path>,
+    pub(crate) placement: &'a PlacementArguments,
+    /// Whether the server is an isolated copy, and not a replacement for the old servers.
+    pub(crate) drill: bool,
+    pub(crate) known_epoch: Epoch,
+    /// The archive that the data came from.
+    pub(crate) archive: Option<&'a Archived>,
+    pub(crate) connect: &'a ConnectArguments,
+}
+
+/// Creates a standalone server, or the first member of a new ensemble if the data comes from an ensemble.
+/// Returns the next steps as text and the server's description as JSON.
+pub(crate) fn restore_into_directory(
+    state: State,
+    options: &NewServerOptions<'_>,
+) -> Result<(String, Value), Failure> {
+    let old = old_server(&state, options.config)?;
+    let (configured, survivors) = (&old.files, std::slice::from_ref(&old));
+    let is_member = !options.drill && (old.members.is_some() || options.placement.address.is_some());
+    if !is_member && options.placement.id.is_some() {
+        return Err(Failure::new(
+            Code::Invocation,
+            "--id needs --address, because the data is of a standalone server",
+        ));
+    }
+    if !options.drill {
+        check_stopped(&old, options.connect)?;
+    }
+    let line = is_member.then(|| create::line(options.placement, survivors, &old)).transpose()?;
+    // The new server will write to the archive in its settings, even if the data comes from elsewhere.
+    let in_settings =
+        (!options.drill).then(|| SurvivingArchive::configured(configured, Identities::default())).flatten();
+    let archive = match (options.archive, in_settings.as_ref().map(SurvivingArchive::get)) {
+        (None, Some(Err(problem))) => {
+            print_stderr(&format!(
+                "warning: cannot start a new timeline in the archive of the zoo.cfg: {problem}"
+            ));
+            None
+        }
+        (None, Some(Ok(archive))) => archive,
+        (archive, _) => archive.filter(|_| !options.drill),
+    };
+
+    let staging = Staging::begin(options.to)?;
+    staging.make_private()?;
+    let extra = type_settings(&state);
+    let mut tree = state.tree;
+    let last = tree.last_zxid();
+    create::write_tree(&mut tree, &staging, configured)?;
+    let known_epoch =
+        options.known_epoch.max(create::known_epoch(survivors)).max(archived::highest_epoch(archive)?);
+    let timeline = create::write_timeline(tree, &staging, known_epoch, false)?;
+    let commit = |staging: Staging| {
+        if let Some(archive) = archive {
+            archived::claim(archive, &timeline, last, "zabra restore")?;
+            if in_settings.is_none() {
+                print_stderr("warning: the new zoo.cfg has no archive.url; add it to continue archiving");
+            }
+        }
+        staging.commit().map(|()| print_stderr(&timeline.to_string()))
+    };
+    if let Some(line) = line {
+        let member = create::configure(&staging, line, configured, &extra)?;
+        commit(staging)?;
+        ensure_super_user(&member.dir);
+        warn(survivors);
+        return Ok((format_next_steps(&member, last), member_json(&member, last, &timeline)));
+    }
+    let (dir, file) = (staging.dir.clone(), staging.dir.join("zoo.cfg"));
+    let (settings, clients) = standalone_settings(configured, options)?;
+    let own = format!("dataDir={}\n{extra}", escape(&dir.to_string_lossy()));
+    staging.write("zoo.cfg", &[&settings, own.as_bytes()].concat())?;
+    commit(staging)?;
+    let text = format!(
+        "created: a standalone server in {}, with all transactions up to {last}\n\
+         start it:           zabra server {}\n\
+         clients connect to: {clients}",
+        dir.display(),
+        quoted(&file)
+    );
+    let json = json!({
+        "id": null,
+        "dir": dir,
+        "config": file,
+        "last_zxid": last.to_string(),
+        "clients": clients,
+        "epoch": timeline.epoch.get(),
+        "sessions_ended": timeline.sessions_ended,
+        "ephemerals_removed": timeline.ephemerals_removed,
+        "auth_file": null,
+    });
+    Ok((text, json))
+}
+
+/// Collects what is known about the old servers from the restored data and the `zoo.cfg`.
+fn old_server(state: &State, config: Option<&Path>) -> Result<Survivor, Failure> {
+    if let Some(dir) = config.filter(|config| config.is_dir()) {
+        return Err(Failure::new(
+            Code::Invocation,
+            format!("--config {}: expected a zoo.cfg file", dir.display()),
+        ));
+    }
+    let files = config.map_or_else(|| Ok(ServerFiles::elsewhere("")), ServerFiles::read)?;
+    let epochs = config.and_then(|_| {
+        zabra_storage::inspect_epochs(&zabra_storage::RealDisk, &files.dirs.snapshots, Default::default())
+            .ok()
+    });
+    let members = files.members.clone().or_else(|| state.members.clone());
+    let contents = DirContents::Unusable("its data is replaced".to_owned());
+    Ok(Survivor { medium: Medium::Archive, files, contents, epochs, members })
+}
+
+/// Fails if an old server is still serving, because clients would then see two diverging databases.
+fn check_stopped(old: &Survivor, connect: &ConnectArguments) -> Result<(), Failure> {
+    let advice = "To restore into the running servers, leave out --to. For an isolated copy, add --drill";
+    let ports = [old.files.client_port, old.files.secure_port].into_iter().flatten();
+    let mut addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+    if let Some(address) = addresses.find(|address| old.members.is_none() && listens(address)) {
+        let text = format!("nothing was changed: the old server is still listening at {address}. {advice}");
+        return Err(Failure::new(Code::Unexpected, text));
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::new(Code::Unexpected, format!("cannot start: {error}")))?;
+    let checked = runtime.block_on(liveness::check_stopped(std::slice::from_ref(old), &old.files, connect));
+    checked.map_err(|failure| Failure::new(Code::Unexpected, format!("{}. {advice}", failure.text())))
+}
+
+/// Returns the settings without which a server would take the TTL znodes for orphaned ephemerals and delete them.
+fn type_settings(state: &State) -> String {
+    let mut has_ttl = false;
+    walk(&state.tree, "/", |_, node| {
+        has_ttl |= matches!(node.owner(), EphemeralOwner::Ttl(_));
+        state.owner_rules.extended_types && !has_ttl
+    });
+    let lines = [
+        (has_ttl, "extendedTypesEnabled=true\n"),
+        (state.owner_rules.emulate_353_ttl, "emulate353TTLNodes=true\n"),
+    ];
+    lines.into_iter().filter(|(is_needed, _)| *is_needed).map(|(_, line)| line).collect()
+}
+
+/// Returns the settings of a standalone server except for its `dataDir`, and the address for its clients.
+fn standalone_settings(
+    old: &ServerFiles,
+    options: &NewServerOptions<'_>,
+) -> Result<(Vec<u8>, String), Failure> {
+    let replaced = [&MEMBER_KEYS[..], &["dataDir", "dataLogDir"]].concat();
+    let mut settings = without_keys(old.settings.as_deref().unwrap_or(create::USUAL_SETTINGS), &replaced);
+    // A server that accepted only TLS clients must not get a plaintext port.
+    let has_plain_port = old.client_port.is_some()
+        || old.members.iter().any(|members| members.servers.values().any(|server| server.client.is_some()));
+    let is_tls_only = old.secure_port.is_some() && !has_plain_port;
+    let key = if is_tls_only { "secureClientPort" } else { "clientPort" };
+    let old_port = if is_tls_only { old.secure_port } else { old.client_port };
+    let port = match options.placement.port {
+        Some(port) => port,
+        None if options.drill => free_port()?,
+        None => old_port.unwrap_or(DEFAULT_PORT),
+    };
+    let mut own = String::new();
+    if options.drill {
+        settings = without_keys(&settings, &NOT_IN_A_DRILL);
+        // An empty archive.url also overrides ZABRA_ARCHIVE.
+        own += "# A drill: this copy is isolated from the original and from its archive.\narchive.url=\nadmin.enableServer=false\n";
+    } else {
+        settings = without_keys(&settings, &[&format!("{key}="), &format!("{key} "), &format!("{key}:")]);
+    }
+    own += &format!("{key}={port}\n");
+    if options.drill || old.settings.is_none() {
+        own += &format!("{key}Address={}\n", Ipv4Addr::LOCALHOST);
+    }
+    settings.extend(own.as_bytes());
+    Ok((settings, format!("{}:{port}", Ipv4Addr::LOCALHOST)))
+}
+
+/// Returns a port that is free now. It is not one of the usual ports, which production clients may try.
+fn free_port() -> Result<u16, Failure> {
+    let port = (12181..13181).find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
+    port.ok_or_else(|| Failure::new(Code::Unexpected, "found no free port for the drill; pass --port"))
+}

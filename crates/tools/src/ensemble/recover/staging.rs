@@ -1,0 +1,105 @@
+//! Builds a new server's directory under a temporary name, so that it appears complete or not at all.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use zabra_cli::exit::{Code, Failure};
+use zabra_storage::VERSION_DIR;
+
+use crate::server_files::write_atomically;
+
+/// A directory that is being built. It is removed on drop unless it was committed.
+#[derive(Debug)]
+pub(super) struct Staging {
+    /// The final, absolute path.
+    pub(super) dir: PathBuf,
+    /// The temporary path.
+    pub(super) part: PathBuf,
+}
+
+impl Staging {
+    /// Creates the temporary directory for `to`, which must be empty or not exist.
+    pub(super) fn begin(to: &Path) -> Result<Self, Failure> {
+        let dir = std::path::absolute(to).map_err(unusable(to))?;
+        if fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some()) {
+            let text = format!("{} is not empty; choose a directory that does not exist yet", dir.display());
+            return Err(Failure::new(Code::Invocation, text));
+        }
+        if dir.exists() && !dir.is_dir() {
+            return Err(Failure::new(Code::Invocation, format!("{} is not a directory", dir.display())));
+        }
+        if is_mounted(&dir) {
+            let text = format!(
+                "{0} is a mount point; choose a directory inside it, such as {0}/data",
+                dir.display()
+            );
+            return Err(Failure::new(Code::Invocation, text));
+        }
+        let mut part = dir.clone().into_os_string();
+        part.push(".part");
+        let part = PathBuf::from(part);
+        if part.exists() {
+            if !is_leftover_from_recovery(&part) {
+                let text = format!("{} already exists; move it elsewhere", part.display());
+                return Err(Failure::new(Code::Invocation, text));
+            }
+            // Remove the temporary directory left by an interrupted recovery.
+            fs::remove_dir_all(&part).map_err(unusable(&part))?;
+        }
+        let staging = Self { dir, part };
+        fs::create_dir_all(staging.data()).map_err(unusable(&staging.data()))?;
+        Ok(staging)
+    }
+
+    /// Returns the directory for snapshots and logs.
+    pub(super) fn data(&self) -> PathBuf {
+        self.part.join(VERSION_DIR)
+    }
+
+    /// Closes the directory to other users, for data that comes from a private file or an encrypted archive.
+    pub(super) fn make_private(&self) -> Result<(), Failure> {
+        fs::set_permissions(&self.part, Permissions::from_mode(0o700)).map_err(unusable(&self.part))
+    }
+
+    pub(super) fn write(&self, name: &str, contents: &[u8]) -> Result<(), Failure> {
+        let path = self.part.join(name);
+        write_atomically(&path, contents).map_err(unusable(&path))
+    }
+
+    /// Gives the directory its final name, durably.
+    pub(super) fn commit(self) -> Result<(), Failure> {
+        fs::rename(&self.part, &self.dir).map_err(unusable(&self.dir))?;
+        let parent = self.dir.parent().unwrap_or(Path::new("/"));
+        File::open(parent).and_then(|parent| parent.sync_all()).map_err(unusable(parent))
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        // After a commit there is nothing to remove, and the next attempt removes what is left after an error.
+        let _ = fs::remove_dir_all(&self.part);
+    }
+}
+
+fn unusable(path: &Path) -> impl FnOnce(io::Error) -> Failure + use<> {
+    let path = path.to_owned();
+    move |error| Failure::new(Code::DataDirectory, format!("cannot use {}: {error}", path.display()))
+}
+
+/// Returns whether a directory is a mount point, which cannot be replaced by a rename.
+fn is_mounted(dir: &Path) -> bool {
+    let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
+    let (own, parent) = (device(dir), dir.parent().and_then(device));
+    own.is_some() && own != parent
+}
+
+/// Returns whether the directory `part` is the temporary directory of an interrupted recovery, meaning that
+/// it contains only files that a recovery writes.
+fn is_leftover_from_recovery(part: &Path) -> bool {
+    let ours = [VERSION_DIR, "myid", "zoo.cfg", "myid.new", "zoo.cfg.new"];
+    fs::read_dir(part).is_ok_and(|entries| {
+        entries.flatten().all(|entry| ours.iter().any(|name| entry.file_name() == *name))
+    })
+}

@@ -1,0 +1,142 @@
+//! A blocking HTTP client for the server's commands, with streamed bodies.
+
+use std::convert::Infallible;
+use std::io::{self, Read};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+use hyper::body::{Body, Buf as _, Bytes, Frame, Incoming, SizeHint};
+use hyper::client::conn::http1;
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::{Method, Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use indicatif::ProgressBar;
+use serde_json::Value;
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+use zabra_client::Dial;
+use zabra_probe as probe;
+
+/// The longest pause in the middle of a response.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
+const JSON_LEN_MAX: u64 = 1 << 20;
+const UPLOAD_CHUNK_LEN: usize = 256 << 10;
+
+/// A port that serves `/commands/`, and the credentials to send there.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    /// `host:port`.
+    pub(super) address: String,
+    pub(super) dial: Arc<dyn Dial>,
+    /// The value of the `Authorization` header.
+    pub(super) authorization: Option<String>,
+}
+
+/// A request body that advances a progress bar as it is sent.
+pub(super) struct Upload {
+    pub(super) rest: Bytes,
+    pub(super) bar: ProgressBar,
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let len = self.rest.len().min(UPLOAD_CHUNK_LEN);
+        self.bar.inc(len as u64);
+        Poll::Ready((len > 0).then(|| Ok(Frame::data(self.rest.split_to(len)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.rest.len() as u64)
+    }
+}
+
+/// A response whose body has not been read yet.
+pub(super) struct Response<'a> {
+    pub(super) status: StatusCode,
+    headers: HeaderMap,
+    runtime: &'a Runtime,
+    body: Incoming,
+    chunk: Bytes,
+}
+
+impl Endpoint {
+    /// Sends `command`, as a POST if there is an upload, and waits up to `patience` for the response to start.
+    pub(super) fn send<'a>(
+        &self,
+        runtime: &'a Runtime,
+        command: &str,
+        upload: Option<Upload>,
+        patience: Duration,
+    ) -> io::Result<Response<'a>> {
+        let method = if upload.is_some() { Method::POST } else { Method::GET };
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("/commands/{command}"))
+            .header(header::HOST, &self.address);
+        if let Some(authorization) = &self.authorization {
+            request = request.header(
+                header::AUTHORIZATION,
+                HeaderValue::from_bytes(authorization.as_bytes())
+                    .map_err(|_| io::Error::other("the credentials contain a control character"))?,
+            );
+        }
+        let body = upload.unwrap_or_else(|| Upload { rest: Bytes::new(), bar: ProgressBar::hidden() });
+        let request = request.body(body).map_err(io::Error::other)?;
+        let exchange = async {
+            let stream = TokioIo::new(probe::open(&*self.dial, &self.address).await?);
+            let (mut sender, connection) = http1::handshake(stream).await.map_err(broken)?;
+            tokio::spawn(connection);
+            sender.send_request(request).await.map_err(broken)
+        };
+        let (head, body) = runtime.block_on(within(patience, exchange))?.into_parts();
+        Ok(Response { status: head.status, headers: head.headers, runtime, body, chunk: Bytes::new() })
+    }
+}
+
+impl Response<'_> {
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    /// Reads the body as JSON. Returns null if the body is something else.
+    pub(super) fn json(self) -> Value {
+        serde_json::from_reader(self.take(JSON_LEN_MAX)).unwrap_or_default()
+    }
+}
+
+impl Read for Response<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.chunk.is_empty() {
+            let frame = async { self.body.frame().await.transpose().map_err(broken) };
+            let Some(frame) = self.runtime.block_on(within(READ_TIMEOUT, frame))? else { return Ok(0) };
+            self.chunk = frame.into_data().unwrap_or_default();
+        }
+        let len = buffer.len().min(self.chunk.len());
+        self.chunk.copy_to_slice(&mut buffer[..len]);
+        Ok(len)
+    }
+}
+
+async fn within<T>(limit: Duration, future: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, future)
+        .await
+        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, probe::NO_ANSWER)))
+}
+
+/// Converts an error on an open connection, which callers tell from a failure to connect by its kind.
+fn broken(error: hyper::Error) -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, zabra_types::chain(&error))
+}

@@ -1,0 +1,127 @@
+//! Downloads the database of a running server, and uploads one to replace it.
+
+use std::io::{self, BufReader, Read};
+use std::time::Duration;
+
+use hyper::StatusCode;
+use zabra_archive::replay::{Entry, Replayer};
+use zabra_cli::exit::{Code, Failure};
+use zabra_proto::{FieldLimit, decode_txn};
+use zabra_storage::{SnapshotOptions, read_snapshot, stream_snapshot};
+use zabra_tree::{Tree, TreeOptions};
+use zabra_types::{Epoch, OwnerRules, WallTime, Zxid};
+
+use super::http::{Response, Upload};
+use super::{Remote, Server, refusal};
+use crate::source::State;
+use crate::{progress, when};
+
+/// How long a server may take to write or to install a snapshot.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// The server's report on a restore.
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct Restored {
+    pub(crate) last_zxid: i64,
+    pub(crate) sessions_ended: u64,
+    pub(crate) ephemerals_removed: u64,
+    pub(crate) warning: String,
+}
+
+impl Remote {
+    /// Returns the server's data, exact at one zxid.
+    pub(crate) fn download(&self, server: &Server) -> Result<State, Failure> {
+        let failed =
+            |text: String| Failure::new(Code::Unexpected, format!("cannot back up {}: {text}", server.name));
+        let waiting = progress::spinner("waiting for the server's snapshot");
+        let response = server.endpoint.send(&self.runtime, "backup", None, TRANSFER_TIMEOUT);
+        drop(waiting);
+        let response = response.map_err(|error| failed(error.to_string()))?;
+        if response.status != StatusCode::OK {
+            return Err(failed(refusal(response.status, &response.json())));
+        }
+        let mut state = receive(response).map_err(failed)?;
+        state.members = server.survey.members().or(state.members);
+        if server.survey.last_zxid == state.tree.last_zxid().raw() {
+            state.last_write = state.last_write.or(server.survey.last_write_ms.map(WallTime::from_millis));
+        }
+        Ok(state)
+    }
+
+    /// Replaces the data of the standalone server or of the whole ensemble that `leader` leads.
+    pub(crate) fn upload(
+        &self,
+        leader: &Server,
+        tree: Tree,
+        known_epoch: Epoch,
+    ) -> Result<Restored, Failure> {
+        let failed =
+            |text: String| Failure::new(Code::Unexpected, format!("cannot restore {}: {text}", leader.name));
+        let mut snapshot = Vec::new();
+        stream_snapshot(&tree, SnapshotOptions::default(), &mut snapshot)
+            .map_err(|error| failed(error.to_string()))?;
+        drop(tree);
+        let bar = progress::bytes("restoring", snapshot.len() as u64);
+        let upload = Upload { rest: snapshot.into(), bar: bar.clone() };
+        let command = format!("restore?ensemble=true&known_epoch={known_epoch}");
+        let response = leader.endpoint.send(&self.runtime, &command, Some(upload), TRANSFER_TIMEOUT);
+        bar.finish_and_clear();
+        let response = response.map_err(|error| {
+            failed(format!(
+                "{error}. The server has either all of the old data or all of the restored data; its log says which, and why"
+            ))
+        })?;
+        let (status, answer) = (response.status, response.json());
+        if status != StatusCode::OK {
+            return Err(failed(refusal(status, &answer)));
+        }
+        serde_json::from_value(answer).map_err(|error| failed(format!("the answer cannot be read: {error}")))
+    }
+}
+
+/// Reads a fuzzy snapshot and the transactions that make it exact.
+fn receive(response: Response<'_>) -> Result<State, String> {
+    let header =
+        |name: &str| response.header(name).ok_or_else(|| format!("the response has no {name} header"));
+    let number = |name: &str| header(name)?.parse::<u64>().map_err(|error| format!("{name}: {error}"));
+    let (first, last) = (when::zxid(header("first_zxid")?)?, when::zxid(header("last_zxid")?)?);
+    let snapshot_len = number("snapshot_size")?;
+    let owner_rules = OwnerRules {
+        extended_types: header("extended_types")? == "true",
+        emulate_353_ttl: header("ttl_353")? == "true",
+    };
+    let bar = progress::bytes("downloading", number("content-length").unwrap_or(snapshot_len));
+    let mut body = BufReader::new(bar.wrap_read(response));
+
+    let options = TreeOptions { owner_rules, ..TreeOptions::default() };
+    let loaded =
+        read_snapshot((&mut body).take(snapshot_len), Some(first), options, FieldLimit(i32::MAX as usize));
+    let loaded =
+        loaded.map_err(|(offset, problem)| format!("the download failed at byte {offset}: {problem}"))?;
+    let mut replayer = Replayer::new(loaded);
+    let mut payload = Vec::new();
+    while read_frame(&mut body, &mut payload).map_err(|error| format!("the download failed: {error}"))? {
+        let zxid = decode_txn(&payload).map_or(Zxid::NONE, |(header, ..)| header.zxid);
+        replayer.apply(Entry { zxid, payload: &payload, actor: None }).map_err(|error| error.to_string())?;
+    }
+    bar.finish_and_clear();
+    if replayer.last_zxid() != last {
+        return Err(format!("the download ends at {}, not at {last}", replayer.last_zxid()));
+    }
+    Ok(State::new(replayer.finish().map_err(|error| error.to_string())?, None, owner_rules))
+}
+
+/// Reads one length-prefixed transaction into `payload`. Returns false at the end of the stream.
+fn read_frame(body: &mut impl io::BufRead, payload: &mut Vec<u8>) -> io::Result<bool> {
+    if body.fill_buf()?.is_empty() {
+        return Ok(false);
+    }
+    let mut len = [0; 4];
+    body.read_exact(&mut len)?;
+    let len = u64::from(u32::from_be_bytes(len));
+    payload.clear();
+    if (body.take(len).read_to_end(payload)? as u64) < len {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(true)
+}

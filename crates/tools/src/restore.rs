@@ -1,0 +1,138 @@
+//! `zabra restore`: puts old data into a running server or ensemble, into one subtree, or into a new directory.
+
+mod apply;
+mod online;
+mod plan;
+mod subtree;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::{Value, json};
+use zabra_cli::exit::Failure;
+use zabra_cli::java_time;
+use zabra_cli::stdio::{print, print_stderr};
+use zabra_types::Epoch;
+
+use crate::archive::AccessArguments;
+use crate::ensemble::{NewServerOptions, PlacementArguments, restore_into_directory};
+use crate::remote::{Remote, ServerArguments};
+use crate::source::{PointArguments, Source, State, znode_path};
+
+/// Arguments of `zabra restore`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+By default, replaces all data of a running server or ensemble. All sessions expire, and ephemeral znodes are removed.
+With --path, shows how one subtree differs and writes only the difference, as a client. Sessions stay, and watches fire.
+With --to, creates the directory of a new server, for when the old ones are lost.
+
+Examples:
+  zabra restore zk.backup -s zoo1:2181
+  zabra restore /etc/zookeeper/conf/zoo.cfg --time '10 minutes ago' --path /app
+  zabra restore s3://backups/zk --to /var/lib/zabra-new
+  zabra restore zk.backup --to ./drill --drill")]
+pub struct RestoreArguments {
+    /// Backup file (- for standard input), archive URL, zoo.cfg, dataDir or ZooKeeper snapshot
+    #[arg(value_name = "SOURCE")]
+    source: String,
+    #[command(flatten)]
+    point: PointArguments,
+    /// Restore only this znode and its descendants
+    #[arg(long, value_parser = znode_path)]
+    path: Option<String>,
+    /// Write the subtree to this path instead
+    #[arg(long = "as", value_name = "PATH", value_parser = znode_path, requires = "path")]
+    destination: Option<String>,
+    /// Create a new server in this directory, which must be empty or not exist
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["path", "server", "force"])]
+    to: Option<PathBuf>,
+    /// Make the new server an isolated copy: standalone, on a free loopback port, and without archiving
+    #[arg(long, requires = "to", conflicts_with_all = ["address", "id"])]
+    drill: bool,
+    /// Copy the new server's settings from this zoo.cfg [default: SOURCE, if it is one]
+    #[arg(long, value_name = "FILE", requires = "to")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    placement: PlacementArguments,
+    /// Start above this epoch; needed if the lost ensemble was restored or recovered after the backup was taken
+    #[arg(long, value_name = "EPOCH", conflicts_with = "path")]
+    known_epoch: Option<u32>,
+    /// Read and check the source and show what would happen, but change nothing
+    #[arg(long, short = 'n')]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Replace the data even if it belongs to another ensemble than the source
+    #[arg(long, conflicts_with = "path")]
+    force: bool,
+    #[command(flatten)]
+    remote: ServerArguments,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    access: AccessArguments,
+}
+
+/// The outcome of a restore, for people and for scripts.
+struct Report {
+    text: String,
+    json: Value,
+}
+
+/// Runs `zabra restore`.
+pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
+    let mut source = Source::open(&arguments.source, &arguments.access)?;
+    let mut state = source.rebuild(arguments.point.until())?;
+    let nodes = state.tree.node_count();
+    print_stderr(&format!("{} has {nodes} znodes at {}", source.name, state.point()));
+    let mut json = json!({
+        "source": source.name,
+        "zxid": state.tree.last_zxid().to_string(),
+        "last_write": state.last_write.map(|time| java_time::iso(time.millis())),
+        "nodes": nodes,
+        "dry_run": arguments.dry_run,
+    });
+    if let Some(counters) = source.later_counters(&state.tree) {
+        state.tree.raise_sequence_counters(&counters);
+    }
+    let known_epoch = source.highest_epoch()?.max(Epoch::new(arguments.known_epoch.unwrap_or(0)));
+
+    let (key, report) = match (&arguments.to, &arguments.path) {
+        (Some(_), _) if arguments.dry_run => ("server", None),
+        (Some(to), _) => ("server", Some(into_directory(arguments, to, &source, state, known_epoch)?)),
+        (None, path) => {
+            let remote = Remote::new(&arguments.remote)?;
+            remote.refuse_chroot()?;
+            match path {
+                Some(path) => ("subtree", Some(subtree::restore(arguments, &remote, &state.tree, path)?)),
+                None => ("restored", online::restore(arguments, &remote, state, known_epoch)?),
+            }
+        }
+    };
+    let report =
+        report.unwrap_or_else(|| Report { text: "nothing was changed".to_owned(), json: Value::Null });
+    json[key] = report.json;
+    print(&if arguments.json { json.to_string() } else { report.text })
+}
+
+fn into_directory(
+    arguments: &RestoreArguments,
+    to: &std::path::Path,
+    source: &Source,
+    state: State,
+    known_epoch: Epoch,
+) -> Result<Report, Failure> {
+    let options = NewServerOptions {
+        to,
+        config: arguments.config.as_deref().or(source.config_file.as_deref()),
+        placement: &arguments.placement,
+        drill: arguments.drill,
+        known_epoch,
+        archive: source.archived(),
+        connect: &arguments.remote.connect,
+    };
+    let (text, json) = restore_into_directory(state, &options)?;
+    Ok(Report { text, json })
+}

@@ -1,0 +1,150 @@
+//! Writes the plan of a subtree restore as a client.
+
+use std::time::Duration;
+
+use zabra_cli::exit::{Code, Failure};
+use zabra_cli::stdio::print_stderr;
+use zabra_client::{Client, CreateMode, Error, Transaction};
+use zabra_types::{Acl, EphemeralOwner, Perms, SEQUENCE_MARKER};
+
+use super::plan::{Plan, Write, acl_of, advice, sequence_counter};
+use crate::progress;
+
+/// The limits of one multi, which keep it far below the default `jute.maxbuffer`.
+const BATCH_OPS_MAX: usize = 500;
+const BATCH_LEN_MAX: usize = 256 << 10;
+
+/// How far a counter is raised one step at a time, if the server cannot set it.
+const STEPS_MAX: i32 = 100_000;
+
+/// Makes the writes in bounded multis, and then raises the sequence counters.
+pub(super) async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
+    let bar = progress::items("restoring", (plan.writes.len() + plan.counters.len()) as u64);
+    let mut rest = &plan.writes[..];
+    while !rest.is_empty() {
+        let (batch, after) = rest.split_at(batch_len(rest));
+        let written = match batch {
+            [(path, write)] => write_alone(client, path, write).await,
+            _ => {
+                let multi =
+                    batch.iter().fold(client.transaction(), |multi, (path, write)| add(multi, path, write));
+                multi.commit().await.map(drop)
+            }
+        };
+        written.map_err(|error| {
+            let (done, all, advice) = (plan.writes.len() - rest.len(), plan.writes.len(), advice(&error));
+            let text = format!(
+                "stopped after {done} of {all} changes: {error}{advice}. Run the command again to continue"
+            );
+            Failure::new(Code::Unexpected, text)
+        })?;
+        bar.inc(batch.len() as u64);
+        rest = after;
+    }
+    for (path, needed) in &plan.counters {
+        let problem = match raise_counter(client, path, *needed).await {
+            Ok(true) => None,
+            Ok(false) => Some(
+                "only the super user can raise it that far, and only if the leader runs Zabra".to_owned(),
+            ),
+            Err(error) => Some(format!("{error}{}", advice(&error))),
+        };
+        if let Some(problem) = problem {
+            bar.suspend(|| {
+                print_stderr(&format!(
+                    "warning: the sequence counter of {path} is below {needed}, so sequential names can repeat: {problem}"
+                ));
+            });
+        }
+        bar.inc(1);
+    }
+    Ok(())
+}
+
+/// Returns how many of the first writes fit into one request. A multi cannot set an ACL.
+fn batch_len(writes: &[(String, Write<'_>)]) -> usize {
+    let mut total = 0;
+    let fits = |(path, write): &&(String, Write<'_>)| {
+        let len = match write {
+            Write::SetAcl(..) => return false,
+            Write::Delete(_) => 0,
+            Write::SetData(_, node) => node.data().map_or(0, <[u8]>::len),
+            Write::Create(node) => {
+                node.data().map_or(0, <[u8]>::len) + node.shared_acl().map_or(0, |acl| acl.len())
+            }
+        };
+        total += path.len() + len;
+        total <= BATCH_LEN_MAX
+    };
+    writes.iter().take(BATCH_OPS_MAX).take_while(fits).count().max(1)
+}
+
+fn add(multi: Transaction, path: &str, write: &Write<'_>) -> Transaction {
+    let (multi, node) = match write {
+        Write::Delete(live) => return multi.delete(path, live.stat.version),
+        Write::SetAcl(..) => unreachable!("an ACL is always set in a request of its own"),
+        Write::SetData(live, node) => {
+            (multi.set(path, node.data().unwrap_or_default(), live.stat.version), node)
+        }
+        Write::Create(node) => {
+            let (data, acl) = (node.data().unwrap_or_default(), acl_of(*node));
+            let multi = match node.owner() {
+                EphemeralOwner::Ttl(ttl_ms) => multi.create_ttl(path, data, ttl(ttl_ms), acl),
+                EphemeralOwner::Container => multi.create_with(path, data, CreateMode::Container, acl),
+                _ => multi.create_with(path, data, CreateMode::Persistent, acl),
+            };
+            (multi, node)
+        }
+    };
+    if node.data().is_none() { multi.null() } else { multi }
+}
+
+/// Writes without a multi, whose framing could push a large znode over the size limit.
+async fn write_alone(client: &Client, path: &str, write: &Write<'_>) -> Result<(), Error> {
+    match write {
+        Write::Delete(live) => client.delete(path).version(live.stat.version).await,
+        Write::SetAcl(live, node) => {
+            client.set_acl(path, acl_of(*node)).version(live.stat.aversion).await.map(drop)
+        }
+        Write::SetData(live, node) => {
+            let set = client.set(path, node.data().unwrap_or_default()).version(live.stat.version);
+            if node.data().is_none() { set.null() } else { set }.await.map(drop)
+        }
+        Write::Create(node) => {
+            let create = client.create(path, node.data().unwrap_or_default()).acl(acl_of(*node));
+            let create = match node.owner() {
+                EphemeralOwner::Ttl(ttl_ms) => create.ttl(ttl(ttl_ms)),
+                EphemeralOwner::Container => create.container(),
+                _ => create,
+            };
+            if node.data().is_none() { create.null() } else { create }.await.map(drop)
+        }
+    }
+}
+
+fn ttl(millis: i64) -> Duration {
+    Duration::from_millis(millis.unsigned_abs())
+}
+
+/// Raises the sequence counter of `parent` by creating and deleting a marker in one multi, so that no client
+/// ever sees the marker. For the super user, Zabra sets the counter to the number in the marker's name.
+/// Otherwise each marker adds one. Returns false if that would take too many steps.
+async fn raise_counter(client: &Client, parent: &str, needed: i32) -> Result<bool, Error> {
+    let marker = format!("{}/{SEQUENCE_MARKER}{needed}", parent.trim_end_matches('/'));
+    let mut steps = 1;
+    loop {
+        let multi = (0..steps).fold(client.transaction(), |multi, _| {
+            multi
+                .create_with(&marker, "", CreateMode::Persistent, [Acl::world(Perms::READ)])
+                .delete(&marker, -1)
+        });
+        multi.commit().await?;
+        // The server may already have deleted an empty container.
+        let Some(stat) = client.exists(parent).await? else { return Ok(true) };
+        let missing = needed.saturating_sub(sequence_counter(&stat));
+        if !(1..=STEPS_MAX).contains(&missing) {
+            return Ok(missing <= 0);
+        }
+        steps = (missing as usize).min(BATCH_OPS_MAX).min((BATCH_LEN_MAX / 2 / marker.len()).max(1));
+    }
+}

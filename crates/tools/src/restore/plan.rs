@@ -1,0 +1,198 @@
+//! Compares a subtree of an old tree with a running server, and lists the writes that make them equal.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use hyper::body::Bytes;
+use zabra_archive::replay::walk;
+use zabra_cli::exit::{Code, Failure};
+use zabra_client::{Client, Error, KeeperError, Stat};
+use zabra_tree::{NodeAcl, NodeRef, Tree, ZOOKEEPER_PATH};
+use zabra_types::{Acl, EphemeralOwner, Perms, SessionId};
+
+use crate::progress;
+
+/// The number of znodes that are read concurrently.
+const READ_WINDOW: usize = 128;
+
+/// A znode of the running server.
+#[derive(Clone, Debug)]
+pub(super) struct LiveNode {
+    pub(super) data: Option<Bytes>,
+    pub(super) acl: Vec<Acl>,
+    pub(super) stat: Stat,
+}
+
+/// The znodes of the running server, by path. A path sorts after all of its ancestors.
+pub(super) type LiveTree = BTreeMap<String, LiveNode>;
+
+/// One write. It is conditional on the version that was read.
+#[derive(Debug)]
+pub(super) enum Write<'a> {
+    Delete(&'a LiveNode),
+    Create(NodeRef<'a>),
+    SetAcl(&'a LiveNode, NodeRef<'a>),
+    SetData(&'a LiveNode, NodeRef<'a>),
+}
+
+/// The writes of a subtree restore.
+#[derive(Debug, Default)]
+pub(super) struct Plan<'a> {
+    /// The writes in the order in which they must be made.
+    pub(super) writes: Vec<(String, Write<'a>)>,
+    /// The parents whose sequence counters would be too low after the writes, with the counters they need.
+    pub(super) counters: Vec<(String, i32)>,
+    /// Znodes that stay different, because they are ephemeral or have an ephemeral descendant.
+    pub(super) kept: Vec<String>,
+}
+
+/// Returns the ACL of a znode in an exact tree.
+pub(super) fn acl_of(node: NodeRef<'_>) -> Vec<Acl> {
+    match node.acl() {
+        NodeAcl::Open => vec![Acl::world(Perms::ALL)],
+        NodeAcl::List(list) => list.to_acls(),
+        NodeAcl::Dangling => Vec::new(),
+    }
+}
+
+/// Returns the number of children that were ever created, which clients see only as `2 * count - children`.
+pub(super) fn sequence_counter(stat: &Stat) -> i32 {
+    (stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2).cast_signed()
+}
+
+/// Returns whether `path` is `root` or one of its descendants.
+pub(super) fn is_within(path: &str, root: &str) -> bool {
+    root == "/" || path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Returns the ancestors of `path` other than `/`, outermost first.
+pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').skip(1).map(|(end, _)| &path[..end])
+}
+
+/// Reads the subtree at `root`, except for the system's znodes.
+pub(super) async fn read_live(client: &Client, root: &str) -> Result<LiveTree, Failure> {
+    client.sync("/").await.map_err(read_failure)?;
+    let bar = progress::counter("reading the current znodes");
+    let (mut tree, mut unread, mut asked) = (LiveTree::new(), vec![root.to_owned()], VecDeque::new());
+    loop {
+        while asked.len() < READ_WINDOW
+            && let Some(path) = unread.pop()
+        {
+            let reads =
+                (client.get(&path).or_null().send(), client.acl(&path).send(), client.children(&path).send());
+            asked.push_back((path, reads));
+        }
+        let Some((path, (data, acl, children))) = asked.pop_front() else { return Ok(tree) };
+        let ((data, stat), (acl, _), children) =
+            match async { Ok((data.await?, acl.await?, children.await?)) }.await {
+                Ok(node) => node,
+                Err(Error::Keeper { error: KeeperError::NoNode, .. }) => continue,
+                Err(error) => return Err(read_failure(error)),
+            };
+        let children = children.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/')));
+        unread.extend(children.filter(|child| child != ZOOKEEPER_PATH));
+        tree.insert(path, LiveNode { data, acl, stat });
+        bar.inc(1);
+    }
+}
+
+pub(super) fn read_failure(error: Error) -> Failure {
+    Failure::new(Code::Unexpected, format!("nothing was changed: {error}{}", advice(&error)))
+}
+
+/// Returns advice for an error of the running server, starting with a full stop.
+pub(super) fn advice(error: &Error) -> &'static str {
+    let code = match error {
+        Error::Keeper { error, .. } => *error,
+        Error::Multi(multi) => multi.error,
+        _ => return "",
+    };
+    match code {
+        KeeperError::NoAuth => ". Authenticate as the super user, with ZABRA_AUTH or --client-configuration",
+        KeeperError::BadVersion | KeeperError::NodeExists | KeeperError::NoNode | KeeperError::NotEmpty => {
+            ". Another client changed the subtree in the meantime"
+        }
+        _ => "",
+    }
+}
+
+impl<'a> Plan<'a> {
+    /// Plans the writes that make the subtree `live` at `to` equal to the subtree of `old` at `from`.
+    pub(super) fn new(old: &'a Tree, from: &str, live: &'a LiveTree, to: &str) -> Self {
+        let mut plan = Self::default();
+        let mut wanted = BTreeSet::new();
+        let mut counters = BTreeMap::new();
+        walk(old, from, |path, node| {
+            if path == ZOOKEEPER_PATH || is_ephemeral(old, node) {
+                return false;
+            }
+            let path = moved(path, from, to);
+            let existing = live.get(&path);
+            match existing {
+                Some(existing) if existing.stat.ephemeral_owner != 0 => {
+                    plan.kept.push(path);
+                    return false;
+                }
+                Some(existing) => {
+                    // The ACL comes first, so that restored data is never readable under a more open ACL.
+                    if existing.acl != acl_of(node) {
+                        plan.writes.push((path.clone(), Write::SetAcl(existing, node)));
+                    }
+                    if existing.data.as_deref() != node.data() {
+                        plan.writes.push((path.clone(), Write::SetData(existing, node)));
+                    }
+                }
+                None => {
+                    if let Some((reached, _)) =
+                        zabra_types::parent_of(&path).and_then(|up| counters.get_mut(up))
+                    {
+                        *reached = i32::saturating_add(*reached, 1);
+                    }
+                    plan.writes.push((path.clone(), Write::Create(node)));
+                }
+            }
+            let reached = existing.map_or(0, |existing| sequence_counter(&existing.stat));
+            if node.cversion() > reached {
+                counters.insert(path.clone(), (reached, node.cversion()));
+            }
+            if existing.is_some() {
+                wanted.insert(path);
+            }
+            true
+        });
+        let low = counters.into_iter().filter(|(_, (reached, needed))| reached < needed);
+        plan.counters = low.map(|(path, (_, needed))| (path, needed)).collect();
+        plan.delete_unwanted(live, &wanted);
+        plan
+    }
+
+    /// Plans the deletions, children first. They precede all other writes, which may need the quota they free.
+    fn delete_unwanted(&mut self, live: &'a LiveTree, wanted: &BTreeSet<String>) {
+        let mut occupied = BTreeSet::new();
+        let mut deletions = Vec::new();
+        for (path, node) in live.iter().rev().filter(|(path, _)| !wanted.contains(*path)) {
+            if node.stat.ephemeral_owner != 0 {
+                occupied.extend(ancestors(path));
+            } else if occupied.contains(path.as_str()) {
+                self.kept.push(path.clone());
+            } else {
+                deletions.push((path.clone(), Write::Delete(node)));
+            }
+        }
+        self.writes.splice(..0, deletions);
+    }
+}
+
+pub(super) fn is_ephemeral(tree: &Tree, node: NodeRef<'_>) -> bool {
+    // The sessions of server 255 look like TTLs.
+    let owner = SessionId::from_raw(node.persisted().ephemeral_owner);
+    matches!(node.owner(), EphemeralOwner::Session(_)) || tree.session_timeout(owner).is_some()
+}
+
+/// Translates a path below `from` into the corresponding path below `to`.
+fn moved(path: &str, from: &str, to: &str) -> String {
+    if path == from {
+        return to.to_owned();
+    }
+    format!("{}{}", to.trim_end_matches('/'), &path[from.trim_end_matches('/').len()..])
+}

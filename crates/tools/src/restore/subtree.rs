@@ -1,0 +1,168 @@
+//! Restores one subtree into a running server or ensemble, after showing the difference.
+
+use serde_json::{Value, json};
+use zabra_cli::exit::{Code, Failure};
+use zabra_cli::stdio::{BufferedStdout, print_stderr};
+use zabra_client::Client;
+use zabra_tree::{Tree, ZOOKEEPER_PATH};
+
+use super::apply::apply;
+use super::plan::{Plan, Write, acl_of, ancestors, is_ephemeral, is_within, read_failure, read_live};
+use super::{Report, RestoreArguments};
+use crate::confirm::confirm;
+use crate::diff;
+use crate::remote::Remote;
+
+/// How much of the difference is shown, unless the restore is a dry run.
+const WRITES_SHOWN_MAX: usize = 200;
+const DIFF_LINES_MAX: usize = 20;
+
+pub(super) fn restore(
+    arguments: &RestoreArguments,
+    remote: &Remote,
+    old: &Tree,
+    from: &str,
+) -> Result<Report, Failure> {
+    let invalid = |text: String| Err(Failure::new(Code::Invocation, text));
+    let to = arguments.destination.as_deref().unwrap_or(from);
+    if is_within(from, ZOOKEEPER_PATH) || is_within(to, ZOOKEEPER_PATH) {
+        return invalid(format!("the servers maintain {ZOOKEEPER_PATH}, so --path and --as cannot name it"));
+    }
+    match old.get(from) {
+        None => {
+            let zxid = old.last_zxid();
+            return invalid(format!(
+                "{from} did not exist at {zxid}; `zabra history {from}` shows when it existed"
+            ));
+        }
+        Some(node) if is_ephemeral(old, node) => {
+            return invalid(format!("{from} was ephemeral, so only its own client can create it again"));
+        }
+        Some(_) => {}
+    }
+    let client = remote.connect()?;
+    let report = compare_and_write(arguments, remote, &client, old, (from, to));
+    // If the request fails, the session expires.
+    let _ = remote.runtime.block_on(client.close());
+    report
+}
+
+fn compare_and_write(
+    arguments: &RestoreArguments,
+    remote: &Remote,
+    client: &Client,
+    old: &Tree,
+    (from, to): (&str, &str),
+) -> Result<Report, Failure> {
+    let live = remote.runtime.block_on(read_live(client, to))?;
+    let mut plan = Plan::new(old, from, &live, to);
+    if live.is_empty() {
+        remote.runtime.block_on(add_ancestors(client, old, to, &mut plan))?;
+    }
+    let count = |wanted: &str| plan.writes.iter().filter(|(_, write)| operation(write) == wanted).count();
+    let summary = format!(
+        "{} created, {} changed, {} deleted",
+        count("create"),
+        count("set") + count("setAcl"),
+        count("delete")
+    );
+    if !arguments.json {
+        show(&plan, arguments.dry_run)?;
+    }
+    for path in &plan.kept {
+        print_stderr(&format!(
+            "warning: {path} stays as it is, because it is ephemeral or has ephemeral descendants"
+        ));
+    }
+    let text = if plan.writes.is_empty() && plan.counters.is_empty() {
+        format!("nothing to restore in {to}")
+    } else if arguments.dry_run {
+        format!("nothing was changed; a restore of {to} would give: {summary}")
+    } else {
+        if !arguments.yes {
+            print_stderr(&format!("Restoring {to} gives: {summary}."));
+            confirm()?;
+        }
+        remote.runtime.block_on(apply(client, &plan))?;
+        format!("restored {to}: {summary}")
+    };
+    let changes =
+        plan.writes.iter().map(|(path, write)| json!({ "operation": operation(write), "path": path }));
+    let counters = plan.counters.iter().map(|(path, counter)| json!({ "path": path, "counter": counter }));
+    let json = arguments.json.then(|| {
+        json!({
+            "path": to,
+            "changes": changes.collect::<Value>(),
+            "counters": counters.collect::<Value>(),
+            "kept": plan.kept,
+        })
+    });
+    Ok(Report { text, json: json.into() })
+}
+
+/// Adds the missing ancestors of `path` to the plan, as they were in the old tree.
+async fn add_ancestors<'a>(
+    client: &Client,
+    old: &'a Tree,
+    path: &str,
+    plan: &mut Plan<'a>,
+) -> Result<(), Failure> {
+    let mut missing = Vec::new();
+    for ancestor in ancestors(path) {
+        if client.exists(ancestor).await.map_err(read_failure)?.is_none() {
+            let node = old.get(ancestor).filter(|node| !is_ephemeral(old, *node)).ok_or_else(|| {
+                Failure::new(
+                    Code::Invocation,
+                    format!("nothing was changed: {ancestor} does not exist; create it first"),
+                )
+            })?;
+            missing.push((ancestor.to_owned(), Write::Create(node)));
+            if node.cversion() > 1 {
+                plan.counters.push((ancestor.to_owned(), node.cversion()));
+            }
+        }
+    }
+    plan.writes.splice(..0, missing);
+    Ok(())
+}
+
+fn operation(write: &Write<'_>) -> &'static str {
+    match write {
+        Write::Create(_) => "create",
+        Write::SetData(..) => "set",
+        Write::SetAcl(..) => "setAcl",
+        Write::Delete(_) => "delete",
+    }
+}
+
+/// Prints the writes, with the current values as `-` and the restored ones as `+`.
+fn show(plan: &Plan<'_>, in_full: bool) -> Result<(), Failure> {
+    let (writes_max, lines_max) =
+        if in_full { (usize::MAX, usize::MAX) } else { (WRITES_SHOWN_MAX, DIFF_LINES_MAX) };
+    let mut out = BufferedStdout::new();
+    for (path, write) in plan.writes.iter().take(writes_max) {
+        out.line(format_args!("{:6}  {path}", operation(write)))?;
+        let lines = match write {
+            Write::SetData(live, node) => {
+                diff::data(live.data.as_deref().unwrap_or_default(), node.data().unwrap_or_default())
+            }
+            Write::SetAcl(live, node) => {
+                vec![format!("- {}", diff::acl(&live.acl)), format!("+ {}", diff::acl(&acl_of(*node)))]
+            }
+            Write::Create(_) | Write::Delete(_) => Vec::new(),
+        };
+        lines.iter().take(lines_max).try_for_each(|line| out.line(format_args!("    {line}")))?;
+        if lines.len() > lines_max {
+            out.line(format_args!("    and {} more lines; --dry-run shows all", lines.len() - lines_max))?;
+        }
+    }
+    for (path, counter) in plan.counters.iter().take(writes_max) {
+        out.line(format_args!("raise   {path} to sequence number {counter}"))?;
+    }
+    let hidden =
+        plan.writes.len().saturating_sub(writes_max) + plan.counters.len().saturating_sub(writes_max);
+    if hidden > 0 {
+        out.line(format_args!("and {hidden} more changes; --dry-run shows all"))?;
+    }
+    out.finish()
+}

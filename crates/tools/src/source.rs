@@ -1,0 +1,227 @@
+//! Opens the place that a command reads old data from: a backup file, a snapshot, a server's files or an archive.
+
+mod locate;
+
+use std::io::{BufRead, Seek};
+
+use clap::Args;
+use zabra_archive::backup;
+use zabra_archive::replay::{self, Archived, LocalFiles, ReplayError, Replayed, Until};
+use zabra_cli::exit::{Code, Failure};
+use zabra_cli::java_time;
+use zabra_cli::stdio::print_stderr;
+use zabra_proto::FieldLimit;
+use zabra_storage::{SnapshotProblem, read_compressed_snapshot};
+use zabra_tree::{CONFIG_PATH, Tree, TreeOptions};
+use zabra_types::{Epoch, Members, OwnerRules, WallTime, Zxid};
+
+pub(crate) use self::locate::{USUAL_RULES, default_location};
+use crate::{progress, when};
+
+/// The point in history that a command rebuilds.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct PointArguments {
+    /// Use the data as of this transaction, such as 0x100000012 [default: the last one]
+    #[arg(long, value_parser = when::zxid)]
+    pub(crate) zxid: Option<Zxid>,
+    /// Use the data as of this time, such as '10 minutes ago', '14:30' or '2026-12-24 14:30:05 UTC'
+    #[arg(long, value_parser = when::time, conflicts_with = "zxid", allow_hyphen_values = true)]
+    pub(crate) time: Option<WallTime>,
+}
+
+impl PointArguments {
+    pub(crate) fn until(&self) -> Until {
+        self.zxid.map(Until::Zxid).or(self.time.map(Until::Time)).unwrap_or(Until::End)
+    }
+}
+
+/// An open file or buffer.
+trait Input: BufRead + Seek {}
+
+impl<T: BufRead + Seek> Input for T {}
+
+/// A place that holds old data.
+pub(crate) struct Source {
+    /// The name of the place in messages.
+    pub(crate) name: String,
+    /// The server's configuration file, if the user named the place by it.
+    pub(crate) config_file: Option<std::path::PathBuf>,
+    owner_rules: OwnerRules,
+    /// The members in the configuration file.
+    members: Option<Members>,
+    /// The highest epoch in the server's epoch files.
+    epoch: Epoch,
+    kind: Kind,
+}
+
+enum Kind {
+    Backup(Box<dyn Input>),
+    /// A snapshot file, which is taken when it is read.
+    Snapshot(Option<Box<dyn Input>>),
+    Local(LocalFiles),
+    Archive(Box<Archived>),
+}
+
+/// The data at one zxid.
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(crate) tree: Tree,
+    pub(crate) last_write: Option<WallTime>,
+    /// The members of the ensemble, or `None` for a standalone server.
+    pub(crate) members: Option<Members>,
+    pub(crate) owner_rules: OwnerRules,
+}
+
+impl State {
+    /// Prints the warnings of a replay and returns its result. `filed` is the member list of a configuration
+    /// file.
+    pub(crate) fn new(replayed: Replayed, filed: Option<Members>, owner_rules: OwnerRules) -> Self {
+        let Replayed { tree, last_write, warnings } = replayed;
+        warnings.iter().for_each(|warning| print_stderr(&format!("warning: {warning}")));
+        let text = tree.get(CONFIG_PATH).and_then(|node| node.data()).unwrap_or_default();
+        let members = parse_members(&String::from_utf8_lossy(text));
+        // Only a reconfiguration logs the member list, so a snapshot can be older than the file.
+        let is_logged = members.as_ref().is_some_and(|members| Zxid::from_raw(members.version).counter() > 0);
+        let members = if is_logged { members } else { filed.or(members) };
+        Self { tree, last_write, members, owner_rules }
+    }
+
+    /// Describes the point in history, as in `0x100000012 (2026-12-24 14:30:05)`.
+    pub(crate) fn point(&self) -> String {
+        let time = self.last_write.map(|time| format!(" ({})", java_time::sortable(time.millis())));
+        format!("{}{}", self.tree.last_zxid(), time.unwrap_or_default())
+    }
+}
+
+/// Parses `server.N` lines. Returns `None` if there are none, as on a standalone server.
+pub(crate) fn parse_members(text: &str) -> Option<Members> {
+    Members::parse(text).ok().filter(|members| !members.servers.is_empty())
+}
+
+impl Source {
+    /// Returns the data as it was at `until`.
+    pub(crate) fn rebuild(&mut self, until: Until) -> Result<State, Failure> {
+        let damaged = |text: String| Failure::new(Code::Storage, format!("{}: {text}", self.name));
+        let state = match &mut self.kind {
+            Kind::Backup(file) => {
+                let len = file.seek(std::io::SeekFrom::End(0)).unwrap_or(0);
+                let bar = progress::bytes("reading the backup", 2 * len);
+                let (header, tree) =
+                    backup::read(file, &|len| bar.inc(len)).map_err(|error| damaged(error.to_string()))?;
+                let members = header.members.as_deref().and_then(parse_members);
+                let last_write = header.last_write_ms.map(WallTime::from_millis);
+                State { tree, last_write, members, owner_rules: header.owner_rules() }
+            }
+            Kind::Snapshot(file) => {
+                let file = file.take().ok_or_else(|| damaged("the snapshot was already read".to_owned()))?;
+                let _bar = progress::spinner("reading the snapshot");
+                let options = TreeOptions { owner_rules: self.owner_rules, ..TreeOptions::default() };
+                let loaded = read_compressed_snapshot(file, options, FieldLimit(i32::MAX as usize), u64::MAX);
+                let loaded = loaded.map_err(|(offset, problem)| match problem {
+                    SnapshotProblem::NoZxid => damaged(
+                        "the snapshot does not record its last zxid; name its data directory instead".into(),
+                    ),
+                    problem => {
+                        damaged(format!("not a valid backup or snapshot, at byte {offset}: {problem}"))
+                    }
+                })?;
+                let fuzzy = "a snapshot is exact only if no client wrote while it was taken; `zabra backup` is always exact";
+                let replayed =
+                    Replayed { tree: loaded.tree, last_write: None, warnings: vec![fuzzy.to_owned()] };
+                State::new(replayed, None, self.owner_rules)
+            }
+            Kind::Local(_) | Kind::Archive(_) => return self.replay(until),
+        };
+        if until != Until::End && until != Until::Zxid(state.tree.last_zxid()) {
+            let text = format!(
+                "{} holds only the state at {}; --zxid and --time need an archive, a zoo.cfg or a data directory",
+                self.name,
+                state.point()
+            );
+            return Err(Failure::new(Code::Invocation, text));
+        }
+        Ok(state)
+    }
+
+    fn replay(&self, until: Until) -> Result<State, Failure> {
+        let bar = progress::counter("reading the snapshot and transactions");
+        let replayed = replay::rebuild(self.history()?, until, &|| bar.inc(1));
+        drop(bar);
+        let replayed = replayed.map_err(|error| self.failure(&error, true))?;
+        let (archived, zxid) = (self.archived(), replayed.tree.last_zxid());
+        let members = self.members.clone().or_else(|| parse_members(archived?.members_at(zxid)?));
+        let owner_rules = archived.and_then(|archived| archived.owner_rules_at(zxid));
+        Ok(State::new(replayed, members, owner_rules.unwrap_or(self.owner_rules)))
+    }
+
+    /// Returns the sequence counters that the znodes of `tree` reached later, if the source knows them.
+    pub(crate) fn later_counters(&self, tree: &Tree) -> Option<Tree> {
+        let bar = progress::counter("reading later transactions for their sequence numbers");
+        let (counters, error) = replay::later_counters(self.history().ok()?, tree, &|| bar.inc(1));
+        drop(bar);
+        if let Some(error) = error {
+            print_stderr(&format!("warning: some sequence numbers may be assigned again, because {error}"));
+        }
+        Some(counters)
+    }
+
+    /// Returns the snapshots and transactions. Fails for a file that has a single state.
+    pub(crate) fn history(&self) -> Result<&dyn replay::Source, Failure> {
+        match &self.kind {
+            Kind::Local(files) => Ok(files),
+            Kind::Archive(archived) => Ok(&**archived),
+            Kind::Backup(_) | Kind::Snapshot(_) => Err(Failure::new(
+                Code::Invocation,
+                format!(
+                    "{} holds a single state and no history; name an archive, a zoo.cfg or a data directory",
+                    self.name
+                ),
+            )),
+        }
+    }
+
+    /// Returns the archive, if the source is one.
+    pub(crate) fn archived(&self) -> Option<&Archived> {
+        match &self.kind {
+            Kind::Archive(archived) => Some(archived),
+            _ => None,
+        }
+    }
+
+    /// Returns the highest epoch that the source knows of, including those after the point of a restore.
+    pub(crate) fn highest_epoch(&self) -> Result<Epoch, Failure> {
+        match self.archived() {
+            Some(archived) => archived.archive().highest_epoch().map_err(crate::archive::failure),
+            None => Ok(self.epoch),
+        }
+    }
+
+    /// Explains a failed replay. `has_point` is whether the command accepts `--zxid`.
+    pub(crate) fn failure(&self, error: &ReplayError, has_point: bool) -> Failure {
+        let (code, advice) = match error {
+            ReplayError::TimeTooEarly { earliest } => {
+                let time =
+                    earliest.map(|time| format!(", which is from {}", java_time::sortable(time.millis())));
+                (Code::Invocation, time.unwrap_or_default())
+            }
+            ReplayError::ZxidTooEarly { .. } | ReplayError::NoSuchZxid { .. } => {
+                (Code::Invocation, String::new())
+            }
+            ReplayError::Interrupted { last, .. } if has_point => {
+                (Code::Storage, format!(". To use the data up to there, pass --zxid {last}"))
+            }
+            ReplayError::Uncovered { .. } => (
+                Code::Storage,
+                ". If the logs are in a separate dataLogDir, name the server's zoo.cfg".to_owned(),
+            ),
+            _ => (Code::Storage, String::new()),
+        };
+        Failure::new(code, format!("{}: {error}{advice}", self.name))
+    }
+}
+
+/// Parses a znode path, with or without a slash at the end.
+pub(crate) fn znode_path(text: &str) -> Result<String, String> {
+    let path = text.strip_suffix('/').filter(|path| !path.is_empty()).unwrap_or(text);
+    zabra_types::validate_path(path).map(|()| path.to_owned()).map_err(|error| error.to_string())
+}

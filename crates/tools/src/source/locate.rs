@@ -1,0 +1,157 @@
+//! Recognizes a source by its name and its first bytes.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::path::Path;
+
+use zabra_archive::backup;
+use zabra_archive::replay::{Archived, LocalFiles};
+use zabra_cli::exit::{Code, Failure};
+use zabra_cli::local_ensemble::{ENSEMBLE_DIR, Layout, members_of, running};
+use zabra_config::properties::Properties;
+use zabra_storage::{
+    Compression, DataDirs, RealDisk, VERSION_DIR, list_logs, list_snapshots, read_epoch_files,
+};
+use zabra_types::{Epoch, OwnerRules};
+
+use super::{Input, Kind, Source};
+use crate::archive::AccessArguments;
+
+/// The places in which a server's files are looked for when the user names none.
+const USUAL_PLACES: [&str; 5] =
+    ["zoo.cfg", "conf/zoo.cfg", "zabra-data", "/etc/zookeeper/conf/zoo.cfg", "/conf/zoo.cfg"];
+
+/// The size above which a file is not taken for a `zoo.cfg`.
+const CONFIG_LEN_MAX: u64 = 1 << 20;
+
+/// `extendedTypesEnabled` is often a JVM flag, which the files do not show. A session id that looks like a TTL
+/// needs server id 255.
+pub(crate) const USUAL_RULES: OwnerRules = OwnerRules { extended_types: true, emulate_353_ttl: false };
+
+/// Returns the files of the server on this machine.
+pub(crate) fn default_location() -> Result<String, Failure> {
+    let local = Layout::open(Path::new(ENSEMBLE_DIR)).ok().and_then(|layout| {
+        let running = running(&layout);
+        let members = || layout.members.iter().filter(|member| !member.is_external);
+        let member =
+            members().find(|member| running.contains_key(&member.id)).or_else(|| members().next())?;
+        Some(member.config_file().display().to_string())
+    });
+    let usual = || USUAL_PLACES.into_iter().find(|place| Path::new(place).exists()).map(str::to_owned);
+    local.or_else(usual).ok_or_else(|| {
+        Failure::new(
+            Code::Invocation,
+            "found no server files here; pass --from with a zoo.cfg, a dataDir or an archive",
+        )
+    })
+}
+
+impl Source {
+    /// Opens `location`: a URL, a directory, a file, or `-` for standard input.
+    pub(crate) fn open(location: &str, access: &AccessArguments) -> Result<Self, Failure> {
+        let path = Path::new(location);
+        let unreadable = |error: io::Error| invalid(location, &format!("cannot be read: {error}"));
+        if location.contains("://") || path.join("archive.json").exists() {
+            let archived = Archived::open(access.open(location)?);
+            let archived = archived.map_err(|error| Failure::new(Code::Storage, error.to_string()))?;
+            // The query of a URL can name an endpoint with credentials.
+            let name = location.split('?').next().unwrap_or(location);
+            return Ok(Self::new(name, Kind::Archive(Box::new(archived))));
+        }
+        if path.is_dir() {
+            return Self::directory(location);
+        }
+        let mut input: Box<dyn Input> = match location {
+            "-" => buffered(io::stdin()),
+            _ if path.is_file() => {
+                File::open(path).map(|file| Box::new(BufReader::new(file)) as Box<dyn Input>)
+            }
+            _ => File::open(path).and_then(buffered),
+        }
+        .map_err(unreadable)?;
+        let name = if location == "-" { "standard input" } else { location };
+        let head = input.fill_buf().map_err(unreadable)?;
+        if head.starts_with(&backup::MAGIC) || backup::MAGIC.starts_with(head) {
+            return Ok(Self::new(name, Kind::Backup(input)));
+        }
+        if head.starts_with(b"ZKSN") || Compression::of_bytes(head) != Compression::None {
+            return Ok(Self::new(name, Kind::Snapshot(Some(input))));
+        }
+        let mut text = Vec::new();
+        input.take(CONFIG_LEN_MAX).read_to_end(&mut text).map_err(unreadable)?;
+        Self::configured(name, &text)
+    }
+
+    fn new(name: &str, kind: Kind) -> Self {
+        let (name, epoch) = (name.to_owned(), Epoch::default());
+        Self { name, config_file: None, owner_rules: USUAL_RULES, members: None, epoch, kind }
+    }
+
+    /// Opens a `dataDir`, or a directory that directly contains snapshots and logs.
+    fn directory(location: &str) -> Result<Self, Failure> {
+        let inner = Path::new(location).join(VERSION_DIR);
+        let dir = if inner.is_dir() { inner } else { location.into() };
+        let unreadable = |error: zabra_storage::StorageError| invalid(location, &zabra_types::chain(&error));
+        let has_snapshots = !list_snapshots(&RealDisk, &dir).map_err(unreadable)?.is_empty();
+        let has_logs = !list_logs(&RealDisk, &dir).map_err(unreadable)?.is_empty();
+        let problem = match (has_snapshots, has_logs) {
+            (true, true) => {
+                return Self::local(location, DataDirs { snapshots: dir.clone(), logs: dir }, USUAL_RULES);
+            }
+            // The snapshot alone would be mistaken for all of the data.
+            (true, false) => {
+                "has snapshots but no transaction logs; name the server's zoo.cfg, which has its dataLogDir"
+            }
+            (false, true) => {
+                "has transaction logs but no snapshot; name the server's zoo.cfg, which has its dataDir"
+            }
+            (false, false) => "is neither a data directory nor an archive",
+        };
+        Err(invalid(location, problem))
+    }
+
+    /// Opens the directories that a `zoo.cfg` names.
+    fn configured(name: &str, text: &[u8]) -> Result<Self, Failure> {
+        let foreign = || {
+            Failure::new(
+                Code::Storage,
+                format!("{name} is not a Zabra backup, a ZooKeeper snapshot or a zoo.cfg"),
+            )
+        };
+        let properties = Properties::read(text).map_err(|_| foreign())?;
+        let value = |key: &str| properties.get(key).map(|entry| entry.value.as_str());
+        let data_dir = value("dataDir").ok_or_else(foreign)?;
+        let dirs = DataDirs::new(Path::new(data_dir), Path::new(value("dataLogDir").unwrap_or(data_dir)));
+        if let Err(error) = fs::read_dir(&dirs.logs) {
+            return Err(invalid(
+                name,
+                &format!("names {}, which cannot be read: {error}", dirs.logs.display()),
+            ));
+        }
+        let emulate_353_ttl = value("emulate353TTLNodes").is_some_and(|on| on.eq_ignore_ascii_case("true"));
+        let source = Self::local(name, dirs, OwnerRules { emulate_353_ttl, ..USUAL_RULES })?;
+        Ok(Self { config_file: Some(name.into()), members: members_of(&properties), ..source })
+    }
+
+    fn local(name: &str, dirs: DataDirs, owner_rules: OwnerRules) -> Result<Self, Failure> {
+        let filed = read_epoch_files(&RealDisk, &dirs.snapshots).into_iter().flatten().flatten();
+        // A standalone server has no epoch files.
+        let named = [list_snapshots(&RealDisk, &dirs.snapshots), list_logs(&RealDisk, &dirs.logs)];
+        let named = named.into_iter().flatten().flatten().map(|file| file.zxid.epoch());
+        let epoch = filed.chain(named).max().unwrap_or_default();
+        let files = LocalFiles::open(dirs, owner_rules);
+        let files = files.map_err(|error| Failure::new(Code::DataDirectory, format!("{name}: {error}")))?;
+        Ok(Self { owner_rules, epoch, ..Self::new(name, Kind::Local(files)) })
+    }
+}
+
+/// Reads a pipe into memory, because a backup is verified before it is loaded.
+fn buffered(mut pipe: impl Read) -> io::Result<Box<dyn Input>> {
+    let mut bytes = Vec::new();
+    pipe.read_to_end(&mut bytes)?;
+    Ok(Box::new(Cursor::new(bytes)))
+}
+
+fn invalid(location: &str, problem: &str) -> Failure {
+    Failure::new(Code::Invocation, format!("{location} {problem}"))
+}

@@ -1,0 +1,211 @@
+//! Parses the times and zxids that people type.
+
+use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::strtime;
+use jiff::tz::{Offset, TimeZone};
+use jiff::{Span, Timestamp, Zoned};
+use zabra_types::{WallTime, Zxid};
+
+const EXAMPLES: &str = "expected a time such as '10 minutes ago', '14:30', 'yesterday 14:30', '2026-12-24 14:30:05' or '2026-12-24T14:30:05Z'";
+
+/// The accepted dates. `01/02/2026` is missing on purpose, because it means different days in different countries.
+const DATES: [&str; 9] = [
+    "%Y-%m-%d",
+    "%Y/%m/%d",
+    "%d.%m.%Y",
+    "%d %b %Y",
+    "%d %B %Y",
+    "%b %d %Y",
+    "%B %d %Y",
+    "%b %d, %Y",
+    "%B %d, %Y",
+];
+
+/// The accepted times of day.
+const TIMES: [&str; 5] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%p", "%I:%M%p", "%I%p"];
+
+/// Parses a zxid in hexadecimal with `0x`, or in decimal.
+pub(crate) fn zxid(text: &str) -> Result<Zxid, String> {
+    let raw = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
+        Some(hex) => i64::from_str_radix(hex, 16),
+        None => text.parse(),
+    };
+    let raw = raw.ok().filter(|raw| *raw >= 0);
+    raw.map(Zxid::from_raw).ok_or_else(|| "expected a zxid such as 0x100000012".to_owned())
+}
+
+/// Parses a time in the past. A time without a zone is local.
+pub(crate) fn time(text: &str) -> Result<WallTime, String> {
+    let now = Zoned::now();
+    let at = time_at(text, &now)?;
+    if at > now.timestamp() {
+        return Err(format!(
+            "that is in the future; the local time is {}",
+            now.strftime("%Y-%m-%d %H:%M:%S %Z")
+        ));
+    }
+    Ok(WallTime::from_millis(at.as_millisecond()))
+}
+
+/// Parses `text` as a time, relative to `now` and in its time zone.
+pub fn time_at(text: &str, now: &Zoned) -> Result<Timestamp, String> {
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let lower = text.to_ascii_lowercase();
+    if let Some(at) = unix(&text).or_else(|| with_offset(&text)).or_else(|| relative(&lower, now)) {
+        return Ok(at);
+    }
+    let (rest, zone) = split_zone(&reorder_date_output(&lower), now);
+    let today = now.with_time_zone(zone.clone()).date();
+    let civil = civil(&rest, today).ok_or(EXAMPLES)?;
+    zone.to_ambiguous_timestamp(civil).unambiguous().map_err(|_| {
+        format!("{civil} is skipped or repeated by a change of daylight saving time; add an offset, such as +01:00")
+    })
+}
+
+/// Parses `@SECONDS`, or a number of 10 or 13 digits as seconds or milliseconds since the Unix epoch.
+fn unix(text: &str) -> Option<Timestamp> {
+    let digits = text.strip_prefix('@').unwrap_or(text);
+    let number = digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    match digits.len() {
+        13 => Timestamp::from_millisecond(number).ok(),
+        len if len == 10 || digits != text => Timestamp::from_second(number).ok(),
+        _ => None,
+    }
+}
+
+/// Parses the formats of RFC 3339, RFC 9557 and RFC 2822.
+fn with_offset(text: &str) -> Option<Timestamp> {
+    let zoned = || text.parse::<Zoned>().or_else(|_| jiff::fmt::rfc2822::parse(text)).ok();
+    text.parse().ok().or_else(|| zoned().map(|zoned| zoned.timestamp()))
+}
+
+/// Parses `now` and durations such as `10 minutes ago`, `an hour ago`, `1h30m` and `-5m`.
+fn relative(text: &str, now: &Zoned) -> Option<Timestamp> {
+    if text == "now" {
+        return Some(now.timestamp());
+    }
+    let text = text.strip_suffix(" ago").unwrap_or(text).replace(" and ", " ");
+    let one = text.strip_prefix("an ").or_else(|| text.strip_prefix("a "));
+    let span: Span = one.map_or_else(|| text.clone(), |unit| format!("1 {unit}")).parse().ok()?;
+    // jiff also reads `14:30:05` as a duration.
+    let is_duration = !text.contains(':') && !text.starts_with('+');
+    now.checked_sub(span.abs()).ok().filter(|_| is_duration).map(|at| at.timestamp())
+}
+
+/// Turns the output of `date`, such as `thu dec 24 14:30:05 utc 2026`, into `dec 24 2026 14:30:05 utc`.
+fn reorder_date_output(text: &str) -> String {
+    match text.split(' ').collect::<Vec<_>>()[..] {
+        [_, month, day, time, zone, year] if time.contains(':') && year.len() == 4 => {
+            format!("{month} {day} {year} {time} {zone}")
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// Splits off a last word that is UTC, an offset, or the abbreviation of the local zone.
+fn split_zone(text: &str, now: &Zoned) -> (String, TimeZone) {
+    let zone = text.rsplit_once(' ').and_then(|(rest, word)| {
+        let offset = match word {
+            "utc" | "gmt" | "z" => Offset::UTC,
+            _ if word.eq_ignore_ascii_case(&now.strftime("%Z").to_string()) => now.offset(),
+            _ => ["%z", "%:z"].iter().find_map(|format| strtime::parse(format, word).ok()?.offset())?,
+        };
+        Some((rest.to_owned(), TimeZone::fixed(offset)))
+    });
+    zone.unwrap_or_else(|| (text.to_owned(), now.time_zone().clone()))
+}
+
+/// Parses a day, a time of day, or both.
+fn civil(text: &str, today: Date) -> Option<DateTime> {
+    let text = text.replace(" at ", " ").replace(" am", "am").replace(" pm", "pm");
+    let day = |text: &str| match text {
+        "today" => Some(today),
+        "yesterday" => today.yesterday().ok(),
+        _ => DATES
+            .iter()
+            .find_map(|format| Date::strptime(format, text).ok().filter(|date| date.year() >= 1970)),
+    };
+    // ZooKeeper's log puts a comma before the milliseconds.
+    let time =
+        |text: &str| TIMES.iter().find_map(|format| Time::strptime(format, text.replace(',', ".")).ok());
+    let both = |separator: char| {
+        let (first, second) = text.rsplit_once(separator)?;
+        Some(day(first.trim_end_matches(','))?.to_datetime(time(second)?))
+    };
+    let alone = day(&text).map(DateTime::from).or_else(|| Some(today.to_datetime(time(&text)?)));
+    alone.or_else(|| both(' ')).or_else(|| both('t'))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn now() -> Zoned {
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        "2026-12-24T17:00:00Z".parse::<Timestamp>().unwrap().to_zoned(zone)
+    }
+
+    #[test]
+    fn common_forms_are_understood() {
+        for (expected, forms) in [
+            ("2026-12-24T17:00:00Z", &["now", "18:00", "6pm", "6:00 PM", "today at 18:00", "17:00 UTC"][..]),
+            (
+                "2026-12-24T16:50:00Z",
+                &["10 minutes ago", "10m", "-10m", "10 min ago", "600s ago", "17:50:00"],
+            ),
+            ("2026-12-24T16:00:00Z", &["an hour ago", "1 Hour ago"]),
+            ("2026-12-24T15:30:00Z", &["1h30m", "1 hour and 30 minutes ago", "1.5 hours ago"]),
+            ("2026-12-22T23:00:00Z", &["yesterday", "2026-12-23", "23.12.2026", "December 23, 2026"]),
+            (
+                "2026-12-23T13:30:05.250Z",
+                &["2026-12-23 14:30:05.250", "2026-12-23 14:30:05,250", "1798032605250"],
+            ),
+            (
+                "2026-12-23T13:30:00Z",
+                &[
+                    "yesterday 14:30",
+                    "2026-12-23 14:30",
+                    "2026-12-23T14:30:00",
+                    "2026/12/23 14:30",
+                    "2026-12-23T13:30:00Z",
+                    "2026-12-23 15:30+02:00",
+                    "2026-12-23 15:30:00 +0200",
+                    "2026-12-23 13:30 UTC",
+                    "23 Dec 2026 14:30",
+                    "Dec 23, 2026, 2:30:00 PM",
+                    "Wed Dec 23 14:30:00 CET 2026",
+                    "Wed, 23 Dec 2026 13:30:00 GMT",
+                    "@1798032600",
+                ],
+            ),
+        ] {
+            for form in forms {
+                assert_eq!(time_at(form, &now()), Ok(expected.parse().unwrap()), "{form}");
+            }
+        }
+    }
+
+    #[test]
+    fn ambiguous_times_are_refused() {
+        for text in ["", "10", "01/02/2026", "26-12-24", "soon", "+5m", "25:00", "14:30 PST"] {
+            assert_eq!(time_at(text, &now()), Err(EXAMPLES.to_owned()), "{text}");
+        }
+        assert!(time_at("2026-10-25 02:30", &now()).unwrap_err().contains("daylight"));
+        assert!(time("2999-01-01").unwrap_err().contains("future"));
+    }
+
+    #[test]
+    fn zxids_are_hexadecimal_or_decimal() {
+        assert_eq!([zxid("0x10"), zxid("16")], [Ok(Zxid::from_raw(16)), Ok(Zxid::from_raw(16))]);
+        assert!(zxid("-1").is_err() && zxid("10000000a").is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn no_text_panics(text in "([0-9]{1,14}|[-+:./@, tTé]|ago|years|yesterday|pm|dec|utc){0,10}") {
+            let _ = time_at(&text, &now());
+        }
+    }
+}

@@ -1,0 +1,345 @@
+//! `zabra backup`, `zabra restore` and `zabra history` with standalone servers.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use zabra_client::blocking::Client;
+use zabra_client::{Acl, CreateMode, Perms};
+use zabra_testkit::{JvmOptions, Program, ServerProcess, ServerSpec, ZooKeeperInstall, free_port};
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/fixtures");
+const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+const SUPER_AUTH: &str = "digest:super:secret";
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A server, and a working directory for commands that use it as the super user.
+struct Rig {
+    server: ServerProcess,
+    client: Client,
+    dir: TempDir,
+}
+
+impl Rig {
+    fn new() -> Self {
+        Self::start(Program::Native(vec![crate::zabra_bin().into(), "server".into()]))
+    }
+
+    fn start(program: Program) -> Self {
+        let spec = ServerSpec::new(program)
+            .with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
+            .with("extendedTypesEnabled", "true")
+            .with("admin.rateLimiterIntervalInMS", "0")
+            .with("snapCount", "40");
+        let server = spec.start().unwrap();
+        Self { client: connect(&server), server, dir: TempDir::new().unwrap() }
+    }
+
+    fn config(&self) -> String {
+        self.server.home().join("zoo.cfg").display().to_string()
+    }
+
+    fn run(&self, words: &[&str]) -> Output {
+        let mut command = Command::new(crate::zabra_bin());
+        command.args(words).current_dir(&self.dir).stdin(Stdio::null());
+        command
+            .env("ZABRA_SERVER", self.server.addr().to_string())
+            .env("ZABRA_AUTH", SUPER_AUTH)
+            .output()
+            .unwrap()
+    }
+
+    #[track_caller]
+    fn succeed(&self, words: &[&str]) -> String {
+        let output = self.run(words);
+        assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[track_caller]
+    fn json(&self, words: &[&str]) -> Value {
+        serde_json::from_str(&self.succeed(&[words, &["--json"]].concat())).unwrap()
+    }
+
+    #[track_caller]
+    fn fail(&self, words: &[&str], expected: &str) {
+        let output = self.run(words);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && stderr.contains(expected), "{words:?}: {stderr}");
+    }
+
+    fn create(&self, path: &str, data: &str) {
+        self.client.create(path, data).wait().unwrap();
+    }
+
+    fn get(&self, path: &str) -> String {
+        String::from_utf8(self.client.get(path).wait().unwrap().0.to_vec()).unwrap()
+    }
+
+    fn children(&self, path: &str) -> Vec<String> {
+        let mut names = self.client.children(path).wait().unwrap();
+        names.sort();
+        names
+    }
+
+    /// Replaces the client after a restore has ended its session.
+    fn reconnect(&mut self) {
+        self.client = connect(&self.server);
+    }
+}
+
+fn connect(server: &ServerProcess) -> Client {
+    let builder = Client::builder().connect_within(TIMEOUT).auth("digest", "super:secret");
+    builder.connect_blocking(&server.addr().to_string()).unwrap()
+}
+
+/// Takes backups with `options` while a client sets many znodes to the same number in each multi. Each backup
+/// must have the number that belongs to its zxid in all of them.
+fn check_exact_under_load(rig: &Rig, options: &[&str]) {
+    let paths: Vec<_> = (0..20).map(|number| format!("/n{number}")).collect();
+    paths.iter().for_each(|path| rig.create(path, &"0".repeat(8000)));
+    let stop = AtomicBool::new(false);
+    let backups = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for round in (1..2000).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                let data = format!("{round:08000}");
+                paths
+                    .iter()
+                    .fold(rig.client.transaction(), |multi, path| multi.set(path, &data, -1))
+                    .commit()
+                    .wait()
+                    .unwrap();
+            }
+        });
+        let backups =
+            ["1", "2", "3"].map(|file| (file, rig.run(&[&["backup", file, "--json"], options].concat())));
+        stop.store(true, Ordering::Relaxed);
+        backups
+    });
+    let mut target = Rig::new();
+    for (file, output) in backups {
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let file = rig.dir.path().join(file);
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+        target.succeed(&["restore", file.to_str().unwrap(), "--yes"]);
+        target.reconnect();
+        let stats: Vec<_> = paths.iter().map(|path| target.client.get(path).wait().unwrap()).collect();
+        assert!(stats.iter().all(|(data, stat)| *data == stats[0].0 && stat.version == stats[0].1.version));
+        let zxid = serde_json::from_slice::<Value>(&output.stdout).unwrap()["zxid"].clone();
+        assert_eq!(zxid, format!("{:#x}", stats.iter().map(|(_, stat)| stat.mzxid).max().unwrap()));
+    }
+}
+
+#[test]
+fn a_backup_of_a_busy_server_is_exact() {
+    check_exact_under_load(&Rig::new(), &[]);
+}
+
+#[test]
+fn a_backup_of_the_files_of_a_busy_server_is_exact() {
+    let rig = Rig::new();
+    check_exact_under_load(&rig, &["--from", &rig.config()]);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn a_backup_of_the_files_of_a_busy_zookeeper_is_exact() {
+    let rig = Rig::start(ZooKeeperInstall::require().program(&JvmOptions::small()));
+    rig.fail(&["backup", "zk.backup"], "--from");
+    check_exact_under_load(&rig, &["--from", &rig.config()]);
+    assert!(rig.succeed(&["history", "/n0", "--from", &rig.config()]).contains("create  /n0  v0"));
+}
+
+#[test]
+fn bad_sources_are_refused_and_change_nothing() {
+    let (rig, other) = (Rig::new(), Rig::new());
+    rig.create("/mine", "");
+    other.create("/theirs", "");
+    let foreign = other.dir.path().join("other.backup").display().to_string();
+    other.succeed(&["backup", &foreign]);
+    rig.succeed(&["backup", "good"]);
+    let good = fs::read(rig.dir.path().join("good")).unwrap();
+    let changed = |at: usize| [&good[..at], &[good[at] ^ 2], &good[at + 1..]].concat();
+    for (bytes, expected) in [
+        (good[..good.len() - 1].to_vec(), "truncated"),
+        (Vec::new(), "truncated"),
+        (changed(good.len() / 2), "damaged"),
+        (changed(11), "format version 3"),
+        (b"SQLite format 3\0".to_vec(), "not a Zabra backup"),
+        (b"ZKSN and no more".to_vec(), "not a valid backup or snapshot"),
+    ] {
+        fs::write(rig.dir.path().join("bad"), bytes).unwrap();
+        for target in [&["--yes"][..], &["--yes", "--path", "/"], &["--to", "new"]] {
+            rig.fail(&[&["restore", "bad"], target].concat(), expected);
+        }
+    }
+    for (words, expected) in [
+        (&["restore", &foreign, "--yes"][..], "another ensemble"),
+        (&["restore", "good"], "pass --yes"),
+        (&["restore", "good", "--yes", "--time", "1 minute ago"], "holds only the state at"),
+        (&["restore", "good", "--yes", "--auth", "digest:super:wrong"], "super user"),
+        (&["restore", "good", "--yes", "-s", &format!("{}/app", rig.server.addr())], "chroot"),
+        (&["restore", "good", "--yes", "--path", "/never"], "did not exist"),
+        (&["restore", "good", "--yes", "--path", "/zookeeper/quota"], "cannot name it"),
+        (&["restore", "good", "--to", "."], "is not empty"),
+        (&["restore", &rig.config(), "--to", "new"], "still listening"),
+        (&["restore", &rig.config(), "--yes", "--zxid", "0x999"], "no transaction 0x999"),
+        (&["restore", &rig.config(), "--yes", "--time", "2001-01-01"], "before the oldest data"),
+        (&["restore", "missing"], "missing cannot be read"),
+        (&["history", "/", "--from", "good"], "no history"),
+        (&["backup", "bad"], "is not a backup"),
+        (&["backup", "no/such/dir"], "cannot write no/such/dir"),
+        (&["backup", "good", "-s", &format!("127.0.0.1:{}", free_port().unwrap())], "refused"),
+    ] {
+        rig.fail(words, expected);
+    }
+    assert!(rig.succeed(&["restore", "good", "--dry-run"]).contains("nothing was changed"));
+    assert_eq!(rig.children("/"), ["mine", "zookeeper"], "the session and the data are unchanged");
+    assert_eq!(fs::read(rig.dir.path().join("good")).unwrap(), good);
+    assert_eq!(fs::read_dir(&rig.dir).unwrap().count(), 2, "no temporary file is left");
+
+    rig.succeed(&["restore", &foreign, "--yes", "--force"]);
+    assert!(rig.succeed(&["shell", "ls", "/"]).contains("theirs"));
+}
+
+#[test]
+fn a_subtree_is_restored_without_touching_ephemerals_or_repeating_sequence_numbers() {
+    let rig = Rig::new();
+    let client = &rig.client;
+    let private = [Acl::new(Perms::ALL, "digest", "ann:hash")];
+    for path in ["/app", "/app/queue", "/app/same", "/outside"] {
+        rig.create(path, "old");
+    }
+    client.create("/app/null", "").null().acl(private.clone()).wait().unwrap();
+    client.create("/app/ttl", "").ttl(Duration::from_secs(3600)).wait().unwrap();
+    client.create("/app/large", vec![b'x'; 1_000_000]).wait().unwrap();
+    client.create("/app/old-lock", "").ephemeral().wait().unwrap();
+    // Far more numbers than could be skipped one by one.
+    let marker = "/app/queue/.zabra-sequence-5000000";
+    client.transaction().create(marker, "").delete(marker, -1).commit().wait().unwrap();
+    let enqueue = |queue: &str| client.create(format!("{queue}/n"), "").sequential().wait().unwrap().path;
+    let kept = enqueue("/app/queue");
+    let zxid = client.last_zxid().to_string();
+
+    assert_eq!(enqueue("/app/queue"), "/app/queue/n0005000001");
+    for path in ["/app/queue", "/app/null", "/app/ttl", "/app/large", "/app/old-lock"] {
+        client.delete_recursive(path).wait().unwrap();
+    }
+    client.set("/app", "new").wait().unwrap();
+    client.set_acl("/app", private.clone()).wait().unwrap();
+    client.set("/outside", "new").wait().unwrap();
+    for path in ["/app/added", "/app/added/below", "/app/locks"] {
+        rig.create(path, "");
+    }
+    client.create("/app/locks/held", "").mode(CreateMode::Ephemeral).wait().unwrap();
+
+    let config = rig.config();
+    let restore = ["restore", &config, "--zxid", &zxid, "--path", "/app", "--yes"];
+    let preview = rig.succeed(&[&restore[..], &["--dry-run"]].concat());
+    assert!(
+        preview.contains("set     /app\n    - new\n    + old\n") && !preview.contains("hash"),
+        "{preview}"
+    );
+    assert_eq!(rig.get("/app"), "new");
+
+    assert_eq!(rig.json(&restore)["subtree"]["kept"], json!(["/app/locks"]));
+    assert_eq!(rig.children("/app"), ["large", "locks", "null", "queue", "same", "ttl"]);
+    assert_eq!([rig.get("/app"), rig.get("/outside"), rig.get(&kept)], ["old", "new", ""]);
+    assert_eq!(client.get("/app/null").or_null().wait().unwrap().0, None);
+    assert_eq!(client.acl("/app/null").wait().unwrap().0, private);
+    assert_eq!(client.acl("/app").wait().unwrap().0, [Acl::world(Perms::ALL)]);
+    assert_eq!(client.exists("/app/same").wait().unwrap().unwrap().version, 0);
+    assert!(rig.succeed(&restore).contains("nothing to restore"));
+    assert_eq!(enqueue("/app/queue"), "/app/queue/n0005000002");
+    assert!(rig.succeed(&["history", "/app/ttl", "--from", &config]).trim_end().contains("[ttl]  [multi"));
+
+    rig.succeed(&[&restore[..], &["--as", "/copy"]].concat());
+    assert_eq!(rig.children("/copy"), ["large", "null", "queue", "same", "ttl"]);
+    rig.fail(&[&restore[..], &["--as", "/no/parent"]].concat(), "/no does not exist");
+}
+
+#[test]
+fn an_ordinary_user_restores_missing_ancestors_and_raises_counters_in_steps() {
+    let rig = Rig::new();
+    ["/a", "/a/queue"].into_iter().for_each(|path| rig.create(path, "old"));
+    let marker = "/a/queue/.zabra-sequence-700";
+    rig.client.transaction().create(marker, "").delete(marker, -1).commit().wait().unwrap();
+    rig.succeed(&["backup", "zk.backup"]);
+    rig.client.delete_recursive("/a").wait().unwrap();
+    rig.succeed(&["restore", "zk.backup", "--path", "/a/queue", "--yes", "--auth", "digest:ann:secret"]);
+    assert_eq!(rig.get("/a"), "old");
+    assert_eq!(rig.client.create("/a/queue/n", "").sequential().wait().unwrap().path, "/a/queue/n0000000700");
+}
+
+#[test]
+fn history_reports_what_the_clients_did() {
+    let rig = Rig::new();
+    let other = connect(&rig.server);
+    rig.create("/app", "a\nb");
+    other.create("/app/lock", "").ephemeral().wait().unwrap();
+    rig.client.transaction().set("/app", "a\nc", 0).create("/apple", "").commit().wait().unwrap();
+    rig.client.set("/app", "failed").version(7).wait().unwrap_err();
+    let sessions = [&rig.client, &other].map(|client| format!("{:#x}", client.session_id().raw()));
+    other.close().unwrap();
+    rig.client.delete("/app").wait().unwrap();
+
+    let config = rig.config();
+    let lines = rig.succeed(&["history", "/app", "--from", &config, "-r", "--json", "--diff"]);
+    let lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let summary = |line: &Value| {
+        json!([line["operation"], line["path"], line["session"], line["cause"], line["multi"]["part"]])
+    };
+    assert_eq!(
+        lines.iter().map(summary).collect::<Value>(),
+        json!([
+            ["create", "/app", sessions[0], null, null],
+            ["create", "/app/lock", sessions[1], null, null],
+            ["set", "/app", sessions[0], null, 1],
+            ["delete", "/app/lock", sessions[1], "session ended", null],
+            ["delete", "/app", sessions[0], null, null],
+        ])
+    );
+    assert_eq!((&lines[4]["before"]["data"], &lines[4]["after"]), (&json!("a\nc"), &Value::Null));
+    let text = rig.succeed(&["history", "/app", "--from", &config, "--diff"]);
+    assert!(text.contains("[multi 1/2]\n      a\n    - b\n    + c\n") && !text.contains("lock"), "{text}");
+    assert_eq!(rig.succeed(&["history", "/app", "--from", &config, "--since", "now"]), "");
+}
+
+#[test]
+fn recorded_data_directories_are_backed_up_and_restored() {
+    let mut rig = Rig::new();
+    let source = format!("{FIXTURES}/datadir-plain");
+    let nodes = rig.json(&["backup", "zk.backup", "--from", &source])["nodes"].as_u64().unwrap();
+    let restored = rig.json(&["restore", "zk.backup", "--yes"]);
+    rig.reconnect();
+    let below_root = u64::try_from(rig.client.all_children_number("/").wait().unwrap()).unwrap();
+    assert!(below_root > 5);
+    assert_eq!(below_root + 2 + restored["restored"]["ephemerals_removed"].as_u64().unwrap(), nodes);
+}
+
+#[test]
+fn the_recorded_backup_of_format_1_is_restored() {
+    let mut rig = Rig::new();
+    let file = Path::new(FIXTURES).join("backup-1/zk.backup");
+    let restored = rig.json(&["restore", file.to_str().unwrap(), "--yes"]);
+    assert_eq!(restored["restored"]["ephemerals_removed"], 1);
+    rig.reconnect();
+    assert_eq!(rig.children("/app"), ["config", "container", "null", "queue", "secret", "ttl"]);
+    let (data, stat) = rig.client.get("/app/config").wait().unwrap();
+    assert_eq!((&data[..], stat.version), (&b"replicas=5"[..], 1));
+    assert_eq!(rig.client.get("/app/null").or_null().wait().unwrap().0, None);
+    assert_eq!(rig.client.acl("/app/secret").wait().unwrap().0, [Acl::new(Perms::READ, "ip", "10.0.0.1")]);
+    assert_eq!(
+        rig.client.create("/app/queue/n", "").sequential().wait().unwrap().path,
+        "/app/queue/n0000000002"
+    );
+
+    rig.succeed(&["restore", file.to_str().unwrap(), "--to", "drill", "--drill"]);
+    let settings = fs::read_to_string(rig.dir.path().join("drill/zoo.cfg")).unwrap();
+    assert!(settings.contains("extendedTypesEnabled=true"), "TTL znodes need it: {settings}");
+}

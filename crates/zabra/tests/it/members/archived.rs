@@ -1,0 +1,115 @@
+//! `zabra history`, `zabra restore` and `zabra ensemble recover` with an archive.
+
+use std::io::BufRead;
+
+use super::rollback::start_three_with;
+use super::*;
+
+#[track_caller]
+fn succeed(root: &TempDir, words: &[&str]) -> String {
+    let output = zabra(words).current_dir(root).output().unwrap();
+    assert!(output.status.success(), "{words:?}: {}", output_text(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn archive_url(root: &TempDir) -> String {
+    format!("file://{}/archive", root.path().display())
+}
+
+fn archive_settings(root: &TempDir) -> String {
+    format!("archive.url={}\narchive.interval=50ms\nadmin.rateLimiterIntervalInMS=0\n", archive_url(root))
+}
+
+/// Waits until the archive has a change of `path`, and returns the path's history.
+fn wait_archived(root: &TempDir, server: &Server, path: &str) -> Vec<Value> {
+    let mut lines = Vec::new();
+    eventually(server, || {
+        let output = zabra(&["history", path, "--json", "--from", &archive_url(root)]).output().unwrap();
+        lines = output.stdout.lines().map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect();
+        lines.iter().any(|line: &Value| line["path"] == path)
+    });
+    lines
+}
+
+/// Waits until the newest snapshot in the archive is from the server's current timeline, so that later writes
+/// are archived as transactions.
+fn wait_for_snapshot(root: &TempDir, server: &Server, marker: &str) {
+    server.write(marker);
+    eventually(server, || {
+        let preview = ["restore", &archive_url(root), "--path", marker, "-n", "-s", &server.client_address()];
+        zabra(&preview).output().unwrap().status.success()
+    });
+}
+
+fn start_standalone(root: &TempDir, settings: &str) -> Server {
+    let mut server = Server::new(root, "standalone");
+    server
+        .configure(1, &format!("clientPortAddress=127.0.0.1\nclientPort={}\n{settings}", server.client_port));
+    server.run_zabra(&server.config());
+    server.wait_serving();
+    server
+}
+
+#[test]
+fn an_archive_names_the_client_and_restores_across_timelines() {
+    let root = TempDir::new().unwrap();
+    let (url, mut server) = (archive_url(&root), start_standalone(&root, &archive_settings(&root)));
+    let address = server.client_address();
+    wait_for_snapshot(&root, &server, "/start");
+    succeed(&root, &["shell", "-s", &address, "create", "/first"]);
+    server.write("/second");
+    let [second] = &wait_archived(&root, &server, "/second")[..] else { panic!("expected one change") };
+    let first = wait_archived(&root, &server, "/first").remove(0);
+    assert!(first["address"].as_str().unwrap().starts_with("127.0.0.1"), "{first}");
+
+    succeed(&root, &["restore", &url, "--zxid", first["zxid"].as_str().unwrap(), "--yes", "-s", &address]);
+    assert!(server.has("/first") && !server.has("/second"));
+    wait_for_snapshot(&root, &server, "/third");
+    let history = succeed(&root, &["history", "/second", "--from", &url]);
+    assert!(history.contains("create  /second") && history.contains("the data was restored"), "{history}");
+
+    // A drill leaves the archive to the running server.
+    succeed(&root, &["restore", &url, "--to", "drill", "--drill", "--config", "standalone/zoo.cfg"]);
+    assert!(!fs::read_to_string(root.path().join("drill/zoo.cfg")).unwrap().contains(&url));
+    server.write("/fourth");
+    wait_archived(&root, &server, "/fourth");
+
+    // The abandoned timeline can still be restored.
+    server.kill();
+    let time = second["time"].as_str().unwrap();
+    succeed(&root, &["restore", &url, "--time", time, "--to", "new", "--config", "standalone/zoo.cfg"]);
+    server.dir = root.path().join("new");
+    server.run_zabra(&server.config());
+    assert!(server.has("/second") && !server.has("/third"));
+    wait_for_snapshot(&root, &server, "/fifth");
+}
+
+#[test]
+#[ignore = "slow: starts an ensemble and recovers it"]
+fn recover_takes_later_writes_from_the_archive_and_surveys_running_servers() {
+    let root = TempDir::new().unwrap();
+    let [mut one, mut two, mut three] = start_three_with(&root, &archive_settings(&root));
+    wait_for_snapshot(&root, &one, "/start");
+    one.kill();
+    two.write("/on-two-and-three");
+    wait_archived(&root, &two, "/on-two-and-three");
+    three.kill();
+    eventually(&two, || two.mode().is_none());
+
+    let compare = ["ensemble", "recover", "one/zoo.cfg", &two.client_address(), "--no-archive"];
+    let table = succeed(&root, &compare);
+    assert!(
+        table.contains(&format!("best: {}", two.client_address())) && table.contains("Nothing"),
+        "{table}"
+    );
+    let refused = zabra(&compare).args(["--to", "new"]).current_dir(&root).output().unwrap();
+    assert!(output_text(&refused).contains("Stop that server"), "{}", output_text(&refused));
+    two.kill();
+
+    let output = succeed(&root, &["ensemble", "recover", "one/zoo.cfg", "--to", "new"]);
+    assert!(output.contains(&format!("best: {}", archive_url(&root))), "{output}");
+    one.dir = root.path().join("new");
+    one.run_zabra(&one.config());
+    assert!(one.has("/on-two-and-three"));
+    wait_for_snapshot(&root, &one, "/recovered");
+}
