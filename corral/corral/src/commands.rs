@@ -6,15 +6,15 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::{USER_DATA_MAX, VmId};
+use corral_model::USER_DATA_MAX;
 use serde_json::Value;
 
 use crate::cli::{Command, Host, Image};
 use crate::client::Client;
 use crate::encryption_status;
 use crate::failure::Failure;
-use crate::lookup::{all, id_by_name};
-use crate::output::aligned;
+use crate::lookup::{all, find, find_machine};
+use crate::output::print_table;
 use crate::serial_log;
 use crate::terminal::{escape_value, plain_log};
 use crate::{image, key_pair};
@@ -46,7 +46,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             let mut columns =
                 vec!["name", "state", "ipaddress", "hostname", "serviceofferingname", "templatename"];
             columns.extend(["account", "id"].into_iter().filter(|_| of_all));
-            print(&machines, json, &columns);
+            print_table(&machines, json, &columns);
         }
         Command::Start { machine } => run_vm_command(client, "startVirtualMachine", &machine, &[])?,
         Command::Stop { machine, force } => {
@@ -70,7 +70,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
                 encryption_status::await_switch(client)?;
             }
         }
-        Command::Set { .. } => print(
+        Command::Set { .. } => print_table(
             &all(client, "listConfigurations", "configuration", &[])?,
             false,
             &["name", "value", "description"],
@@ -93,7 +93,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         }
         Command::Hosts { json } => {
             let hosts = all(client, "listHosts", "host", &[])?;
-            print(&hosts, json, &["name", "state", "resourcestate", "ipaddress", "capabilities"]);
+            print_table(&hosts, json, &["name", "state", "resourcestate", "ipaddress", "capabilities"]);
             let pools = if json { Vec::new() } else { all(client, "listStoragePools", "storagepool", &[])? };
             if !json && hosts.len() + pools.len() > 1 {
                 encryption_status::warn_about_plaintext(client);
@@ -124,7 +124,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             let has_several_owners =
                 images.windows(2).any(|pair| pair[0]["accountid"] != pair[1]["accountid"]);
             columns.extend(["account", "id"].into_iter().filter(|_| has_several_owners));
-            print(&images, json, &columns);
+            print_table(&images, json, &columns);
         }
         Command::Image(Image::Rm { name }) => image::remove(client, &name)?,
         Command::Api { command, parameters } => {
@@ -155,24 +155,6 @@ const fn text(flag: bool) -> &'static str {
     if flag { "true" } else { "false" }
 }
 
-/// Runs a list command, and returns the ID of the resource with this name or ID.
-fn find(
-    client: &Client,
-    command: &str,
-    key: &str,
-    name: &str,
-    filters: &[(&str, &str)],
-) -> Result<String, Failure> {
-    id_by_name(&all(client, command, key, filters)?, key, name)
-}
-
-/// Returns a VM's ID. A name matches only the caller's own VMs, so that a typo cannot affect another
-/// account's VM.
-fn find_machine(client: &Client, name: &str) -> Result<String, Failure> {
-    let by_id = name.parse::<VmId>().ok().map(|_| ("id", name));
-    find(client, "listVirtualMachines", "virtualmachine", name, by_id.as_slice())
-}
-
 fn change_maintenance(client: &Client, command: &str, host: &str) -> Result<(), Failure> {
     let id = find(client, "listHosts", "host", host, &[])?;
     client.wait(command, &[("id", &id)])?;
@@ -198,26 +180,6 @@ fn run_vm_command(
 fn print_row(machine: &Value) {
     let field = |name: &str| machine[name].as_str().unwrap_or("-").to_owned();
     say!("{}  {}  {}", field("name"), field("ipaddress"), field("state"));
-}
-
-fn print(rows: &[Value], json: bool, columns: &[&str]) {
-    if json {
-        return say!("{:#}", Value::from(rows.to_vec()));
-    }
-    let title = |column: &&str| match column.trim_end_matches("name") {
-        "" => "name".to_owned(),
-        title => title.to_owned(),
-    };
-    let mut lines = vec![columns.iter().map(title).collect()];
-    lines.extend(rows.iter().map(|row| {
-        let cells = columns.iter().map(|column| match &row[*column] {
-            Value::Null => "-".to_owned(),
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        });
-        cells.collect()
-    }));
-    say!("{}", aligned(&lines));
 }
 
 fn why(client: &Client, name: &str) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! Lists API objects, and finds one by its name or id.
 
+use corral_model::VmId;
 use serde_json::Value;
 
 use crate::client::Client;
@@ -42,4 +43,22 @@ pub(crate) fn id_by_name(rows: &[Value], key: &str, name: &str) -> Result<String
     let others =
         if names.is_empty() { "there are none".into() } else { format!("available: {}", names.join(", ")) };
     Err(Failure::Refused(format!("no {key} is named {name}; {others}")))
+}
+
+/// Runs a list command, and returns the ID of the resource with this name or ID.
+pub(crate) fn find(
+    client: &Client,
+    command: &str,
+    key: &str,
+    name: &str,
+    filters: &[(&str, &str)],
+) -> Result<String, Failure> {
+    id_by_name(&all(client, command, key, filters)?, key, name)
+}
+
+/// Returns a VM's ID. A name matches only the caller's own VMs, so that a typo cannot affect another
+/// account's VM.
+pub(crate) fn find_machine(client: &Client, name: &str) -> Result<String, Failure> {
+    let by_id = name.parse::<VmId>().ok().map(|_| ("id", name));
+    find(client, "listVirtualMachines", "virtualmachine", name, by_id.as_slice())
 }

@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Write as _};
 
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
+use serde_json::Value;
 
 use crate::terminal::{escape_lines, escape_value};
 
@@ -37,6 +38,27 @@ pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
         column.set_padding((0, 2));
     }
     table.trim_fmt()
+}
+
+/// Prints API objects as JSON, or as a table of the given fields.
+pub(crate) fn print_table(rows: &[Value], json: bool, columns: &[&str]) {
+    if json {
+        return say!("{:#}", Value::from(rows.to_vec()));
+    }
+    let title = |column: &&str| match column.trim_end_matches("name") {
+        "" => "name".to_owned(),
+        title => title.to_owned(),
+    };
+    let mut lines = vec![columns.iter().map(title).collect()];
+    lines.extend(rows.iter().map(|row| {
+        let cells = columns.iter().map(|column| match &row[*column] {
+            Value::Null => "-".to_owned(),
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        });
+        cells.collect()
+    }));
+    say!("{}", aligned(&lines));
 }
 
 #[cfg(test)]
