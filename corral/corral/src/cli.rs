@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::bootstrap::Network;
 use crate::ensemble::ClusterOptions;
 use crate::listen::ListenOptions;
+use crate::network::{address, balancer, group, net, rule};
 
 /// Runs VMs through a CloudStack-compatible API, and never runs the same VM twice.
 #[derive(Debug, Parser)]
@@ -49,6 +50,12 @@ pub(crate) enum Command {
         /// A file of user data for cloud-init, such as a script or a #cloud-config file
         #[arg(long, value_name = "FILE")]
         user_data: Option<PathBuf>,
+        /// A network to join, optionally with a fixed address. Repeat it for several NICs (default: guests)
+        #[arg(long, value_name = "NAME[=ADDRESS]")]
+        net: Vec<String>,
+        /// A security group that filters the VM's traffic in the network guests. May be repeated
+        #[arg(long, value_name = "NAME")]
+        sg: Vec<String>,
     },
     /// Lists VMs
     Ls {
@@ -83,8 +90,11 @@ pub(crate) enum Command {
     },
     /// Permanently deletes a VM and its disk
     Rm { machine: String },
-    /// Explains why a VM is or is not running
-    Why { machine: String },
+    /// Explains why a VM is or is not running, or why a network is not ready
+    Why {
+        /// The name or ID of a VM or a network
+        machine: String,
+    },
     /// Prints the serial console log of a VM on this host
     Log { machine: String },
     /// Lists hosts
@@ -105,6 +115,21 @@ pub(crate) enum Command {
     /// Manages the disk images that VMs are created from
     #[command(subcommand)]
     Image(Image),
+    /// Manages isolated networks and the NICs of VMs
+    #[command(subcommand)]
+    Net(net::Command),
+    /// Manages public addresses and static NAT
+    #[command(subcommand)]
+    Ip(address::Command),
+    /// Manages firewall, port forwarding and egress rules
+    #[command(subcommand)]
+    Rule(rule::Command),
+    /// Manages load balancers
+    #[command(subcommand)]
+    Lb(balancer::Command),
+    /// Manages security groups
+    #[command(subcommand)]
+    Sg(group::Command),
     /// Runs any API command, for example: corral api listZones name=here
     Api {
         command: String,

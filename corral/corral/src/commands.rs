@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::encryption_status;
 use crate::failure::Failure;
 use crate::lookup::{all, find, find_machine};
+use crate::network::{address, balancer, group, net, rule};
 use crate::output::print_table;
 use crate::serial_log;
 use crate::terminal::{escape_value, plain_log};
@@ -25,7 +26,10 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Up(_) | Command::Down { .. } | Command::Key | Command::Env | Command::Console => {
             unreachable!("main should have handled this command")
         }
-        Command::Run { template, name, size, key, user_data } => {
+        Command::Run { template, name, size, key, user_data, net, sg } => {
+            let nics = net::deployment_parameters(client, &net)?;
+            let groups = sg.iter().map(|name| group::find_group(client, name));
+            let groups = groups.collect::<Result<Vec<_>, _>>()?.join(",");
             let template = image::find(client, &template)?;
             let keys =
                 key.iter().map(|key| key_pair::name(client, key)).collect::<Result<Vec<_>, _>>()?.join(",");
@@ -37,6 +41,8 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
                 vec![("templateid", &*template), ("serviceofferingid", &offering), ("zoneid", &zone)];
             chosen.extend(name.as_deref().map(|name| ("name", name)));
             chosen.extend([("keypairs", &*keys), ("userdata", &user_data)]);
+            chosen.extend(nics.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+            chosen.extend((!sg.is_empty()).then_some(("securitygroupids", &*groups)));
             let machine = client.wait("deployVirtualMachine", &chosen)?;
             print_row(&machine["virtualmachine"]);
         }
@@ -127,6 +133,11 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             print_table(&images, json, &columns);
         }
         Command::Image(Image::Rm { name }) => image::remove(client, &name)?,
+        Command::Net(command) => net::run(client, command)?,
+        Command::Ip(command) => address::run(client, command)?,
+        Command::Rule(command) => rule::run(client, command)?,
+        Command::Lb(command) => balancer::run(client, command)?,
+        Command::Sg(command) => group::run(client, command)?,
         Command::Api { command, parameters } => {
             let pairs = parameters.iter().map(|pair| pair.split_once('=').ok_or(pair));
             let pairs: Result<Vec<_>, _> = pairs.collect();
@@ -183,7 +194,10 @@ fn print_row(machine: &Value) {
 }
 
 fn why(client: &Client, name: &str) -> Result<(), Failure> {
-    let id = find_machine(client, name)?;
+    let id = match find_machine(client, name) {
+        Ok(id) => id,
+        Err(error) => return net::explain(client, &net::find_network(client, name).map_err(|_| error)?),
+    };
     let machine = &client.call("listVirtualMachines", &[("id", &id)])?["virtualmachine"][0];
     let (state, reason) = (machine["state"].as_str().unwrap_or_default(), machine["details"]["why"].as_str());
     let obstacle = machine["details"]["waits"].as_str();
@@ -200,5 +214,5 @@ fn why(client: &Client, name: &str) -> Result<(), Failure> {
         (None, "Error") => say!("  corral rm {name}"),
         _ => {}
     }
-    Ok(())
+    net::explain_problems_of(client, machine)
 }

@@ -19,6 +19,11 @@ pub(crate) fn all(
     Ok(client.call(command, &filters)?[key].as_array().cloned().unwrap_or_default())
 }
 
+/// Returns a string field of an API object, or `-` if the field is missing.
+pub(crate) fn field<'a>(object: &'a Value, name: &str) -> &'a str {
+    object[name].as_str().unwrap_or("-")
+}
+
 /// Returns the id of the only row with this name or id.
 pub(crate) fn id_by_name(rows: &[Value], key: &str, name: &str) -> Result<String, Failure> {
     let found: Vec<_> = rows.iter().filter(|row| row["name"] == name || row["id"] == name).collect();

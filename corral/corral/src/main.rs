@@ -24,6 +24,7 @@ mod key_pair;
 mod keys;
 mod listen;
 mod lookup;
+mod network;
 mod serial_log;
 mod server;
 mod terminal;

@@ -1,0 +1,139 @@
+//! `corral ip`: public addresses and static NAT.
+
+use std::net::Ipv4Addr;
+
+use clap::Subcommand;
+use corral_model::Cidr;
+use serde_json::Value;
+
+use super::net::find_network;
+use super::ports::borrowed;
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::lookup::{all, field, find_machine};
+use crate::output::print_table;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Acquires a public address for a network. Its ports are closed until a rule opens them
+    Add {
+        /// The network's name or ID
+        #[arg(default_value = "guests")]
+        network: String,
+        /// The address to acquire (default: any free address)
+        #[arg(long, value_name = "ADDRESS")]
+        ip: Option<Ipv4Addr>,
+    },
+    /// Lists public addresses
+    Ls {
+        /// Includes the addresses of other accounts
+        #[arg(long)]
+        all: bool,
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Maps all open ports of a public address to one VM (static NAT)
+    Nat {
+        /// The public address
+        address: Ipv4Addr,
+        /// The VM's name or ID
+        #[arg(required_unless_present = "off")]
+        vm: Option<String>,
+        /// Removes the mapping
+        #[arg(long, conflicts_with = "vm")]
+        off: bool,
+    },
+    /// Releases a public address, and deletes its rules and load balancers
+    Rm {
+        /// The public address
+        address: Ipv4Addr,
+    },
+    /// Adds addresses on the hosts' uplink to the pool of public addresses (administrators only)
+    Range {
+        /// The lowest address of the range
+        first: Ipv4Addr,
+        /// The highest address of the range
+        last: Ipv4Addr,
+        /// The uplink's subnet
+        #[arg(long, value_name = "ADDRESS/BITS")]
+        subnet: Cidr,
+        /// The router of that subnet
+        #[arg(long, value_name = "ADDRESS")]
+        router: Ipv4Addr,
+    },
+}
+
+pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Add { network, ip } => {
+            let address = acquire(client, &find_network(client, &network)?, ip)?;
+            say!("{}  in {network}", field(&address, "ipaddress"));
+        }
+        Command::Ls { all: of_all, json } => {
+            let filter = [("listall", &*of_all.to_string())];
+            let addresses = all(client, "listPublicIpAddresses", "publicipaddress", &filter)?;
+            let mut columns = vec!["ipaddress", "associatednetworkname", "issourcenat", "virtualmachinename"];
+            columns.extend(["account"].into_iter().filter(|_| of_all));
+            print_table(&addresses, json, &columns);
+        }
+        Command::Nat { address, vm: Some(vm), .. } => {
+            let (found, vm_id) = (find_address(client, address)?, find_machine(client, &vm)?);
+            client.call(
+                "enableStaticNat",
+                &[("ipaddressid", field(&found, "id")), ("virtualmachineid", &vm_id)],
+            )?;
+            say!("{address}  mapped to {vm}");
+        }
+        Command::Nat { address, vm: None, .. } => {
+            client
+                .wait("disableStaticNat", &[("ipaddressid", field(&find_address(client, address)?, "id"))])?;
+            say!("{address}  not mapped");
+        }
+        Command::Rm { address } => {
+            release(client, &find_address(client, address)?)?;
+            say!("{address}  gone");
+        }
+        Command::Range { first, last, subnet, router } => {
+            let parameters = [
+                ("zoneid", field(&client.call("listZones", &[])?["zone"][0], "id").to_owned()),
+                ("forvirtualnetwork", "true".to_owned()),
+                ("startip", first.to_string()),
+                ("endip", last.to_string()),
+                ("netmask", subnet.netmask().to_string()),
+                ("gateway", router.to_string()),
+            ];
+            if !subnet.contains(router) {
+                return Err(Failure::Refused(format!("the router {router} is not in the subnet {subnet}")));
+            }
+            client.call("createVlanIpRange", &borrowed(&parameters))?;
+            say!("{first} to {last}  added");
+        }
+    }
+    Ok(())
+}
+
+/// Acquires a public address for a network, and returns its API object.
+pub(super) fn acquire(client: &Client, network: &str, ip: Option<Ipv4Addr>) -> Result<Value, Failure> {
+    let mut parameters = vec![("networkid", network.to_owned())];
+    parameters.extend(ip.map(|ip| ("ipaddress", ip.to_string())));
+    Ok(client.wait("associateIpAddress", &borrowed(&parameters))?["ipaddress"].take())
+}
+
+pub(super) fn release(client: &Client, address: &Value) -> Result<(), Failure> {
+    client.wait("disassociateIpAddress", &[("id", field(address, "id"))]).map(drop)
+}
+
+/// Returns the API object of one of the caller's public addresses.
+pub(super) fn find_address(client: &Client, address: Ipv4Addr) -> Result<Value, Failure> {
+    let filter = [("ipaddress", &*address.to_string())];
+    all(client, "listPublicIpAddresses", "publicipaddress", &filter)?.pop().ok_or_else(|| {
+        Failure::Refused(format!("{address} is not one of your public addresses; `corral ip ls` lists them"))
+    })
+}
+
+/// Joins ranges in the form of the API's `cidrlist`. An empty list means every address.
+pub(super) fn cidr_list(ranges: &[Cidr]) -> String {
+    let ranges = if ranges.is_empty() { &[Cidr::ALL] } else { ranges };
+    ranges.iter().map(Cidr::to_string).collect::<Vec<_>>().join(",")
+}

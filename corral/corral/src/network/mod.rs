@@ -1,0 +1,8 @@
+//! The commands for networks, public addresses, gateway rules, load balancers and security groups.
+
+pub(crate) mod address;
+pub(crate) mod balancer;
+pub(crate) mod group;
+pub(crate) mod net;
+mod ports;
+pub(crate) mod rule;
