@@ -13,10 +13,11 @@ mod imports;
 mod input;
 mod network_clients;
 mod networks;
+mod network_commands;
 mod parameters;
-mod quick_start;
 mod released;
 mod templates;
+mod tutorials;
 mod upgrade;
 mod user;
 

@@ -1,4 +1,4 @@
-//! Runs the `sh` blocks of `docs/corral/quick-start.md` with bash, against simulated VMs.
+//! Runs the `sh` blocks of the tutorials in `docs/corral` with bash, against simulated VMs.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
@@ -6,24 +6,41 @@ use std::{env, fs};
 
 use crate::cloud::Cloud;
 
-const PAGE: &str = include_str!("../../../../docs/corral/quick-start.md");
+const QUICK_START: &str = include_str!("../../../../docs/corral/quick-start.md");
+
+/// Each of these pages continues with the VMs of the first one.
+const NETWORKING: &str = concat!(
+    include_str!("../../../../docs/corral/networks.md"),
+    include_str!("../../../../docs/corral/firewalls.md"),
+    include_str!("../../../../docs/corral/load-balancers.md"),
+);
 
 /// Returns the contents of the page's code blocks in `language`, in order.
-fn blocks(language: &str) -> Vec<&'static str> {
-    let fenced = PAGE.split("```").skip(1).step_by(2);
+fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    let fenced = page.split("```").skip(1).step_by(2);
     fenced.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
 }
 
 #[test]
 fn quick_start_prints_the_documented_output() {
     // Cargo has already built the binary, and `Cloud` runs `corral up` with simulated VMs on a free port.
-    let commands = blocks("sh");
+    let commands = blocks(QUICK_START, "sh");
     assert_eq!(commands[..2], ["cargo install --locked --path corral/corral\n", "corral up\n"]);
+    check(&commands[2..], &blocks(QUICK_START, "text"));
+}
+
+#[test]
+fn networking_pages_print_the_documented_output() {
+    check(&blocks(NETWORKING, "sh"), &blocks(NETWORKING, "text"));
+}
+
+/// Runs `commands` against a new cloud, and checks that their output contains `samples` in order.
+fn check(commands: &[&str], samples: &[&str]) {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _cloud = Cloud::start(&home.join("corral-data"));
 
-    // The page assumes that the reader has an SSH key and an image. Simulated VMs accept any file as an image.
+    // The quick start assumes that the reader has an SSH key and an image. Simulated VMs accept any file as an image.
     fs::create_dir(home.join(".ssh")).unwrap();
     fs::write(home.join(".ssh/id_ed25519.pub"), crate::KEY).unwrap();
     fs::write(home.join("debian-12-genericcloud-amd64.qcow2"), "anything").unwrap();
@@ -32,8 +49,9 @@ fn quick_start_prints_the_documented_output() {
     symlink(fs::canonicalize(crate::corral_bin()).unwrap(), bin.join("corral")).unwrap();
 
     let output = Command::new("bash")
-        .arg("-euxc")
-        .arg(commands[2..].concat())
+        .arg("-euxo")
+        .args(["pipefail", "-c"])
+        .arg(commands.concat())
         .current_dir(home)
         .env_clear()
         .env("PATH", format!("{}:{}", bin.display(), env::var("PATH").unwrap()))
@@ -44,7 +62,6 @@ fn quick_start_prints_the_documented_output() {
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "the script failed\nstdout:\n{stdout}\nstderr:\n{stderr}");
 
-    let samples = blocks("text");
     assert!(!samples.is_empty());
     let mut rest = stdout.as_str();
     for sample in samples {
