@@ -262,6 +262,27 @@ def security_groups(rig: Rig) -> None:
 
 
 @scenario
+def address_reuse(rig: Rig) -> None:
+    """A UDP flow to an expunged VM does not pass the security groups of the next VM with that address."""
+    rig.api("createSecurityGroup", name="closed")
+    # This VM makes the host track connections.
+    rig.deploy("bystander", rig.h1, securitygroupnames="closed")
+    first, client = rig.deploy("first", rig.h1), rig.deploy("client", rig.h2)
+    first.serve(80)
+    client.reach(first.address, 80)
+    with client.connect(first.address, 80, udp=True, timeout=1) as flow:
+        deadline = time.monotonic() + 3
+        while time.monotonic() < deadline:
+            assert exchange(flow)
+            time.sleep(0.2)
+        rig.api("destroyVirtualMachine", id=first.id, expunge=True)
+        second = rig.deploy("second", rig.h1, securitygroupnames="closed", ipaddress=first.address)
+        second.serve(80)
+        until(lambda: second.pings(client.address), "the new VM is connected")
+        assert exchange(flow) is None
+
+
+@scenario
 def migration_grace(rig: Rig) -> None:
     """A filtered VM keeps idle outgoing connections through a migration, even if the other side speaks first."""
     rig.api("createSecurityGroup", name="closed")

@@ -227,3 +227,16 @@ pub(super) async fn enable(namespace: &str) -> Result<(), Error> {
 pub(super) async fn relax_tracking(namespace: &str) -> Result<(), Error> {
     program::sysctl(Some(namespace), "net/netfilter/nf_conntrack_tcp_be_liberal", "1").await
 }
+
+/// Deletes the tracked connections of an address. A UDP exchange with the address's previous owner would otherwise pass
+/// the new owner's groups for as long as the other side keeps sending.
+pub(super) async fn forget_connections(namespace: &str, lease: Lease) {
+    if let Some(advice) = program::missing(&["conntrack"]) {
+        let address = lease.0;
+        return tracing::warn!(%address, "UDP flows of the address's previous VM may pass its security groups: {advice}");
+    }
+    for side in ["--orig-src", "--orig-dst"] {
+        // The program also fails if there is nothing to delete.
+        let _ = program::run_in(Some(namespace), "conntrack", &["-D", side, &lease.0.to_string()], "").await;
+    }
+}

@@ -1,6 +1,7 @@
 //! One network's namespace on this host, with its bridge, filters and forwarding tables.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use corral_model::{Lease, NetworkEntry, NetworkId, NicId};
@@ -30,7 +31,8 @@ struct Applied {
     nat_mac: Option<Mac>,
 }
 
-type ScanKey = (Vec<(String, Lease)>, Option<std::net::IpAddr>, u32, u16);
+/// The parts of a layout that determine its devices: the ports, the underlay address, the VNI and the MTU.
+type ScanKey = (Vec<(String, Lease)>, Option<IpAddr>, u32, u16);
 
 #[derive(Debug)]
 pub(super) struct Segment {
@@ -39,8 +41,8 @@ pub(super) struct Segment {
     source: Option<Arc<NetworkEntry>>,
     pub(super) layout: Option<Layout>,
     groups: Groups,
-    /// The addresses of migrated VMs whose grace period must begin.
-    arrived: BTreeSet<Lease>,
+    /// The addresses that have just been admitted, and whether each came by live migration.
+    newcomers: BTreeMap<Lease, bool>,
     /// `None` if the namespace must be read first.
     applied: Option<Applied>,
     is_current: bool,
@@ -53,7 +55,7 @@ impl Segment {
             source: None,
             layout: None,
             groups: Groups::default(),
-            arrived: BTreeSet::new(),
+            newcomers: BTreeMap::new(),
             applied: None,
             is_current: false,
         }
@@ -77,10 +79,9 @@ impl Segment {
         };
         let groups = Groups::new(&layout, network);
         for (name, port) in layout.admitted() {
-            let before = self.layout.as_ref().and_then(|old| old.ports.get(name));
-            let is_migrated = matches!(port.role, Role::Nic(vm, _) if view.arrivals.contains(&vm));
-            if is_migrated && before.is_some_and(|before| !before.is_admitted) {
-                self.arrived.insert(port.lease);
+            let (Role::Nic(vm, _), Some(old)) = (port.role, &self.layout) else { continue };
+            if old.ports.get(name).is_none_or(|before| !before.is_admitted) {
+                self.newcomers.insert(port.lease, view.arrivals.contains(&vm));
             }
         }
         let is_changed = self.layout.as_ref() != Some(&layout);
@@ -129,7 +130,7 @@ impl Segment {
             namespace: &self.namespace,
             layout: isolated.as_ref().unwrap_or(layout),
             groups: &self.groups,
-            arrived: &self.arrived,
+            newcomers: &self.newcomers,
         };
         // A tap disappears at any time when its VM stops, so a failure first leads to a fresh look.
         let (applied, trouble) = match target.apply(self.applied.take()).await {
@@ -137,7 +138,7 @@ impl Segment {
             Err(_) => target.apply(None).await?,
         };
         self.applied = Some(applied);
-        self.arrived.clear();
+        self.newcomers.clear();
         self.is_current = is_fenced && trouble.is_none();
         trouble.map_or(Ok(()), Err)
     }
@@ -163,7 +164,7 @@ struct Target<'a> {
     namespace: &'a str,
     layout: &'a Layout,
     groups: &'a Groups,
-    arrived: &'a BTreeSet<Lease>,
+    newcomers: &'a BTreeMap<Lease, bool>,
 }
 
 impl Target<'_> {
@@ -198,7 +199,9 @@ impl Target<'_> {
         ports.retain(|(_, port)| trouble.is_none() || !self.groups.filtered.contains(&port.lease));
         let filter = filter::script(layout, &ports, router_mac);
         let mut script = groups.script(applied.groups.as_ref());
-        script.extend(self.arrived.intersection(&groups.filtered).copied().map(groups::grace));
+        let newcomers = self.newcomers.iter().filter(|(lease, _)| groups.filtered.contains(lease));
+        let (migrated, started): (Vec<_>, Vec<_>) = newcomers.partition(|(_, is_migrated)| **is_migrated);
+        script.extend(migrated.into_iter().map(|(&lease, _)| groups::grace(lease)));
         if applied.filter.as_ref() != Some(&filter) {
             script += &filter;
         }
@@ -206,6 +209,10 @@ impl Target<'_> {
         (applied.filter, applied.groups) = (Some(filter), Some(groups.clone()));
         if is_first && trouble.is_none() {
             groups::relax_tracking(namespace).await?;
+        }
+
+        for (&lease, _) in started {
+            groups::forget_connections(namespace, lease).await;
         }
 
         let is_rescanned = changes.is_some();
