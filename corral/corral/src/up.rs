@@ -164,13 +164,15 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     } else {
         axum::Router::new().fallback((StatusCode::NOT_FOUND, NO_API))
     };
+    // The host stays present until it has announced its shutdown, or the controller would restart its VMs elsewhere.
+    let mut presence = None;
     tokio::select! {
         () = crate::http::serve(listener, security, router, options.max_connections_per_host, ending.clone().wait()) => {}
         () = controller => {}
         () = client::follow_keys(data, &access, &cache) => {}
         () = listening.keep_certificate_current() => {}
         () = encryption.run(is_for(HostRole::Api) || is_for(HostRole::Controller)) => {}
-        () = host.supervise_agent(first_agent) => {}
+        () = host.supervise_agent(first_agent, &mut presence) => {}
         () = host.supervise_images() => {}
         () = host.supervise_pool(first_pool) => {}
         () = async {
@@ -187,7 +189,7 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     if let Some(error) = host.announce_shutdown().await.err() {
         tracing::warn!(%error, "failed to record this host's orderly shutdown in the cluster state");
     }
-    drop(encryption);
+    drop((presence, encryption));
     // Close the ensemble session, so that the next start does not have to wait for it to expire.
     let _ = timeout(SHUTDOWN_TIMEOUT, store.close()).await;
     records.stop().await;
@@ -419,14 +421,14 @@ impl<'a> ThisHost<'a> {
     }
 
     /// Runs the host agent, restarting it whenever it fails.
-    async fn supervise_agent(&self, first: Option<Agent>) {
+    async fn supervise_agent(&self, first: Option<Agent>, presence: &mut Option<Presence>) {
         let Some(first) = first else { return std::future::pending().await };
-        let (mut agent, mut presence, mut troubled) = (Ok(Some(first)), None, None);
+        let (mut agent, mut troubled) = (Ok(Some(first)), None);
         loop {
             let began = Instant::now();
             let ended = match agent {
                 Ok(Some(agent)) => {
-                    presence = Some(agent.presence());
+                    *presence = Some(agent.presence());
                     agent.run().await.map_err(Failure::from)
                 }
                 Ok(None) => return,
