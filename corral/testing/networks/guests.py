@@ -347,7 +347,7 @@ def outages(rig: Rig) -> None:
                 time.sleep(0.002)
 
     for host in (rig.h1, rig.h2):
-        host.stop(signal.SIGKILL)
+        host.stop()
         host.start(wait=False)
     talk(14)
     rig.s.send_signal(signal.SIGSTOP)

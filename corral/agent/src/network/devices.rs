@@ -26,6 +26,9 @@ pub(super) struct DeviceChanges {
     pub(super) attached: BTreeSet<String>,
     /// Those of the attached ports that keep their forwarding entries.
     pub(super) kept: BTreeSet<String>,
+    /// Whether another round of changes must follow. Taps leave libvirt's bridge only once the network's tables are loaded
+    /// and the two bridges are joined, so that running VMs lose as few packets as possible.
+    pub(super) is_partial: bool,
 }
 
 /// The devices of a network's namespace and of the host's.
@@ -75,6 +78,7 @@ impl Observed<'_> {
                 Some(_) => changes.attachments += &attach(name, layout),
                 None => {
                     let Some(addition) = self.addition(layout, name, port) else { continue };
+                    changes.is_partial |= name == NAT_PORT && !self.inner.contains_key(NAT_PORT);
                     changes.additions += &addition;
                     changes.attachments += &attach(name, layout);
                 }
@@ -126,7 +130,7 @@ impl Observed<'_> {
             Role::Nic(..) => {
                 // A VM that was started before networks spanned hosts has a tap on libvirt's bridge.
                 let is_libvirts = |link: &&Link| {
-                    layout.is_shared
+                    self.inner.contains_key(NAT_PORT)
                         && link.master.as_deref() == Some(NETWORK)
                         && link.mac() == Some(Mac::of(port.lease).of_tap())
                 };

@@ -133,10 +133,13 @@ impl Segment {
             newcomers: &self.newcomers,
         };
         // A tap disappears at any time when its VM stops, so a failure first leads to a fresh look.
-        let (applied, trouble) = match target.apply(self.applied.take()).await {
+        let (mut applied, mut trouble) = match target.apply(self.applied.take()).await {
             Ok(done) => done,
             Err(_) => target.apply(None).await?,
         };
+        if applied.scanned_for.is_none() {
+            (applied, trouble) = target.apply(Some(applied)).await?;
+        }
         self.applied = Some(applied);
         self.newcomers.clear();
         self.is_current = is_fenced && trouble.is_none();
@@ -221,7 +224,7 @@ impl Target<'_> {
             program::ip(None, &changes.additions).await?;
             program::ip(Some(namespace), &changes.attachments).await?;
             applied.forwarding.retain_ports(|name| changes.kept.contains(name));
-            (applied.attached, applied.scanned_for) = (changes.attached, key);
+            (applied.attached, applied.scanned_for) = (changes.attached, key.filter(|_| !changes.is_partial));
         }
 
         ports.retain(|(name, _)| applied.attached.contains(*name));

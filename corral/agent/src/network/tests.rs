@@ -172,16 +172,17 @@ fn libvirts_tap_is_adopted_and_an_unplanned_tap_is_moved_out() {
     place(&mut view, 2, 1, &[]);
     assign(&mut view, 2);
     let outer = json!([
+        { "ifname": "corral-nat", "master": "corral0", "flags": ["UP"] },
         { "ifname": "vnet1", "master": "virbr0", "address": "fe:54:00:4d:00:02" },
         { "ifname": "vnet2", "master": "corral0", "address": "fe:54:00:4d:00:02" },
         { "ifname": "vnet3", "master": "corral0", "address": "fe:54:00:4d:00:03" },
     ]);
-    let inner = json!([{ "ifname": tap(9) }, { "ifname": "gw0a4d00fe" }]);
+    let inner = json!([{ "ifname": tap(9) }, { "ifname": "gw0a4d00fe" }, { "ifname": "nat" }]);
     let [inner, outer] = &[inner, outer].map(|listing| links::parse(&listing.to_string()).unwrap());
     let changes = Observed { namespace: "ns", inner, outer, process: 42 }.changes(&layout(&view));
     assert_eq!(changes.removals, format!("link set dev {} netns 42\n", tap(9)));
     assert!(changes.additions.ends_with(&format!("learning\nlink set dev vnet2 netns ns name {}\n", tap(2))));
-    assert_eq!(changes.attached, [tap(2), "vx".into()].into());
+    assert_eq!(changes.attached, [tap(2), "nat".into(), "vx".into()].into());
 }
 
 /// Prints how long the kernel takes for each kind of change.
