@@ -235,7 +235,7 @@ impl Target<'_> {
         applied.forwarding = forwarding;
 
         let mut trouble = trouble;
-        if is_rescanned && layout.is_shared {
+        if is_rescanned && layout.is_shared && applied.scanned_for.is_some() {
             let own = layout.ports.get(HOST_PORT).map(|port| (port.lease, layout.range));
             if let Err(error) = host_address::configure(own).await {
                 applied.scanned_for = None;
