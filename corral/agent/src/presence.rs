@@ -53,11 +53,15 @@ impl Presence {
         let own = Holder::current(name, directory)?;
         let before = holder(store, path).await?;
         let text = serde_json::to_vec(&own).expect("the holder should serialize to JSON");
+        // The previous process that used this directory has exited, but its session may not have expired yet.
+        let is_left_over = before.is_some_and(|before| before.directory == own.directory);
+        // If the znode were missing for a moment, the controller would fail over the host's VMs and gateways.
+        if is_left_over && let Err(error) = store.replace_ephemeral(path, &text).await {
+            tracing::debug!(%error, "failed to replace the previous agent's znode in one step");
+        }
         // Do not recreate the parent znode. If the host was removed, its agent must register it again, which
         // creates all of its znodes.
         let node = PersistentNode::builder(store.client(), path, text).without_parents();
-        // The previous process that used this directory has exited, but its session may not have expired yet.
-        let is_left_over = before.is_some_and(|before| before.directory == own.directory);
         let node = if is_left_over { node.take_over() } else { node };
         let node = node.start().map_err(corral_store::Error::from)?;
         loop {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corral_model::{Transaction, World, Write, ZoneId, path};
-use zabra_client::{Acl, Client, ClientBuilder, Outcome, Perms, RetryPolicy};
+use zabra_client::{Acl, Client, ClientBuilder, CreateMode, Outcome, Perms, RetryPolicy};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
 /// An error from reading or writing the cluster state.
@@ -205,6 +205,19 @@ impl Store {
     /// [`Error::Changed`] if a precondition fails. Nothing was written in that case.
     pub async fn commit(&self, transaction: &Transaction) -> Result<(), Error> {
         self.commit_while(None, transaction).await
+    }
+
+    /// Replaces another session's ephemeral znode with one of this session, in one transaction. Does nothing if
+    /// the znode does not exist.
+    ///
+    /// # Errors
+    /// The ensemble cannot be reached or refuses.
+    pub async fn replace_ephemeral(&self, path: &str, data: &[u8]) -> Result<(), Error> {
+        let swap = self.client.transaction().delete(path, -1).create_mode(path, data, CreateMode::Ephemeral);
+        match swap.commit().await {
+            Err(error) if !error.is_no_node() => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Like [`commit`](Self::commit), but also requires the znode `condition` to exist.
