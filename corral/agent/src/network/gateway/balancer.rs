@@ -27,6 +27,10 @@ const NEXT_CONFIG: &str = "haproxy.next.cfg";
 /// How long HAProxy may take to answer a runtime command before it counts as hung.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The most HAProxy processes of one gateway. Each reload leaves one behind while it has connections, so without a
+/// limit a user could exhaust the host's memory.
+const PROCESSES_MAX: usize = 16;
+
 /// The observed state of a gateway's TCP load balancers.
 #[derive(Debug, Default)]
 pub(super) struct Health {
@@ -77,7 +81,7 @@ pub(super) async fn reconcile(home: &Home, plan: &GatewayPlan) -> Result<Health,
 
 /// Ends all HAProxy processes, including those that still serve connections from before a reload.
 pub(super) async fn stop(home: &Home) -> Result<(), Error> {
-    home.kill_all(PROGRAM).await
+    home.kill_oldest(PROGRAM, 0).await
 }
 
 /// Starts HAProxy. The new process takes over the listening sockets of `running`, so no connection is refused.
@@ -108,6 +112,9 @@ async fn start(home: &Home, config: &str, running: Option<Pid>) -> Result<Server
             break;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    if running.is_some() {
+        home.kill_oldest(PROGRAM, PROCESSES_MAX).await?;
     }
     show_servers(home).await
 }

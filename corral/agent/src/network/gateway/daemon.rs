@@ -1,5 +1,6 @@
 //! The dnsmasq and HAProxy processes of a gateway. They detach from the agent, which finds them again by their PID files.
 
+use std::cmp::Reverse;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
@@ -122,11 +123,13 @@ impl Home {
                 .is_some_and(|own| Some(own) == identity(self.namespace_file()))
     }
 
-    /// Kills all processes of `program` in this namespace, and waits until they have exited.
-    pub(super) async fn kill_all(&self, program: &'static str) -> Result<(), Error> {
+    /// Kills the processes of `program` in this namespace, except the `spared` newest ones. Waits until they have exited.
+    pub(super) async fn kill_oldest(&self, program: &'static str, spared: usize) -> Result<(), Error> {
         let entries = fs::read_dir("/proc").map_err(Error::file("listing", "/proc"))?;
         let pids = entries.filter_map(|entry| Pid::from_raw(entry.ok()?.file_name().to_str()?.parse().ok()?));
-        for pid in pids.filter(|&pid| self.runs(pid, program)).collect::<Vec<_>>() {
+        let mut pids: Vec<_> = pids.filter(|&pid| self.runs(pid, program)).collect();
+        pids.sort_by_cached_key(|&pid| Reverse(start_time(pid)));
+        for pid in pids.into_iter().skip(spared) {
             self.kill(pid, program).await?;
         }
         Ok(())
@@ -171,4 +174,10 @@ impl Home {
         }
         self.write(&loaded, &tables, None).map(drop)
     }
+}
+
+/// Returns the time at which a process started, in clock ticks since the boot.
+fn start_time(pid: Pid) -> Option<u64> {
+    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }

@@ -154,7 +154,7 @@ impl Instance {
             // Deleting the interfaces ensures that the addresses are free when this function returns.
             self.ip(&self.observe().await?.delete_all()).await?;
             balancer::stop(&self.home).await?;
-            self.home.kill_all("dnsmasq").await?;
+            self.home.kill_oldest("dnsmasq", 0).await?;
         }
         self.home.remove_directory()?;
         program::delete_namespace(&self.home.namespace).await?;
