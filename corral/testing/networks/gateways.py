@@ -14,7 +14,9 @@ from rig import (
     OTHER_CLIENT,
     OUTSIDE_NAME,
     SERVER,
+    Guest,
     Rig,
+    bare_scenario,
     namespaces,
     processes,
     scenario,
@@ -103,8 +105,14 @@ def nat_and_firewall(rig: Rig) -> None:
     rig.api("createFirewallRule", ipaddressid=address["id"], protocol="icmp", icmptype=8, icmpcode=0)
     assert outside.pings(public)
 
+    # The uplink's MTU is larger than the network's, and the gateway must fragment or tell the sender.
+    forward(rig, address, 7000, web, protocol="udp")
+    until(lambda: outside.ask(public, 7000, udp=True, request="x" * 1450), "a datagram above the MTU arrives", 10)
+    assert outside.ask(public, 7000, udp=True, request="x" * 5000)
+
     forward(rig, address, 9000, web, publicendport=9002, privateendport=82)
     assert [outside.reach(public, port).port for port in (9000, 9001, 9002)] == [80, 81, 82]
+    assert outside.ask(public, 9000, request="x" * 1_000_000, timeout=10)
     for client in (peer, web):
         assert client.reach(public, 9000) == ("web1", "10.1.0.1", 80), "hairpin NAT"
     rule = forward(rig, address, 53, web, protocol="udp")
@@ -305,18 +313,70 @@ def addresses_of_the_shared_network(rig: Rig) -> None:
 
     # A network can have addresses of both kinds.
     rig.add_public_range()
-    third = rig.api("associateIpAddress", networkid=network)
-    forward(rig, third, 80, inner)
-    balance(rig, third, 81, [inner])
-    for port in (80, 81):
-        assert rig.outside.reach(third["ipaddress"], port, source=CLIENT).name == "inner"
+    for server, parameters in ((inner, {"networkid": network}), (members[0], {})):
+        on_uplink = rig.api("associateIpAddress", **parameters)
+        forward(rig, on_uplink, 80, server)
+        balance(rig, on_uplink, 81, [server])
+        for port in (80, 81):
+            assert rig.outside.reach(on_uplink["ipaddress"], port, source=CLIENT).name == server.name
+    rig.api("disassociateIpAddress", id=second["id"])
+    assert not client.ask(second["ipaddress"], 80) and client.reach(first["ipaddress"], 80)
+
+
+@bare_scenario
+def single_host(rig: Rig) -> None:
+    """`corral up` without options has load balancers, and `corral down` removes its gateways."""
+    host, before = rig.h1, (namespaces(), processes("dnsmasq"))
+    host.start()
+    rig.connect(host)
+    network = rig.create_network("private")
+    shared, private = rig.deploy("shared", host), rig.deploy("private", host, network)
+    for guest, address in ((shared, rig.api("associateIpAddress")), (private, source_nat_address(rig, network))):
+        guest.serve(80)
+        balance(rig, address, 80, [guest])
+        assert host.reach(address["ipaddress"], 80).name == guest.name
+    host.corral("down")
+    assert (namespaces(), processes("dnsmasq")) == before and not processes("haproxy") and not os.listdir("/run/corral")
+
+
+@scenario
+def missing_uplink(rig: Rig) -> None:
+    """A gateway whose host lacks the uplink still serves DHCP, says why it is not ready, and recovers."""
+    rig.add_public_range()
+    rig.api("updateConfiguration", name="network.uplink", value="absent0")
+    network = rig.create_network("web")
+
+    def reason() -> str:
+        return rig.api("listNetworks", id=network)[0].get("corralreason", "")
+
+    until(lambda: "uplink absent0" in reason(), "the network names the missing uplink", timeout=20)
+    web = rig.deploy("web", rig.h1, network)
+    rig.api("updateConfiguration", name="network.uplink", value="up0")
+    rig.outside.serve(80, address=SERVER)
+    web.reach(SERVER, 80)
+    until(lambda: not reason(), "the network is ready")
+
+
+@scenario
+def reloads_are_bounded(rig: Rig) -> None:
+    """Reloads keep open connections, but only those of the 16 newest HAProxy processes."""
+    rig.add_public_range()
+    network = rig.create_network("web")
+    web, address = rig.deploy("web", rig.h1, network), source_nat_address(rig, network)
+    web.serve(80)
+    rule, connections = balance(rig, address, 80, [web]), []
+    for algorithm in ["source", "roundrobin"] * 9:
+        rig.api("updateLoadBalancerRule", id=rule, algorithm=algorithm)
+        connections.append(rig.outside.connect(address["ipaddress"], 80))
+        assert exchange(connections[-1])
+    assert [bool(exchange(connection)) for connection in connections] == [False] * 2 + [True] * 16
 
 
 @scenario
 def lifecycle(rig: Rig) -> None:
     """A gateway outlives its agent, is adopted and repaired, runs unprivileged and leaves nothing behind."""
     rig.add_public_range()
-    before = (namespaces(), processes("dnsmasq"))
+    before = processes("dnsmasq")
     network = rig.create_network("web")
     address = source_nat_address(rig, network)
     host = gateway_host(rig, network)
@@ -349,6 +409,9 @@ def lifecycle(rig: Rig) -> None:
     gateway.nft("flush ruleset")
     rig.outside.reach(public, 81)
 
+    os.kill(daemons(gateway)["haproxy"], signal.SIGSTOP)
+    rig.outside.reach(public, 80)
+
     old = arp_replies(rig, public)
     rig.api("restartNetwork", id=network)
     rig.outside.reach(public, 80)
@@ -356,12 +419,9 @@ def lifecycle(rig: Rig) -> None:
 
     rig.api("destroyVirtualMachine", id=web.id, expunge=True)
     rig.api("deleteNetwork", id=network)
-    until(lambda: not gateways() and processes("dnsmasq") == before[1], "the gateway's processes are gone")
-    # The shared network's namespaces come and go with the hosts' addresses in it.
-    until(
-        lambda: not [name for name in set(namespaces()) - set(before[0]) if network[:8] in name], "no namespace is left"
-    )
-    assert gateway.namespace not in namespaces() and not processes("haproxy") and not arp_replies(rig, public)
+    until(lambda: not gateways() and processes("dnsmasq") == before, "the gateway's processes are gone")
+    until(lambda: not any(network in name for name in namespaces()), "no namespace is left")
+    assert not processes("haproxy") and not arp_replies(rig, public)
     assert not Path("/run/corral", gateway.namespace).exists()
 
 
@@ -408,6 +468,22 @@ def depose_running_gateway(rig: Rig, *, has_fence: bool) -> set[str]:
 def yield_fence(rig: Rig) -> None:
     """An outdated gateway stops answering on the uplink, although its agent is dead."""
     assert len(replies := depose_running_gateway(rig, has_fence=True)) == 1, replies
+
+
+@scenario
+def gateway_cut_from_ensemble(rig: Rig) -> None:
+    """A gateway works without the ensemble. It is silent once replaced, and its guests use the new one."""
+    network, public = prepare_failover(rig)
+    host, web = gateway_host(rig, network), Guest(rig.api("listVirtualMachines")[0])
+    host.cut_from_ensemble()
+    assert rig.outside.ask(public, 80, timeout=3)
+    await_new_gateway(rig, network, public, host)
+    assert len(arp_replies(rig, public)) == 1
+    rig.outside.serve(80, address=SERVER)
+    assert web.reach(SERVER, 80).client == public
+    assert web.dhcp(web.address) and web.resolve("web") == web.address
+    host.rejoin_ensemble()
+    until(lambda: len(gateways()) == 1, "the old gateway is removed")
 
 
 @scenario

@@ -15,7 +15,19 @@ from rig import SCENARIOS, Rig
 
 # The files whose scenarios run by default. `benchmark` runs only on request.
 DEFAULT_FILES = ["guests", "gateways", "encryption"]
-PROGRAMS = ["arping", "busybox", "conntrack", "dnsmasq", "haproxy", "ip", "nft", "nsenter", "unshare", "wg", "wireguard-go"]
+PROGRAMS = [
+    "arping",
+    "busybox",
+    "conntrack",
+    "dnsmasq",
+    "haproxy",
+    "ip",
+    "nft",
+    "nsenter",
+    "unshare",
+    "wg",
+    "wireguard-go",
+]
 TIMEOUT_S = 900
 
 # The shell is the first process of the PID namespace. It reaps daemons, and everything ends when it exits.
