@@ -6,6 +6,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use zabra_types::Zxid;
 
 use super::AccessArguments;
+use crate::when;
 
 /// The `zabra archive` subcommands.
 #[derive(Debug, Subcommand)]
@@ -62,7 +63,7 @@ pub struct ProveArguments {
     #[command(flatten)]
     pub(super) archive: ArchiveArguments,
     /// Prove that the archive includes this transaction
-    #[arg(long, group = "subject", value_parser = parse_zxid)]
+    #[arg(long, group = "subject", value_parser = when::zxid)]
     pub(super) zxid: Option<Zxid>,
     /// Prove that the archive extends the checkpoint in this file
     #[arg(long, group = "subject", value_name = "FILE")]
@@ -100,10 +101,4 @@ pub struct KeygenArguments {
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
-}
-
-fn parse_zxid(text: &str) -> Result<Zxid, String> {
-    let raw = text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| i64::from_str_radix(hex, 16));
-    let raw = raw.ok().filter(|raw| *raw >= 0);
-    raw.map(Zxid::from_raw).ok_or_else(|| "expected a zxid such as 0x100000012".to_owned())
 }
