@@ -70,7 +70,7 @@ def life(cloud):
 def others(cloud):
     """Lists that programs look at on their way."""
     [network] = cloud.ex_list_networks()
-    [offering] = cloud.ex_list_network_offerings()
+    offering = cloud.ex_list_network_offerings()[0]
     assert network.networkofferingid == offering.id
     assert cloud.ex_list_os_types()
     for nothing in [

@@ -20,7 +20,7 @@ use crate::rows::Page;
 const PATH_PUNCTUATION: &str = "/._~?=&%+,:@-";
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::read("listLBHealthCheckPolicies", "Lists the health check of a load balancer", list)
+    Command::read("listLBHealthCheckPolicies", "Lists the health checks of load balancers", list)
         .takes(&[id("id"), id("lbruleid"), flag("fordisplay").always("true")])
         .shares(&[PAGE]),
     Command::change("createLBHealthCheckPolicy", "Adds an HTTP health check to a load balancer", create)
@@ -53,17 +53,20 @@ fn balancer_of_check<'a>(request: &Request<'a>) -> Result<Found<'a, Balancer>, A
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let parameters = request.parameters;
-    let found = match (parameters.is_set("lbruleid"), parameters.is_set("id")) {
-        (true, _) => Found::requested(request, "lbruleid", balancer)?,
-        (false, true) => balancer_of_check(request)?,
-        (false, false) => return Err(ApiError::parameter("lbruleid or id is required")),
+    let balancers = match (parameters.is_set("lbruleid"), parameters.is_set("id")) {
+        (true, _) => vec![Found::requested(request, "lbruleid", balancer)?],
+        (false, true) => vec![balancer_of_check(request)?],
+        (false, false) => Found::all(request.world, balancer)
+            .filter(|found| found.rule.account == request.caller.account)
+            .collect(),
     };
     let (id, keyword) = (parameters.id::<RuleId>("id")?, parameters.text("keyword")?.unwrap_or_default());
-    let checks = found.action.health_check.iter().filter(|check| {
+    let checks = balancers.iter().filter_map(|found| Some((found, found.action.health_check.as_ref()?)));
+    let checks = checks.filter(|(_, check)| {
         id.is_none_or(|id| id == check.id)
             && (check.path.contains(keyword) || check.description.contains(keyword))
     });
-    let rows = checks.map(|check| PoliciesAnswer::new(request.world, &found, check)).collect();
+    let rows = checks.map(|(found, check)| PoliciesAnswer::new(request.world, found, check)).collect();
     Ok(Page::from_parameters(parameters)?.of("healthcheckpolicies", rows))
 }
 

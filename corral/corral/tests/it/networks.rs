@@ -408,6 +408,8 @@ fn account_cannot_see_or_use_the_resources_of_another() {
     );
     assert_eq!(ada.send(&format!("listNetworks id={network}"))["network"][0]["gatewayhostname"], Value::Null);
 
+    assert_eq!([&ada, &bob].map(|user| user.count("listLBHealthCheckPolicies")), [1, 0]);
+
     let (bobs_vm, bobs_address) = (bob.deploy_in(""), bob.acquire(&shared));
     let bobs_balancer = bob.create_balancer(&bobs_address, "publicport=80 privateport=80");
     bob.send("createSecurityGroup name=mine");

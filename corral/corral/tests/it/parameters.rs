@@ -164,7 +164,6 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
             "listCapabilities" => continue,
             "listTemplates" => (&admin, vec![("templatefilter", "all")]),
             "listNics" => (&admin, vec![("virtualmachineid", vm)]),
-            "listLBHealthCheckPolicies" => (&admin, vec![("lbruleid", &*balancer)]),
             "listLoadBalancerRuleInstances" => (&admin, vec![("id", &*balancer)]),
             "listZones" => (&newcomer, vec![]),
             _ => (&admin, vec![]),
