@@ -54,6 +54,8 @@ pub(crate) struct Survey {
     pub(crate) accepted_epoch: Option<u32>,
     pub(crate) current_epoch: Option<u32>,
     pub(crate) node_count: u64,
+    /// Whether the server supports TTL znodes.
+    pub(crate) extended_types: bool,
     pub(crate) has_oracle: bool,
     members: Option<String>,
     leader_id: Option<i64>,

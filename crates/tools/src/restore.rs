@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
+use zabra_archive::replay::Until;
 use zabra_cli::exit::Failure;
 use zabra_cli::java_time;
 use zabra_cli::stdio::{print, print_stderr};
@@ -94,7 +95,9 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
         "nodes": nodes,
         "dry_run": arguments.dry_run,
     });
-    if let Some(counters) = source.later_counters(&state.tree) {
+    if arguments.point.until() != Until::End
+        && let Some(counters) = source.later_counters(&state.tree)
+    {
         state.tree.raise_sequence_counters(&counters);
     }
     let known_epoch = source.highest_epoch()?.max(Epoch::new(arguments.known_epoch.unwrap_or(0)));

@@ -165,6 +165,11 @@ impl Tree {
         self.owners.ephemeral_count()
     }
 
+    /// Returns the number of TTL nodes.
+    pub fn ttl_count(&self) -> usize {
+        self.owners.ttls.len()
+    }
+
     /// Returns the total length of all paths and data.
     pub fn approximate_data_size(&self) -> u64 {
         self.data_size

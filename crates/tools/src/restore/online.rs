@@ -29,6 +29,12 @@ pub(super) fn restore(
         Some(members) => format!("the ensemble of {} servers at {}", members.servers.len(), leader.name),
         None => format!("the server at {}", leader.name),
     };
+    if state.tree.ttl_count() > 0 && !leader.survey.extended_types {
+        let text = format!(
+            "nothing was changed: the source has TTL znodes, which {target} would delete. Set extendedTypesEnabled=true on all servers"
+        );
+        return Err(Failure::new(Code::Invocation, text));
+    }
     if !arguments.force {
         let live = remote.connect().ok().and_then(|client| remote.runtime.block_on(top_level(client)));
         if is_foreign(&state, live.as_ref(), members.as_ref()) {

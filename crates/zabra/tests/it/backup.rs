@@ -27,13 +27,13 @@ struct Rig {
 
 impl Rig {
     fn new() -> Self {
-        Self::start(Program::Native(vec![crate::zabra_bin().into(), "server".into()]))
+        Self::start(zabra_server(), true)
     }
 
-    fn start(program: Program) -> Self {
+    fn start(program: Program, has_ttl: bool) -> Self {
         let spec = ServerSpec::new(program)
             .with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
-            .with("extendedTypesEnabled", "true")
+            .with("extendedTypesEnabled", &has_ttl.to_string())
             .with("admin.rateLimiterIntervalInMS", "0")
             .with("snapCount", "40");
         let server = spec.start().unwrap();
@@ -93,6 +93,10 @@ impl Rig {
     }
 }
 
+fn zabra_server() -> Program {
+    Program::Native(vec![crate::zabra_bin().into(), "server".into()])
+}
+
 fn connect(server: &ServerProcess) -> Client {
     let builder = Client::builder().connect_within(TIMEOUT).auth("digest", "super:secret");
     builder.connect_blocking(&server.addr().to_string()).unwrap()
@@ -149,7 +153,7 @@ fn a_backup_of_the_files_of_a_busy_server_is_exact() {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn a_backup_of_the_files_of_a_busy_zookeeper_is_exact() {
-    let rig = Rig::start(ZooKeeperInstall::require().program(&JvmOptions::small()));
+    let rig = Rig::start(ZooKeeperInstall::require().program(&JvmOptions::small()), true);
     rig.fail(&["backup", "zk.backup"], "--from");
     check_exact_under_load(&rig, &["--from", &rig.config()]);
     assert!(rig.succeed(&["history", "/n0", "--from", &rig.config()]).contains("create  /n0  v0"));
@@ -342,4 +346,33 @@ fn the_recorded_backup_of_format_1_is_restored() {
     rig.succeed(&["restore", file.to_str().unwrap(), "--to", "drill", "--drill"]);
     let settings = fs::read_to_string(rig.dir.path().join("drill/zoo.cfg")).unwrap();
     assert!(settings.contains("extendedTypesEnabled=true"), "TTL znodes need it: {settings}");
+}
+
+#[test]
+fn ttl_znodes_are_not_restored_into_a_server_that_would_delete_them() {
+    let file = format!("{FIXTURES}/backup-1/zk.backup");
+    Rig::start(zabra_server(), false).fail(&["restore", &file, "--yes"], "extendedTypesEnabled=true");
+}
+
+#[test]
+fn a_restore_to_an_earlier_zxid_keeps_sequence_numbers_and_can_be_undone() {
+    let mut rig = Rig::new();
+    rig.create("/queue", "");
+    let zxid = rig.client.last_zxid().to_string();
+    rig.client.create("/queue/n", "").sequential().wait().unwrap();
+    // The server's current data no longer shows the counter; only its log does.
+    rig.client.delete_recursive("/queue").wait().unwrap();
+    rig.create("/later", "");
+    rig.succeed(&["restore", &rig.config(), "--zxid", &zxid, "--yes"]);
+    rig.reconnect();
+    assert_eq!(rig.children("/"), ["queue", "zookeeper"]);
+    assert_eq!(rig.client.create("/queue/n", "").sequential().wait().unwrap().path, "/queue/n0000000001");
+
+    let settings = fs::read_to_string(rig.config()).unwrap();
+    let data = Path::new(settings.lines().find_map(|line| line.strip_prefix("dataDir=")).unwrap());
+    let mut files = fs::read_dir(data.join("version-2")).unwrap().map(|file| file.unwrap().path());
+    let old = files.find(|file| file.is_dir()).unwrap();
+    rig.succeed(&["restore", old.to_str().unwrap(), "--yes", "--force"]);
+    rig.reconnect();
+    assert_eq!(rig.children("/"), ["later", "zookeeper"]);
 }

@@ -48,6 +48,7 @@ pub(super) fn report(core: &Core, _: &Parameters) -> Fields {
         "current_epoch": current,
         "node_count": nodes,
         "members": members.as_ref().map(ToString::to_string),
+        "extended_types": core.config.tree.extended_types,
         "has_oracle": core.config.quorum.oracle.is_some(),
         "leader_id": leader_id.map(|id| id.get()),
         "leader_host": leader.and_then(|leader| leader.addresses.first()).map(|address| address.host.to_string()),

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use zabra_archive::Identities;
-use zabra_archive::replay::{Archived, walk};
+use zabra_archive::replay::Archived;
 use zabra_cli::client_configuration::ConnectArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
 use zabra_cli::target::listens;
 use zabra_config::properties::escape;
-use zabra_types::{EphemeralOwner, Epoch};
+use zabra_types::Epoch;
 
 use super::archived::{self, SurvivingArchive};
 use super::arguments::PlacementArguments;
@@ -171,11 +171,7 @@ fn check_stopped(old: &Survivor, connect: &ConnectArguments) -> Result<(), Failu
 
 /// Returns the settings without which a server would take the TTL znodes for orphaned ephemerals and delete them.
 fn type_settings(state: &State) -> String {
-    let mut has_ttl = false;
-    walk(&state.tree, "/", |_, node| {
-        has_ttl |= matches!(node.owner(), EphemeralOwner::Ttl(_));
-        state.owner_rules.extended_types && !has_ttl
-    });
+    let has_ttl = state.tree.ttl_count() > 0;
     let lines = [
         (has_ttl, "extendedTypesEnabled=true\n"),
         (state.owner_rules.emulate_353_ttl, "emulate353TTLNodes=true\n"),

@@ -85,7 +85,6 @@ fn an_archive_names_the_client_and_restores_across_timelines() {
 }
 
 #[test]
-#[ignore = "slow: starts an ensemble and recovers it"]
 fn recover_takes_later_writes_from_the_archive_and_surveys_running_servers() {
     let root = TempDir::new().unwrap();
     let [mut one, mut two, mut three] = start_three_with(&root, &archive_settings(&root));
