@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::fencing::Epoch;
-use crate::id::{NetworkId, NicId, PublicAddressId, RuleId, VmId};
+use crate::id::{HostId, NetworkId, NicId, PublicAddressId, RuleId, VmId};
 use crate::network::Lease;
 
 /// A NIC with its allocated address.
@@ -63,6 +63,9 @@ pub struct HostNetworkReport {
     /// The gateways that the host knows with a higher epoch than the pages name, as after a restore from a backup.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newer_gateways: BTreeMap<NetworkId, Epoch>,
+    /// The VM instances that the host knows although the pages name earlier ones, each with its epoch and host.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub newer_vms: BTreeMap<VmId, (Epoch, HostId)>,
 }
 
 impl HostNetworkReport {

@@ -3,7 +3,7 @@
 //! Each stored kind implements [`Resource`], which gives its id, path, spec and status. A [`World`] holds one [`Table`] per
 //! kind, and a [`Transaction`] changes records if their versions are unchanged. Start with [`Vm`] and [`VmAllocation`].
 //!
-//! [`Volume`], [`Nic`] and [`Network`] have no znodes. They are derived from the records of VMs and zones, so they are correct
+//! [`Volume`], [`Nic`] and [`Network`] have no znodes. They are derived from other records, so they are correct
 //! whichever version of Corral wrote those records. [`Cloud::LAYOUT`] explains which format changes are compatible.
 //!
 //! This crate has no I/O, reads no clock and makes no decisions. `corral-planner` makes those.

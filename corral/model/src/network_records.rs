@@ -11,6 +11,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use core::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
@@ -223,8 +224,9 @@ pub struct NetworkEntry {
     pub spec: Option<Versioned<NetworkSpec>>,
     /// The VXLAN identifier, gateway and public addresses, which the controller writes.
     pub status: Option<Versioned<NetworkAllocation>>,
-    /// The pages of addresses, by page number.
-    pub pages: BTreeMap<u32, Versioned<Page>>,
+    /// The pages of addresses, by page number. Copies of the entry share them, so an agent can copy and compare a
+    /// network with 10,000 NICs after every change.
+    pub pages: BTreeMap<u32, Arc<Versioned<Page>>>,
     /// The gateway's rules.
     pub rules: BTreeMap<RuleId, Versioned<Rule>>,
     /// The security groups. Only the zone's shared network has any.
@@ -278,12 +280,12 @@ impl Child {
 }
 
 fn apply_to_map<K: Ord, T: Record>(
-    map: &mut BTreeMap<K, Versioned<T>>,
+    map: &mut BTreeMap<K, impl From<Versioned<T>>>,
     key: K,
     znode: Znode<'_>,
 ) -> Result<(), serde_json::Error> {
-    match Versioned::decode(znode)? {
-        Some(record) => map.insert(key, record),
+    match Versioned::<T>::decode(znode)? {
+        Some(record) => map.insert(key, record.into()),
         None => map.remove(&key),
     };
     Ok(())
@@ -332,9 +334,11 @@ impl Entry<NetworkSpec, NetworkAllocation> for NetworkEntry {
             match child.map(Child::parse) {
                 None => entry.spec = Versioned::decode(znode)?,
                 Some(Some(Child::Allocation)) => entry.status = Versioned::decode(znode)?,
-                Some(Some(Child::Page(number))) => apply_to_map(&mut entry.pages, number, znode)?,
-                Some(Some(Child::Rule(id))) => apply_to_map(&mut entry.rules, id, znode)?,
-                Some(Some(Child::Group(id))) => apply_to_map(&mut entry.groups, id, znode)?,
+                Some(Some(Child::Page(number))) => apply_to_map::<_, Page>(&mut entry.pages, number, znode)?,
+                Some(Some(Child::Rule(id))) => apply_to_map::<_, Rule>(&mut entry.rules, id, znode)?,
+                Some(Some(Child::Group(id))) => {
+                    apply_to_map::<_, SecurityGroup>(&mut entry.groups, id, znode)?
+                }
                 Some(None) => {}
             }
             Ok(())

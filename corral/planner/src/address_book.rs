@@ -68,7 +68,8 @@ impl<'a> AddressBook<'a> {
         }
         let (world, number) = (self.world, Page::number_of(lease));
         let planned = self.changed.entry((network, number)).or_insert_with(|| {
-            let stored = world.nets.get(&network).and_then(|entry| entry.pages.get(&number)).cloned();
+            let stored = world.nets.get(&network).and_then(|entry| entry.pages.get(&number));
+            let stored = stored.map(|page| Versioned::clone(page));
             PlannedPage { page: stored.as_ref().map(|page| page.record.clone()).unwrap_or_default(), stored }
         });
         match endpoint {
@@ -118,7 +119,7 @@ impl<'a> AddressBook<'a> {
         let path = NetworkSpec::page_path(self.zone, key.0, key.1);
         let stored = match self.changed.get(&key) {
             Some(planned) => planned.stored.as_ref(),
-            None => self.world.nets.get(&key.0).and_then(|entry| entry.pages.get(&key.1)),
+            None => self.world.nets.get(&key.0).and_then(|entry| entry.pages.get(&key.1)).map(|page| &**page),
         };
         match stored {
             Some(stored) => transaction.check(path, stored),

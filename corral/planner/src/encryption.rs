@@ -85,7 +85,7 @@ fn move_to(world: &World, stage: EncryptionStage) -> Option<Transaction> {
     Some(transaction.set(path::CLOUD.into(), cloud, &Cloud { layout: Cloud::LAYOUT, ..cloud.record.clone() }))
 }
 
-fn connected(world: &World) -> impl Iterator<Item = (HostId, &Member)> {
+pub(crate) fn connected(world: &World) -> impl Iterator<Item = (HostId, &Member)> {
     let alive = world.members.iter().filter(|(_, entry)| entry.alive);
     alive.filter_map(|(&id, entry)| Some((id, entry.member.as_deref()?)))
 }
@@ -144,7 +144,7 @@ fn obstacles(world: &World, stage: EncryptionStage) -> Option<String> {
 }
 
 /// Joins the first few of `items`, or returns `None` if there are none.
-fn summary(mut items: Vec<String>, separator: &str) -> Option<String> {
+pub(crate) fn summary(mut items: Vec<String>, separator: &str) -> Option<String> {
     if let Some(more) = items.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
         items.truncate(NAMED_MAX);
         items.push(format!("and {more} more"));

@@ -5,8 +5,11 @@
 //! ago, so the agent remembers the highest epoch of each address's owner.
 
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 
-use corral_model::{Endpoint, EndpointOwner, Epoch, HostId, Lease, NetworkEntry, NetworkId, Page, World};
+use corral_model::{
+    Endpoint, EndpointOwner, Epoch, HostId, Lease, NetworkEntry, NetworkId, Page, Versioned, VmId, World,
+};
 
 /// The endpoints that an agent has accepted, in all networks of its host.
 #[derive(Clone, Debug, Default)]
@@ -14,32 +17,50 @@ pub struct Fence {
     networks: BTreeMap<NetworkId, BTreeMap<u32, AcceptedPage>>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct AcceptedPage {
-    /// The page from which `endpoints` was last updated.
-    seen: Page,
-    endpoints: BTreeMap<Lease, Accepted>,
+    seen: Arc<Versioned<Page>>,
+    /// The addresses about which `seen` does not say everything: those of stopped owners, and refused ones.
+    exceptions: BTreeMap<Lease, Exception>,
 }
 
 #[derive(Clone, Debug)]
-struct Accepted {
-    endpoint: Endpoint,
+struct Exception {
+    accepted: Endpoint,
     /// The highest epoch with which the owner was seen on a host, and that host.
-    highest: Option<(Epoch, HostId)>,
+    highest: (Epoch, HostId),
 }
 
-impl Accepted {
-    fn after(before: Option<&Self>, new: &Endpoint) -> Self {
-        let before = before.filter(|before| before.endpoint.owner == new.owner);
-        let highest = before.and_then(|before| before.highest);
-        match (before, highest, new.host) {
+fn location(endpoint: &Endpoint) -> Option<(Epoch, HostId)> {
+    Some((endpoint.epoch, endpoint.host?))
+}
+
+impl AcceptedPage {
+    fn endpoint(&self, lease: Lease) -> Option<&Endpoint> {
+        self.exceptions
+            .get(&lease)
+            .map(|exception| &exception.accepted)
+            .or_else(|| self.seen.endpoints.get(&lease))
+    }
+
+    /// Decides about the new endpoint of an address. Returns `None` if it is accepted and supersedes all earlier ones.
+    fn exception_for(&self, lease: Lease, new: &Endpoint) -> Option<Exception> {
+        let before = self.endpoint(lease).filter(|before| before.owner == new.owner)?;
+        let highest = self.exceptions.get(&lease).map(|exception| exception.highest).or(location(before))?;
+        let accepted = match location(new) {
+            Some(location) if location == highest || location.0 > highest.0 => return None,
             // Keep the location, but take the name and the security groups from the page.
-            (Some(before), Some((epoch, last)), Some(host)) if new.epoch <= epoch && host != last => {
-                let Endpoint { host, epoch, .. } = before.endpoint;
-                Self { endpoint: Endpoint { host, epoch, ..new.clone() }, highest }
+            Some((_, host)) if host != highest.1 => {
+                Endpoint { host: before.host, epoch: before.epoch, ..new.clone() }
             }
-            _ => Self { endpoint: new.clone(), highest: highest.max(new.host.map(|host| (new.epoch, host))) },
-        }
+            _ => new.clone(),
+        };
+        Some(Exception { accepted, highest })
+    }
+
+    fn refused(&self) -> impl Iterator<Item = (Lease, &Exception)> {
+        let exceptions = self.exceptions.iter().map(|(&lease, exception)| (lease, exception));
+        exceptions.filter(|(lease, exception)| self.seen.endpoints.get(lease) != Some(&exception.accepted))
     }
 }
 
@@ -56,46 +77,51 @@ impl Fence {
         let pages = self.networks.entry(id).or_default();
         pages.retain(|number, _| entry.pages.contains_key(number));
         for (&number, page) in &entry.pages {
-            let accepted = pages.entry(number).or_default();
-            if accepted.seen != page.record {
-                let after = |(&lease, new)| (lease, Accepted::after(accepted.endpoints.get(&lease), new));
-                let endpoints = page.endpoints.iter().map(after).collect();
-                *accepted = AcceptedPage { seen: page.record.clone(), endpoints };
+            let before = pages.get(&number);
+            if before.is_none_or(|before| !Arc::ptr_eq(&before.seen, page)) {
+                let exception = |(&lease, new)| Some((lease, before?.exception_for(lease, new)?));
+                let exceptions = page.endpoints.iter().filter_map(exception).collect();
+                pages.insert(number, AcceptedPage { seen: page.clone(), exceptions });
             }
         }
     }
 
-    /// Iterates over the accepted endpoints of a network, in ascending order of their addresses.
-    pub fn endpoints(&self, network: NetworkId) -> impl Iterator<Item = (Lease, &Endpoint)> {
-        let pages = self.networks.get(&network).into_iter().flat_map(BTreeMap::values);
-        pages.flat_map(|page| &page.endpoints).map(|(&lease, accepted)| (lease, &accepted.endpoint))
-    }
-
-    /// Looks up the accepted endpoint of an address.
-    pub fn endpoint(&self, network: NetworkId, lease: Lease) -> Option<&Endpoint> {
-        Some(&self.networks.get(&network)?.get(&Page::number_of(lease))?.endpoints.get(&lease)?.endpoint)
-    }
-
-    /// Replaces the endpoints in a copy of a network's records with the accepted ones.
+    /// Replaces the refused endpoints in a copy of a network's records with the accepted ones.
     pub fn correct(&self, network: NetworkId, entry: &mut NetworkEntry) {
-        for (&lease, endpoint) in entry.pages.values_mut().flat_map(|page| &mut page.record.endpoints) {
-            if let Some(accepted) = self.endpoint(network, lease).filter(|accepted| *accepted != endpoint) {
-                endpoint.clone_from(accepted);
+        for (number, accepted) in self.networks.get(&network).into_iter().flatten() {
+            for (lease, exception) in accepted.refused() {
+                let Some(page) = entry.pages.get_mut(number) else { continue };
+                Arc::make_mut(page).record.endpoints.insert(lease, exception.accepted.clone());
             }
         }
     }
 
     /// Returns the gateways whose current endpoints were refused, each with the epoch that the controller must
-    /// exceed. An agent reports them. VMs need no such report, because their storage pool remembers their epochs.
+    /// exceed. An agent reports them.
     pub fn newer_gateways(&self) -> BTreeMap<NetworkId, Epoch> {
         let mut newer = BTreeMap::new();
+        for (_, exception) in
+            self.networks.values().flat_map(BTreeMap::values).flat_map(AcceptedPage::refused)
+        {
+            if let EndpointOwner::Gateway(network) = exception.accepted.owner {
+                let highest = newer.entry(network).or_default();
+                *highest = exception.highest.0.max(*highest);
+            }
+        }
+        newer
+    }
+
+    /// Returns the latest known instance of each VM whose endpoints were refused or have a lower epoch. An agent
+    /// reports them, and the controller starts those VMs with higher epochs.
+    pub fn newer_vms(&self) -> BTreeMap<VmId, (Epoch, HostId)> {
+        let mut newer = BTreeMap::new();
         for page in self.networks.values().flat_map(BTreeMap::values) {
-            for (seen, accepted) in page.seen.endpoints.values().zip(page.endpoints.values()) {
-                if let (EndpointOwner::Gateway(network), Some((epoch, _))) = (seen.owner, accepted.highest)
-                    && seen.host != accepted.endpoint.host
+            for (lease, Exception { accepted, highest }) in &page.exceptions {
+                let is_behind = |seen: &Endpoint| seen != accepted || seen.epoch < highest.0;
+                if let EndpointOwner::Vm(vm) = accepted.owner
+                    && page.seen.endpoints.get(lease).is_some_and(is_behind)
                 {
-                    let highest = newer.entry(network).or_insert(epoch);
-                    *highest = epoch.max(*highest);
+                    newer.insert(vm, *highest);
                 }
             }
         }
@@ -105,8 +131,6 @@ impl Fence {
 
 #[cfg(test)]
 mod tests {
-    use corral_model::Versioned;
-
     use super::*;
 
     const NETWORK: NetworkId = NetworkId::from_bytes([1; 16]);
@@ -117,10 +141,9 @@ mod tests {
         let endpoint = Endpoint::new(owner, host.map(|host| HostId::from_bytes([host; 16])), Epoch(epoch));
         let page = Versioned::new(Page { endpoints: [(LEASE, endpoint)].into() }, 0);
         let mut entry =
-            NetworkEntry { pages: [(Page::number_of(LEASE), page)].into(), ..NetworkEntry::default() };
+            NetworkEntry { pages: [(Page::number_of(LEASE), page.into())].into(), ..NetworkEntry::default() };
         fence.update_network(NETWORK, &entry);
         fence.correct(NETWORK, &mut entry);
-        assert!(entry.endpoints().eq(fence.endpoints(NETWORK)));
         entry.endpoint(LEASE).unwrap().host.map(|host| host.as_bytes()[0])
     }
 

@@ -1,13 +1,13 @@
 //! Checks and builds changes to a zone's network settings.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use corral_model::{Cloud, Facts, Transaction, World, Zone, ZoneId, ZoneNetworking, path};
+use corral_model::{Cloud, Facts, HostId, PoolId, Transaction, World, Zone, ZoneId, ZoneNetworking, path};
 
-/// The maximum number of hosts that an error names.
-const HOSTS_NAMED_MAX: usize = 5;
+use crate::encryption::{connected, summary};
 
 /// A new value for one network setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,11 +94,23 @@ fn check_hosts(world: &World, zone: ZoneId) -> Result<Transaction, String> {
             None => problems.push(format!("host {}: it has not finished joining", host.name)),
         }
     }
-    if problems.is_empty() {
-        return Ok(transaction);
+    problems.extend(other_earlier_processes(world));
+    match summary(problems, "; ") {
+        Some(problems) => Err(format!("not all hosts are ready, so fix or remove these first: {problems}")),
+        None => Ok(transaction),
     }
-    let more = problems.len().saturating_sub(HOSTS_NAMED_MAX);
-    problems.truncate(HOSTS_NAMED_MAX);
-    problems.extend((more > 0).then(|| format!("and {more} more")));
-    Err(format!("not all hosts are ready, so fix or remove these first: {}", problems.join("; ")))
+}
+
+/// Describes the storage hosts and ensemble hosts that may run an earlier version. They run no VMs, but one of
+/// them could become the controller, which would then move VMs without their addresses.
+fn other_earlier_processes(world: &World) -> Vec<String> {
+    let is_current =
+        |id: &PoolId| world.members.get(&HostId::from_bytes(*id.as_bytes())).is_some_and(|it| it.alive);
+    let pools = world.pools.iter().filter(|(id, pool)| pool.alive && !is_current(id));
+    let pools = pools.filter_map(|(_, entry)| Some(format!("storage host {}", entry.pool.as_ref()?.name)));
+    let servers: BTreeSet<_> = connected(world).flat_map(|(_, member)| &member.ensemble).collect();
+    let servers =
+        servers.into_iter().filter(|&&server| !connected(world).any(|(_, it)| it.address == Some(server)));
+    let all = pools.chain(servers.map(|server| format!("ensemble host {server}")));
+    all.map(|name| format!("{name}: it is offline or runs an earlier version of Corral")).collect()
 }

@@ -171,3 +171,99 @@ async fn forward(network: NetworkId, cache: Cache, follower: mpsc::Sender<Events
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use corral_model::{HostPlan, NetworkAllocation, Notes, Page, Transaction};
+
+    use super::*;
+
+    const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
+    const HOST: HostId = HostId::from_bytes([2; 16]);
+    const PAGES: u32 = 200;
+
+    async fn create_network(store: &Store, id: NetworkId) {
+        let spec = NetworkSpec {
+            name: "back".into(),
+            display_text: String::new(),
+            account: None,
+            range: "10.1.0.0/16".parse().unwrap(),
+            router: [10, 1, 0, 1].into(),
+            domain: "back.internal".into(),
+            mtu: NetworkSpec::MTU,
+            egress_allowed: false,
+            deleted: false,
+            created_ms: 0,
+            notes: Notes::default(),
+        };
+        let spec = Transaction::default().create(NetworkSpec::path(ZONE, id), &spec);
+        let all = (0..PAGES)
+            .fold(spec, |all, page| all.create(NetworkSpec::page_path(ZONE, id, page), &Page::default()));
+        store.commit(&all).await.unwrap();
+    }
+
+    async fn allocate(store: &Store, id: NetworkId) {
+        let path = NetworkSpec::status_path(ZONE, id);
+        store.commit(&Transaction::default().create(path, &NetworkAllocation::default())).await.unwrap();
+    }
+
+    async fn plan(store: &Store, networks: &[NetworkId]) {
+        let mut plan = HostPlan::default();
+        plan.network.networks.extend(networks);
+        store.commit(&Transaction::default().overwrite(path::plan(ZONE, HOST), &plan)).await.unwrap();
+    }
+
+    /// Waits until the cache has exactly `networks`, and asserts that it shows no incomplete one meanwhile.
+    async fn await_networks(cache: &StateCache, networks: &[NetworkId]) {
+        let has_them = cache.until(|world| {
+            assert!(
+                world
+                    .nets
+                    .values()
+                    .all(|entry| entry.status.is_some() && entry.pages.len() == PAGES as usize)
+            );
+            world.nets.keys().eq(networks)
+        });
+        tokio::time::timeout(Duration::from_secs(60), has_them).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_cache_follows_the_plan_and_shows_only_complete_networks() {
+        let server = zabra_embedded::Server::start().await.unwrap();
+        let connect = async || {
+            Store::connect(&server.connect_string(), "/corral", "key", Duration::from_secs(10)).await
+        };
+        let (store, agent) = (connect().await.unwrap(), connect().await.unwrap());
+        let host = [path::host(ZONE, HOST), path::plan(ZONE, HOST)];
+        store.create_missing_znodes(path::parents(ZONE).chain(host)).await.unwrap();
+        let [a, b, c] = [3, 4, 5].map(|number| NetworkId::from_bytes([number; 16]));
+        for id in [a, b] {
+            create_network(&store, id).await;
+            allocate(&store, id).await;
+        }
+        plan(&store, &[a, c]).await;
+
+        let cache = StateCache::of_networks(&agent, ZONE, HOST).await.unwrap();
+        assert!(cache.world().nets.keys().eq(&[a]), "the first state should be complete");
+        create_network(&store, c).await;
+        for _ in 0..5 {
+            plan(&store, &[b, c]).await;
+            await_networks(&cache, &[b]).await;
+            plan(&store, &[a, c]).await;
+            await_networks(&cache, &[a]).await;
+        }
+        server.expire(agent.client().session_id()).await.unwrap();
+        allocate(&store, c).await;
+        await_networks(&cache, &[a, c]).await;
+
+        let page = NetworkSpec::page_path(ZONE, a, 7);
+        let change = Transaction::default().set(page, &cache.world().nets[&a].pages[&7], &Page::default());
+        store.commit(&change).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(60), cache.until(|world| world.reflects(&change)))
+            .await
+            .unwrap()
+            .unwrap();
+    }
+}

@@ -243,6 +243,7 @@ async fn run_gateways(
                 troubles: outcome.troubles,
                 serial: view.plan.serial,
                 newer_gateways: view.newer_gateways,
+                newer_vms: view.newer_vms,
                 ..HostNetworkReport::default()
             };
             publish(&reports, report);

@@ -76,9 +76,11 @@ fn empty_view() -> View {
 fn place(view: &mut View, number: u32, on: u8, groups: &[SecurityGroupId]) {
     let endpoint = Endpoint::new(EndpointOwner::Vm(vm(number)), Some(host(on)), Epoch(1));
     let pages = &mut Arc::make_mut(view.networks.get_mut(&SHARED).unwrap()).pages;
-    let page =
-        pages.entry(Page::number_of(lease(number))).or_insert_with(|| Versioned::new(Page::default(), 0));
-    page.record
+    let page = pages
+        .entry(Page::number_of(lease(number)))
+        .or_insert_with(|| Versioned::new(Page::default(), 0).into());
+    Arc::make_mut(page)
+        .record
         .endpoints
         .insert(lease(number), Endpoint { groups: groups.iter().copied().collect(), ..endpoint });
 }

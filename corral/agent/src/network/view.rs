@@ -21,6 +21,8 @@ pub(super) struct View {
     pub(super) peers: Arc<BTreeMap<HostId, Peer>>,
     /// The gateways that this host has seen with a higher epoch than the records name.
     pub(super) newer_gateways: BTreeMap<NetworkId, Epoch>,
+    /// The VM instances that are newer than the pages say.
+    pub(super) newer_vms: BTreeMap<VmId, (Epoch, HostId)>,
     /// The networks whose namespace and bridge exist on this host.
     pub(super) ready: BTreeSet<NetworkId>,
 }
@@ -37,6 +39,7 @@ impl View {
             networks: BTreeMap::new(),
             peers: Arc::default(),
             newer_gateways: BTreeMap::new(),
+            newer_vms: BTreeMap::new(),
             ready: BTreeSet::new(),
         }
     }
@@ -45,6 +48,7 @@ impl View {
     pub(super) fn is_same(&self, other: &Self) -> bool {
         (&self.networking, &self.plan, &self.ready) == (&other.networking, &other.plan, &other.ready)
             && self.newer_gateways == other.newer_gateways
+            && self.newer_vms == other.newer_vms
             && Arc::ptr_eq(&self.peers, &other.peers)
             && self.networks.keys().eq(other.networks.keys())
             && self.networks.values().zip(other.networks.values()).all(|(a, b)| Arc::ptr_eq(a, b))

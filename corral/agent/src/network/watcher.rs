@@ -77,10 +77,14 @@ impl Watcher {
             let mut entry = entry.clone();
             self.fence.correct(id, &mut entry);
             if view.networks.get(&id).is_none_or(|known| **known != entry) {
+                // The fleet benchmark reads this message.
+                let endpoints = || entry.pages.values().map(|page| page.endpoints.len()).sum::<usize>();
+                tracing::debug!(network = %id, endpoints = endpoints(), "a network has changed");
                 view.networks.insert(id, Arc::new(entry));
             }
         }
         view.newer_gateways = self.fence.newer_gateways();
+        view.newer_vms = self.fence.newer_vms();
         view.clone()
     }
 

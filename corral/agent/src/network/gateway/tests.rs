@@ -108,7 +108,7 @@ impl Records {
         let entry = NetworkEntry {
             spec: Some(Versioned::new(self.spec.clone(), 0)),
             status: Some(Versioned::new(status, 0)),
-            pages: BTreeMap::from([(Page::number_of(lease(1)), Versioned::new(self.page.clone(), 0))]),
+            pages: BTreeMap::from([(Page::number_of(lease(1)), Versioned::new(self.page.clone(), 0).into())]),
             rules: (0..).zip(&self.rules).map(rule).collect(),
             ..NetworkEntry::default()
         };

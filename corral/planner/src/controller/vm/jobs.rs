@@ -223,7 +223,7 @@ impl VmPlanner<'_, '_> {
 
     /// Returns a transaction that shuts down a VM's guest but keeps its target state at `Running`, so that it
     /// is started again.
-    fn shut_down_for_restart(&mut self, vm: DeployedVm<'_>) -> Transaction {
+    pub(super) fn shut_down_for_restart(&mut self, vm: DeployedVm<'_>) -> Transaction {
         self.set_desired_state(self.check_allocation(vm), vm, DesiredState::ShutDown)
     }
 

@@ -62,6 +62,8 @@ pub(super) struct VmPlanner<'r, 'w> {
     pub(super) round: &'r mut Round<'w>,
     /// For each VM that runs on a host it is not assigned to, the instance with the highest epoch.
     pub(super) strays: BTreeMap<VmId, Stray>,
+    /// The latest instance of each VM that some host knows although the pages name an earlier one.
+    pub(super) newer_instances: BTreeMap<VmId, (Epoch, HostId)>,
     /// The hosts on which this round has begun a drain for a migration that no job asked for.
     pub(super) draining_hosts: BTreeSet<HostId>,
 }
@@ -78,7 +80,14 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
                 }
             }
         }
-        Self { world, round, strays, draining_hosts: BTreeSet::new() }
+        let mut newer_instances = BTreeMap::new();
+        for (&vm, &instance) in world.hosts.statuses().flat_map(|(_, report)| &report.network.newer_vms) {
+            newer_instances
+                .entry(vm)
+                .and_modify(|latest| *latest = instance.max(*latest))
+                .or_insert(instance);
+        }
+        Self { world, round, strays, newer_instances, draining_hosts: BTreeSet::new() }
     }
 
     /// Returns a copy of the VM's history with a new event that the controller initiated.
@@ -97,7 +106,12 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         let migration =
             self.world.vms.status(id).and_then(|allocation| Some(allocation.migration.as_ref()?.to.epoch));
         let reported = self.world.guest_report(id).map(|guest| guest.epoch);
-        [granted, stray, migration, reported].into_iter().flatten().fold(current, Epoch::max).next()
+        let in_fences = self.newer_instances.get(&id).map(|&(epoch, _)| epoch);
+        [granted, stray, migration, reported, in_fences]
+            .into_iter()
+            .flatten()
+            .fold(current, Epoch::max)
+            .next()
     }
 
     /// Chooses the host and storage pool for a VM's first start. If a running instance or a volume of the VM

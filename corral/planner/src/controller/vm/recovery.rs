@@ -63,6 +63,28 @@ impl VmPlanner<'_, '_> {
         self.adopt(DeployedVm { allocation: &allocation, ..vm }, stray.host, stray.epoch);
     }
 
+    /// Restarts a running VM whose frames some host refuses. That host has seen a later instance elsewhere, which
+    /// the restored backup lacks and which left no trace on a disk.
+    pub(super) fn restart_if_outranked(&mut self, vm: DeployedVm<'_>, host: HostId) {
+        let newer = self.newer_instances.get(&vm.id);
+        if !newer.is_some_and(|&(epoch, other)| epoch >= vm.allocation.epoch && other != host) {
+            return;
+        }
+        let transaction = if vm.allocation.pool.is_none() {
+            let epoch = self.next_epoch(vm.id, vm.allocation.epoch, None);
+            self.reallocate(
+                vm,
+                &VmAllocation { epoch, ..vm.copy_allocation() },
+                DesiredState::Run { abrupt: false },
+            )
+        } else if self.check_restart_possible(vm).is_ok() {
+            self.shut_down_for_restart(vm)
+        } else {
+            return;
+        };
+        self.round.push(transaction);
+    }
+
     /// Puts a VM into the error state because the host with its local volume was removed.
     fn record_lost_volume(&mut self, vm: DeployedVm<'_>, host: HostId) {
         let zone = self.round.zone;

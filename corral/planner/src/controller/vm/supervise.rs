@@ -41,6 +41,7 @@ impl VmPlanner<'_, '_> {
                 };
                 self.give_up(vm, remark.into());
             }
+            (TargetState::Running, GuestState::Running) => self.restart_if_outranked(vm, host),
             (TargetState::Running, GuestState::Failed(reason)) => self.retry_start(vm, reason),
             (TargetState::Stopped | TargetState::Destroyed, GuestState::Off(_) | GuestState::Failed(_)) => {
                 let release = self.release_capacity(vm);
