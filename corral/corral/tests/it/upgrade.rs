@@ -312,6 +312,47 @@ fn an_empty_ensemble_host_joins_servers_of_an_earlier_release() {
     assert!(answers_plaintext(&site.members[0]), "{}", hosts[0].greeting);
 }
 
+#[test]
+#[ignore = "needs the binary of an earlier release"]
+fn upgraded_cloud_switches_to_networks_across_hosts_while_its_vms_run() {
+    let site = TestCloud::new(1);
+    let (names, parts) = (["0", "other"], ["agent,api,controller,storage", "agent"]);
+    let first = site.start(Old, names[0], parts[0]);
+    let second = site.start(Old, names[1], parts[1]);
+    for name in ["a", "b", "stopped"] {
+        first.run_ok(&["run", "hello", "--name", name]);
+    }
+    first.run_ok(&["stop", "stopped"]);
+    let (before, guests) = (inventory(&first), names.map(|name| site.guests(name)));
+    let zone = text(&vm(&first, "a")["zoneid"]).parse().unwrap();
+
+    assert!(first.end("TERM"));
+    let first = site.start(New, names[0], parts[0]);
+    let switch = ["set", "network.overlay", "true"];
+    let refusal = first.run_err(&switch);
+    assert!(refusal.contains("earlier"), "{refusal}");
+    assert_eq!(site.read(path::CLOUD)["layout"], 2);
+
+    assert!(second.end("TERM"));
+    let second = site.start(New, names[1], parts[1]);
+    site.until("the switch is accepted", || first.run(&switch).status.success());
+    assert_eq!(site.read(path::CLOUD)["layout"], 3);
+    for (name, guests) in names.into_iter().zip(&guests) {
+        let report = path::report(zone, site.host_id(name).parse().unwrap());
+        site.until("the host has attached its VMs", || {
+            site.read(&report)["network"]["nics"].as_array().map_or(0, Vec::len) == guests.len()
+        });
+    }
+    assert_eq!((inventory(&first), names.map(|name| site.guests(name))), (before, guests));
+    first.run_ok(&["move", "a"]);
+    first.run_ok(&["start", "stopped"]);
+    site.assert_all_records_were_readable();
+
+    assert!(second.end("TERM"));
+    let _refused = site.spawn(Old, names[1], parts[1]);
+    site.until("the earlier release refuses the cloud", || site.log(Old).contains("layout 3"));
+}
+
 /// A job command that only a future version of Corral would know.
 #[derive(PartialEq, serde::Serialize, serde::Deserialize)]
 struct Snapshot;

@@ -1,22 +1,26 @@
 //! A simulated cloud around the real planners, with users, controllers, hosts, storage pools and injected
 //! faults.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use corral_model::{
     AccountId, DesiredState, Ending, Facts, GuestState, Host, HostId, HostPlan, HostReport, Hypervisor, Job,
-    JobId, Notes, OfferingId, Placement, Pool, PoolId, PoolPlan, PoolReport, Restore, Seed, Size, TemplateId,
-    Transaction, Vm, VmCommand, VmId, VolumeId, World, Zone, ZoneId, path,
+    JobId, Member, NetworkFacts, Notes, OfferingId, Placement, Pool, PoolId, PoolPlan, PoolReport,
+    Resource as _, Restore, Seed, Size, TemplateId, Transaction, Vm, VmCommand, VmId, VolumeId, World, Zone,
+    ZoneId, path,
 };
 use corral_planner::{capacity, controller};
 
 use crate::disks::{Boot, ModelPool, Oracle, Rules};
 use crate::ensemble::Ensemble;
 use crate::host::{HostEnvironment, ModelHost};
+use crate::networks::agent::Fences;
+use crate::networks::invariants::Issued;
 
-const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
-const ACCOUNT: AccountId = AccountId::from_bytes([2; 16]);
+pub(crate) const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
+pub(crate) const ACCOUNT: AccountId = AccountId::from_bytes([2; 16]);
 
 /// A fault that a test can inject.
 #[derive(Clone, Copy)]
@@ -43,16 +47,18 @@ pub(crate) struct Cloud {
     pub(crate) ensemble: Ensemble,
     backup: Ensemble,
     /// Whether a backup was restored. Hosts may then run VMs that the cluster state does not contain.
-    was_restored: bool,
+    pub(crate) was_restored: bool,
     pub(crate) hosts: BTreeMap<HostId, ModelHost>,
     pools: BTreeMap<PoolId, ModelPool>,
     pub(crate) oracle: Oracle,
     boots: Boot,
     rules: Rules,
+    pub(crate) fences: Fences,
+    pub(crate) issued: Issued,
     /// The cached cluster state of each of two controllers. One of them may have lost leadership without
     /// knowing it.
     views: [World; 2],
-    now_ms: i64,
+    pub(crate) now_ms: i64,
     count: u64,
     /// The id of the latest session.
     session: i64,
@@ -77,6 +83,8 @@ impl Cloud {
             oracle: Oracle::default(),
             boots: 0,
             rules,
+            fences: Fences::ALL,
+            issued: Issued::default(),
             views: Default::default(),
             now_ms: 1_000_000_000_000,
             count: 0,
@@ -91,7 +99,7 @@ impl Cloud {
             placement: Placement::default(),
             networking: Default::default(),
         };
-        let record = corral_model::Cloud { layout: 1, zone: ZONE };
+        let record = corral_model::Cloud { layout: 2, zone: ZONE };
         let mut first =
             Transaction::default().create(path::CLOUD.into(), &record).create(path::zone(ZONE), &zone);
         for number in 0..hosts {
@@ -105,7 +113,7 @@ impl Cloud {
                 memory_mib: 2000,
                 disk_mib: 20_000,
                 exports: None,
-                network: None,
+                network: Some(NetworkFacts { wants_address: number == 0, ..NetworkFacts::default() }),
             };
             let host = Host { name: format!("h{number}"), ..Host::default() };
             first = first.create(path::host(ZONE, id), &host).create(path::facts(ZONE, id), &facts);
@@ -126,6 +134,8 @@ impl Cloud {
             first = first.create(path::pool(ZONE, id), &pool).create(path::pool_alive(ZONE, id), &0);
             first = first.create(path::pool_plan(ZONE, id), &PoolPlan::default());
             first = first.create(path::pool_report(ZONE, id), &PoolReport::default());
+            let member = Member::path(ZONE, HostId::from_bytes(*id.as_bytes()));
+            first = first.create(member.clone(), &Member::default()).create(format!("{member}/alive"), &0);
             cloud.pools.insert(id, ModelPool::new(rules));
         }
         cloud.ensemble.commit(&first).expect("the ensemble is empty");
@@ -140,10 +150,17 @@ impl Cloud {
     }
 
     pub(crate) fn deploy(&mut self) {
+        let id = self.create_vm(|_| {});
+        let start = self.count == 1 || self.rng.u8(0..8) > 0;
+        self.submit(id, VmCommand::Deploy { start, host: None });
+    }
+
+    /// Stores the spec of a random VM, after applying `change` to it.
+    pub(crate) fn create_vm(&mut self, change: impl FnOnce(&mut Vm)) -> VmId {
         self.count += 1;
         let id = VmId::from_bytes(self.rng.u128(..).to_be_bytes());
         let size = Size { cpus: 1, mhz: 500, memory_mib: self.rng.u32(100..600), disk_mib: 1000 };
-        let vm = Vm {
+        let mut vm = Vm {
             name: format!("vm-{}", self.count),
             display_name: String::new(),
             account: ACCOUNT,
@@ -159,10 +176,10 @@ impl Cloud {
             nics: Vec::new(),
             security_groups: Default::default(),
         };
+        change(&mut vm);
         let create = Transaction::default().create(path::name(ZONE, ACCOUNT, &vm.name), &id);
         self.ensemble.commit(&create.create(path::vm(ZONE, id), &vm)).expect("the VM's name is unique");
-        let start = self.count == 1 || self.rng.u8(0..8) > 0;
-        self.submit(id, VmCommand::Deploy { start, host: None });
+        id
     }
 
     pub(crate) fn submit(&mut self, vm: VmId, command: VmCommand) -> JobId {
@@ -244,6 +261,7 @@ impl Cloud {
                 self.refresh_all_views();
                 self.answers.clear();
                 self.was_restored = true;
+                self.issued = Issued::default();
             }
             Fault::GuestCrashes | Fault::GuestShutsDown => {
                 let guests: Vec<_> =
@@ -357,7 +375,7 @@ impl Cloud {
     }
 
     /// Brings the cached views of all controllers and agents up to date.
-    fn refresh_all_views(&mut self) {
+    pub(crate) fn refresh_all_views(&mut self) {
         self.views.fill(self.ensemble.world().clone());
         self.hosts.values_mut().for_each(|host| host.view = self.ensemble.snapshot());
         self.pools.values_mut().for_each(|pool| pool.view = self.ensemble.snapshot());
@@ -381,13 +399,29 @@ impl Cloud {
     /// after a long pause.
     pub(crate) fn control_with_an_old_view(&mut self) {
         let controller = self.rng.usize(0..2);
-        for transaction in controller::plan(&self.views[controller], self.now_ms) {
+        self.control_from(&self.views[controller].clone());
+        if self.rng.bool() {
+            self.refresh_view_partly();
+        }
+    }
+
+    /// Lets a controller with an up-to-date cache plan and commit changes.
+    pub(crate) fn control(&mut self) {
+        self.control_from(&self.ensemble.snapshot());
+    }
+
+    /// Commits the changes that a controller plans from `view`, until one is refused.
+    pub(crate) fn control_from(&mut self, view: &World) {
+        let mut view = Cow::Borrowed(view);
+        if !self.fences.awaits_previous {
+            let allocations = view.to_mut().nets.values_mut().filter_map(|entry| entry.status.as_mut());
+            allocations.for_each(|allocation| allocation.record.previous_gateways.clear());
+        }
+        for mut transaction in controller::plan(&view, self.now_ms) {
+            transaction.writes.retain(|write| self.fences.atomic_pages || !write.path().contains("/page."));
             if self.ensemble.commit(&transaction).is_err() {
                 break;
             }
-        }
-        if self.rng.bool() {
-            self.refresh_view_partly();
         }
     }
 
@@ -412,7 +446,19 @@ impl Cloud {
             if !host.is_partitioned {
                 host.session = entry.session;
             }
-            let (report, did) = host.step(id, told, &mut around);
+            let (mut report, did) = host.step(id, told, &mut around);
+            if self.ensemble.world().zones[&ZONE].networking.overlay {
+                let networking = &mut host.networking;
+                if !host.is_partitioned {
+                    let lag = || if is_fault_free { 0 } else { around.rng.usize(0..5) };
+                    networking.receive(&self.ensemble.snapshot(), lag);
+                }
+                networking.kernel.run_connections(around.rng, is_fault_free);
+                let applied = networking.apply(id, self.ensemble.world(), self.fences);
+                if let Some(applied) = applied.filter(|_| !host.is_partitioned) {
+                    report.network = applied;
+                }
+            }
             acted |= did;
             if report != told.record {
                 reports = reports.set(path::report(ZONE, id), told, &report);
@@ -467,7 +513,11 @@ impl Cloud {
         }
         let mut last = String::new();
         for _ in 0..300 {
-            let transactions = controller::plan(self.ensemble.world(), self.now_ms);
+            let controller::Plan { transactions, wake_ms } = controller::plan_without(
+                self.ensemble.world(),
+                self.now_ms,
+                &controller::Exclusions::default(),
+            );
             for transaction in &transactions {
                 self.ensemble.commit(transaction).expect("there are no concurrent writers");
             }
@@ -479,7 +529,8 @@ impl Cloud {
             let mut known = known.filter(|(vm, _)| self.world().vms.contains_key(vm));
             let is_stuck = known.any(|(_, guest)| guest.guest.is_stuck);
             if !acted && transactions.is_empty() && !is_stuck {
-                return;
+                let Some(wake_ms) = wake_ms else { return };
+                self.now_ms = wake_ms;
             }
             last = format!("{transactions:?}, an agent acts: {acted}, a guest is stuck: {is_stuck}");
         }
@@ -529,6 +580,7 @@ impl Cloud {
 
     /// Asserts the invariants that must hold after every step.
     pub(crate) fn check(&mut self) {
+        assert_eq!(self.check_networks(), Ok(()));
         assert_eq!(self.oracle.corrupted, None, "a stale VM instance wrote to a disk after a newer one");
         let world = self.ensemble.world();
         if self.pools.is_empty() {
@@ -559,8 +611,7 @@ impl Cloud {
                 self.describe(*vm)
             );
         }
-        let leases: Vec<_> =
-            world.vms.values().filter_map(|entry| Some(entry.status.as_ref()?.lease)).collect();
+        let leases: Vec<_> = world.nics().map(|nic| (nic.network, nic.lease)).collect();
         assert_eq!(
             leases.iter().collect::<BTreeSet<_>>().len(),
             leases.len(),

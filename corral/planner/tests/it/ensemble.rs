@@ -72,14 +72,19 @@ impl Ensemble {
             let node = node.unwrap_or_else(|| self.nodes.get(path).cloned().flatten());
             let is = node.as_ref().map(|(_, version)| *version);
             let has = |wanted| is == Some(wanted) || is.is_some() && (wanted == -1 || !self.checks_versions);
-            // Check that the parent exists only for children of host znodes, because no other parent is ever
-            // deleted.
-            let host =
-                path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| parent.contains("/hosts/"));
-            let is_orphan = host
-                .is_some_and(|host| changed.get(host).or(self.nodes.get(host)).is_none_or(Option::is_none));
+            // Only these records are deleted together with their children, so only they are checked as parents.
+            let is_parent =
+                |path: &&str| ["/hosts/", "/nets/", "/public/"].iter().any(|it| path.contains(it));
+            let exists = |path: &str| changed.get(path).or(self.nodes.get(path)).is_some_and(Option::is_some);
+            let parent = path.rsplit_once('/').map(|(parent, _)| parent);
+            let is_orphan = parent.filter(is_parent).is_some_and(|parent| !exists(parent));
+            let has_children = || {
+                let children = self.nodes.range(format!("{path}/")..format!("{path}0"));
+                is_parent(&path.as_str()) && children.into_iter().any(|(child, _)| exists(child))
+            };
             let after = match write {
                 Write::Create { .. } if is_orphan => return Err(write.clone()),
+                Write::Delete { .. } if has_children() => return Err(write.clone()),
                 Write::Create { data, .. } if is.is_none() || !self.checks_versions => {
                     Some((data.clone(), 0))
                 }

@@ -10,6 +10,7 @@ use corral_model::{
 use corral_planner::host::{Guest, HostAction, ObservedHost, SHUTDOWN_TIMEOUT_MS, reconcile, volumes};
 
 use crate::disks::{Boot, DiskLocation, ModelPool, Oracle};
+use crate::networks::agent::{Kernel, ModelNetworking};
 use crate::transfer::{Transfer, TransferStep};
 
 /// A running VM.
@@ -47,6 +48,7 @@ pub(crate) struct ModelHost {
     pub(crate) is_partitioned: bool,
     /// The agent's latest session id.
     pub(crate) session: i64,
+    pub(crate) networking: ModelNetworking,
 }
 
 /// The parts of the simulation that a host interacts with.
@@ -86,6 +88,7 @@ impl ModelHost {
         };
         let mut decision = reconcile(plan, &here, last_report);
         decision.report.session = Some(self.session);
+        decision.report.network.clone_from(&last_report.network);
         let of_pool: BTreeMap<_, _> = plan.guests.iter().map(|(&vm, guest)| (vm, guest.pool)).collect();
         if self.is_partitioned && decision.report != *last_report {
             return (last_report.clone(), false);
@@ -241,11 +244,13 @@ impl ModelHost {
     /// Simulates a power failure and restart.
     pub(crate) fn fail(&mut self) {
         self.running.clear();
+        self.networking.kernel = Kernel::default();
         self.restart_agent();
     }
 
     /// Restarts the agent, which loses its in-memory state.
     pub(crate) fn restart_agent(&mut self) {
+        self.networking.restart_agent();
         self.hanging.clear();
         self.endings.clear();
         self.failures.clear();

@@ -10,6 +10,7 @@ mod disks;
 mod ensemble;
 mod host;
 mod migrations;
+mod networks;
 mod restorations;
 mod transfer;
 
@@ -140,7 +141,7 @@ fn simulate(cloud: &mut Cloud, seed: u64, step: fn(&mut Cloud)) {
         assert!(
             job.outcome.is_some(),
             "seed {seed}: a job did not finish: {}",
-            cloud.describe(job.target.id().unwrap())
+            job.target.id().map_or_else(|| format!("{job:?}"), |vm| cloud.describe(vm))
         );
     }
     for (&id, entry) in &cloud.world().vms {

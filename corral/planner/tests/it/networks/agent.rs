@@ -1,0 +1,179 @@
+//! The networking of a simulated host: an agent whose cache lags, and a kernel that outlives the agent.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use corral_model::{
+    Endpoint, EndpointOwner, Epoch, GatewayReport, HostId, HostNetworkReport, Lease, NetworkId,
+    PublicAddressId, VmId, World,
+};
+use corral_planner::fence::Fence;
+
+/// The safety mechanisms of the simulated cloud. A control run disables one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fences {
+    /// Pages change in the same transaction as their VM.
+    pub(crate) atomic_pages: bool,
+    /// Agents pass the pages through [`Fence`].
+    pub(crate) remembers_epochs: bool,
+    /// The controller waits for earlier gateways before it frees an address.
+    pub(crate) awaits_previous: bool,
+    /// A report says which plan it reflects.
+    pub(crate) reports_serial: bool,
+    /// A gateway's revision differs from an earlier one with the same addresses.
+    pub(crate) counts_changes: bool,
+    /// A gateway reports a VM as drained only once its connections have ended.
+    pub(crate) awaits_connections: bool,
+}
+
+impl Fences {
+    pub(crate) const ALL: Self = Self {
+        atomic_pages: true,
+        remembers_epochs: true,
+        awaits_previous: true,
+        reports_serial: true,
+        counts_changes: true,
+        awaits_connections: true,
+    };
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Kernel {
+    pub(crate) tables: BTreeMap<NetworkId, BTreeMap<Lease, Endpoint>>,
+    pub(crate) gateways: BTreeMap<NetworkId, ModelGateway>,
+}
+
+impl Kernel {
+    /// Ends some load balancer connections, and opens one to every VM that is being served.
+    pub(crate) fn run_connections(&mut self, rng: &mut fastrand::Rng, ends_all: bool) {
+        for gateway in self.gateways.values_mut() {
+            gateway.connected.retain(|_| !ends_all && rng.u8(0..4) > 0);
+            gateway.connected.extend(&gateway.serving);
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ModelGateway {
+    pub(crate) epoch: Epoch,
+    revision: u64,
+    pub(crate) addresses: BTreeMap<PublicAddressId, Ipv4Addr>,
+    pub(crate) is_silenced: bool,
+    /// The VMs to which the gateway sends new connections.
+    pub(crate) serving: BTreeSet<VmId>,
+    /// The VMs that have open connections.
+    pub(crate) connected: BTreeSet<VmId>,
+}
+
+#[derive(Default)]
+pub(crate) struct ModelNetworking {
+    pub(crate) kernel: Kernel,
+    /// The states that the agent has yet to see. The plan and the networks arrive through separate caches.
+    plans: VecDeque<Arc<World>>,
+    networks: VecDeque<Arc<World>>,
+    fence: Fence,
+    /// The highest epoch and its host that this agent has programmed for each address and owner.
+    highest: BTreeMap<(NetworkId, Lease), (EndpointOwner, Epoch, HostId)>,
+    /// Whether the agent has pointed an address at an instance older than one it had programmed elsewhere.
+    pub(crate) went_back: bool,
+}
+
+impl ModelNetworking {
+    /// Restarts the agent. The kernel keeps its state.
+    pub(crate) fn restart_agent(&mut self) {
+        *self =
+            Self { kernel: std::mem::take(&mut self.kernel), went_back: self.went_back, ..Self::default() };
+    }
+
+    /// Queues the current cluster state. Up to `lag` older states stay ahead of it, in each cache.
+    pub(crate) fn receive(&mut self, current: &Arc<World>, mut lag: impl FnMut() -> usize) {
+        for queue in [&mut self.plans, &mut self.networks] {
+            queue.push_back(current.clone());
+            queue.drain(..queue.len().saturating_sub(1 + lag()));
+        }
+    }
+
+    /// Programs the kernel from the agent's caches, and returns the report. Returns `None` if the agent has not
+    /// reached the ensemble since it started.
+    pub(crate) fn apply(&mut self, id: HostId, current: &World, fences: Fences) -> Option<HostNetworkReport> {
+        let plan = self.plans.front()?.hosts.get(&id)?.plan.as_ref()?.network.clone();
+        let mut view = World::default();
+        let planned = self.networks.front()?.nets.iter().filter(|(id, _)| plan.networks.contains(id));
+        view.nets.extend(
+            planned.filter(|(_, entry)| entry.status.is_some()).map(|(&id, entry)| (id, entry.clone())),
+        );
+        self.fence.update(&view);
+        self.kernel.tables.retain(|network, _| plan.networks.contains(network));
+        self.kernel.gateways.retain(|network, _| plan.gateways.contains_key(network));
+        for (&network, entry) in view.nets.iter_mut() {
+            if fences.remembers_epochs {
+                self.fence.correct(network, entry);
+            }
+            let table = entry.endpoints().map(|(lease, endpoint)| (lease, endpoint.clone()));
+            self.kernel.tables.insert(network, table.collect());
+        }
+        self.watch_epochs(&view);
+
+        let mut report = HostNetworkReport::all_applied(&view, &plan);
+        for (network, applied) in &report.gateways {
+            let (entry, gateway) = (&view.nets[network], self.kernel.gateways.entry(*network).or_default());
+            if gateway.epoch != applied.epoch {
+                *gateway = ModelGateway { epoch: applied.epoch, ..ModelGateway::default() };
+            }
+            let addresses = &entry.status.as_ref().unwrap().addresses;
+            gateway.addresses = addresses.iter().map(|(&id, held)| (id, held.allocation.address)).collect();
+            gateway.revision = applied.revision;
+            let serving = entry.endpoints().filter_map(|(_, endpoint)| match endpoint.owner {
+                EndpointOwner::Vm(vm) if endpoint.host.is_some() && !endpoint.draining => Some(vm),
+                _ => None,
+            });
+            gateway.serving = serving.collect();
+        }
+        for (&network, gateway) in &self.kernel.gateways {
+            let mut drained =
+                report.gateways.remove(&network).map(|applied| applied.drained).unwrap_or_default();
+            drained.retain(|vm, _| !fences.awaits_connections || !gateway.connected.contains(vm));
+            let lookalike = current.nets.get(&network).filter(|entry| {
+                let status = entry.status.as_ref();
+                !fences.counts_changes
+                    && status.is_some_and(|it| it.addresses.keys().eq(gateway.addresses.keys()))
+            });
+            let reported = GatewayReport {
+                epoch: gateway.epoch,
+                revision: lookalike.map_or(gateway.revision, |entry| entry.gateway_revision()),
+                addresses: gateway.addresses.keys().copied().collect(),
+                silenced: gateway.is_silenced,
+                drained,
+                ..GatewayReport::default()
+            };
+            report.gateways.insert(network, reported);
+        }
+        report.networks = self.kernel.tables.keys().copied().collect();
+        report.newer_gateways = self.fence.newer_gateways();
+        report.newer_vms = self.fence.newer_vms();
+        if !fences.reports_serial {
+            report.serial = current.hosts[&id].plan.as_ref().unwrap().network.serial;
+        }
+        Some(report)
+    }
+
+    fn watch_epochs(&mut self, view: &World) {
+        self.highest.retain(|(network, lease), (owner, ..)| {
+            view.nets
+                .get(network)
+                .and_then(|entry| entry.endpoint(*lease))
+                .is_some_and(|it| it.owner == *owner)
+        });
+        for (&network, entry) in &view.nets {
+            for (lease, &Endpoint { owner, epoch, host, .. }) in entry.endpoints() {
+                let Some(host) = host else { continue };
+                let highest = self.highest.entry((network, lease)).or_insert((owner, epoch, host));
+                self.went_back |= epoch < highest.1 && host != highest.2;
+                if epoch > highest.1 {
+                    *highest = (owner, epoch, host);
+                }
+            }
+        }
+    }
+}

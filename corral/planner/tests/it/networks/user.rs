@@ -1,0 +1,189 @@
+//! The changes that users make to networks, written as the API writes them.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use corral_model::{
+    AccountId, Algorithm, Balancer, BalancerProtocol, Cidr, Job, JobId, Lease, NetworkCommand, NetworkId,
+    NetworkSpec, NicId, NicRequest, Notes, PublicAddress, PublicAddressId, PublicRange, PublicRangeId,
+    Resource as _, Rule, RuleAction, RuleId, Transaction, Vm, VmCommand, VmId, path,
+};
+use corral_planner::settings::{self, NetworkSetting};
+
+use crate::cloud::{ACCOUNT, Cloud, ZONE};
+
+pub(crate) const SHARED: NetworkId = NetworkId::default_of(ZONE);
+pub(crate) const STRANGER: AccountId = AccountId::from_bytes([9; 16]);
+
+impl Cloud {
+    pub(crate) fn commit(&mut self, transaction: &Transaction) {
+        self.ensemble.commit(transaction).expect("there are no concurrent writers");
+    }
+
+    fn new_id(&mut self) -> [u8; 16] {
+        self.rng.u128(..).to_be_bytes()
+    }
+
+    pub(crate) fn set(&mut self, setting: NetworkSetting) {
+        self.commit(&settings::change(self.world(), setting).unwrap());
+    }
+
+    /// Makes `count` addresses on the uplink available.
+    pub(crate) fn add_uplink(&mut self, count: u8) {
+        self.set(NetworkSetting::Uplink(Some("eth1".into())));
+        let [router, first, last] = [1, 1, 1 + count].map(|number| Ipv4Addr::new(198, 51, 100, number));
+        let range = PublicRange { subnet: Cidr::new(router, 24), router, first, last };
+        let id = PublicRangeId::from_bytes(self.new_id());
+        self.commit(&Transaction::default().create(PublicRange::path(ZONE, id), &range));
+    }
+
+    pub(crate) fn submit_to_network(&mut self, network: NetworkId, command: NetworkCommand) -> JobId {
+        self.advance_time(1);
+        let (id, job) =
+            (JobId::from_bytes(self.new_id()), Job::new(network, &command, ACCOUNT, None, self.now_ms));
+        self.commit(&Transaction::default().create(job.znode(ZONE, id), &job));
+        id
+    }
+
+    /// Creates an isolated network. All have the same range, with room for five NICs.
+    pub(crate) fn create_network(&mut self, account: AccountId) -> NetworkId {
+        let (id, router) = (NetworkId::from_bytes(self.new_id()), Ipv4Addr::new(10, 1, 0, 1));
+        let spec = NetworkSpec {
+            name: "back".into(),
+            display_text: String::new(),
+            account: Some(account),
+            range: Cidr::new(router, 29),
+            router,
+            domain: "back.internal".into(),
+            mtu: NetworkSpec::MTU,
+            egress_allowed: false,
+            deleted: false,
+            created_ms: self.now_ms,
+            notes: Notes::default(),
+        };
+        self.commit(&Transaction::default().create(NetworkSpec::path(ZONE, id), &spec));
+        id
+    }
+
+    pub(crate) fn delete_network(&mut self, id: NetworkId) -> JobId {
+        let before = self.world().nets.spec(id).unwrap();
+        let spec = NetworkSpec { deleted: true, ..before.record.clone() };
+        self.commit(&Transaction::default().set(NetworkSpec::path(ZONE, id), before, &spec));
+        self.submit_to_network(id, NetworkCommand::Delete)
+    }
+
+    pub(crate) fn associate(&mut self, network: NetworkId) -> (PublicAddressId, JobId) {
+        let id = PublicAddressId::from_bytes(self.new_id());
+        let request = PublicAddress {
+            account: self.world().nets.spec(network).and_then(|spec| spec.account).unwrap_or(ACCOUNT),
+            network,
+            requested: None,
+            source_nat: false,
+            static_nat: None,
+            released: false,
+            created_ms: self.now_ms,
+            notes: Notes::default(),
+            rules: BTreeSet::new(),
+        };
+        self.commit(&Transaction::default().create(PublicAddress::path(ZONE, id), &request));
+        (id, self.submit_to_network(network, NetworkCommand::Associate(id)))
+    }
+
+    pub(crate) fn change_address(&mut self, id: PublicAddressId, change: impl FnOnce(&mut PublicAddress)) {
+        let before = self.world().public_addresses.spec(id).unwrap();
+        let mut request = before.record.clone();
+        change(&mut request);
+        self.commit(&Transaction::default().set(PublicAddress::path(ZONE, id), before, &request));
+    }
+
+    pub(crate) fn release(&mut self, id: PublicAddressId) -> JobId {
+        self.change_address(id, |request| request.released = true);
+        let network = self.world().public_addresses.spec(id).unwrap().network;
+        self.submit_to_network(network, NetworkCommand::Release(id))
+    }
+
+    pub(crate) fn add_rule(&mut self, network: NetworkId, action: RuleAction) -> RuleId {
+        let rule = Rule { account: ACCOUNT, action, created_ms: self.now_ms, notes: Notes::default() };
+        let id = RuleId::from_bytes(self.new_id());
+        self.commit(&Transaction::default().create(NetworkSpec::rule_path(ZONE, network, id), &rule));
+        self.submit_to_network(network, NetworkCommand::Apply);
+        id
+    }
+
+    pub(crate) fn add_balancer(&mut self, address: PublicAddressId, members: BTreeSet<VmId>) -> RuleId {
+        let balancer = Balancer {
+            name: "web".into(),
+            description: String::new(),
+            address,
+            protocol: BalancerProtocol::Tcp,
+            public_port: 80,
+            private_port: 80,
+            algorithm: Algorithm::RoundRobin,
+            sources: Vec::new(),
+            members,
+            health_check: None,
+        };
+        let network = self.world().public_addresses.spec(address).unwrap().network;
+        self.add_rule(network, RuleAction::Balance(balancer))
+    }
+
+    pub(crate) fn nic(&mut self, network: NetworkId, address: Option<[u8; 4]>) -> NicRequest {
+        NicRequest {
+            id: NicId::from_bytes(self.new_id()),
+            network,
+            address: address.map(|it| Lease(it.into())),
+        }
+    }
+
+    /// Deploys a small VM that is restarted after a crash.
+    pub(crate) fn deploy_with(&mut self, nics: Vec<NicRequest>) -> (VmId, JobId) {
+        let vm = self.create_vm(|vm| (vm.nics, vm.restart, vm.size.memory_mib) = (nics, true, 100));
+        (vm, self.submit(vm, VmCommand::Deploy { start: true, host: None }))
+    }
+
+    pub(crate) fn change_vm(&mut self, id: VmId, change: impl FnOnce(&mut Vm)) {
+        let before = self.world().vms.spec(id).unwrap();
+        let mut vm = before.record.clone();
+        change(&mut vm);
+        self.commit(&Transaction::default().set(path::vm(ZONE, id), before, &vm));
+    }
+
+    pub(crate) fn update_nics(&mut self, id: VmId, change: impl FnOnce(&mut Vec<NicRequest>)) -> JobId {
+        self.change_vm(id, |vm| {
+            vm.nics = vm.requested_nics(ZONE, id).collect();
+            change(&mut vm.nics);
+        });
+        self.submit(id, VmCommand::UpdateNics)
+    }
+
+    /// Makes a random change to networks. It may be one that the API would refuse, as if two requests had raced.
+    pub(crate) fn change_networks_randomly(&mut self) {
+        let world = self.ensemble.snapshot();
+        let networks: Vec<_> = world.nets.specs().map(|(id, _)| id).collect();
+        let Some(&network) = self.rng.choice(&networks) else { return };
+        let vm = self.rng.choice(world.vms.keys()).copied();
+        let address = self.rng.choice(world.public_addresses.keys()).copied();
+        let wanted = Some([10, 1, 0, self.rng.u8(0..9)]).filter(|_| self.rng.u8(0..4) == 0);
+        let nic = self.nic(network, wanted);
+        match (self.rng.u8(0..16), vm, address) {
+            (0..2, ..) => {
+                let account = if self.rng.u8(0..4) == 0 { STRANGER } else { ACCOUNT };
+                self.create_network(account);
+            }
+            (2, ..) if network != SHARED => _ = self.delete_network(network),
+            (3..6, ..) => _ = self.associate(network),
+            (6..9, _, Some(address)) => _ = self.release(address),
+            (9, ..) => _ = self.submit_to_network(network, NetworkCommand::Restart),
+            (10, Some(vm), _) => _ = self.update_nics(vm, |nics| nics.push(nic)),
+            (11, Some(vm), _) => _ = self.update_nics(vm, |nics| nics.truncate(1)),
+            (12, Some(vm), Some(address)) => self.change_address(address, |it| it.static_nat = Some(vm)),
+            (13, _, Some(address))
+                if networks.contains(&world.public_addresses.spec(address).unwrap().network) =>
+            {
+                self.add_balancer(address, world.vms.keys().copied().collect());
+            }
+            (14, ..) => _ = self.deploy_with(vec![nic]),
+            _ => {}
+        }
+    }
+}
