@@ -1,6 +1,7 @@
 """A fleet: each host is a `corral up` with its own session and its own host of libvirt's test driver.
 
-Machines are deployed through the API. Then hosts are killed, and libvirt is asked what runs where. Files are in memory.
+Machines are deployed through the API. NICs are added and removed, and each agent logs when it has the change. Then hosts are
+killed, and libvirt is asked what runs where. Files are in memory.
 """
 import argparse
 import asyncio
@@ -10,12 +11,14 @@ import hmac
 import http.client
 import json
 import os
+import re
 import statistics
 import subprocess
 import sys
 import time
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from pathlib import Path
 
 from kazoo.client import KazooClient
@@ -28,6 +31,8 @@ NODE = """<node><cpu><mhz>2000</mhz><model>i686</model><active>32</active><nodes
 <cores>32</cores><threads>1</threads></cpu><memory>67108864</memory></node>"""
 PATIENCE = 600
 CLIENTS = 64
+ENVIRONMENT = {"NO_COLOR": "1", "TOKIO_WORKER_THREADS": "2", "CORRAL_LOG": "warn,corral_agent::network::watcher=debug"}
+CHANGE = re.compile(rb"^(\S+)Z .*a network has changed .*endpoints=(\d+)$", re.MULTILINE)
 
 
 class Api:
@@ -68,9 +73,9 @@ class Fleet:
     async def up(self, name, *words):
         out = self.work / f"{name}.out"
         command = [os.environ["CORRAL_BIN"], "up", "--data", self.work / name, "--key", self.work / "key", "--port", "0"]
-        command += ["--session-timeout", str(self.sizes.session)]
+        command += ["--session-timeout", str(self.sizes.session), "--no-encryption"]
         with out.open("w") as file:
-            process = subprocess.Popen([*command, *words], stdout=file, stderr=file, env={"NO_COLOR": "1", "TOKIO_WORKER_THREADS": "2"})
+            process = subprocess.Popen([*command, *words], stdout=file, stderr=file, env=ENVIRONMENT)
         self.processes[name] = process
         await self.until(f"{name} is ready", lambda: "Try: " in out.read_text() or process.poll() is not None)
         if process.poll() is not None:
@@ -102,6 +107,10 @@ class Fleet:
         (self.work / "key").write_text(KEY)
         await self.start_libvirt()
         await self.up("records", "--pretend", "--hosts", RECORDS, "--only", "storage", "--network", "10.77.0.0/16")
+        self.records = KazooClient(f"{RECORDS}/corral", timeout=20, auth_data=[("digest", f"corral:{KEY}")])
+        await asyncio.to_thread(self.records.start)
+        if self.sizes.adopt:
+            self.start_without_overlay()
         for number in range(1, self.sizes.storage):
             await self.up(f"storage{number}", "--pretend", "--join", RECORDS, "--only", "storage")
         for part in ["api", "controller"]:
@@ -110,11 +119,18 @@ class Fleet:
         await asyncio.gather(*(self.join(numbers) for _ in range(4)))
         print(f"{self.sizes.hosts} hosts joined in {time.monotonic() - began:.1f} s")
 
+    def start_without_overlay(self) -> None:
+        """Turns `network.overlay` off, which is safe only because no controller has run yet."""
+        path = "/catalog/zones/" + self.records.get_children("/catalog/zones")[0]
+        zone = json.loads(self.records.get(path)[0])
+        zone["networking"]["overlay"] = False
+        self.records.set(path, json.dumps(zone).encode())
+
     async def deploy(self):
         api = Api(self.work)
         self.zone = api("listZones")["zone"][0]["id"]
         await self.until("there is an image", lambda: api("listTemplates", templatefilter="executable"))
-        chosen = {
+        self.chosen = chosen = {
             "zoneid": self.zone,
             "templateid": api("listTemplates", templatefilter="executable")["template"][0]["id"],
             "serviceofferingid": api("listServiceOfferings", name="medium")["serviceoffering"][0]["id"],
@@ -145,6 +161,56 @@ class Fleet:
         counts = [len(machines) for machines in homes.values()]
         print(f"  libvirt has each machine once, {min(counts)} to {max(counts)} a host, and none was started without need")
         return homes
+
+    def last_change(self, name: str) -> tuple[float, int]:
+        """Returns when a host last saw the shared network change, and how many addresses it then had."""
+        with (self.work / f"{name}.out").open("rb") as log:
+            log.seek(max(0, log.seek(0, os.SEEK_END) - 4096))
+            changes = CHANGE.findall(log.read())
+        if not changes:
+            return 0, 0
+        return datetime.fromisoformat(changes[-1][0].decode() + "+00:00").timestamp(), int(changes[-1][1])
+
+    async def arrivals(self, hosts: list[str], endpoints: int) -> list[float]:
+        """Waits until all hosts know this number of addresses, and returns the time at which each one learned it."""
+        times: dict[str, float] = {}
+
+        def have_all() -> bool:
+            for name in set(hosts) - set(times):
+                at, count = self.last_change(name)
+                if count == endpoints:
+                    times[name] = at
+            return len(times) == len(hosts)
+
+        # The times come from the logs, so slow polling only leaves the processors to the hosts.
+        await asyncio.sleep(len(hosts) / 500)
+        await self.until(f"all hosts know {endpoints} addresses", have_all, 0.5)
+        return list(times.values())
+
+    async def change_nics(self, hosts: list[str]) -> None:
+        """Adds and removes a NIC in the shared network, and tells how long that takes to reach these hosts."""
+        api, count, began = Api(self.work), self.sizes.machines, time.time()
+        if self.sizes.adopt:
+            await asyncio.to_thread(api, "updateConfiguration", name="network.overlay", value="true")
+        loaded = await self.arrivals(hosts, count)
+        if self.sizes.adopt:
+            print(f"all hosts had the whole network {max(loaded) - began:.1f} s after the switch to network.overlay")
+        each, last = [], []
+
+        async def measure(endpoints: int, command: str, **parameters: str) -> str:
+            began = time.time()
+            answer = await asyncio.to_thread(api, command, **parameters)
+            delays = [at - began for at in await self.arrivals(hosts, endpoints)]
+            each.extend(delays)
+            last.append(max(delays))
+            return answer.get("id", "")
+
+        for _ in range(5):
+            vm = await measure(count + 1, "deployVirtualMachine", startvm="false", **self.chosen)
+            await measure(count, "destroyVirtualMachine", id=vm, expunge="true")
+        print(f"{len(last)} NIC changes in a network of {count} NICs on {len(hosts)} hosts")
+        tell("from the API call to a host", each)
+        tell("from the API call to the last host (the target is 2 s)", last)
 
     async def kill(self, homes, records):
         """Kills these hosts at once, and tells how long after each one's session its machines were started."""
@@ -187,10 +253,9 @@ async def main(sizes):
     await fleet.start()
     await fleet.deploy()
     homes = await fleet.check(restarts)
-    records = KazooClient(f"{RECORDS}/corral", timeout=20, auth_data=[("digest", f"corral:{KEY}")])
-    records.start()
+    await fleet.change_nics([name for name, machines in homes.items() if machines])
     for count in sizes.kill:
-        restarts.update(await fleet.kill(dict(list(homes.items())[:count]), records))
+        restarts.update(await fleet.kill(dict(list(homes.items())[:count]), fleet.records))
         homes = await fleet.check(restarts)
     fleet.tell_costs()
     print("passed")
@@ -203,5 +268,6 @@ parser.add_argument("--machines", type=int, default=300, help="machines")
 parser.add_argument("--storage", type=int, default=2, help="storage hosts, each for 1500 machines at most")
 parser.add_argument("--session", type=int, default=20, help="the time-out of sessions in seconds; one machine bears all hosts")
 parser.add_argument("--kill", type=int, nargs="+", default=[2], help="how many hosts are killed at once, for each round")
+parser.add_argument("--adopt", action="store_true", help="deploy first and set network.overlay afterwards, which spares a large fleet much work")
 sys.stdout.reconfigure(line_buffering=True)
 asyncio.run(main(parser.parse_args()))
