@@ -154,6 +154,7 @@ pub(crate) fn summary(mut items: Vec<String>, separator: &str) -> Option<String>
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString as _;
     use corral_model::{Host, Pool, PoolId, Resource as _, Write, ZoneId};
     use serde_json::json;
 
