@@ -244,6 +244,12 @@ impl NetworkEntry {
         self.pages.get(&Page::number_of(lease))?.endpoints.get(&lease)
     }
 
+    /// Returns whether a host may build or update the gateway that its plan names with `epoch`. An allocation
+    /// that is older than the plan can list addresses that have since been freed.
+    pub fn has_gateway(&self, epoch: Epoch) -> bool {
+        self.status.as_ref().and_then(|status| status.gateway).is_some_and(|gateway| gateway.epoch == epoch)
+    }
+
     /// Returns a hash of the public addresses and rules. A gateway reports the hash that it has applied.
     pub fn gateway_revision(&self) -> u64 {
         let rules = self.rules.iter().map(|(id, rule)| (id, &rule.action));

@@ -248,7 +248,7 @@ impl HostNetworkReport {
     pub fn all_applied(world: &World, plan: &HostNetworkPlan) -> Self {
         let is_loaded = |network: &NetworkId| world.nets.status(*network).is_some();
         let gateway = |(&id, &epoch): (&NetworkId, &_)| {
-            let entry = world.nets.get(&id)?;
+            let entry = world.nets.get(&id).filter(|entry| entry.has_gateway(epoch))?;
             let addresses = entry.status.as_ref()?.addresses.keys().copied().collect();
             let drained = entry.endpoints().filter_map(|(_, endpoint)| match endpoint.owner {
                 EndpointOwner::Vm(vm) if endpoint.draining => Some((vm, endpoint.epoch)),

@@ -195,7 +195,8 @@ impl Slot {
 fn is_buildable(view: &View, id: NetworkId, entry: &NetworkEntry, planned: Epoch) -> bool {
     entry.status.as_ref().is_some_and(|status| {
         let needs_shared = status.addresses.values().any(|address| address.allocation.range.is_none());
-        status.gateway.is_some_and(|gateway| gateway.host == view.host && gateway.epoch == planned)
+        entry.has_gateway(planned)
+            && status.gateway.is_some_and(|gateway| gateway.host == view.host)
             && view.ready.contains(&id)
             && (!needs_shared || view.ready.contains(&NetworkId::default_of(view.zone)))
     })

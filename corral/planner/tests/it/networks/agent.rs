@@ -19,6 +19,8 @@ pub(crate) struct Fences {
     pub(crate) remembers_epochs: bool,
     /// The controller waits for earlier gateways before it frees an address.
     pub(crate) awaits_previous: bool,
+    /// An agent builds a gateway only from an allocation that names it.
+    pub(crate) matches_allocation: bool,
     /// A report says which plan it reflects.
     pub(crate) reports_serial: bool,
     /// A gateway's revision differs from an earlier one with the same addresses.
@@ -32,6 +34,7 @@ impl Fences {
         atomic_pages: true,
         remembers_epochs: true,
         awaits_previous: true,
+        matches_allocation: true,
         reports_serial: true,
         counts_changes: true,
         awaits_connections: true,
@@ -94,6 +97,10 @@ impl ModelNetworking {
         }
     }
 
+    pub(crate) fn set_caches(&mut self, plans: &Arc<World>, networks: &Arc<World>) {
+        (self.plans, self.networks) = ([plans.clone()].into(), [networks.clone()].into());
+    }
+
     /// Programs the kernel from the agent's caches, and returns the report. Returns `None` if the agent has not
     /// reached the ensemble since it started.
     pub(crate) fn apply(&mut self, id: HostId, current: &World, fences: Fences) -> Option<HostNetworkReport> {
@@ -109,6 +116,12 @@ impl ModelNetworking {
         for (&network, entry) in view.nets.iter_mut() {
             if fences.remembers_epochs {
                 self.fence.correct(network, entry);
+            }
+            let gateway = entry.status.as_mut().and_then(|status| status.record.gateway.as_mut());
+            if let Some((gateway, &epoch)) =
+                gateway.zip(plan.gateways.get(&network)).filter(|_| !fences.matches_allocation)
+            {
+                gateway.epoch = epoch;
             }
             let table = entry.endpoints().map(|(lease, endpoint)| (lease, endpoint.clone()));
             self.kernel.tables.insert(network, table.collect());

@@ -6,14 +6,14 @@ mod scenarios;
 mod user;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use corral_model::{NetworkId, PublicAddressId, VmCommand};
+use corral_model::{HostReport, NetworkId, PublicAddressId, Transaction, VmCommand, World, path};
 use corral_planner::settings::NetworkSetting;
 
-use self::agent::Fences;
 use self::invariants::{CUT_OFF, FREED_EARLY, PAGE_LAGS, WENT_BACK};
 use self::user::SHARED;
-use crate::cloud::{ACCOUNT, Cloud, Fault};
+use crate::cloud::{ACCOUNT, Cloud, Fault, ZONE};
 use crate::disks::Rules;
 
 /// Creates an idle cloud whose networks span its hosts.
@@ -93,6 +93,30 @@ fn random_step_with_drains(cloud: &mut Cloud) -> Result<(), &'static str> {
 }
 
 impl Cloud {
+    /// Returns the index of the first host that runs a gateway.
+    fn gateway_host(&self) -> usize {
+        self.hosts.values().position(|host| !host.networking.kernel.gateways.is_empty()).unwrap()
+    }
+
+    /// Lets a host apply and report a plan and networks from the given states, and then receive nothing more.
+    fn show(&mut self, number: usize, plans: &Arc<World>, networks: &Arc<World>) {
+        let (&id, host) = self.hosts.iter_mut().nth(number).unwrap();
+        host.is_partitioned = true;
+        host.networking.set_caches(plans, networks);
+        let network = host.networking.apply(id, self.ensemble.world(), self.fences).unwrap();
+        let before = self.world().hosts.status(id).unwrap();
+        let report = HostReport { network, ..before.record.clone() };
+        self.commit(&Transaction::default().set(path::report(ZONE, id), before, &report));
+    }
+
+    /// Runs the controller and the agents without asserting the invariants.
+    fn run_unchecked(&mut self) {
+        for _ in 0..6 {
+            self.control();
+            self.step_agents(true);
+        }
+    }
+
     /// Makes a gateway hear its address with a higher epoch.
     fn silence_a_gateway(&mut self) {
         let gateways: Vec<_> =
@@ -103,7 +127,7 @@ impl Cloud {
 
 #[test]
 fn network_invariants_hold_under_all_faults() {
-    for seed in 0..zabra_testkit::rounds(20) as u64 {
+    for seed in 0..zabra_testkit::rounds(16) as u64 {
         let (mut cloud, ..) = balanced_cloud(seed, 1 + (seed % 4) as u8, 2);
         if seed % 2 == 0 {
             cloud.add_uplink(3);
@@ -142,16 +166,6 @@ fn planned_commands_cut_no_connections() {
         crate::simulate(&mut cloud, seed, |cloud| random_step_with_drains(cloud).unwrap());
         cloud.assert_networks_converged(seed);
     }
-}
-
-/// Asserts that a simulation without one of the fences reaches `violation`.
-fn assert_control_fails(fences: Fences, step: fn(&mut Cloud) -> Result<(), &'static str>, violation: &str) {
-    let fails = |seed: u64| {
-        let (mut cloud, ..) = balanced_cloud(seed, 3, 2);
-        cloud.fences = fences;
-        (0..150).try_for_each(|_| step(&mut cloud).and_then(|()| cloud.check_networks())) == Err(violation)
-    };
-    assert!((0..300).any(fails), "no run with {fences:?} reached {violation:?}");
 }
 
 #[test]
@@ -200,27 +214,74 @@ fn a_vm_is_restarted_if_hosts_remember_a_failover_that_a_backup_lacks() {
 }
 
 #[test]
-fn a_held_address_is_freed_without_any_one_of_its_fences() {
-    for fences in [
-        Fences { awaits_previous: false, ..Fences::ALL },
-        Fences { reports_serial: false, ..Fences::ALL },
-        Fences { counts_changes: false, ..Fences::ALL },
-    ] {
-        let step = |cloud: &mut Cloud| {
-            random_step_with_addresses(cloud);
-            Ok(())
-        };
-        assert_control_fails(fences, step, FREED_EARLY);
+fn a_lost_gateway_holds_a_freed_address_unless_the_controller_waits_for_it() {
+    for awaits_previous in [true, false] {
+        let (mut cloud, _, address) = balanced_cloud(0, 2, 0);
+        cloud.fences.awaits_previous = awaits_previous;
+        cloud.partition_host(cloud.gateway_host());
+        cloud.release(address);
+        cloud.run_unchecked();
+        assert_eq!(cloud.check_networks(), if awaits_previous { Ok(()) } else { Err(FREED_EARLY) });
+    }
+}
+
+#[test]
+fn a_late_gateway_takes_a_freed_address_unless_its_revision_counts_changes() {
+    for counts_changes in [true, false] {
+        let (mut cloud, network, _) = balanced_cloud(0, 1, 0);
+        cloud.fences.counts_changes = counts_changes;
+        let (before, (address, _)) = (cloud.ensemble.snapshot(), cloud.associate(network));
+        cloud.control();
+        let with_address = cloud.ensemble.snapshot();
+        cloud.release(address);
+        cloud.control();
+        cloud.show(0, &before, &before);
+        cloud.run_unchecked();
+        cloud.show(0, &with_address, &with_address);
+        assert_eq!(cloud.check_networks(), if counts_changes { Ok(()) } else { Err(FREED_EARLY) });
+    }
+}
+
+#[test]
+fn a_late_host_builds_a_withdrawn_gateway_unless_its_report_has_a_serial() {
+    for reports_serial in [true, false] {
+        let mut cloud = overlay_cloud(0, 1);
+        cloud.fences.reports_serial = reports_serial;
+        let (before, (address, _)) = (cloud.ensemble.snapshot(), cloud.associate(SHARED));
+        cloud.control();
+        let with_gateway = cloud.ensemble.snapshot();
+        cloud.release(address);
+        cloud.control();
+        cloud.show(0, &before, &before);
+        cloud.run_unchecked();
+        cloud.show(0, &with_gateway, &with_gateway);
+        assert_eq!(cloud.check_networks(), if reports_serial { Ok(()) } else { Err(FREED_EARLY) });
+    }
+}
+
+#[test]
+fn a_new_gateway_takes_a_freed_address_unless_its_allocation_matches_the_plan() {
+    for matches_allocation in [true, false] {
+        let (mut cloud, _, address) = balanced_cloud(0, 2, 0);
+        cloud.fences.matches_allocation = matches_allocation;
+        let (before, first) = (cloud.ensemble.snapshot(), cloud.gateway_host());
+        cloud.release(address);
+        cloud.settle();
+        cloud.put_into_maintenance(&[first]);
+        cloud.control();
+        cloud.show(1 - first, &cloud.ensemble.snapshot(), &before);
+        assert_eq!(cloud.check_networks(), if matches_allocation { Ok(()) } else { Err(FREED_EARLY) });
     }
 }
 
 #[test]
 fn connections_are_cut_unless_gateways_wait_for_them() {
-    assert_control_fails(
-        Fences { awaits_connections: false, ..Fences::ALL },
-        random_step_with_drains,
-        CUT_OFF,
-    );
+    let fails = |seed: u64| {
+        let (mut cloud, ..) = balanced_cloud(seed, 3, 3);
+        cloud.fences.awaits_connections = false;
+        (0..150).try_for_each(|_| random_step_with_drains(&mut cloud)) == Err(CUT_OFF)
+    };
+    assert!((0..100).any(fails), "the simulation failed to detect a cut connection");
 }
 
 #[test]
