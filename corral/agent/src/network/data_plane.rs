@@ -51,13 +51,13 @@ impl DataPlane {
     }
 
     /// Applies the differences between `view` and the known state of the kernel, and looks for new devices of the
-    /// networks in `rescans`. The fence changes first, then obsolete networks are removed.
+    /// networks in `rescans`. Obsolete networks are removed before the others change.
     pub(super) async fn apply(&mut self, view: &View, rescans: &BTreeSet<NetworkId>) -> NetworkStatus {
         let obsolete = self.plan(view, rescans);
         if self.segments.is_empty() {
             return NetworkStatus::default();
         }
-        let fenced = self.apply_fence().await;
+        let fenced = self.apply_fence(obsolete.is_empty()).await;
         let mut troubles = BTreeMap::new();
         for id in obsolete {
             let Some(mut segment) = self.segments.remove(&id) else { continue };
@@ -121,7 +121,9 @@ impl DataPlane {
             .collect()
     }
 
-    async fn apply_fence(&mut self) -> Result<(), Error> {
+    /// Updates the fence. If it is already loaded and `may_overlap` is set, the networks change at the same time, which
+    /// shortens the pause of a migration. The fence drops unknown senders, so the order is not a matter of safety.
+    async fn apply_fence(&mut self, may_overlap: bool) -> Result<(), Error> {
         if self.is_fence_current {
             return Ok(());
         }
@@ -134,7 +136,15 @@ impl DataPlane {
             })
         });
         let fence = Fence::new(speakers.collect());
-        if program::nft(None, &fence.script(self.fence.take().as_ref())).await.is_err() {
+        let old = self.fence.take();
+        let script = fence.script(old.as_ref());
+        let networks = async {
+            for segment in self.segments.values_mut().filter(|_| may_overlap && old.is_some()) {
+                // The caller tries again, and reports the error.
+                let _ = segment.apply(true).await;
+            }
+        };
+        if tokio::join!(program::nft(None, &script), networks).0.is_err() {
             // Another program may have changed or deleted the table.
             program::nft(None, &fence.script(None)).await?;
         }

@@ -172,7 +172,7 @@ struct Target<'a> {
 
 impl Target<'_> {
     /// Returns the new state, and the reason if VMs with security groups had to be disconnected. The filters change
-    /// first, so a port has its rules before it carries a frame.
+    /// before the devices, so a port has its rules before it carries a frame.
     async fn apply(&self, applied: Option<Applied>) -> Result<(Applied, Option<Error>), Error> {
         let Self { namespace, layout, .. } = *self;
         let mut applied = match applied {
@@ -208,18 +208,11 @@ impl Target<'_> {
         if applied.filter.as_ref() != Some(&filter) {
             script += &filter;
         }
-        program::nft(Some(namespace), &script).await?;
         (applied.filter, applied.groups) = (Some(filter), Some(groups.clone()));
-        if is_first && trouble.is_none() {
-            groups::relax_tracking(namespace).await?;
-        }
-
-        for (&lease, _) in started {
-            groups::forget_connections(namespace, lease).await;
-        }
 
         let is_rescanned = changes.is_some();
         if let Some(changes) = changes {
+            program::nft(Some(namespace), &std::mem::take(&mut script)).await?;
             program::ip(Some(namespace), &changes.removals).await?;
             program::ip(None, &changes.additions).await?;
             program::ip(Some(namespace), &changes.attachments).await?;
@@ -230,9 +223,21 @@ impl Target<'_> {
         ports.retain(|(name, _)| applied.attached.contains(*name));
         let forwarding = Forwarding::new(layout, &ports, router_mac, applied.attached.contains(VXLAN));
         let (entries, neighbors) = forwarding.commands(&applied.forwarding);
-        program::bridge(Some(namespace), &entries).await?;
-        program::ip(Some(namespace), &neighbors).await?;
+        // A frame needs the consent of the filter and a forwarding entry, so they can change in any order.
+        let inside = Some(namespace);
+        let (filtered, forwarded, resolved) = tokio::join!(
+            program::nft(inside, &script),
+            program::bridge(inside, &entries),
+            program::ip(inside, &neighbors)
+        );
+        filtered.and(forwarded).and(resolved)?;
         applied.forwarding = forwarding;
+        if is_first && trouble.is_none() {
+            groups::relax_tracking(namespace).await?;
+        }
+        for (&lease, _) in started {
+            groups::forget_connections(namespace, lease).await;
+        }
 
         let mut trouble = trouble;
         if is_rescanned && layout.is_shared && applied.scanned_for.is_some() {
