@@ -242,6 +242,10 @@ def balancers(rig: Rig) -> None:
         removed = next(member for member in members if member.name == name)
         rig.api("removeFromLoadBalancerRule", id=datagrams, virtualmachineids=removed.id)
         assert until(lambda: exchange(flow), "another UDP member answers").name != name
+        name = until(lambda: exchange(flow), "the flow continues").name
+        rig.api("stopVirtualMachine", id=next(member.id for member in members if member.name == name))
+        answer = exchange(flow)
+        assert answer and answer.name != name, "a flow should move when its member stops"
 
 
 @scenario
