@@ -1,0 +1,92 @@
+//! Tests of archiving across an online restore, and in an ensemble whose leader does not archive.
+
+use tempfile::TempDir;
+use zabra_testkit::{
+    Ensemble, EnsembleSpec, JvmOptions, RawClient, RawRequest, ServerProcess, ZooKeeperInstall,
+};
+
+use super::model::nodes_of;
+use super::{archiving_server, file_url, succeed, wait_for_metric, wait_until_archived, zabra};
+
+const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+
+fn create_ensemble(url: &str) -> Ensemble {
+    let server = archiving_server(url)
+        .with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
+        .with("admin.rateLimiterIntervalInMS", "0");
+    EnsembleSpec::new(server, 3).create().unwrap()
+}
+
+/// Creates a znode and returns the zxid of that write.
+fn create(server: &ServerProcess, path: &str) -> String {
+    let (mut client, _) = RawClient::connect(server.addr(), 30_000).unwrap();
+    let reply = client.call(&RawRequest::create(path, b"", 0)).unwrap();
+    assert_eq!(reply.err, 0);
+    format!("{:#x}", reply.zxid)
+}
+
+/// Restores the running ensemble to `zxid`, and checks that every server then has exactly `paths`.
+fn restore(ensemble: &mut Ensemble, url: &str, zxid: &str, paths: &[&str]) {
+    let servers: Vec<_> = ensemble.members().map(|member| member.server().addr().to_string()).collect();
+    let mut command = zabra(&["restore", url, "--zxid", zxid, "--yes", "-s", &servers.join(",")]);
+    succeed(command.env("ZABRA_AUTH", "digest:super:secret"));
+    ensemble.wait_serving().unwrap();
+    for member in ensemble.members() {
+        assert_eq!(
+            nodes_of(member.server().addr()).keys().collect::<Vec<_>>(),
+            paths,
+            "server {}",
+            member.id()
+        );
+    }
+}
+
+#[test]
+fn ensemble_restore_starts_a_timeline_and_can_be_undone() {
+    let dir = TempDir::new().unwrap();
+    let url = file_url(dir.path());
+    let mut ensemble = create_ensemble(&url);
+    ensemble.start().unwrap();
+    let leader = ensemble.wait_leader().unwrap();
+    wait_for_metric(ensemble.server(leader), "archive_bases", |bases| bases == 1);
+    let first = create(ensemble.server(leader), "/first");
+    wait_until_archived(ensemble.server(leader));
+    let second = create(ensemble.server(leader), "/second");
+
+    restore(&mut ensemble, &url, &first, &["/first"]);
+    wait_for_metric(ensemble.server(leader), "archive_bases", |bases| bases == 2);
+    let third = create(ensemble.server(leader), "/third");
+    restore(&mut ensemble, &url, &second, &["/first", "/second"]);
+    wait_for_metric(ensemble.server(leader), "archive_bases", |bases| bases == 3);
+    restore(&mut ensemble, &url, &third, &["/first", "/third"]);
+    ensemble.members().for_each(|member| wait_until_archived(member.server()));
+    for member in ensemble.members() {
+        wait_for_metric(member.server(), "archive_failing", |failing| failing == 0);
+    }
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn follower_archives_for_a_zookeeper_leader_and_restores_reach_zookeeper() {
+    let dir = TempDir::new().unwrap();
+    let url = file_url(dir.path());
+    let mut ensemble = create_ensemble(&url);
+    ensemble.member_mut(3).set_program(ZooKeeperInstall::require().program(&JvmOptions::small()));
+    ensemble.server_mut(3).spec_mut().config.set("archive.url", "");
+    // Of two empty servers, the one with the higher id leads.
+    [3, 1].into_iter().for_each(|id| ensemble.server_mut(id).spawn().unwrap());
+    ensemble.wait_serving().unwrap();
+    assert_eq!(ensemble.wait_leader().unwrap(), 3);
+    create(ensemble.server(3), "/first");
+    wait_for_metric(ensemble.server(1), "archive_bases", |bases| bases == 1);
+    let second = create(ensemble.server(3), "/second");
+    create(ensemble.server(1), "/third");
+    wait_until_archived(ensemble.server(1));
+
+    // Only a Zabra leader can restore.
+    ensemble.server_mut(2).start().unwrap();
+    ensemble.server_mut(3).kill().unwrap();
+    ensemble.wait_leader().unwrap();
+    ensemble.start().unwrap();
+    restore(&mut ensemble, &url, &second, &["/first", "/second"]);
+}
