@@ -1,0 +1,281 @@
+//! Measures continuous archiving: its cost in write throughput, the writes that are missing from the archive
+//! when all servers are lost, and the time and memory of a restore.
+
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use zabra_load::{
+    Engine, Op, Process, Queue, Row, RunConfig, StopCondition, WorkloadSpec, drive, fill, filled_node,
+    prepare, requests,
+};
+use zabra_testkit::{
+    EnsembleSpec, Program, RawClient, RawRequest, ServerProcess, ServerSpec, four_letter, signal,
+    zabra_program,
+};
+
+use crate::Failure;
+
+const DATA_LEN: usize = 100;
+/// The number of different values in the transactions that a restore replays.
+const VALUES: usize = 10_000;
+const COST_PERCENT_MAX: f64 = 5.0;
+const LOSS_SECONDS_MAX: f64 = 2.0;
+const RESTORE_SECONDS_MAX: f64 = 10.0;
+/// The time limit for the archiver to reach a state.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Options for the archive benchmark.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The number of throughput rounds, and of trials in which all servers are killed.
+    #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// The seconds of writing in each round and trial.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    seconds: u64,
+    /// The number of 100-byte znodes to restore.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..))]
+    nodes: u32,
+    /// The number of transactions to replay in the restore.
+    #[arg(long, default_value_t = 1_000_000)]
+    txns: usize,
+    /// The directory for the servers' data and the archives.
+    #[arg(long)]
+    data_root: Option<PathBuf>,
+    /// Print JSON instead of text.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Args {
+    fn temporary_dir(&self) -> io::Result<TempDir> {
+        self.data_root.as_ref().map_or_else(TempDir::new, TempDir::new_in)
+    }
+
+    fn server(&self) -> Result<ServerSpec, Failure> {
+        let mut spec = ServerSpec::new(zabra_program()?).with("maxSessionTimeout", "3600000");
+        spec.data_root.clone_from(&self.data_root);
+        // Keep the disk from filling up with logs.
+        Ok(spec.with("autopurge.purgeInterval", "10s"))
+    }
+
+    fn load(&self) -> RunConfig {
+        let (warm_up, measure) = (Duration::from_millis(500), Duration::from_secs(self.seconds));
+        RunConfig { shape: WorkloadSpec::of(Op::Set), connections: 64, depth: 4, warm_up, measure }
+    }
+}
+
+/// Runs the benchmark and prints the results.
+pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
+    writeln!(io::stderr(), "measuring throughput")?;
+    let rounds = cost(args)?;
+    let of_rounds = |figure: &dyn Fn(&[Row; 2]) -> f64| median(rounds.iter().map(figure).collect());
+    let cpu = |row: &Row| row.cpu_per_op.unwrap_or_default().as_secs_f64() * 1e6;
+    let [off, on] = [0, 1].map(|side| of_rounds(&|rows| rows[side].throughput));
+    let [cpu_off, cpu_on] = [0, 1].map(|side| of_rounds(&|rows| cpu(&rows[side])));
+    let percent = of_rounds(&|[off, on]| (1.0 - on.throughput / off.throughput) * 100.0);
+    let foreign = of_rounds(&|[off, on]| off.foreign_cpus.max(on.foreign_cpus));
+
+    writeln!(io::stderr(), "killing ensembles")?;
+    let losses = (0..args.rounds).map(|trial| loss(args, trial)).collect::<Result<Vec<_>, _>>()?;
+    let worst = losses.iter().copied().fold(0.0, f64::max);
+
+    writeln!(io::stderr(), "filling and restoring")?;
+    let [base, full] = restore(args)?;
+
+    if args.json {
+        let all = json!({
+            "writes_per_second": { "off": off, "on": on }, "cpu_us_per_write": { "off": cpu_off, "on": cpu_on },
+            "cost_percent": percent, "foreign_cpus": foreign, "lost_seconds": losses,
+            "nodes": args.nodes, "txns": args.txns, "restore_seconds": full.seconds,
+            "restore_peak_mib": { "base": base.peak_mib, "all": full.peak_mib },
+        });
+        return Ok(writeln!(out, "{all:#}")?);
+    }
+    let verdict = |is_met: bool| if is_met { "met" } else { "MISSED" };
+    writeln!(
+        out,
+        "cost     {percent:.1} % of write throughput (target: under {COST_PERCENT_MAX} %, {})\n         \
+         off {off:.0} writes/s at {cpu_off:.2} us CPU, on {on:.0} writes/s at {cpu_on:.2} us CPU, foreign CPU {foreign:.2}",
+        verdict(percent < COST_PERCENT_MAX)
+    )?;
+    writeln!(
+        out,
+        "loss     {worst:.2} s of writes at worst, {:.2} s in the median (target: at most {LOSS_SECONDS_MAX} s, {})",
+        median(losses),
+        verdict(worst <= LOSS_SECONDS_MAX)
+    )?;
+    writeln!(
+        out,
+        "restore  {:.2} s for {} znodes and {} transactions (target: under {RESTORE_SECONDS_MAX} s, {})\n         \
+         peak memory {} MiB, and {} MiB without the transactions",
+        full.seconds,
+        args.nodes,
+        args.txns,
+        verdict(full.seconds < RESTORE_SECONDS_MAX),
+        full.peak_mib,
+        base.peak_mib
+    )?;
+    Ok(())
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+fn url(archive: &Path) -> String {
+    format!("file://{}", archive.display())
+}
+
+/// Waits until a metric has a value that `is_reached` accepts.
+fn wait_for(server: &ServerProcess, name: &str, is_reached: fn(i64) -> bool) -> Result<(), Failure> {
+    let deadline = Instant::now() + ARCHIVE_TIMEOUT;
+    while Instant::now() < deadline {
+        // Sleep first, because the lag is also 0 in the millisecond of a write.
+        std::thread::sleep(POLL_INTERVAL);
+        let metrics = four_letter(server.addr(), "mntr", ARCHIVE_TIMEOUT)?;
+        let value =
+            metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t')?.parse().ok());
+        if is_reached(value.ok_or_else(|| format!("the server has no metric {name}"))?) {
+            return Ok(());
+        }
+    }
+    Err(format!("timed out waiting for {name}:\n{}", server.log_tail(20)).into())
+}
+
+fn wait_for_base(server: &ServerProcess) -> Result<(), Failure> {
+    wait_for(server, "zk_archive_bases", |bases| bases > 0)
+}
+
+fn wait_until_archived(server: &ServerProcess) -> Result<(), Failure> {
+    wait_for(server, "zk_archive_lag_ms", |lag| lag == 0)
+}
+
+/// Returns each round's result without and with archiving.
+fn cost(args: &Args) -> Result<Vec<[Row; 2]>, Failure> {
+    let (archive, load) = (args.temporary_dir()?, args.load());
+    let servers =
+        [args.server()?.start()?, args.server()?.with("archive.url", &url(archive.path())).start()?];
+    servers.iter().try_for_each(|server| prepare(server.addr(), load.shape))?;
+    wait_for_base(&servers[1])?;
+    let measure = |side: usize| -> Result<Row, Failure> {
+        let process = Process::new(servers[side].pid().ok_or("the server is not running")?);
+        let row = drive(servers[side].addr(), &[process], &load)?;
+        // Work that the archiver has left over must not slow down the other server.
+        wait_until_archived(&servers[1])?;
+        Ok(row)
+    };
+    let round = |round: u16| {
+        let first = usize::from(round % 2);
+        let mut rows = [measure(first)?, measure(1 - first)?];
+        rows.rotate_left(first);
+        Ok(rows)
+    };
+    (0..args.rounds).map(round).collect()
+}
+
+/// Kills a loaded ensemble, and returns the seconds of acknowledged writes that its archive lacks.
+fn loss(args: &Args, trial: u16) -> Result<f64, Failure> {
+    let archive = args.temporary_dir()?;
+    let url = url(archive.path());
+    let ensemble = EnsembleSpec::new(args.server()?.with("archive.url", &url), 3).start()?;
+    let leader = ensemble.server(ensemble.wait_leader()?);
+    let (address, mut load) = (leader.addr(), args.load());
+    prepare(address, load.shape)?;
+    wait_for_base(leader)?;
+    // Spread the kills over the interval between two uploads.
+    let until_kill = load.measure + Duration::from_secs(1) * u32::from(trial) / u32::from(args.rounds);
+    load.measure = until_kill * 10;
+    let acknowledged = std::thread::scope(|scope| -> Result<_, Failure> {
+        // Both clients end when the servers die.
+        scope.spawn(|| drive(address, &[], &load).is_ok());
+        let witness = scope.spawn(|| acknowledgements(address));
+        std::thread::sleep(until_kill);
+        let pids = ensemble.members().filter_map(|member| member.server().pid());
+        leader.pid().into_iter().chain(pids).try_for_each(|pid| signal(pid, "KILL"))?;
+        Ok(witness.join().map_err(|_| "the client panicked")??)
+    })?;
+    let to = args.temporary_dir()?;
+    let report = restore_command(&url, to.path())?.args(["--dry-run", "--json"]).output()?;
+    let report: Value = serde_json::from_slice(&report.stdout)
+        .map_err(|_| format!("the restore failed: {}", String::from_utf8_lossy(&report.stderr)))?;
+    let archived = report["zxid"].as_str().and_then(|zxid| zxid.strip_prefix("0x")).ok_or("no zxid")?;
+    let archived = i64::from_str_radix(archived, 16)?;
+    let first_lost = acknowledged.iter().find(|(zxid, _)| *zxid > archived);
+    let lost = first_lost.zip(acknowledged.last()).map(|((_, first), (_, last))| *last - *first);
+    Ok(lost.unwrap_or_default().as_secs_f64())
+}
+
+/// Writes until the connection is lost. Returns the zxid and the time of each acknowledgement.
+fn acknowledgements(address: SocketAddr) -> io::Result<Vec<(i64, Instant)>> {
+    let (mut client, _) = RawClient::connect(address, 30_000)?;
+    let mut acknowledged = Vec::new();
+    while let Ok(reply) = client.call(&RawRequest::set_data("/", None, -1)) {
+        acknowledged.push((reply.zxid, Instant::now()));
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    Ok(acknowledged)
+}
+
+fn restore_command(url: &str, parent: &Path) -> Result<Command, Failure> {
+    let Program::Native(words) = zabra_program()? else { return Err("zabra is not a native program".into()) };
+    let mut command = Command::new(&words[0]);
+    command.args(["restore", url, "--drill", "--to"]).arg(parent.join("restored"));
+    Ok(command)
+}
+
+/// The cost of one restore.
+struct Restore {
+    seconds: f64,
+    peak_mib: u64,
+}
+
+/// Archives a large tree and transactions after it. Restores the tree alone, and then everything.
+fn restore(args: &Args) -> Result<[Restore; 2], Failure> {
+    let (archive, nodes) = (args.temporary_dir()?, args.nodes as usize);
+    let url = url(archive.path());
+    let mut server = args.server()?.start()?;
+    fill(server.addr(), nodes, DATA_LEN)?;
+    server.spec_mut().config.set("archive.url", &url);
+    server.restart()?;
+    wait_for_base(&server)?;
+    let base = RawClient::connect(server.addr(), 30_000)?.0.call(&RawRequest::set_data("/", None, -1))?.zxid;
+    let mut rng = fastrand::Rng::with_seed(1);
+    // Random values, because identical ones would compress to almost nothing.
+    let values: Vec<u8> = (0..VALUES * DATA_LEN).map(|_| rng.alphanumeric() as u8).collect();
+    let values = values.chunks(DATA_LEN).cycle().take(args.txns);
+    let writes = values.map(|value| requests::set(filled_node(rng.usize(..nodes)), value));
+    Engine::connect(server.addr(), 1, 256)?.run(
+        &mut Queue { requests: writes },
+        StopCondition::Done,
+        || (),
+    )?;
+    wait_until_archived(&server)?;
+    drop(server);
+    Ok([timed_restore(args, &url, &["--zxid", &format!("{base:#x}")])?, timed_restore(args, &url, &[])?])
+}
+
+fn timed_restore(args: &Args, url: &str, options: &[&str]) -> Result<Restore, Failure> {
+    let (to, start) = (args.temporary_dir()?, Instant::now());
+    let mut command = restore_command(url, to.path())?;
+    let mut child = command.args(options).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    let mut peak_kib = 0;
+    while child.try_wait()?.is_none() {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
+        peak_kib = peak.and_then(|kib| kib.parse().ok()).unwrap_or(peak_kib);
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    let (seconds, output) = (start.elapsed().as_secs_f64(), child.wait_with_output()?);
+    if !output.status.success() {
+        return Err(format!("the restore failed: {}", String::from_utf8_lossy(&output.stderr)).into());
+    }
+    Ok(Restore { seconds, peak_mib: peak_kib >> 10 })
+}
