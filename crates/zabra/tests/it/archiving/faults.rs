@@ -128,6 +128,12 @@ impl Cluster {
             ensemble.member_mut(from).set_address_of(to, &address);
             links.extend(proxies.map(|proxy| ([from, to], proxy)));
         }
+        for member in ensemble.members_mut() {
+            // A server asks others to call it back at its own address, which would bypass the proxies. They
+            // use their member lists instead if that address is a wildcard.
+            let own = format!("0.0.0.0:{}:{}", member.quorum_port(), member.election_port());
+            member.set_address_of(member.id(), &own);
+        }
         ensemble.start().unwrap();
         let cluster = Self { ensemble, links, store, written: Arc::default() };
         wait_for_metric(cluster.ensemble.server(cluster.leader()), "archive_base_age_ms", |age| age >= 0);
@@ -141,8 +147,15 @@ impl Cluster {
     /// Waits until the clients have completed `count` more writes.
     fn let_clients_write(&self, count: usize) {
         let (goal, deadline) = (self.written.load(Relaxed) + count, Instant::now() + TIMEOUT);
+        let logs = || {
+            self.ensemble
+                .members()
+                .map(|member| member.server().log_tail(30))
+                .collect::<Vec<_>>()
+                .join("\n\n")
+        };
         while self.written.load(Relaxed) < goal {
-            assert!(Instant::now() < deadline, "the clients make no progress");
+            assert!(Instant::now() < deadline, "the clients make no progress:\n{}", logs());
             std::thread::sleep(Duration::from_millis(10));
         }
     }
