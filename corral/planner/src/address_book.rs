@@ -31,10 +31,18 @@ struct PlannedPage {
     stored: Option<Versioned<Page>>,
 }
 
+type Candidates = Peekable<Box<dyn Iterator<Item = Lease>>>;
+
+fn first_free(candidates: &mut Candidates, taken: &BTreeSet<Lease>) -> Option<Lease> {
+    while candidates.next_if(|lease| taken.contains(lease)).is_some() {}
+    candidates.peek().copied()
+}
+
 struct Supply {
     taken: BTreeSet<Lease>,
-    /// The network's addresses, from the lowest one that may be free.
-    ascending: Peekable<Box<dyn Iterator<Item = Lease>>>,
+    /// The network's addresses, without those at each end that were found to be taken.
+    ascending: Candidates,
+    descending: Candidates,
 }
 
 impl<'a> AddressBook<'a> {
@@ -129,16 +137,15 @@ impl<'a> AddressBook<'a> {
 
     /// Returns the lowest free address of a network, without reserving it.
     pub(crate) fn lowest_free(&mut self, network: Network) -> Option<Lease> {
-        let Supply { taken, ascending } = self.supply(network);
-        while ascending.next_if(|lease| taken.contains(lease)).is_some() {}
-        ascending.peek().copied()
+        let supply = self.supply(network);
+        first_free(&mut supply.ascending, &supply.taken)
     }
 
     /// Returns the highest free address of a network, without reserving it. Hosts and gateways take these, so
     /// that VMs get the same addresses however many hosts there are.
     pub(crate) fn highest_free(&mut self, network: Network) -> Option<Lease> {
-        let taken = &self.supply(network).taken;
-        network.addresses().rev().map(Lease).find(|lease| !taken.contains(lease))
+        let supply = self.supply(network);
+        first_free(&mut supply.descending, &supply.taken)
     }
 
     pub(crate) fn is_free(&mut self, network: Network, lease: Lease) -> bool {
@@ -159,7 +166,8 @@ impl<'a> AddressBook<'a> {
                 taken.extend(&self.blocked);
             }
             let ascending: Box<dyn Iterator<Item = Lease>> = Box::new(network.addresses().map(Lease));
-            Supply { taken, ascending: ascending.peekable() }
+            let descending: Box<dyn Iterator<Item = Lease>> = Box::new(network.addresses().rev().map(Lease));
+            Supply { taken, ascending: ascending.peekable(), descending: descending.peekable() }
         })
     }
 }
