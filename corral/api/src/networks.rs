@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 
 use corral_model::{
-    AccountId, Cidr, Gateway, GatewayReport, Lease, Network, NetworkEntry, NetworkId, NetworkSpec,
-    Resource as _, Rule, RuleId, SecurityGroup, SecurityGroupId, Transaction, Versioned, Vm, VmId, World,
-    ZoneId,
+    AccountId, Cidr, Failure, FailureKind, Gateway, GatewayReport, Job, Lease, Network, NetworkEntry,
+    NetworkId, NetworkSpec, PublicAddress, Resource as _, Role, Rule, RuleId, SecurityGroup, SecurityGroupId,
+    Transaction, Versioned, Vm, VmId, World, ZoneId,
 };
 
 use crate::addressing::is_host_address;
@@ -120,6 +120,24 @@ pub(crate) fn security_groups(
 ) -> impl Iterator<Item = (SecurityGroupId, &Versioned<SecurityGroup>)> {
     let entry = NetworkView::shared(world).and_then(|shared| shared.entry);
     entry.into_iter().flat_map(|entry| &entry.groups).map(|(&id, group)| (id, group))
+}
+
+/// Returns whether an account still holds an address. A released address, and an address of a deleted network, keep their
+/// records until every earlier gateway has let go of them.
+pub(crate) fn is_held(world: &World, address: &PublicAddress) -> bool {
+    !address.released && world.nets.spec(address.network).is_none_or(|network| !network.deleted)
+}
+
+/// Returns the text of a job's failure as `role` may see it. If a network's job timed out, the sentences after the first one
+/// name hosts and quote their errors, which can concern other accounts.
+pub(crate) fn failure_text(role: Role, job: &Job, failure: &Failure) -> String {
+    let is_delay = job.target.id::<NetworkId>().is_some() && matches!(failure.kind, FailureKind::Unavailable);
+    match failure.text.split_once(". ") {
+        Some((outcome, _)) if is_delay && role != Role::Admin => {
+            format!("{outcome}. A root administrator can see the reason.")
+        }
+        _ => failure.text.clone(),
+    }
 }
 
 /// Returns whether networks span hosts, which all networking features except the shared network require.

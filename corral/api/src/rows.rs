@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use serde::Serialize;
 use serde_json::Value;
+use uuid::Uuid;
 
 use crate::answer::Answer;
 use crate::error::ApiError;
@@ -24,6 +25,13 @@ pub(crate) fn filtered(key: &str, mut rows: Vec<Row>, parameters: &Parameters) -
             && has("name", name)
     };
     Ok(page.of(key, rows.into_iter().filter(fits).collect()))
+}
+
+/// Returns the test for the `id` parameter. Clients read resources one at a time by ID, so a list applies this test before
+/// it describes rows that are costly to describe.
+pub(crate) fn id_filter(parameters: &Parameters) -> Result<impl Fn(Uuid) -> bool + use<>, ApiError> {
+    let wanted = parameters.text("id")?.map(|text| Uuid::try_parse(text).ok());
+    Ok(move |id: Uuid| wanted.is_none_or(|wanted| wanted == Some(id)))
 }
 
 /// Keeps the rows in which one of `fields` contains the `keyword` parameter, ignoring case.

@@ -18,7 +18,7 @@ use crate::change::{Change, now_ms};
 use crate::command::{Command, HandlerFuture, PAGE, flag, id, number, text};
 use crate::error::ApiError;
 use crate::fields::{domain_name, domain_path};
-use crate::networks::{NetworkView, security_groups};
+use crate::networks::{NetworkView, is_held, security_groups};
 use crate::parameters::Parameters;
 use crate::password;
 use crate::request::Request;
@@ -210,7 +210,10 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         return Err(ApiError::in_use(text));
     }
     let has_networking = NetworkView::all_isolated(world).any(|network| network.account == Some(id))
-        || world.public_addresses.specs().any(|(_, address)| address.account == id && !address.released)
+        || world
+            .public_addresses
+            .specs()
+            .any(|(_, address)| address.account == id && is_held(world, address))
         || security_groups(world).any(|(_, group)| group.account == id);
     if has_networking {
         return Err(ApiError::in_use(format_args!(

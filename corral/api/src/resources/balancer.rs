@@ -252,7 +252,8 @@ fn requested_members(parameters: &Parameters) -> Result<BTreeMap<VmId, Option<Ip
             ));
         }
     }
-    if members.is_empty() {
+    // Terraform sends an empty list for a load balancer without members.
+    if members.is_empty() && !parameters.has("virtualmachineids") {
         return Err(ApiError::parameter("virtualmachineids or vmidipmap is required"));
     }
     Ok(members)
@@ -379,7 +380,7 @@ struct MemberWithAddresses {
     lbvmipaddresses: Vec<Ipv4Addr>,
 }
 
-/// A load balancer rule. As in CloudStack, the ports are text.
+/// A load balancer rule. As in CloudStack, the ports are text, and spaces separate the ranges.
 #[derive(Serialize)]
 struct BalancerAnswer {
     id: RuleId,
@@ -415,7 +416,7 @@ impl BalancerAnswer {
             publicip: public_ip(world, action.address),
             publicport: action.public_port.to_string(),
             privateport: action.private_port.to_string(),
-            cidrlist: join_ranges(&action.sources),
+            cidrlist: join_ranges(&action.sources).replace(',', " "),
             networkid: network.id,
             zoneid: network.zone,
             zonename: world.zone().map(|(_, zone)| zone.name.clone()),

@@ -38,6 +38,8 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::empty_list("listLBStickinessPolicies"),
     Command::empty_list("listLdapConfigurations"),
     Command::empty_list("listNetworkACLLists"),
+    // CloudStack's Kubernetes provider calls this in every network when a service loses a port.
+    Command::empty_list("listNetworkACLs"),
     Command::empty_list("listPhysicalNetworks"),
     Command::empty_list("listPods"),
     Command::empty_list("listProjects"),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use corral_model::{
-    AccountId, Event, EventKind, History, Job, JobId, Receipt, ResourceId as _, Vm, VmCommand, VmId, World,
+    AccountId, Event, EventKind, History, Job, JobId, Receipt, ResourceId as _, Role, Vm, VmCommand, VmId,
+    World,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -16,6 +17,7 @@ use crate::change::{derived_id, now_ms};
 use crate::command::{Command, OWNERS, PAGE, flag, id, number, parameter, text};
 use crate::error::ApiError;
 use crate::fields::Owner;
+use crate::networks::failure_text;
 use crate::rows::{Page, period};
 use crate::time::time;
 
@@ -61,13 +63,13 @@ struct Row<'a> {
 fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     let (owners, now_ms) = (request.owners_by(&["id", "startid", "resourceid"])?, now_ms());
-    let vms = known_vms(world);
+    let (vms, role) = (known_vms(world), request.caller.role);
     let jobs =
         world.jobs.iter().filter(|(id, _)| !world.receipts.contains_key(id)).filter_map(|(&id, job)| {
             let (vm_id, command) = job.decode::<VmCommand>()?;
-            Some(of_job(id, job, command, vm_id, vms.get(&vm_id).map(|(vm, _)| *vm)))
+            Some(of_job(role, id, job, command, vm_id, vms.get(&vm_id).map(|(vm, _)| *vm)))
         });
-    let receipts = world.receipts.specs().filter_map(|(id, receipt)| of_receipt(world, id, receipt));
+    let receipts = world.receipts.specs().filter_map(|(id, receipt)| of_receipt(world, role, id, receipt));
     let mut rows: Vec<_> = jobs.chain(receipts).filter(|row| owners.include(row.owner)).collect();
     for (&id, &(vm, history)) in vms.iter().filter(|(_, (vm, _))| owners.include(vm.account)) {
         let events =
@@ -131,7 +133,14 @@ fn known_vms(world: &World) -> BTreeMap<VmId, (&Vm, Option<&History>)> {
     removed.chain(existing).collect()
 }
 
-fn of_job<'a>(id: JobId, job: &'a Job, command: VmCommand, vm_id: VmId, vm: Option<&'a Vm>) -> Row<'a> {
+fn of_job<'a>(
+    role: Role,
+    id: JobId,
+    job: &'a Job,
+    command: VmCommand,
+    vm_id: VmId,
+    vm: Option<&'a Vm>,
+) -> Row<'a> {
     let (kind, doing) = match command {
         VmCommand::Deploy { .. } => ("VM.CREATE", "deploying"),
         VmCommand::Start { .. } => ("VM.START", "starting"),
@@ -145,7 +154,7 @@ fn of_job<'a>(id: JobId, job: &'a Job, command: VmCommand, vm_id: VmId, vm: Opti
         VmCommand::Expunge => ("VM.EXPUNGE", "expunging"),
     };
     let name = vm.map_or_else(|| vm_id.to_string(), |vm| vm.name.clone());
-    let (state, level, description) = progress(Some(job), format!("{doing} {name}"));
+    let (state, level, description) = progress(role, Some(job), format!("{doing} {name}"));
     Row {
         id: Uuid::from_bytes(*id.as_bytes()),
         at_ms: job.created_ms,
@@ -161,10 +170,10 @@ fn of_job<'a>(id: JobId, job: &'a Job, command: VmCommand, vm_id: VmId, vm: Opti
     }
 }
 
-fn of_receipt<'a>(world: &World, id: JobId, receipt: &'a Receipt) -> Option<Row<'a>> {
+fn of_receipt<'a>(world: &World, role: Role, id: JobId, receipt: &'a Receipt) -> Option<Row<'a>> {
     let event = receipt.event.as_ref()?;
     let (state, level, description) =
-        progress(world.jobs.get(&id).map(|job| &job.record), event.description.clone());
+        progress(role, world.jobs.get(&id).map(|job| &job.record), event.description.clone());
     Some(Row {
         id: id.into(),
         at_ms: receipt.at_ms,
@@ -182,10 +191,12 @@ fn of_receipt<'a>(world: &World, id: JobId, receipt: &'a Receipt) -> Option<Row<
 
 /// Returns the state, level and description of the event for an `action` that `job` performs. An action without a job is
 /// complete.
-fn progress(job: Option<&Job>, action: String) -> (&'static str, &'static str, String) {
+fn progress(role: Role, job: Option<&Job>, action: String) -> (&'static str, &'static str, String) {
     let Some(job) = job else { return ("Completed", "INFO", action) };
     match (job.outcome.as_ref().map(|outcome| &outcome.failure), job.begun) {
-        (Some(Some(failure)), _) => ("Completed", "ERROR", format!("{action} failed: {}", failure.text)),
+        (Some(Some(failure)), _) => {
+            ("Completed", "ERROR", format!("{action} failed: {}", failure_text(role, job, failure)))
+        }
         (Some(None), _) => ("Completed", "INFO", action),
         (None, Some(_)) => ("Started", "INFO", action),
         (None, None) => ("Scheduled", "INFO", action),

@@ -19,6 +19,7 @@ use crate::caller::Caller;
 use crate::change::WRITE_TIMEOUT;
 use crate::command::{Command, HandlerFuture, PAGE, flag, id, parameter, text};
 use crate::error::ApiError;
+use crate::networks::failure_text;
 use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{Page, period};
@@ -240,8 +241,8 @@ impl JobResult {
     fn new(world: &World, caller: Caller, id: JobId, job: &Job) -> Option<Self> {
         let outcome = job.outcome.as_ref()?;
         if let Some(failure) = &outcome.failure {
-            let ApiError { code, text } = failure.into();
-            return Some(Self::Failed { errorcode: code, errortext: text });
+            let errortext = failure_text(caller.role, job, failure);
+            return Some(Self::Failed { errorcode: ApiError::from(failure).code, errortext });
         }
         if let Some(((_, command), receipt)) = job.decode::<NetworkCommand>().zip(world.receipts.get(&id)) {
             let current = match (command, &receipt.event) {

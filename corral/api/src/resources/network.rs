@@ -22,7 +22,7 @@ use crate::fields::Owner;
 use crate::networks::{NetworkView, has_overlay, is_attached};
 use crate::operation::Operation;
 use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
+use crate::rows::{filtered, id_filter, keep, to_rows};
 use crate::time::time;
 
 /// The DNS suffix of a network that was created without one.
@@ -112,7 +112,9 @@ fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
     // All accounts can use the shared network, so the owner parameters do not filter it.
     let shared = NetworkView::shared(world).filter(|_| shows_shared);
     let (tags, no_notes) = (TagFilter::new(parameters)?, Notes::default());
-    let found = shared.into_iter().chain(found).filter(|network| {
+    let has_id = id_filter(parameters)?;
+    let found = shared.into_iter().chain(found).filter(|network| has_id(network.id.into()));
+    let found = found.filter(|network| {
         let offering = NetworkOffering::of(network, network.spec().is_none_or(|spec| spec.egress_allowed));
         tags.matches(network.spec().map_or(&no_notes, |spec| &spec.notes))
             && offering.has_requested_services(parameters, has_overlay(world))

@@ -22,6 +22,10 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
 
+/// The maximum number of ports, for one account in one network, in ranges whose private ports differ from the public ones.
+/// The gateway needs a table entry for each such port, and the gateway of the shared network serves all accounts.
+const SHIFTED_PORTS_MAX: usize = 4096;
+
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listPortForwardingRules", "Lists port forwarding rules", list)
         .takes(&[
@@ -93,6 +97,24 @@ fn private_ports(parameters: &Parameters, public: Ports) -> Result<Option<Ports>
     }
 }
 
+/// Fails if the account would forward too many shifted ports once the rule `id` has the parameters `action`.
+fn check_shifted_ports(address: &Address<'_>, id: RuleId, action: &ForwardRule) -> Result<(), ApiError> {
+    let shifted = |rule: &ForwardRule| {
+        let Ports { first, last } = rule.public;
+        if first == last || rule.public == rule.private { 0 } else { usize::from(last - first) + 1 }
+    };
+    let others =
+        address.network.rules().filter(|(other, rule)| *other != id && rule.account == address.spec.account);
+    let used: usize = others.filter_map(|(_, rule)| forward(&rule.action)).map(shifted).sum();
+    if shifted(action) > SHIFTED_PORTS_MAX.saturating_sub(used) {
+        return Err(ApiError::limit(format_args!(
+            "an account can forward at most {SHIFTED_PORTS_MAX} ports of a network in ranges whose public and private \
+             ports differ; use the same ports on both sides"
+        )));
+    }
+    Ok(())
+}
+
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (address, parameters) = (Address::requested(request, "ipaddressid")?, request.parameters);
     let transport = match parameters.required("protocol")?.trim().to_lowercase().as_str() {
@@ -106,6 +128,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let vm = parameters.required_id("virtualmachineid")?;
     let action = ForwardRule { address: address.id, transport, public, private, vm };
     let id: RuleId = Uuid::new_v4().into();
+    check_shifted_ports(&address, id, &action)?;
     let rule = new_rule(address.spec.account, RuleAction::Forward(action.clone()));
     let transaction =
         address.check_requested_target(request, vm, address.create_listener(request, id, &rule, &[])?)?;
@@ -123,6 +146,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         vm: parameters.id("virtualmachineid")?.unwrap_or(found.action.vm),
         ..found.action.clone()
     };
+    check_shifted_ports(&address, found.id, &action)?;
     let rule = found.with_action(RuleAction::Forward(action.clone()));
     let changed = Transaction::default().set(found.path(), found.rule, &rule);
     let transaction = address.check_requested_target(request, action.vm, changed)?;

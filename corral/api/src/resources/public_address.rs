@@ -10,7 +10,7 @@ use corral_model::{
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::rule::{Address, address_of, public_ports};
+use super::rule::{Address, public_ports};
 use super::tag::{TagAnswer, TagFilter};
 use crate::addressing;
 use crate::answer::Answer;
@@ -18,10 +18,10 @@ use crate::change::{Change, derived_id, now_ms};
 use crate::command::{COUNT_ONLY, Command, OWNER, OWNERS, PAGE, flag, id, map, text};
 use crate::error::ApiError;
 use crate::fields::Owner;
-use crate::networks::{NetworkView, address_in, has_overlay};
+use crate::networks::{NetworkView, address_in, has_overlay, is_held};
 use crate::operation::Operation;
 use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
+use crate::rows::{Page, id_filter, keep, search, to_rows};
 use crate::time::time;
 
 /// The maximum number of addresses of an account that is not a root administrator. This is CloudStack's default.
@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[Command] = &[
             flag("fordisplay").always("true"),
             flag("forprovider").always("false"),
             flag("forsystemvms").always("false"),
-            flag("forvirtualnetwork").always("true"),
+            flag("forvirtualnetwork"),
             id("physicalnetworkid").never(),
             id("vpcid").never(),
         ])
@@ -94,9 +94,11 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         return Ok(Answer::default());
     }
     let (owners, tags) = (request.owners()?, TagFilter::new(parameters)?);
+    let has_id = id_filter(parameters)?;
     let mut found: Vec<_> = (world.public_addresses.specs())
         .filter(|(id, spec)| {
-            !spec.released && owners.include(spec.account)
+            has_id((*id).into()) && is_held(world, spec)
+                && owners.include(spec.account)
                 && tags.matches(&spec.notes)
                 && !(parameters.flag("forloadbalancing", false) && spec.static_nat.is_some())
                 // Clients expect every row to have an `ipaddress`.
@@ -107,15 +109,13 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut rows = to_rows(found.into_iter().map(|(id, spec)| AddressAnswer::new(world, zone, id, spec)));
     let wants_free = parameters.text("state")?.is_some_and(|state| state.eq_ignore_ascii_case("Free"));
     if !parameters.flag("allocatedonly", !wants_free) && tags.matches(&Notes::default()) {
-        let wanted = addressing::address(parameters, "ipaddress")?;
-        let free = free_addresses(world).filter(|(ip, _)| wanted.is_none_or(|wanted| wanted == *ip));
-        let free = free.take(FREE_LISTED_MAX).map(|(ip, range)| AddressAnswer::free(world, zone, ip, range));
-        rows.extend(to_rows(free));
+        rows.extend(to_rows(list_free(request)?));
     }
     let filters = [
         "id",
         "ipaddress",
         "associatednetworkid",
+        "forvirtualnetwork",
         "networkid",
         "issourcenat",
         "isstaticnat",
@@ -128,6 +128,29 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(Page::from_parameters(parameters)?.of("publicipaddress", rows))
 }
 
+/// Describes free addresses. `forvirtualnetwork=false` selects those that VMs can get in the shared network. Cluster API's
+/// provider deploys a VM with a list of networks only if it finds one of those.
+fn list_free(request: &Request<'_>) -> Result<Vec<AddressAnswer>, ApiError> {
+    let (world, parameters, shared) = (request.world, request.parameters, request.shared_network()?);
+    let wanted = addressing::address(parameters, "ipaddress")?;
+    let is_wanted = |ip: &Ipv4Addr| wanted.is_none_or(|wanted| wanted == *ip);
+    let describe = |ip, range| AddressAnswer::free(world, shared.zone, ip, range);
+    if !parameters.flag("forvirtualnetwork", true) {
+        let for_vm =
+            |ip| AddressAnswer { forvirtualnetwork: false, networkid: Some(shared.id), ..describe(ip, None) };
+        return Ok(unused_addresses(shared).filter(is_wanted).take(FREE_LISTED_MAX).map(for_vm).collect());
+    }
+    let vlan = parameters.text("vlanid")?.map(|text| text.parse::<PublicRangeId>().ok());
+    let free =
+        free_addresses(world).filter(|(ip, range)| is_wanted(ip) && vlan.is_none_or(|vlan| vlan == *range));
+    Ok(free.take(FREE_LISTED_MAX).map(|(ip, range)| describe(ip, range)).collect())
+}
+
+fn unused_addresses(network: NetworkView<'_>) -> impl DoubleEndedIterator<Item = Ipv4Addr> {
+    let all = network.range.address()..=network.range.address() | !network.range.netmask();
+    all.filter(move |&ip| network.is_assignable(ip) && !network.is_in_use(ip))
+}
+
 /// Iterates over the addresses that can be acquired, each with its range. Without an uplink, they are addresses of the
 /// shared network, highest first, because VMs get the lowest ones.
 fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<PublicRangeId>)> {
@@ -137,11 +160,31 @@ fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<Publi
     let has_uplink = world.zone().is_some_and(|(_, zone)| zone.networking.uplink.is_some());
     let on_uplink = (world.public_ranges.specs().filter(move |_| has_uplink))
         .flat_map(|(id, range)| (range.first..=range.last).map(move |ip| (ip, Some(id))));
-    let on_shared = NetworkView::shared(world).filter(|_| !has_uplink).into_iter().flat_map(|shared| {
-        let all = shared.range.address()..=shared.range.address() | !shared.range.netmask();
-        all.rev().filter(move |&ip| shared.is_assignable(ip) && !shared.is_in_use(ip)).map(|ip| (ip, None))
+    let shared = NetworkView::shared(world).filter(|_| !has_uplink);
+    let on_shared = shared.into_iter().flat_map(|shared| unused_addresses(shared).rev().map(|ip| (ip, None)));
+    // The controller is about to give the first free addresses to these requests.
+    let waiting = addresses.specs().filter(|(id, spec)| {
+        spec.requested.is_none() && addresses.status(*id).is_none() && is_held(world, spec)
     });
-    on_uplink.chain(on_shared).filter(move |(ip, _)| !used.contains(ip))
+    on_uplink.chain(on_shared).filter(move |(ip, _)| !used.contains(ip)).skip(waiting.count())
+}
+
+/// Fails if an account that is not a root administrator cannot have another address.
+fn check_quota(world: &World, account: AccountId) -> Result<(), ApiError> {
+    let own = || world.public_addresses.specs().map(|(_, spec)| spec).filter(|spec| spec.account == account);
+    if own().filter(|spec| is_held(world, spec)).count() >= ACCOUNT_ADDRESSES_MAX {
+        return Err(ApiError::limit(format_args!(
+            "an account can have at most {ACCOUNT_ADDRESSES_MAX} public addresses, including one for each isolated network"
+        )));
+    }
+    // While an earlier gateway's host is lost, released addresses stay reserved. One account could use up all of them.
+    if own().count() >= 2 * ACCOUNT_ADDRESSES_MAX {
+        return Err(ApiError::limit(
+            "the account's released addresses are still reserved for an unreachable host; ask an administrator to start \
+             or remove that host",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the ID of a free address. The address keeps this ID if it is acquired by value, because Cluster API's provider
@@ -158,14 +201,12 @@ pub(super) fn new(
     name: &str,
 ) -> Result<(PublicAddressId, PublicAddress), ApiError> {
     let world = request.world;
-    let all = || world.public_addresses.specs().map(|(_, spec)| spec).filter(|spec| !spec.released);
-    let is_root = world.accounts.get(&account).is_some_and(|account| account.role == Role::Admin);
-    if !is_root && all().filter(|spec| spec.account == account).count() >= ACCOUNT_ADDRESSES_MAX {
-        return Err(ApiError::limit(format_args!(
-            "an account can have at most {ACCOUNT_ADDRESSES_MAX} public addresses, including one for each isolated network"
-        )));
+    if world.accounts.get(&account).is_none_or(|account| account.role != Role::Admin) {
+        check_quota(world, account)?;
     }
-    if all().filter(|spec| spec.network == network.id).count() >= NETWORK_ADDRESSES_MAX {
+    let in_network =
+        world.public_addresses.specs().filter(|(_, spec)| spec.network == network.id && !spec.released);
+    if in_network.count() >= NETWORK_ADDRESSES_MAX {
         return Err(ApiError::limit(format_args!(
             "a network can have at most {NETWORK_ADDRESSES_MAX} public addresses"
         )));
@@ -333,6 +374,8 @@ struct AddressAnswer {
     isportable: bool,
     forvirtualnetwork: bool,
     hasrules: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    networkid: Option<NetworkId>,
     tags: Vec<TagAnswer>,
     #[serde(flatten)]
     association: Option<Association>,
@@ -346,7 +389,6 @@ struct AddressAnswer {
 #[derive(Serialize)]
 struct Association {
     allocated: String,
-    networkid: NetworkId,
     associatednetworkid: NetworkId,
     #[serde(skip_serializing_if = "Option::is_none")]
     associatednetworkname: Option<String>,
@@ -365,8 +407,7 @@ impl AddressAnswer {
     fn new(world: &World, zone: ZoneId, id: PublicAddressId, spec: &PublicAddress) -> Self {
         let (allocation, network) =
             (world.public_addresses.status(id), NetworkView::find(world, spec.network));
-        let has_rules =
-            |network: NetworkView<'_>| network.rules().any(|(_, rule)| address_of(&rule.action) == Some(id));
+        let entry = network.and_then(|network| network.entry);
         let static_nat = spec.static_nat.and_then(|vm| {
             let known = world.vms.spec(vm)?;
             Some(StaticNat {
@@ -387,11 +428,11 @@ impl AddressAnswer {
             vlanid: allocation.and_then(|allocation| allocation.range),
             issourcenat: spec.source_nat,
             isstaticnat: spec.static_nat.is_some(),
-            hasrules: network.is_some_and(has_rules),
+            hasrules: entry.is_some_and(|entry| spec.rules.iter().any(|rule| entry.rules.contains_key(rule))),
+            networkid: Some(spec.network),
             tags: TagAnswer::all(world, spec.account, "PublicIpAddress", &id.to_string(), &spec.notes),
             association: Some(Association {
                 allocated: time(spec.created_ms),
-                networkid: spec.network,
                 associatednetworkid: spec.network,
                 associatednetworkname: network.map(|network| network.name.into()),
             }),
@@ -415,10 +456,68 @@ impl AddressAnswer {
             isportable: false,
             forvirtualnetwork: true,
             hasrules: false,
+            networkid: None,
             tags: Vec::new(),
             association: None,
             static_nat: None,
             owner: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corral_model::{NetworkSpec, path};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const ID: Uuid = Uuid::from_bytes([1; 16]);
+
+    fn store(world: &mut World, path: &str, record: &Value) {
+        world.apply_znode(path, Some((record.to_string().as_bytes(), 0))).unwrap();
+    }
+
+    /// Returns a zone whose shared network is 10.77.0.0/16, with one isolated network.
+    fn cloud(is_deleted: bool) -> World {
+        let mut world = World::default();
+        store(&mut world, path::CLOUD, &json!({"layout": 1, "zone": ID, "name": "a", "created_ms": 0}));
+        store(
+            &mut world,
+            &path::zone(ID.into()),
+            &json!({"name": "a", "network": "10.77.0.0", "created_ms": 0}),
+        );
+        let network = json!({
+            "name": "a", "display_text": "a", "account": ID, "range": "10.1.1.0/24", "router": "10.1.1.1", "domain": "a",
+            "mtu": 1370, "egress_allowed": false, "deleted": is_deleted, "created_ms": 0,
+        });
+        store(&mut world, &NetworkSpec::path(ID.into(), ID.into()), &network);
+        world
+    }
+
+    fn request_addresses(world: &mut World, count: usize, is_released: bool) {
+        let spec = json!({"account": ID, "network": ID, "source_nat": false, "released": is_released, "created_ms": 0});
+        for _ in 0..count {
+            store(world, &PublicAddress::path(ID.into(), Uuid::new_v4().into()), &spec);
+        }
+    }
+
+    #[test]
+    fn reserved_addresses_are_not_held_but_have_their_own_limit() {
+        for (is_deleted, is_released) in [(true, false), (false, true)] {
+            let mut world = cloud(is_deleted);
+            request_addresses(&mut world, 39, is_released);
+            assert_eq!(check_quota(&world, ID.into()), Ok(()));
+            request_addresses(&mut world, 1, is_released);
+            assert!(check_quota(&world, ID.into()).unwrap_err().text.contains("still reserved"));
+        }
+    }
+
+    #[test]
+    fn addresses_for_waiting_requests_are_not_free() {
+        let mut world = cloud(false);
+        let third = free_addresses(&world).nth(2).unwrap();
+        request_addresses(&mut world, 2, false);
+        assert_eq!(free_addresses(&world).next(), Some(third));
     }
 }

@@ -18,9 +18,10 @@ use super::tag::TagFilter;
 use crate::addressing::{self, describe, ports_overlap};
 use crate::change::now_ms;
 use crate::error::ApiError;
-use crate::networks::{NetworkView, address_in};
+use crate::networks::{NetworkView, address_in, is_held};
 use crate::operation::pending_resources;
 use crate::request::Request;
+use crate::rows::id_filter;
 
 /// The maximum number of rules that one account can have in one network.
 const RULES_MAX: usize = 500;
@@ -50,8 +51,10 @@ impl<'a> Address<'a> {
     /// Looks up an address. `name` is the parameter to name in an error.
     pub(super) fn find(request: &Request<'a>, name: &str, id: PublicAddressId) -> Result<Self, ApiError> {
         let addresses = &request.world.public_addresses;
-        let spec =
-            addresses.spec(id).filter(|spec| !spec.released).ok_or_else(|| ApiError::no_such(name, id))?;
+        let spec = addresses
+            .spec(id)
+            .filter(|spec| is_held(request.world, spec))
+            .ok_or_else(|| ApiError::no_such(name, id))?;
         request.check_access(spec.account)?;
         let network = request.network_by_id("networkid", spec.network)?;
         let allocation = addresses.status(id).ok_or_else(|| {
@@ -324,8 +327,10 @@ impl<'a, T> Found<'a, T> {
         let parameters = request.parameters;
         let (owners, tags) = (request.owners_by(&["id", "networkid", address])?, TagFilter::new(parameters)?);
         let (network, address) = (parameters.id::<NetworkId>("networkid")?, parameters.id(address)?);
+        let has_id = id_filter(parameters)?;
         let matching = Self::all(request.world, kind).filter(|found| {
-            owners.include(found.rule.account)
+            has_id(found.id.into())
+                && owners.include(found.rule.account)
                 && tags.matches(&found.rule.notes)
                 && network.is_none_or(|network| network == found.network.id)
                 && (address.is_none() || address == address_of(&found.rule.action))

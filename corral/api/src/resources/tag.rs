@@ -14,7 +14,7 @@ use crate::change::Change;
 use crate::command::{Command, OWNERS, PAGE, list, map, text};
 use crate::error::ApiError;
 use crate::fields::Owner;
-use crate::networks::{NetworkView, security_groups};
+use crate::networks::{NetworkView, is_held, security_groups};
 use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
@@ -65,7 +65,7 @@ fn networking_notes(world: &World) -> impl Iterator<Item = (Option<AccountId>, &
         .filter_map(|network| Some((network.account, "Network", network.id.into(), &network.spec()?.notes)));
     let rules = networks().flat_map(|network| network.rules());
     let rules = rules.map(|(id, rule)| (Some(rule.account), rule_type(rule), id.into(), &rule.notes));
-    let addresses = world.public_addresses.specs().filter(|(_, address)| !address.released);
+    let addresses = world.public_addresses.specs().filter(|(_, address)| is_held(world, address));
     let addresses =
         addresses.map(|(id, address)| (Some(address.account), "PublicIpAddress", id.into(), &address.notes));
     let groups = security_groups(world)
@@ -167,7 +167,7 @@ impl TagEdit<'_> {
                 let spec = world
                     .public_addresses
                     .spec(id.into())
-                    .filter(|spec| !spec.released)
+                    .filter(|spec| is_held(world, spec))
                     .ok_or_else(no_such)?;
                 self.record(PublicAddress::path(zone, id.into()), Some(spec.account), spec, |spec| {
                     &mut spec.notes

@@ -620,3 +620,75 @@ fn web_ui_and_kubernetes_provider_get_the_answers_they_start_with() {
     let body = agent.post(&ada.endpoint).send_form(query).unwrap().body_mut().read_to_string().unwrap();
     assert_eq!(serde_json::from_str::<Value>(&body).unwrap(), json!({"ldapconfigurationresponse": {}}));
 }
+
+#[test]
+fn terraform_and_the_kubernetes_providers_get_the_answers_they_rely_on() {
+    let (_cloud, admin, _data) = start();
+    let shared = id(&admin.send("listNetworks")["network"][0]);
+    let address = admin.acquire(&shared);
+    let has_rules = || {
+        admin.send(&format!("listPublicIpAddresses id={address}"))["publicipaddress"][0]["hasrules"].clone()
+    };
+    assert_eq!(has_rules(), false);
+    let balancer =
+        admin.create_balancer(&address, "publicport=80 privateport=80 cidrlist=10.0.0.0/8,198.51.100.0/24");
+    assert_eq!(has_rules(), true);
+    admin.send(&format!("assignToLoadBalancerRule id={balancer} virtualmachineids="));
+    let listed = admin.send(&format!("listLoadBalancerRules id={balancer}"));
+    assert_eq!(listed["loadbalancerrule"][0]["cidrlist"], "10.0.0.0/8 198.51.100.0/24");
+    assert_eq!(admin.send("listFirewallRules")["firewallrule"][0]["cidrlist"], "10.0.0.0/8,198.51.100.0/24");
+    assert_eq!(admin.send(&format!("listNetworkACLs networkid={shared} listall=true")), json!({}));
+
+    let free = format!(
+        "listPublicIpAddresses networkid={shared} allocatedonly=false forvirtualnetwork=false listall=true"
+    );
+    let first = admin.send(&free)["publicipaddress"][0].clone();
+    assert_has(&first, &json!({"state": "Free", "forvirtualnetwork": false}));
+    let ip = text(&first["ipaddress"]);
+    assert_eq!(admin.count(&format!("{free} ipaddress={ip}")), 1);
+    admin.deploy_in(&format!("iptonetworklist[0].networkid={shared} iptonetworklist[0].ip={ip}"));
+    until("the address is taken", || (admin.count(&format!("{free} ipaddress={ip}")) == 0).then_some(()));
+}
+
+#[test]
+fn account_can_forward_a_limited_number_of_shifted_ports() {
+    let (_cloud, admin, _data) = start();
+    let (vm, address) = (admin.deploy_in(""), id(&admin.send("associateIpAddress")["ipaddress"]));
+    let forward = |public: u16, private: u16, count: u16| {
+        format!(
+            "createPortForwardingRule ipaddressid={address} virtualmachineid={vm} protocol=tcp publicport={public} \
+             publicendport={} privateport={private} privateendport={}",
+            public + count - 1,
+            private + count - 1
+        )
+    };
+    admin.refused(&forward(1, 2, 4097), 532, "at most 4096");
+    let shifted = id(&admin.send(&forward(1, 2, 4096))["portforwardingrule"]);
+    admin.refused(&forward(5000, 6000, 2), 532, "at most 4096");
+    admin.send(&forward(5000, 6000, 1));
+    let unshifted = id(&admin.send(&forward(10_000, 10_000, 50_000))["portforwardingrule"]);
+    let update = format!("updatePortForwardingRule id={unshifted} privateport=1 privateendport=50000");
+    admin.refused(&update, 532, "at most 4096");
+    admin.send(&format!("updatePortForwardingRule id={shifted} privateport=3 privateendport=4098"));
+}
+
+#[test]
+fn only_root_administrators_see_why_a_network_job_failed() {
+    let (_cloud, admin, _data) = start();
+    let ada = admin.create_account("ada");
+    let host = until("the host is listed", || admin.send("listHosts")["host"].get(0).map(id));
+    admin.send(&format!("prepareHostForMaintenance id={host}"));
+    let network = ada.create_network("name=app");
+    let job = ada.call("restartNetwork", &[("id", &network)]).unwrap()["jobid"].clone();
+    for (user, sees_reason) in [(&ada, false), (&admin, true)] {
+        let failure = until("the job fails", || {
+            let answer = user.call("queryAsyncJobResult", &[("jobid", text(&job))]).unwrap();
+            answer["jobresult"]["errortext"].as_str().map(str::to_owned)
+        });
+        let event = user.send(&format!("listEvents id={}", text(&job)))["event"][0].clone();
+        for shown in [&*failure, text(&event["description"])] {
+            assert!(shown.contains("has not taken effect"), "{shown}");
+            assert_eq!(shown.contains("no host can run"), sees_reason, "{shown}");
+        }
+    }
+}
