@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io::{self, Read};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
@@ -16,12 +16,14 @@ use hyper_util::rt::TokioIo;
 use indicatif::ProgressBar;
 use serde_json::Value;
 use tokio::runtime::Runtime;
+use tokio::sync::Notify;
 use tokio::time::timeout;
-use zabra_client::Dial;
+use zabra_client::{BoxFuture, Dial};
 use zabra_probe as probe;
 
 /// The longest pause in the middle of a response.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(15);
 const JSON_LEN_MAX: u64 = 1 << 20;
 const UPLOAD_CHUNK_LEN: usize = 256 << 10;
 
@@ -37,8 +39,29 @@ pub(super) struct Endpoint {
 
 /// A request body that advances a progress bar as it is sent.
 pub(super) struct Upload {
-    pub(super) rest: Bytes,
-    pub(super) bar: ProgressBar,
+    rest: Bytes,
+    bar: ProgressBar,
+    /// Completes when the server is ready for the body.
+    go_ahead: Option<BoxFuture<()>>,
+}
+
+impl Upload {
+    pub(super) fn new(bytes: Bytes, bar: ProgressBar) -> Self {
+        Self { rest: bytes, bar, go_ahead: None }
+    }
+}
+
+/// Holds the body back until the server asks for it. A server that refuses a request closes the connection, and
+/// the resulting write error would hide the explanation.
+fn expect_continue(request: &mut Request<Upload>) {
+    request.headers_mut().insert(header::EXPECT, HeaderValue::from_static("100-continue"));
+    let asked = Arc::new(Notify::new());
+    let waiting = Arc::clone(&asked);
+    hyper::ext::on_informational(request, move |_| asked.notify_one());
+    request.body_mut().go_ahead = Some(Box::pin(async move {
+        // A proxy may never pass on the interim response.
+        let _ = timeout(CONTINUE_TIMEOUT, waiting.notified()).await;
+    }));
 }
 
 impl Body for Upload {
@@ -47,8 +70,12 @@ impl Body for Upload {
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
+        context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if let Some(go_ahead) = &mut self.go_ahead {
+            ready!(go_ahead.as_mut().poll(context));
+            self.go_ahead = None;
+        }
         let len = self.rest.len().min(UPLOAD_CHUNK_LEN);
         self.bar.inc(len as u64);
         Poll::Ready((len > 0).then(|| Ok(Frame::data(self.rest.split_to(len)))))
@@ -93,8 +120,11 @@ impl Endpoint {
                     .map_err(|_| io::Error::other("the credentials contain a control character"))?,
             );
         }
-        let body = upload.unwrap_or_else(|| Upload { rest: Bytes::new(), bar: ProgressBar::hidden() });
-        let request = request.body(body).map_err(io::Error::other)?;
+        let body = upload.unwrap_or_else(|| Upload::new(Bytes::new(), ProgressBar::hidden()));
+        let mut request = request.body(body).map_err(io::Error::other)?;
+        if request.method() == Method::POST {
+            expect_continue(&mut request);
+        }
         let exchange = async {
             let stream = TokioIo::new(probe::open(&*self.dial, &self.address).await?);
             let (mut sender, connection) = http1::handshake(stream).await.map_err(broken)?;

@@ -62,7 +62,7 @@ impl Remote {
             .map_err(|error| failed(error.to_string()))?;
         drop(tree);
         let bar = progress::bytes("restoring", snapshot.len() as u64);
-        let upload = Upload { rest: snapshot.into(), bar: bar.clone() };
+        let upload = Upload::new(snapshot.into(), bar.clone());
         let command = format!("restore?ensemble=true&known_epoch={known_epoch}");
         let response = leader.endpoint.send(&self.runtime, &command, Some(upload), TRANSFER_TIMEOUT);
         bar.finish_and_clear();

@@ -376,3 +376,16 @@ fn a_restore_to_an_earlier_zxid_keeps_sequence_numbers_and_can_be_undone() {
     rig.reconnect();
     assert_eq!(rig.children("/"), ["later", "zookeeper"]);
 }
+
+#[test]
+#[ignore = "slow: restores 12 MB in a debug build"]
+fn the_refusal_of_a_large_restore_is_explained() {
+    let spec = ServerSpec::new(zabra_server()).with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
+    let server = spec.start().unwrap();
+    let rig = Rig { client: connect(&server), server, dir: TempDir::new().unwrap() };
+    // More than the socket buffers hold, so the server closes the connection in the middle of an eager upload.
+    (0..12).for_each(|number| rig.create(&format!("/n{number}"), &"x".repeat(1_000_000)));
+    rig.succeed(&["backup", "zk.backup"]);
+    rig.succeed(&["restore", "zk.backup", "--yes"]);
+    rig.fail(&["restore", "zk.backup", "--yes"], "rate limited");
+}
