@@ -12,6 +12,7 @@ use zabra_types::{Epoch, Members, Now, ServerId, Zxid};
 
 pub(crate) use self::oracle::Oracle;
 use crate::history::History;
+use crate::restore::is_restored;
 use crate::sabotage::Sabotage;
 use crate::{CloseReason, Durable, LinkId, Membership, Options, Output, StoreOp, Ticket};
 
@@ -43,8 +44,10 @@ pub(crate) struct State {
     pub(crate) snapshot_needed: bool,
     /// The highest epoch that a learner had already accepted from another prospective leader. Such a learner
     /// cannot follow a leader with a lower epoch, so the next time this server leads, it proposes an epoch
-    /// above this one. [`crate::Peer::lead_above`] also raises it.
+    /// above this one.
     pub(crate) promised_elsewhere: Epoch,
+    /// The epoch above which a restored database must continue. See [`crate::Peer::lead_above`].
+    pub(crate) restore_epoch: Epoch,
     /// The state of requests to the quorum oracle, which can let one of two voters continue without the
     /// other.
     pub(crate) oracle: Oracle,
@@ -82,6 +85,7 @@ impl State {
             data_missing,
             snapshot_needed: false,
             promised_elsewhere: Epoch::default(),
+            restore_epoch: Epoch::default(),
             oracle: Oracle::default(),
             stores: VecDeque::new(),
             tickets: 0,
@@ -94,6 +98,12 @@ impl State {
     /// data may be missing. The history must already be flushed.
     pub(crate) fn last_zxid(&self) -> Zxid {
         if self.data_missing { Zxid::NONE } else { self.history.last() }
+    }
+
+    /// Returns the epoch above which this server must lead.
+    pub(crate) fn epoch_to_exceed(&self) -> Epoch {
+        let promised = self.accepted_epoch.max(self.promised_elsewhere);
+        if is_restored(self.history.last()) { promised.max(self.restore_epoch) } else { promised }
     }
 
     /// Records that the log is durable up to `zxid`. Returns whether the flushed zxid advanced.
@@ -312,5 +322,23 @@ impl Context<'_> {
         state.applied = state.applied.max(upto.min(state.history.last()));
         let keep_after = state.applied.min(state.flushed);
         state.history.trim(history_len, self.options.history_bytes, keep_after);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restore::RESTORED_COUNTER;
+    use crate::testing::disk::Disk;
+
+    #[test]
+    fn epoch_jumps_only_while_the_history_is_the_restored_database() {
+        let (durable, recent, _) = Disk::default().start();
+        let mut state = State::new(&durable, recent);
+        state.restore_epoch = Epoch::new(70_000);
+        state.replace_history(Zxid::new(Epoch::new(3), RESTORED_COUNTER));
+        assert_eq!(state.epoch_to_exceed(), state.restore_epoch);
+        state.replace_history(Zxid::new(Epoch::new(4), 2));
+        assert_eq!(state.epoch_to_exceed(), state.accepted_epoch);
     }
 }

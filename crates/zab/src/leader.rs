@@ -147,7 +147,7 @@ impl Leader {
             beats: Beats::from(ctx.now, ctx.options.tick),
             retired: None,
         };
-        let promised = ctx.state.accepted_epoch.max(ctx.state.promised_elsewhere);
+        let promised = ctx.state.epoch_to_exceed();
         leader.gather(ctx, Some(ctx.options.id), promised);
         leader
     }

@@ -29,6 +29,7 @@ mod membership_codec;
 mod options;
 mod output;
 mod peer;
+mod restore;
 mod rng;
 mod role;
 mod round;

@@ -22,6 +22,7 @@ use crate::election::{Election, Vote};
 use crate::leader::{Leader, LearnerStatus, ObserverMaster};
 use crate::learner::{Learner, LearnerKind, Route};
 use crate::membership_codec;
+use crate::restore::is_restored;
 use crate::rng::SplitMix64;
 use crate::role::{Elected, Verdict};
 use crate::round::Round;
@@ -236,10 +237,10 @@ impl Peer {
         self.leave_if_not_viable(now, out);
     }
 
-    /// Makes this server propose an epoch above `epoch` whenever it is elected.
+    /// Makes this server propose an epoch above `epoch` if it is elected while its history ends with a
+    /// restored database. After a failed restore the epoch must not jump, because archives treat a jump as a restore.
     pub fn lead_above(&mut self, epoch: Epoch) {
-        let state = &mut self.data.state;
-        state.promised_elsewhere = state.promised_elsewhere.max(epoch);
+        self.data.state.restore_epoch = epoch;
     }
 
     /// Returns whether [`Self::replace_history`] may be called with `zxid`: this server is the established
@@ -247,6 +248,7 @@ impl Peer {
     pub fn may_replace_history(&self, zxid: Zxid) -> bool {
         let PeerData { state, membership, .. } = &self.data;
         self.role() == Role::Leading(zxid.epoch())
+            && is_restored(zxid)
             && state.history.last().next().is_some_and(|next| next < zxid)
             && membership.proposed().is_none()
             && !state.is_storing()

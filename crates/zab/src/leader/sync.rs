@@ -4,6 +4,7 @@
 use zabra_types::{Epoch, Zxid};
 
 use crate::history::History;
+use crate::restore::is_restored;
 
 /// The leader state needed to choose a synchronization method for a learner.
 #[derive(Debug)]
@@ -102,8 +103,11 @@ impl SyncView<'_> {
     /// Chooses TRUNC to `to` if it is in the same epoch as the learner's `last` zxid, and otherwise a
     /// snapshot. Across epochs the learner's log may not contain `to`, because it may start at a later
     /// snapshot. A zxid with counter 0 is never in a log, so it cannot be truncated to either.
+    ///
+    /// A restored database is a snapshot, not a log entry. A ZooKeeper learner would truncate its log, load that
+    /// snapshot again and serve it.
     fn truncate_or_snap(last: Zxid, to: Zxid) -> SyncChoice {
-        if last.epoch() == to.epoch() && !is_beginning_of_epoch(to) {
+        if last.epoch() == to.epoch() && !is_beginning_of_epoch(to) && !is_restored(last) {
             SyncChoice::From(SyncStart::Trunc(to))
         } else {
             SyncChoice::Snap
@@ -207,6 +211,14 @@ mod tests {
                 choice,
                 "learner at {last}, committed {committed}"
             );
+        }
+    }
+
+    #[test]
+    fn learner_with_a_discarded_restore_gets_a_snapshot() {
+        let (history, restored) = (history(), zxid(4, crate::restore::RESTORED_COUNTER));
+        for committed in [zxid(4, 2), zxid(6, 3)] {
+            assert_eq!(view(&history, committed).choose(restored), SyncChoice::Snap);
         }
     }
 

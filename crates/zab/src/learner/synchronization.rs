@@ -29,6 +29,7 @@ use super::{
 use crate::context::{Context, State};
 use crate::history::Entry;
 use crate::membership_codec::{committed_in_new_leader, designated_leader, parse_new_leader_members};
+use crate::restore::may_skip_restore;
 use crate::sabotage::Sabotage;
 use crate::{CloseReason, LinkId, Output, StoreOp, Ticket};
 
@@ -214,6 +215,12 @@ impl Synchronization {
                 ctx.state.snapshot_needed |= matches!(why, CloseReason::Gap { .. });
                 return Err(why);
             }
+        }
+        let continues_own_data =
+            self.stage == Stage::Receiving && !matches!(self.base, SyncBase::Database { .. });
+        if continues_own_data && may_skip_restore(self.last, zxid) {
+            ctx.state.snapshot_needed = true;
+            return Err(CloseReason::Gap { last: self.last, next: zxid });
         }
         note_proposal(ctx, &payload)?;
         self.last = zxid;

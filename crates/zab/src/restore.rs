@@ -1,0 +1,39 @@
+//! Recognizes the zxids that the restore of an ensemble leaves in a history. The constants match those of
+//! `zabra-storage`, on which this crate does not depend.
+
+use zabra_types::Zxid;
+
+/// The counter of the zxid under which a leader stores a restored database.
+pub(crate) const RESTORED_COUNTER: u32 = u32::MAX - 0xf;
+
+/// Every restore raises the epoch by at least this much.
+const EPOCH_STEP: u32 = 1 << 16;
+
+/// Returns whether a history that ends at `zxid` is a restored database without later transactions.
+pub(crate) fn is_restored(zxid: Zxid) -> bool {
+    zxid.counter() == RESTORED_COUNTER
+}
+
+/// Returns whether a restored database may be missing between two neighbours in a log. A ZooKeeper server keeps
+/// its log when it receives that database, so its log leads from the old data directly into the new epoch.
+pub(crate) fn may_skip_restore(last: Zxid, next: Zxid) -> bool {
+    !is_restored(last) && next.epoch().get().saturating_sub(last.epoch().get()) >= EPOCH_STEP
+}
+
+#[cfg(test)]
+mod tests {
+    use zabra_types::Epoch;
+
+    use super::*;
+
+    fn zxid(epoch: u32, counter: u32) -> Zxid {
+        Zxid::new(Epoch::new(epoch), counter)
+    }
+
+    #[test]
+    fn only_a_restored_database_may_precede_a_jump_in_the_epoch() {
+        assert!(may_skip_restore(zxid(3, 7), zxid(3 + EPOCH_STEP, 1)));
+        assert!(!may_skip_restore(zxid(3, RESTORED_COUNTER), zxid(3 + EPOCH_STEP, 1)));
+        assert!(!may_skip_restore(zxid(3, 7), zxid(900, 1)));
+    }
+}
