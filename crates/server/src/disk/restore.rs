@@ -88,6 +88,12 @@ pub(crate) enum RestoreError {
          server becomes the next leader, and is discarded otherwise; check the data once the ensemble is serving"
     )]
     Undecided,
+    /// This server lost its leadership after the epoch had jumped, so the epoch does not show which data won.
+    #[error(
+        "this server lost the leadership during the restore, and the new leader has either the old or the restored \
+         data. All servers agree on it; check the data, and restore again if it is the old data"
+    )]
+    Unconfirmed,
 }
 
 /// The result of a restore.

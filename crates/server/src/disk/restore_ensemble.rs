@@ -77,16 +77,27 @@ pub(crate) fn restore(
         learners.into_iter().for_each(|link| links.close(link, &CloseReason::NotLeading));
     }
 
-    let zxid = wait_for_leader(core, ensemble).ok_or(RestoreError::Undecided)?;
+    let (zxid, base) = wait_for_leader(core, ensemble).ok_or(RestoreError::Undecided)?;
     if let Err(error) = forget_restore_epoch(&*storage.disk, &storage.dirs.snapshots) {
         warn!(error = chain(&error), "cannot remove a file that the restore no longer needs");
     }
-    if zxid.epoch() <= above {
-        return Err(RestoreError::Outvoted);
-    }
+    judge(base == restored_zxid(epoch), zxid, above)?;
     timeline.epoch = zxid.epoch();
     core.stats.restore_time.record(millis(start.elapsed()));
     Ok(Restored { zxid, timeline })
+}
+
+/// Decides the outcome once the ensemble has a leader and has reached `zxid`. `is_kept` is whether this server
+/// still builds on the restored snapshot.
+///
+/// An epoch above `above` alone proves nothing. The followers may have accepted that epoch, lost this server
+/// before its snapshot arrived, and continued with the old data.
+fn judge(is_kept: bool, zxid: Zxid, above: Epoch) -> Result<(), RestoreError> {
+    match (is_kept, zxid.epoch() > above) {
+        (_, false) => Err(RestoreError::Outvoted),
+        (false, true) => Err(RestoreError::Unconfirmed),
+        (true, true) => Ok(()),
+    }
 }
 
 /// Makes the staged database this server's own and starts an election for an epoch above `above`. Returns the
@@ -110,9 +121,9 @@ fn switch(
     Ok(quorum::adopt_restored(core, access.serving_state, tree, above))
 }
 
-/// Waits until the ensemble has committed a history that this server shares, and returns its last zxid. Returns
-/// `None` after a timeout, or if the server stops.
-fn wait_for_leader(core: &Core, ensemble: &Ensemble) -> Option<Zxid> {
+/// Waits until the ensemble has committed a history that this server shares, and returns its last zxid and the
+/// zxid of the snapshot that this server's data builds on. Returns `None` after a timeout, or if the server stops.
+fn wait_for_leader(core: &Core, ensemble: &Ensemble) -> Option<(Zxid, Zxid)> {
     let Mode::Ensemble(settings) = &core.config.mode else { return None };
     // Allow for the election, discovery and synchronization.
     let limit = core.config.sessions.tick_time.saturating_mul(settings.init_limit_ticks.saturating_mul(3));
@@ -122,10 +133,24 @@ fn wait_for_leader(core: &Core, ensemble: &Ensemble) -> Option<Zxid> {
         let serving_state = core.serving_state.lock();
         let last = core.db.tree.read().last_zxid();
         if ensemble.is_established() && !zabra_storage::is_restored_zxid(last) {
-            return Some(last);
+            return Some((last, *ensemble.base.lock()));
         }
         drop(serving_state);
         std::thread::sleep(POLL_INTERVAL);
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn high_epoch_with_another_leaders_snapshot_is_not_a_success() {
+        let above = Epoch::new(70_000);
+        let (low, high) = (Zxid::new(Epoch::new(4), 1), Zxid::new(Epoch::new(70_002), 1));
+        assert!(judge(true, high, above).is_ok());
+        assert!(matches!(judge(false, high, above), Err(RestoreError::Unconfirmed)));
+        assert!(matches!(judge(false, low, above), Err(RestoreError::Outvoted)));
+    }
 }

@@ -20,6 +20,10 @@ use crate::disk::restore::RestoreError;
 use crate::disk::{restore, restore_ensemble, snapshots};
 use crate::state::Core;
 
+/// The leader copies the sequence counters before it writes the restored snapshot, and serves meanwhile.
+const LATE_SEQUENCE_NUMBERS: &str =
+    " Sequence numbers that were assigned during the restore can repeat below any parent.";
+
 const NO_LAST_ZXID: &str =
     "serializeLastProcessedZxid.enabled=false: a snapshot does not record its zxid and cannot be restored";
 
@@ -204,12 +208,13 @@ pub(super) async fn restore(
     .await;
     match restored {
         Ok(Ok(restore::Restored { zxid, timeline })) => {
-            warn!(%zxid, "the database was restored from a snapshot. {timeline}");
+            let warning = format!("{timeline}{}", if core.is_member() { LATE_SEQUENCE_NUMBERS } else { "" });
+            warn!(%zxid, "the database was restored from a snapshot. {warning}");
             let fields = Fields::from_iter([
                 ("last_zxid".to_owned(), zxid.raw().into()),
                 ("sessions_ended".to_owned(), timeline.sessions_ended.into()),
                 ("ephemerals_removed".to_owned(), timeline.ephemerals_removed.into()),
-                ("warning".to_owned(), timeline.to_string().into()),
+                ("warning".to_owned(), warning.into()),
             ]);
             CommandResponse { fields, ..CommandResponse::success(name) }
         }
@@ -224,7 +229,9 @@ pub(super) async fn restore(
                     core.storage.restore_rate.lock().reset();
                     StatusCode::SERVICE_UNAVAILABLE
                 }
-                RestoreError::Busy | RestoreError::Undecided => StatusCode::SERVICE_UNAVAILABLE,
+                RestoreError::Busy | RestoreError::Undecided | RestoreError::Unconfirmed => {
+                    StatusCode::SERVICE_UNAVAILABLE
+                }
                 _ => StatusCode::INTERNAL_SERVER_ERROR,
             };
             CommandResponse::failure(name, status, why)
