@@ -6,6 +6,7 @@
 pub(crate) mod faults;
 mod http;
 mod location;
+mod reason;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -291,8 +292,7 @@ impl Client {
     }
 
     fn failure(&self, action: &'static str, key: &str, error: &dyn fmt::Display) -> Error {
-        // S3 errors quote an XML document, which must not break a line of the log.
-        let reason = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+        let reason = reason::summarize(&error.to_string());
         Error::Store { action, object: self.name(key), reason }
     }
 
