@@ -105,11 +105,14 @@ fn remove_duplicates(log: &Log) -> Result<()> {
 pub(super) fn expire(current: &Place, retention: Option<Duration>, signer: &Signer) -> Result<()> {
     let epochs =
         layout::timelines(&current.store)?.into_iter().rev().filter(|&epoch| epoch <= current.timeline);
-    let mut has_kept_base = false;
+    let mut successor: Option<(Place, Base)> = None;
     for timeline in epochs {
         let place = Place { timeline, ..current.clone() };
         let (bases, log) = (Bases::list(&place)?, Log::list(&place)?);
-        if has_kept_base {
+        if let Some((kept_place, kept)) = &successor {
+            if !bases.bases.is_empty() || !log.objects.is_empty() {
+                check_base(kept_place, kept)?;
+            }
             let end = log.objects.last().map_or(log.start, |object| object.last + 1);
             remove_bases(&place, &bases, |_| true)?;
             remove_log(&log, end, signer)?;
@@ -124,18 +127,22 @@ pub(super) fn expire(current: &Place, retention: Option<Duration>, signer: &Sign
             remove_bases(&place, &bases, |_| false)?;
             continue;
         };
-        has_kept_base = true;
         // Keep one piece before the base. Its header has the Merkle edge from which proofs start.
         let start = log.seek(|header| header.last <= kept.zxid)?;
         let is_older = |base: &Base| base.zxid < kept.zxid;
         if start > log.start || bases.bases.iter().any(is_older) {
-            // The base is about to become the only way to restore this part of the timeline.
-            Chunks::new(&place, kept).try_for_each(|chunk| chunk.map(drop))?;
+            check_base(&place, kept)?;
         }
         remove_bases(&place, &bases, is_older)?;
         remove_log(&log, start, signer)?;
+        successor = Some((place, kept.clone()));
     }
     Ok(())
+}
+
+/// Reads a base that is about to become the oldest point from which a restore can start.
+fn check_base(place: &Place, base: &Base) -> Result<()> {
+    Chunks::new(place, base).try_for_each(|chunk| chunk.map(drop))
 }
 
 /// Deletes the expired bases, and the chunks of bases that were never finished.

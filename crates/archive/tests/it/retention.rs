@@ -114,3 +114,17 @@ fn an_old_timeline_expires_once_its_successor_has_an_old_base() {
     assert_eq!((timelines[0].spans.len(), timelines[0].bytes, timelines[1].bases.len()), (0, 0, 1));
     site.assert_intact();
 }
+
+#[test]
+fn an_old_timeline_stays_while_its_successors_only_base_is_damaged() {
+    let (site, mut server) = five_pieces(|_, _| {});
+    server.source.replace(restored_tree(Epoch::new(0)));
+    server.begin();
+    server.stop();
+    fs::write(&site.files("0000065536/base")[0], "damage").unwrap();
+    server.options.retention = Some(Duration::ZERO);
+    server.start();
+    let status = server.wait("the damage is reported", |status| status.error.is_some());
+    assert!(status.error.unwrap().contains("signed hash"));
+    assert_eq!((site.files("0000000000/log").len(), site.files("0000000000/base").len()), (6, 2));
+}
