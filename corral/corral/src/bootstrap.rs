@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use corral_agent::{Tunnel, detect_network_facts};
@@ -21,6 +20,7 @@ use crate::cli::Up;
 use crate::encryption::needs_tunnel;
 use crate::failure::Failure;
 use crate::files::write_private;
+use crate::guest_range::Network;
 use crate::hypervisor::choose_first;
 use crate::keys::CloudKey;
 use crate::output::print_notice;
@@ -28,33 +28,6 @@ use crate::output::print_notice;
 /// The service offerings of a new cloud: name, CPUs, and memory in MiB.
 const OFFERINGS: [(&str, u32, u32); 4] =
     [("tiny", 1, 128), ("small", 1, 512), ("medium", 2, 2048), ("large", 4, 8192)];
-
-/// The IP network of a cloud's VMs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Network {
-    first: Ipv4Addr,
-    prefix: u8,
-}
-
-impl FromStr for Network {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let read = |(first, prefix): (&str, &str)| {
-            Some(Self { first: first.parse().ok()?, prefix: prefix.parse().ok()? })
-        };
-        let is_fine = |network: &Self| {
-            !network.first.is_loopback()
-                && (1..224).contains(&network.first.octets()[0])
-                && (16..=24).contains(&network.prefix)
-                && network.first.to_bits() << network.prefix == 0
-        };
-        text.split_once('/')
-            .and_then(read)
-            .filter(is_fine)
-            .ok_or("expected a network address with a prefix length of 16 to 24, such as 10.77.0.0/16")
-    }
-}
 
 /// Chooses the networking of a new cloud: everything that its first host, at `address`, can provide.
 pub(crate) async fn first_networking(

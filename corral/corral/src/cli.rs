@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::bootstrap::Network;
 use crate::ensemble::ClusterOptions;
+use crate::guest_range::Network;
 use crate::listen::ListenOptions;
 use crate::network::{address, balancer, group, net, rule};
 

@@ -15,6 +15,7 @@ mod encryption_status;
 mod ensemble;
 mod failure;
 mod files;
+mod guest_range;
 mod hello;
 mod http;
 mod https;
