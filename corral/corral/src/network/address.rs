@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::net::find_network;
 use super::ports::borrowed;
+use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find_machine};
@@ -56,7 +57,7 @@ pub(crate) enum Command {
         /// The highest address of the range
         last: Ipv4Addr,
         /// The uplink's subnet
-        #[arg(long, value_name = "ADDRESS/BITS")]
+        #[arg(long, value_name = "ADDRESS/BITS", value_parser = exact_range)]
         subnet: Cidr,
         /// The router of that subnet
         #[arg(long, value_name = "ADDRESS")]

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::address::cidr_list;
 use super::ports::{PortSpec, borrowed};
+use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find};
@@ -45,7 +46,7 @@ pub(crate) struct Allow {
     /// The ports, such as 22, 8000-8010 or 53/udp; or icmp; or all
     ports: PortSpec,
     /// The allowed ranges at the other end of the connection (default: all)
-    #[arg(long, visible_alias = "to", value_name = "ADDRESS/BITS", value_delimiter = ',')]
+    #[arg(long, visible_alias = "to", value_name = "ADDRESS/BITS", value_parser = exact_range, value_delimiter = ',')]
     from: Vec<Cidr>,
     /// Allows the VMs of this security group instead of a range
     #[arg(long, value_name = "NAME", conflicts_with = "from")]

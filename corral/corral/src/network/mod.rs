@@ -5,4 +5,5 @@ pub(crate) mod balancer;
 pub(crate) mod group;
 pub(crate) mod net;
 mod ports;
+mod range;
 pub(crate) mod rule;

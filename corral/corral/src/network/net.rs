@@ -6,6 +6,7 @@ use clap::Subcommand;
 use corral_model::{Cidr, NetworkId};
 use serde_json::Value;
 
+use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find, find_machine};
@@ -22,7 +23,7 @@ pub(crate) enum Command {
         /// The network's name
         name: String,
         /// The address range (default: a free /24 in 10.1.0.0/16)
-        #[arg(long, value_name = "ADDRESS/BITS")]
+        #[arg(long, value_name = "ADDRESS/BITS", value_parser = exact_range)]
         range: Option<Cidr>,
         /// Blocks outgoing connections unless an egress rule allows them
         #[arg(long)]

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::address::{cidr_list, find_address};
 use super::net::find_network;
 use super::ports::{PortSpec, borrowed};
+use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find_machine};
@@ -23,7 +24,7 @@ pub(crate) enum Command {
         /// The ports, such as 80, 8000-8010 or 53/udp; or icmp
         ports: PortSpec,
         /// The ranges that may connect (default: all)
-        #[arg(long, value_name = "ADDRESS/BITS", value_delimiter = ',')]
+        #[arg(long, value_name = "ADDRESS/BITS", value_parser = exact_range, value_delimiter = ',')]
         from: Vec<Cidr>,
     },
     /// Forwards ports of a public address to a VM, and opens them in the firewall
@@ -48,7 +49,7 @@ pub(crate) enum Command {
         /// The destination ports, such as 443 or 53/udp; or icmp; or all
         ports: PortSpec,
         /// The destination ranges (default: all)
-        #[arg(long, value_name = "ADDRESS/BITS", value_delimiter = ',')]
+        #[arg(long, value_name = "ADDRESS/BITS", value_parser = exact_range, value_delimiter = ',')]
         to: Vec<Cidr>,
     },
     /// Lists firewall, forwarding and egress rules

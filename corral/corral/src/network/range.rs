@@ -1,0 +1,27 @@
+//! Address ranges as they are typed on the command line.
+
+use corral_model::Cidr;
+
+/// Parses a range or a single address. `10.0.0.5/24` is rejected, because it may mean one address or 256, and a wrong
+/// guess would open a firewall too far.
+pub(super) fn exact_range(text: &str) -> Result<Cidr, String> {
+    let range: Cidr = text.parse()?;
+    let address = text.split('/').next().unwrap_or_default().trim();
+    if address == range.address().to_string() {
+        Ok(range)
+    } else {
+        Err(format!("write {range} for the whole range, or {address} for a single address"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn range_with_host_bits_is_rejected_instead_of_widened() {
+        assert_eq!(exact_range("10.0.0.5").unwrap().to_string(), "10.0.0.5/32");
+        assert_eq!(exact_range(" 10.0.0.0/24").unwrap().to_string(), "10.0.0.0/24");
+        assert!(exact_range("10.0.0.5/24").unwrap_err().contains("10.0.0.0/24"));
+    }
+}
