@@ -24,7 +24,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Starts a cloud on this machine. Ctrl-C stops Corral but leaves the VMs running
-    Up(Up),
+    Up(Box<Up>),
     /// Stops all VMs of the local cloud, then stops Corral
     Down {
         /// Powers the VMs off without a graceful shutdown

@@ -114,6 +114,19 @@ class Workload:
         return capture.stop(), capture.unexpected_ports()
 
 
+def start_with_three_servers(rig: Rig, *arguments: str) -> None:
+    """Starts a cloud whose ensemble is on `s`, `h2` and `h3`, so that its servers use the network too."""
+    servers = ",".join(host.address for host in (rig.s, rig.h2, rig.h3))
+    rig.s.start("--hosts", servers, "--only", "api,controller,storage", *arguments, wait=False)
+    for host in (rig.h2, rig.h3):
+        host.start("--hosts", servers, "--only", "agent", *arguments, wait=False)
+    rig.h1.start("--join", servers, "--only", "agent,api", *arguments, wait=False)
+    for host in [rig.s, *rig.hosts]:
+        host.await_ready()
+    rig.connect(rig.s)
+    until(lambda: [host["state"] for host in rig.api("listHosts")].count("Up") == 3, "all hosts are up")
+
+
 def status(rig: Rig) -> str:
     return rig.api("listConfigurations", name="network.encryption.status")[0]["value"]
 
@@ -140,8 +153,8 @@ def without(program: str) -> Iterator[None]:
 def new_cloud_sends_no_plaintext(rig: Rig) -> None:
     """From the first packet on, the switch sees only WireGuard and TLS."""
     founding = Capture(rig)
-    rig.start()
-    assert status(rig) == "on"
+    start_with_three_servers(rig)
+    until(lambda: status(rig) == "on", "all hosts encrypt")
     assert (founding.stop(), founding.unexpected_ports()) == (set(), set())
     assert Workload(rig).capture(rig.h3) == (set(), set())
 
@@ -151,10 +164,10 @@ def running_cloud_switches_over(rig: Rig) -> None:
     """The capture finds every marker in an unencrypted cloud, and none after the switch. No connection breaks."""
     for host in [rig.s, *rig.hosts]:
         host.run("busybox", "sysctl", "-w", "net.ipv4.conf.all.rp_filter=1")
-    rig.start("--no-encryption")
+    start_with_three_servers(rig, "--no-encryption")
     assert "NOT ENCRYPTED" in rig.h1.log.read_text()
     workload = Workload(rig)
-    assert workload.capture(rig.h3)[0] == MARKERS | {"key"}
+    assert workload.capture(rig.h3)[0] == MARKERS
 
     # A firewall in the way holds the switch back before any traffic depends on the tunnel.
     rig.h2.nft(f"table ip own {{ chain in {{ type filter hook input priority 0; udp dport {WIREGUARD} drop; }}; }}")
@@ -237,6 +250,30 @@ def host_without_wireguard(rig: Rig) -> None:
         rig.h1.start("--join", rig.s.address, wait=False)
         assert rig.h1.process and rig.h1.process.wait(60) == 1
     assert "install wireguard-tools" in rig.h1.log.read_text() and not rig.api("listHosts")
+
+
+@bare_scenario
+def hosts_with_ipv6_addresses(rig: Rig) -> None:
+    """The tunnel and the ensemble also work between IPv6 addresses."""
+    hosts = {rig.s: "fd00::9", rig.h1: "fd00::1"}
+    for host, address in [*hosts.items(), (rig.outside, "fd00::fe")]:
+        host.ip(f"address add {address}/64 dev e0 nodad")
+    for host in hosts:
+        host.start("--hosts", ",".join(hosts.values()), wait=False)
+    for host in hosts:
+        host.await_ready()
+    with rig.s.open_socket(family=socket.AF_INET6) as listener:
+        listener.bind((hosts[rig.s], DISKS))
+        listener.listen()
+        capture = Capture(rig)
+        with rig.h1.open_socket(family=socket.AF_INET6) as client:
+            client.settimeout(30)
+            client.connect((hosts[rig.s], DISKS))
+            client.sendall(b"disk-marker")
+            assert listener.accept()[0].recv(100) == b"disk-marker" and not capture.stop()
+        with rig.outside.open_socket(family=socket.AF_INET6) as stranger:
+            stranger.settimeout(2)
+            assert stranger.connect_ex((hosts[rig.s], DISKS)) != 0
 
 
 @bare_scenario
