@@ -18,7 +18,7 @@ use base64::engine::general_purpose::STANDARD;
 use corral_model::{EncryptionStage, HostId, TunnelPeer};
 use tokio::process::Command;
 
-use self::render::{Layout, Remote};
+use self::render::{Changes, Layout, Remote};
 use crate::error::Error;
 use crate::network::program::{self, run};
 use crate::saved::Saved;
@@ -143,13 +143,12 @@ impl Tunnel {
 
     /// Creates the interface if it is missing, and gives it its peers and its route.
     async fn connect(&mut self, remotes: Vec<Remote>) -> Result<(), Error> {
-        match run("wg", &["show", &self.layout.interface, "peers"], "").await {
-            Ok(shown) => drop(self.remotes.take_if(|known| known.len() != shown.lines().count())),
+        self.remotes = None;
+        match run("wg", &["show", &self.layout.interface, "listen-port"], "").await {
             Err(error) if error.to_string().contains("Unable to access interface") => {
-                self.remotes = None;
-                self.create_interface().await?;
+                self.create_interface().await?
             }
-            Err(error) => return Err(error),
+            shown => drop(shown?),
         }
         self.ip(&self.layout.interface_commands()).await?;
         // Strict reverse path filtering would drop packets from hosts that are one stage ahead. WireGuard
@@ -162,8 +161,16 @@ impl Tunnel {
         if self.remotes.as_ref() != Some(&remotes) {
             self.remotes = None;
             self.identity().await?;
-            let text = self.layout.wireguard(&self.private_key, &self.preshared_key, &remotes);
-            run("wg", &["syncconf", &self.layout.interface, "/dev/stdin"], &text).await?;
+            let name = &*self.layout.interface;
+            let dump = run("wg", &["show", name, "dump"], "").await?;
+            let Changes { removals, additions } =
+                self.layout.changes(&dump, &self.private_key, &self.preshared_key, &remotes);
+            for key in &removals {
+                run("wg", &["set", name, "peer", key, "remove"], "").await?;
+            }
+            if !additions.is_empty() {
+                run("wg", &["addconf", name, "/dev/stdin"], &additions).await?;
+            }
             self.remotes = Some(remotes);
         }
         Ok(())

@@ -42,6 +42,14 @@ pub(super) struct Remote {
     address: SocketAddr,
 }
 
+/// The changes that give the interface its keys and peers.
+pub(super) struct Changes {
+    /// The public keys of the peers to remove.
+    pub(super) removals: Vec<String>,
+    /// The input of `wg addconf`.
+    pub(super) additions: String,
+}
+
 fn wireguard_port(address: SocketAddr) -> u16 {
     address.port().saturating_add(WIREGUARD_OFFSET)
 }
@@ -91,20 +99,41 @@ impl Layout {
         remotes.iter().map(|remote| remote.address).chain([self.address]).map(range).collect()
     }
 
-    /// Returns the input of `wg syncconf`.
-    pub(super) fn wireguard(&self, private_key: &str, preshared_key: &str, remotes: &[Remote]) -> String {
-        let port = wireguard_port(self.address);
-        let mut text = format!("[Interface]\nPrivateKey = {private_key}\nListenPort = {port}\n");
-        for Remote { public_key, address, .. } in remotes {
-            let (ip, endpoint) = (address.ip(), SocketAddr::new(address.ip(), wireguard_port(*address)));
-            write!(
-                text,
-                "[Peer]\nPublicKey = {public_key}\nPresharedKey = {preshared_key}\nEndpoint = {endpoint}\n\
-                 AllowedIPs = {ip}\nPersistentKeepalive = {KEEPALIVE_SECONDS}\n"
-            )
-            .expect("writing to a String should not fail");
+    /// Compares the output of `wg show INTERFACE dump` with the wanted keys and peers. Only the differences
+    /// are applied, because wireguard-go drops packets while it sets a port or a peer again.
+    pub(super) fn changes(
+        &self,
+        dump: &str,
+        private_key: &str,
+        preshared_key: &str,
+        remotes: &[Remote],
+    ) -> Changes {
+        let mut rows = dump.lines().map(|line| line.split('\t').collect::<Vec<_>>());
+        let (port, mut additions) = (wireguard_port(self.address).to_string(), String::new());
+        if !matches!(rows.next().as_deref(), Some(&[key, _, listens, ..]) if key == private_key && listens == port)
+        {
+            additions = format!("[Interface]\nPrivateKey = {private_key}\nListenPort = {port}\n");
         }
-        text
+        // The endpoint is not compared, because WireGuard updates it from authenticated packets.
+        let mut present: BTreeMap<_, _> = rows
+            .filter_map(|row| match row[..] {
+                [key, preshared, _, allowed, ..] => Some((key, (preshared, allowed))),
+                _ => None,
+            })
+            .collect();
+        for Remote { public_key, address, .. } in remotes {
+            let allowed = format!("{}/{}", address.ip(), if address.is_ipv4() { 32 } else { 128 });
+            if present.remove(&**public_key) != Some((preshared_key, &allowed)) {
+                let endpoint = SocketAddr::new(address.ip(), wireguard_port(*address));
+                write!(
+                    additions,
+                    "[Peer]\nPublicKey = {public_key}\nPresharedKey = {preshared_key}\nEndpoint = {endpoint}\n\
+                     AllowedIPs = {allowed}\nPersistentKeepalive = {KEEPALIVE_SECONDS}\n"
+                )
+                .expect("writing to a String should not fail");
+            }
+        }
+        Changes { removals: present.into_keys().map(str::to_owned).collect(), additions }
     }
 
     /// Returns the `ip` commands that configure the interface and its route. No traffic takes the route until
@@ -197,10 +226,32 @@ mod tests {
         ]);
         let expected = format!(
             "[Interface]\nPrivateKey = private\nListenPort = 8097\n[Peer]\nPublicKey = {}\nPresharedKey = shared\n\
-             Endpoint = 10.0.0.2:9007\nAllowedIPs = 10.0.0.2\nPersistentKeepalive = 25\n",
+             Endpoint = 10.0.0.2:9007\nAllowedIPs = 10.0.0.2/32\nPersistentKeepalive = 25\n",
             key(2)
         );
-        assert_eq!(layout().wireguard("private", "shared", &remotes), expected);
+        assert_eq!(
+            layout().changes("(none)\t(none)\t0\toff\n", "private", "shared", &remotes).additions,
+            expected
+        );
+    }
+
+    #[test]
+    fn only_missing_changed_and_unknown_peers_are_touched() {
+        let remotes =
+            remotes(&[("10.0.0.2:8091", key(2)), ("10.0.0.3:8091", key(3)), ("10.0.0.4:8091", key(4))]);
+        let row = |number, preshared| {
+            format!("{}\t{preshared}\t(none)\t10.0.0.{number}/32\t0\t0\t0\t25\n", key(number))
+        };
+        let dump = format!(
+            "private\tpublic\t8097\toff\n{}{}{}",
+            row(2, "shared"),
+            row(3, "other"),
+            row(5, "shared")
+        );
+        let Changes { removals, additions } = layout().changes(&dump, "private", "shared", &remotes);
+        assert_eq!(removals, [key(5)]);
+        assert_eq!([2, 3, 4].map(|number| additions.contains(&key(number))), [false, true, true]);
+        assert!(!additions.contains("[Interface]"));
     }
 
     #[test]
