@@ -31,6 +31,11 @@ const RESPONSE_MAX: u64 = 1 << 30;
 /// Ensures that the warning about stale responses is printed only once.
 static WARNED: Once = Once::new();
 
+/// Suppresses the warning about stale responses, for a command that expects the ensemble to restart.
+pub(crate) fn accept_stale_responses() {
+    WARNED.call_once(|| {});
+}
+
 /// The addresses and certificates through which clients reach an API.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Access {

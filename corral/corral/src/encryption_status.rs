@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::client::Client;
+use crate::client::{Client, accept_stale_responses};
 use crate::failure::Failure;
 use crate::output::print_notice;
 
@@ -28,6 +28,7 @@ fn status(client: &Client) -> Result<Option<String>, Failure> {
 
 /// Waits until all hosts encrypt, and prints what delays them.
 pub(crate) fn await_switch(client: &Client) -> Result<(), Failure> {
+    accept_stale_responses();
     let (mut last, mut since, mut is_printed) = (String::new(), Instant::now(), false);
     loop {
         let current = status(client)?.unwrap_or_default();
