@@ -57,7 +57,7 @@ impl Presence {
         let is_left_over = before.is_some_and(|before| before.directory == own.directory);
         // If the znode were missing for a moment, the controller would fail over the host's VMs and gateways.
         if is_left_over && let Err(error) = store.replace_ephemeral(path, &text).await {
-            tracing::debug!(%error, "failed to replace the previous agent's znode in one step");
+            tracing::debug!(%error, "failed to replace the previous agent's ephemeral znode atomically");
         }
         // Do not recreate the parent znode. If the host was removed, its agent must register it again, which
         // creates all of its znodes.

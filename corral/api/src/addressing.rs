@@ -69,7 +69,7 @@ pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Vec<Cidr>, A
         // compare the text would create the rule again on every run.
         if range.to_string() != text {
             return Err(ApiError::parameter(format_args!(
-                "{name}: write {shown:?} as {range}, or use /32 for a single address"
+                "{name}: {shown:?} has host bits set; write it as {range}, or use /32 for a single address"
             )));
         }
         if !ranges.contains(&range) {
@@ -157,7 +157,9 @@ pub(crate) fn traffic(parameters: &Parameters, lowest: u16) -> Result<Traffic, A
         return Err(ApiError::parameter("icmptype and icmpcode require protocol=icmp"));
     }
     if kind.is_none() && code.is_some() {
-        return Err(ApiError::parameter("icmpcode requires a specific icmptype"));
+        return Err(ApiError::parameter(
+            "icmpcode requires a specific icmptype; pass icmptype too, or omit icmpcode",
+        ));
     }
     Ok(traffic)
 }

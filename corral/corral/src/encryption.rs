@@ -78,14 +78,14 @@ impl<'a> Encryption<'a> {
         let wanted = context.wanted_stage()?;
         if wanted > stage(&context.cache.world()) {
             tracing::error!(
-                "this host has encrypted before, but the cluster state says that the cloud does not. The host keeps encrypting. \
+                "this host has encrypted before, but the cluster state says that encryption is off. The host keeps encrypting. \
                  Run `corral set network.encryption true`, or stop Corral and delete {} on each host",
                 data.join(commitment::FILE).display()
             );
         }
         let refuse = |problem: String| {
             Failure::Local(format!(
-                "this cloud encrypts the traffic between its hosts, but this host cannot: {problem}"
+                "this cloud encrypts the traffic between its hosts, but this host cannot encrypt: {problem}"
             ))
         };
         let address = ensemble.address.filter(|_| uses_kernel && needs_tunnel(ensemble.address));
@@ -216,7 +216,7 @@ impl Context<'_> {
                 self.publish(current).await
             };
             if let Err(error) = reported.await {
-                tracing::warn!(%error, "cannot apply or report this host's encryption; retrying");
+                tracing::warn!(%error, "cannot apply this host's encryption settings or record them in the cluster state; retrying");
                 sleep(RETRY_DELAY).await;
             } else if progress.changed().await.is_err() {
                 return;
@@ -253,7 +253,7 @@ impl Context<'_> {
             if let Some(next) = next
                 && let Err(error) = self.store.commit(&next).await
             {
-                tracing::debug!(%error, "the next stage of encryption was not recorded");
+                tracing::debug!(%error, "failed to write the next stage of the switch to encryption to the cluster state");
             }
             sleep(UPDATE_PAUSE).await;
         }

@@ -141,7 +141,10 @@ impl Listening {
             sleep(if is_own { RENEWAL_INTERVAL } else { RELOAD_INTERVAL }).await;
             let error = certificate.refresh().err().map(|error| error.to_string());
             if error.is_some() && error != reported {
-                tracing::warn!(error, "the API keeps its previous certificate");
+                tracing::warn!(
+                    error,
+                    "cannot renew or reload the TLS certificate, so the API keeps its previous certificate"
+                );
             }
             reported = error;
         }

@@ -30,7 +30,8 @@ pub fn set(world: &World, encrypted: bool) -> Result<Transaction, String> {
         (EncryptionStage::Off | EncryptionStage::Accepting, false) => EncryptionStage::Off,
         (_, false) => return Err("encryption cannot be turned off once hosts use it".into()),
     };
-    move_to(world, next).ok_or_else(|| "the cloud has no zone".into())
+    move_to(world, next)
+        .ok_or_else(|| "cannot change encryption, because the cluster state has no zone yet".into())
 }
 
 /// Returns the transaction that moves a switching cloud to its next stage, if all hosts are ready for it.

@@ -96,7 +96,9 @@ fn check_hosts(world: &World, zone: ZoneId) -> Result<Transaction, String> {
     }
     problems.extend(other_earlier_processes(world));
     match summary(problems, "; ") {
-        Some(problems) => Err(format!("not all hosts are ready, so fix or remove these first: {problems}")),
+        Some(problems) => Err(format!(
+            "not all hosts are ready for networks that span hosts; fix or remove these hosts first: {problems}"
+        )),
         None => Ok(transaction),
     }
 }

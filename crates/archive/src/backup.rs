@@ -119,7 +119,7 @@ pub fn write(tree: &Tree, origin: Origin, out: impl Write, progress: &dyn Fn(u64
     };
     let json = serde_json::to_vec(&header)?;
     let len = u32::try_from(json.len()).ok().filter(|len| *len <= HEADER_LEN_MAX);
-    let len = len.ok_or_else(|| io::Error::other("the description of the backup is too long"))?;
+    let len = len.ok_or_else(|| io::Error::other("cannot write the backup: its header, which names the source and the members, exceeds the limit of 1 MiB"))?;
     let mut sum = Context::new(&SHA256);
     let mut summed = Tap { inner: out, seen: |bytes: &[u8]| sum.update(bytes) };
     summed.write_all(&[&MAGIC[..], &VERSION.to_be_bytes(), &len.to_be_bytes(), &json].concat())?;
@@ -148,7 +148,10 @@ pub fn read(mut file: impl Read + Seek, progress: &dyn Fn(u64)) -> Result<(Heade
     )?;
     if loaded.zxid.raw() != header.zxid {
         let stated = Zxid::from_raw(header.zxid);
-        return Err(BackupError::Invalid(format!("its snapshot ends at {}, not at {stated}", loaded.zxid)));
+        return Err(BackupError::Invalid(format!(
+            "its snapshot ends at zxid {}, but its header states zxid {stated}",
+            loaded.zxid
+        )));
     }
     Ok((header, loaded.tree))
 }

@@ -181,7 +181,10 @@ impl<'a> BaseWriter<'a> {
         let (key, hash, stored) =
             (chunk_key(&self.prefix, self.chunks.len()), sha256(&[&packed]), packed.len());
         if !self.place.store.create(&key, packed.into())? {
-            return Err(Error::damaged(self.place.store.name(&key), "another writer has created it"));
+            return Err(Error::damaged(
+                self.place.store.name(&key),
+                "another server has already stored different data under this name",
+            ));
         }
         self.chunks.push(to_base64(&hash));
         self.len += self.buffer.len() as u64;
@@ -296,7 +299,7 @@ impl Read for BaseReader {
                 return Ok(len);
             }
             if self.has_failed {
-                return Err(io::Error::other("an earlier chunk of the base could not be read"));
+                return Err(io::Error::other("an earlier chunk of the base snapshot could not be read"));
             }
             if !self.load().inspect_err(|_| self.has_failed = true).map_err(io::Error::other)? {
                 return Ok(0);

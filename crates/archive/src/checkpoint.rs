@@ -106,7 +106,10 @@ impl FromStr for Checkpoint {
         let note = format!("{}\n", note.trim_end());
         match Note::parse(&note).and_then(|note| Statement::parse(note.text)) {
             Some(statement) => Ok(Self { statement, note }),
-            None => Err(Error::Proof("not a checkpoint as printed by `zabra archive checkpoint`".into())),
+            None => Err(Error::Proof(
+                "the text is not a valid checkpoint; use the unchanged output of `zabra archive checkpoint`"
+                    .into(),
+            )),
         }
     }
 }

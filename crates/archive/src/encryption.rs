@@ -51,7 +51,9 @@ impl FromStr for Recipient {
     fn from_str(text: &str) -> Result<Self> {
         // Never repeat the text in an error, since it may be a private key.
         Key::parse(text).map(Self).ok_or_else(|| {
-            Error::Key("not an age public key (age1...); create one with `zabra archive keygen`".into())
+            Error::Key(
+                "the value is not an age public key (age1...); create one with `zabra archive keygen`".into(),
+            )
         })
     }
 }
@@ -83,7 +85,11 @@ impl Identities {
                 Key::parse(line).ok_or_else(invalid)
             });
         let keys: Vec<_> = keys.collect::<Result<_>>()?;
-        if keys.is_empty() { Err(Error::Key("there is no private key in it".into())) } else { Ok(Self(keys)) }
+        if keys.is_empty() {
+            Err(Error::Key("the file contains no private key".into()))
+        } else {
+            Ok(Self(keys))
+        }
     }
 
     /// Reads an age key file.

@@ -83,7 +83,9 @@ pub enum Error {
         epoch: Epoch,
     },
     /// The archive lacks a range of transactions.
-    #[error("the archive lacks the transactions after {after} up to {resumes}")]
+    #[error(
+        "the archive has a gap: it lacks the transactions after zxid {after}, up to and including zxid {resumes}"
+    )]
     Gap {
         /// The last zxid before the gap.
         after: Zxid,

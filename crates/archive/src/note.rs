@@ -73,7 +73,7 @@ impl FromStr for Verifier {
         }
         let parsed = split_key(text).map(|(name, id, key)| (Self { name: name.to_owned(), key }, id));
         let valid = parsed.filter(|(verifier, id)| to_hex(&verifier.id()) == *id);
-        let invalid = || Error::Key("not a public signing key of the form NAME+ID+KEY".into());
+        let invalid = || Error::Key("the value is not a public signing key of the form NAME+ID+KEY".into());
         valid.map(|(verifier, _)| verifier).ok_or_else(invalid)
     }
 }
@@ -165,7 +165,10 @@ impl FromStr for Signer {
             Self::from_seed(name, seed).filter(|signer| to_hex(&signer.verifier.id()) == id)
         };
         parse().ok_or_else(|| {
-            Error::Key("not a private signing key; create one with `zabra archive keygen --signing`".into())
+            Error::Key(
+                "the text is not a private signing key; create one with `zabra archive keygen --signing`"
+                    .into(),
+            )
         })
     }
 }

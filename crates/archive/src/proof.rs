@@ -143,7 +143,11 @@ impl FromStr for Proof {
                 hashes.iter().map(|hash| from_base64(hash)?.try_into().ok()).collect::<Option<_>>()?;
             Some(Self { subject, checkpoint: checkpoint.parse().ok()?, hashes })
         };
-        parse().ok_or_else(|| Error::Proof("not a proof as printed by `zabra archive prove`".into()))
+        parse().ok_or_else(|| {
+            Error::Proof(
+                "the text is not a valid proof; use the unchanged output of `zabra archive prove`".into(),
+            )
+        })
     }
 }
 
@@ -178,7 +182,9 @@ impl Archive {
             let (index, leaf) = found.ok_or_else(absent)?;
             let size = checkpoint.statement().size;
             if index >= size {
-                return Err(Error::Unavailable(format!("the checkpoint is older than transaction {zxid}")));
+                return Err(Error::Unavailable(format!(
+                    "the checkpoint is older than transaction {zxid} and cannot include it; use a newer checkpoint"
+                )));
             }
             let path = merkle::inclusion_path(index, size);
             return self.prove(&log, &previous, path, Subject::Inclusion { index, leaf }, checkpoint);
@@ -204,7 +210,7 @@ impl Archive {
         let (start, new) = (log.head(statement.piece)?, checkpoint.statement());
         if new.size < statement.size {
             return Err(Error::Unavailable(format!(
-                "the checkpoint at {} is the older of the two",
+                "the checkpoint at {} is older than the checkpoint that it should extend; swap the two checkpoints",
                 new.zxid
             )));
         }

@@ -155,7 +155,9 @@ impl Store {
             // The object is ours if the reply to an earlier attempt was lost.
             match client.clone().get(key.clone(), contents.len() as u64, false).await? {
                 Some(found) => Ok(found == contents),
-                None => Err(client.failure("write", &key, &"another write to it is in progress")),
+                None => {
+                    Err(client.failure("write", &key, &"another write to the same object is in progress"))
+                }
             }
         })
         .wait()
@@ -309,7 +311,7 @@ impl Client {
             #[cfg(feature = "testing")]
             let request = self.faults.apply(request);
             let result = tokio::time::timeout(limit, request).await.unwrap_or_else(|_| {
-                let source = format!("no answer within {limit:?}").into();
+                let source = format!("the store sent no answer within {limit:?}").into();
                 Err(object_store::Error::Generic { store: "store", source })
             });
             match result {

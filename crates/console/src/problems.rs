@@ -197,7 +197,7 @@ impl ProblemList {
         if archive.gaps > 0 {
             self.add(
                 Severity::Warning,
-                "The archive has a gap: some transactions were no longer in the log when their turn came.",
+                "The archive has a gap: some transactions were removed from the log before they could be archived.",
                 "Times within the gap cannot be restored. The archive continues from a new base snapshot. To survive longer outages \
                  of the store, raise archive.keepLogBytes.",
             );

@@ -246,7 +246,7 @@ impl Remote {
         let admin = format!("{host}:{port}");
         let advice = "Authenticate as the super user, or pass the URL of the server's admin port with -s";
         let server = self.survey(address, endpoint(&admin, for_admin)).map_err(|(error, _)| {
-            format!("the client port needs the super user, and the admin port {admin} cannot be used: {error}. {advice}")
+            format!("the client port accepts this command only from the super user, and the admin port {admin} cannot be used: {error}. {advice}")
         })?;
         // With forwarded ports, another server may be listening there.
         if server.survey.instance.as_deref() != answer["instance"].as_str() {
@@ -295,7 +295,9 @@ fn refusal(status: StatusCode, answer: &Value) -> String {
             format!("{}. {LOGIN_ADVICE}", text.unwrap_or("access is denied"))
         }
         (StatusCode::OK | StatusCode::NOT_FOUND, _) | (_, None) => {
-            format!("the answer ({status}) is not that of a Zabra server with backup commands")
+            format!(
+                "unexpected response ({status}); the address must belong to a Zabra server that supports the backup commands"
+            )
         }
         (_, Some(text)) => text.to_owned(),
     }

@@ -113,7 +113,9 @@ impl Source {
                 State { tree, last_write, members, owner_rules: header.owner_rules() }
             }
             Kind::Snapshot(file) => {
-                let file = file.take().ok_or_else(|| damaged("the snapshot was already read".to_owned()))?;
+                let file = file
+                    .take()
+                    .ok_or_else(|| damaged("the snapshot file cannot be read a second time".to_owned()))?;
                 let _bar = progress::spinner("reading the snapshot");
                 let options = TreeOptions { owner_rules: self.owner_rules, ..TreeOptions::default() };
                 let loaded = read_compressed_snapshot(file, options, FieldLimit(i32::MAX as usize), u64::MAX);

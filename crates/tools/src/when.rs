@@ -40,7 +40,7 @@ pub(crate) fn time(text: &str) -> Result<WallTime, String> {
     let at = time_at(text, &now)?;
     if at > now.timestamp() {
         return Err(format!(
-            "that is in the future; the local time is {}",
+            "the given time is in the future; the local time is {}",
             now.strftime("%Y-%m-%d %H:%M:%S %Z")
         ));
     }

@@ -70,7 +70,7 @@ impl DataPlane {
             let applied = segment.apply(fenced.is_ok()).await.map_err(|error| error.to_string());
             let fenced = fenced.as_ref().map_err(|error| {
                 format!(
-                    "the network is cut off from other hosts, because its fence cannot be loaded: {error}"
+                    "the network is cut off from other hosts, because the nftables table corral_fence, which filters VXLAN packets, cannot be loaded: {error}"
                 )
             });
             troubles.extend(fenced.and(applied).err().map(|trouble| (id, trouble)));

@@ -159,7 +159,10 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     request.check_zone()?;
     let (address, parameters) = (Address::requested(request, "publicipid")?, request.parameters);
     if parameters.is_set("account") && request.owner()? != address.spec.account {
-        return Err(ApiError::denied(format_args!("the address {} belongs to another account", address.ip)));
+        return Err(ApiError::denied(format_args!(
+            "the address {} belongs to another account; use an address of the account that you passed",
+            address.ip
+        )));
     }
     let action = Balancer {
         name: parameters.required("name")?.into(),

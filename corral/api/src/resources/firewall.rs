@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[OWNERS, PAGE]),
     Command::change(
         "createEgressFirewallRule",
-        "Makes an exception to a network's egress policy",
+        "Creates an egress rule, which allows or blocks outgoing connections as an exception to the network's default",
         create_egress,
     )
     .takes(&[id("networkid").required(), text("protocol").required(), list("destcidrlist")])
@@ -109,7 +109,7 @@ fn have_common_range(one: &[Cidr], other: &[Cidr]) -> bool {
 /// Cluster API's provider ignores an error with the text `conflicts with rule` when it creates its rules again.
 fn conflict(new: Traffic, id: RuleId, existing: Traffic) -> ApiError {
     ApiError::conflict(format_args!(
-        "the rule for {} conflicts with rule {id}, which has {} for the same addresses",
+        "the rule for {} conflicts with rule {id}, which already covers {} for the same addresses; delete that rule first",
         describe(new),
         describe(existing)
     ))
@@ -165,7 +165,7 @@ fn create_egress(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     if let Some(outside) = action.sources.iter().find(|source| !source.overlaps(network.range)) {
         return Err(ApiError::parameter(format_args!(
-            "cidrlist selects VMs, but {outside} is outside the network {}; pass destinations as destcidrlist",
+            "cidrlist selects the VMs that open the connections, but {outside} is outside the network {}; pass destinations as destcidrlist",
             network.range
         )));
     }

@@ -14,12 +14,20 @@ const FILTERS: &[Parameter] = &[id("id"), text("name"), text("version"), flag("p
 
 /// Every role may call these commands, because CloudStack's Kubernetes provider does not start until it has read the version.
 pub(super) const COMMANDS: &[Command] = &[
-    Command::read("listManagementServers", "Lists the cloud as one management server", list)
-        .takes(FILTERS)
-        .shares(&[PAGE]),
-    Command::read("listManagementServersMetrics", "Lists the cloud as one management server", list)
-        .takes(FILTERS)
-        .shares(&[PAGE]),
+    Command::read(
+        "listManagementServers",
+        "Lists one management server, which represents the whole cloud",
+        list,
+    )
+    .takes(FILTERS)
+    .shares(&[PAGE]),
+    Command::read(
+        "listManagementServersMetrics",
+        "Lists one management server, which represents the whole cloud",
+        list,
+    )
+    .takes(FILTERS)
+    .shares(&[PAGE]),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

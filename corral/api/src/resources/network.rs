@@ -196,7 +196,7 @@ fn unused_range(world: &World, account: AccountId) -> Result<(Cidr, Ipv4Addr), A
         .find(|(range, _)| {
             !used.iter().any(|used| used.overlaps(*range)) && check_range(world, *range).is_ok()
         })
-        .ok_or_else(|| ApiError::parameter("no default range is free; pass gateway and netmask"))
+        .ok_or_else(|| ApiError::parameter("all default address ranges for new networks are in use; pass gateway and netmask to choose a range"))
 }
 
 /// Looks up the isolated network given by the `id` parameter.

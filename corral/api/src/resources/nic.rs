@@ -134,7 +134,7 @@ fn check_new_nic(
         }
         if last_bytes(other.range).overlaps(last_bytes(network.range)) {
             return Err(ApiError::parameter(format_args!(
-                "one VM cannot be in both {} ({}) and {} ({}), because their addresses overlap in the last three bytes",
+                "one VM cannot be in both {} ({}) and {} ({}), because their addresses overlap in the last three bytes, from which MAC addresses are derived",
                 other.name, other.range, network.name, network.range
             )));
         }

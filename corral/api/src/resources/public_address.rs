@@ -68,7 +68,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .asynchronous(),
     Command::change(
         "enableStaticNat",
-        "Forwards all allowed connections to an address to one VM",
+        "Enables static NAT, which maps all open ports of a public address to one VM",
         enable_nat,
     )
     .takes(&[
@@ -215,7 +215,7 @@ pub(super) fn new(
     if !free_addresses(world).any(|(ip, _)| requested.is_none_or(|requested| requested == ip)) {
         return Err(match requested {
             Some(ip) => ApiError::no_capacity(format_args!(
-                "{ip} is not a free public address; list those with listPublicIpAddresses allocatedonly=false"
+                "{ip} is not a free public address; list the free ones with listPublicIpAddresses allocatedonly=false"
             )),
             None => ApiError::no_capacity(
                 "no public address is free; release one, or ask an administrator to add some with createVlanIpRange",
@@ -304,7 +304,9 @@ fn enable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
         )));
     }
     if address.spec.static_nat.is_some_and(|other| other != vm) {
-        return Err(ApiError::conflict(format_args!("{ip} has static NAT to another VM; disable it first")));
+        return Err(ApiError::conflict(format_args!(
+            "{ip} already has static NAT to another VM; call disableStaticNat first"
+        )));
     }
     if let Some((rule, _)) = address.rules().find(|(_, rule)| public_ports(&rule.action).is_some()) {
         return Err(ApiError::conflict(format_args!(
@@ -319,7 +321,9 @@ fn enable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
     });
     for (id, other) in siblings {
         if other.static_nat == Some(vm) {
-            return Err(ApiError::conflict("the VM has static NAT from another address; disable it first"));
+            return Err(ApiError::conflict(
+                "the VM already has static NAT from another address; call disableStaticNat for that address first",
+            ));
         }
         transaction = transaction.check(PublicAddress::path(address.network.zone, id), other);
     }

@@ -178,7 +178,7 @@ impl<'a> Address<'a> {
                 let [wanted, used] =
                     [ports, used].map(|ports| describe(Traffic::Ports { transport, ports: Some(ports) }));
                 return Err(ApiError::conflict(format_args!(
-                    "{wanted} on {} conflicts with rule {other_id}, which has {used}",
+                    "{wanted} on {} conflicts with rule {other_id}, which already uses {used}; choose other ports or delete that rule",
                     self.ip
                 )));
             }

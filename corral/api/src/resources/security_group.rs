@@ -183,7 +183,7 @@ pub(super) fn check_applicable(zone: ZoneId, id: VmId, vm: &Vm) -> Result<(), Ap
         return Ok(());
     }
     Err(ApiError::parameter(
-        "security groups filter only the shared network guests, in which the VM has no NIC",
+        "the VM has no NIC in the shared network `guests`, and security groups filter only that network's traffic",
     ))
 }
 
@@ -312,7 +312,10 @@ fn authorize(request: &Request<'_>, direction: Direction) -> Result<Change, ApiE
         let (rule_id, rule, rules) =
             (Uuid::new_v4().into(), GroupRule { traffic, remote }, direction.rules_mut(&mut group));
         if rules.values().any(|existing| *existing == rule) {
-            return Err(ApiError::parameter(format_args!("the rule already exists in {}", known.name)));
+            return Err(ApiError::parameter(format_args!(
+                "the rule already exists in the security group {}",
+                known.name
+            )));
         }
         if rules.len() >= RULES_MAX {
             return Err(ApiError::limit(format_args!(

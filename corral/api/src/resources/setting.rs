@@ -105,7 +105,7 @@ const SETTINGS: &[Setting] = &[
     Setting {
         name: "network.encryption.status",
         kind: "String",
-        description: "How far the hosts have applied network.encryption; read-only",
+        description: "The progress of the hosts in applying network.encryption; read-only",
         accepted_values: "no value, because it is read-only",
         get: |zone, world| if zone.networking.encrypted { encryption::status(world) } else { "off".into() },
         set: |_, _| None,
@@ -113,7 +113,7 @@ const SETTINGS: &[Setting] = &[
     Setting {
         name: "network.overlay",
         kind: "Boolean",
-        description: "Whether networks span hosts, which isolated networks and load balancers need; cannot be turned off",
+        description: "Whether networks span hosts. Isolated networks and load balancers need this; cannot be turned off",
         accepted_values: "true or false",
         get: |zone, _| zone.networking.overlay.to_string(),
         set: |_, value| Some(Update::Network(NetworkSetting::Overlay(value.to_lowercase().parse().ok()?))),
@@ -121,7 +121,7 @@ const SETTINGS: &[Setting] = &[
     Setting {
         name: "network.uplink",
         kind: "String",
-        description: "The hosts' network interface for public addresses; if empty, they are addresses of the shared network",
+        description: "The hosts' network interface for public addresses; if empty, public addresses come from the shared network",
         accepted_values: "the name of a network interface",
         get: |zone, _| zone.networking.uplink.clone().unwrap_or_default(),
         set: |_, value| {

@@ -10,7 +10,9 @@ pub(super) fn exact_range(text: &str) -> Result<Cidr, String> {
     if address == range.address().to_string() {
         Ok(range)
     } else {
-        Err(format!("write {range} for the whole range, or {address} for a single address"))
+        Err(format!(
+            "the range has host bits set; write {range} for the whole range, or {address} for a single address"
+        ))
     }
 }
 

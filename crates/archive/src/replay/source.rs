@@ -89,7 +89,7 @@ pub enum ReplayError {
         earliest: Zxid,
     },
     /// The time is before the oldest snapshot.
-    #[error("the requested time is before the oldest data")]
+    #[error("the requested time is before the oldest data that is available; choose a later time")]
     TimeTooEarly {
         /// The earliest time that may work, if it is known.
         earliest: Option<WallTime>,
@@ -103,7 +103,9 @@ pub enum ReplayError {
         last: Zxid,
     },
     /// The transactions end before a fuzzy snapshot does.
-    #[error("the transactions end at {last}, but the snapshot contains parts of those up to {end}")]
+    #[error(
+        "cannot rebuild a consistent state: the log ends at {last}, but the fuzzy snapshot needs all transactions up to {end}"
+    )]
     Uncovered {
         /// The last transaction that was read.
         last: Zxid,

@@ -208,13 +208,20 @@ impl Appender {
         let known = old.and_then(|view| view.head.as_ref());
         let mut end = list_objects(&place, known.map_or(0, |head| head.header.number))?.pop();
         if let (None, Some(known)) = (&end, known) {
-            error!("the end of {store} has been deleted; it had reached {}", known.checkpoint.to_line());
+            error!(
+                "the newest log data in the archive {store} has been deleted; the last known checkpoint was {}",
+                known.checkpoint.to_line()
+            );
             end = list_objects(&place, 0)?.pop();
         }
         let head = match end {
             Some(end) if known.is_some_and(|known| known.header.number == end.last) => known.cloned(),
             Some(end) => {
-                let vanished = || Error::Unavailable(format!("the end of {store} changed while it was read"));
+                let vanished = || {
+                    Error::Unavailable(format!(
+                        "the newest log object in the archive {store} disappeared while it was being read; try again"
+                    ))
+                };
                 Some(read_head(&place, &end, end.last)?.ok_or_else(vanished)?)
             }
             None => None,
@@ -281,7 +288,7 @@ impl Appender {
             Comparison::Different if !is_restored(head.header.last.epoch(), applied.epoch()) => {
                 self.membership.leave()?;
                 let text = format!(
-                    "{} holds another history than this server: they differ at {}. Give each ensemble its own \
+                    "{} holds another history than this server: the two transaction histories differ at zxid {}. Give each ensemble its own \
                      archive location",
                     place.store, head.header.last
                 );

@@ -73,13 +73,19 @@ fn join_run(place: &Place, run: &[&LogObject]) -> Result<()> {
         let piece = Piece::take(&mut rest, &name)?;
         piece.check_body()?;
         if !rest.is_empty() || piece.head.header.number != object.first {
-            return Err(Error::damaged(name, format!("it does not hold just piece {}", object.first)));
+            return Err(Error::damaged(
+                name,
+                format!("it should contain exactly log piece {}, but contains other data", object.first),
+            ));
         }
         joined.extend_from_slice(&bytes);
     }
     let key = object_key(place, run[0].first, run[run.len() - 1].last);
     if !place.store.create(&key, joined.into())? {
-        return Err(Error::damaged(place.store.name(&key), "it differs from the pieces that it joins"));
+        return Err(Error::damaged(
+            place.store.name(&key),
+            "its contents differ from the log pieces that it should combine",
+        ));
     }
     place.store.delete(&keys(run.iter().copied()))
 }

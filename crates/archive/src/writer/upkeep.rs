@@ -116,7 +116,9 @@ impl Upkeep {
             if fits {
                 Ok(meta)
             } else {
-                Err(std::io::Error::other("the data was replaced during the snapshot"))
+                Err(std::io::Error::other(
+                    "the server's database was replaced while the snapshot for the archive was being written",
+                ))
             }
         });
         let meta = match (writer.failure.take(), meta) {
@@ -128,7 +130,7 @@ impl Upkeep {
             }
         };
         let base = writer.finish(meta, now(), end.log_len)?;
-        info!("archived a base at {} ({} bytes stored)", base.zxid, writer.stored);
+        info!("archived a base snapshot at zxid {} ({} bytes stored)", base.zxid, writer.stored);
         self.shared
             .update(|status| (status.bases, status.bytes) = (status.bases + 1, status.bytes + writer.stored));
         Ok(base)

@@ -84,7 +84,7 @@ pub(super) static KEYS: &[Key] = &[
         .strict()
         .default("30s")
         .unit("duration")
-        .about("The archive lag at which a follower archives in the leader's place."),
+        .about("How far the archive may fall behind before a follower starts archiving in place of the leader."),
     Key::new("archive.keepLogBytes", Long(|d, n| d.config.archive.kept_log_bytes_max = n.unsigned_abs()))
         .strict()
         .bound(Bound::Min(0))

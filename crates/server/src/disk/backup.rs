@@ -32,7 +32,9 @@ pub(crate) enum BackupError {
     Spool(#[from] io::Error),
     #[error("cannot read the transaction log")]
     Log(#[from] ReadError),
-    #[error("the transaction log does not reach {0}; try again, or use another server")]
+    #[error(
+        "cannot complete the backup, because the transaction log on disk does not reach zxid {0} yet; try again, or use another server"
+    )]
     LogBehind(Zxid),
 }
 

@@ -79,7 +79,10 @@ pub(crate) fn restore(
 
     let (zxid, base) = wait_for_leader(core, ensemble).ok_or(RestoreError::Undecided)?;
     if let Err(error) = forget_restore_epoch(&*storage.disk, &storage.dirs.snapshots) {
-        warn!(error = chain(&error), "cannot remove a file that the restore no longer needs");
+        warn!(
+            error = chain(&error),
+            "cannot remove the restoreEpoch file, which the restore no longer needs"
+        );
     }
     judge(base == restored_zxid(epoch), zxid, above)?;
     timeline.epoch = zxid.epoch();

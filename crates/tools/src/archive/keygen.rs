@@ -17,7 +17,9 @@ fn unwritable(path: &Path, error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::AlreadyExists {
         return Failure::new(
             Code::Invocation,
-            format!("{path} exists; choose another file, so that no key is lost"),
+            format!(
+                "cannot write the new key: {path} exists and may hold another key; choose a different file name"
+            ),
         );
     }
     Failure::new(Code::Unexpected, format!("cannot write {path}: {error}"))
@@ -36,7 +38,7 @@ pub(super) fn run(arguments: &KeygenArguments) -> Result<(), Failure> {
         let (private, public) = generate_identity();
         create_private_file(file, &private).map_err(|error| unwritable(file, &error))?;
         fs::write(&public_file, format!("{public}\n")).map_err(|error| unwritable(&public_file, &error))?;
-        let advice = "Keep it away from the servers; no restore works without it. Set archive.recipients to the public key.";
+        let advice = "Store the private key safely, and not on the servers. You cannot restore the archive without it. Set archive.recipients to the public key.";
         (public.to_string(), advice)
     };
     if arguments.json {

@@ -38,7 +38,12 @@ pub(super) fn prove(arguments: &ProveArguments) -> Result<(), Failure> {
     let proof = match (arguments.zxid, old) {
         (Some(zxid), _) => archive.prove_inclusion(zxid, target.as_ref()),
         (None, Some(old)) => archive.prove_consistency(&old, target.as_ref()),
-        (None, None) => return Err(Failure::new(Code::Invocation, "pass --zxid or --since")),
+        (None, None) => {
+            return Err(Failure::new(
+                Code::Invocation,
+                "nothing to prove; pass --zxid to prove a transaction, or --since to prove that the archive extends a checkpoint",
+            ));
+        }
     };
     proof.map_err(failure)?.to_string().lines().try_for_each(print)
 }

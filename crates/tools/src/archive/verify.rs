@@ -79,20 +79,20 @@ fn describe(report: &Report, options: &VerifyOptions) -> Vec<String> {
 
     let last = report.timelines.iter().rev().find_map(|verified| verified.range).map(|(_, last)| last);
     if report.restorable.is_some() && report.restorable < last {
-        lines.push("Warning: no intact base leads to the end of the verified log.".into());
+        lines.push("Warning: the end of the verified log cannot be restored, because there is no intact base snapshot to replay it from.".into());
     }
     if report.skipped_encrypted {
         lines.push("Encrypted data was checked against its signed hashes. Pass --identity to also restore it in memory.".into());
     }
     if options.trusted.is_empty() {
         lines.push(
-            "Any signing key was accepted. Pass the servers' keys with --key. The archive claims these keys:"
+            "Any signing key was accepted, because --key was not given. Pass the servers' public keys with --key. The archive names these keys as its signers:"
                 .into(),
         );
         lines.extend(report.signers.iter().map(|key| format!("  {key}")));
     }
     if options.since.is_empty() {
-        lines.push("A cut-off end would go unnoticed. Pass an earlier checkpoint with --since.".into());
+        lines.push("This check cannot detect whether the newest transactions were removed from the archive. Pass an earlier checkpoint with --since.".into());
     }
     lines
 }

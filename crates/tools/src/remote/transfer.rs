@@ -75,7 +75,9 @@ impl Remote {
         if status != StatusCode::OK {
             return Err(failed(refusal(status, &answer)));
         }
-        serde_json::from_value(answer).map_err(|error| failed(format!("the answer cannot be read: {error}")))
+        serde_json::from_value(answer).map_err(|error| {
+            failed(format!("cannot parse the server's response to the restore request: {error}"))
+        })
     }
 }
 
@@ -106,7 +108,10 @@ fn receive(response: Response<'_>) -> Result<State, String> {
     }
     bar.finish_and_clear();
     if replayer.last_zxid() != last {
-        return Err(format!("the download ends at {}, not at {last}", replayer.last_zxid()));
+        return Err(format!(
+            "the downloaded data ends at zxid {}, but the server announced zxid {last}; try again",
+            replayer.last_zxid()
+        ));
     }
     Ok(State::new(replayer.finish().map_err(|error| error.to_string())?, None, owner_rules))
 }

@@ -26,7 +26,9 @@ pub(super) fn restore(
     let invalid = |text: String| Err(Failure::new(Code::Invocation, text));
     let to = arguments.destination.as_deref().unwrap_or(from);
     if is_within(from, ZOOKEEPER_PATH) || is_within(to, ZOOKEEPER_PATH) {
-        return invalid(format!("the servers maintain {ZOOKEEPER_PATH}, so --path and --as cannot name it"));
+        return invalid(format!(
+            "the {ZOOKEEPER_PATH} subtree is maintained by the servers, so --path and --as cannot name it; choose another path"
+        ));
     }
     match old.get(from) {
         None => {
@@ -77,7 +79,7 @@ fn compare_and_write(
     let text = if plan.writes.is_empty() && plan.counters.is_empty() {
         format!("nothing to restore in {to}")
     } else if arguments.dry_run {
-        format!("nothing was changed; a restore of {to} would give: {summary}")
+        format!("nothing was changed; a restore of {to} would have this result: {summary}")
     } else {
         if !arguments.yes {
             print_stderr(&format!("Restoring {to} gives: {summary}."));

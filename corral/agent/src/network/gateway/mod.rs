@@ -230,7 +230,7 @@ async fn supervise(
             if let Some(trouble) =
                 current.trouble.as_ref().filter(|_| status.borrow().trouble != current.trouble)
             {
-                tracing::warn!(trouble, "a gateway is not working as planned");
+                tracing::warn!(trouble, "a network's gateway could not be fully configured");
             }
             status.send_replace(current);
             changed.notify_one();

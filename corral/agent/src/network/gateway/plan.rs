@@ -131,12 +131,15 @@ impl GatewayPlan {
     ) -> Result<Self, String> {
         let gateway = entry.status.as_ref().and_then(|status| Some((status, status.gateway?)));
         let (spec, (status, gateway)) =
-            entry.spec.as_ref().zip(gateway).ok_or("the network's records name no gateway")?;
+            entry.spec.as_ref().zip(gateway).ok_or("the cluster state assigns no gateway to the network")?;
         if !is_domain(&spec.domain) {
             return Err(format!("the network's domain {:?} is not a valid DNS name", spec.domain));
         }
         if u32::try_from(gateway.epoch.0).is_err() {
-            return Err(format!("the gateway's epoch {} does not fit into a MAC address", gateway.epoch));
+            return Err(format!(
+                "the gateway's epoch {} is too large to be encoded in its MAC address",
+                gateway.epoch
+            ));
         }
         let mut plan = Self {
             site: site.clone(),
@@ -241,7 +244,9 @@ impl GatewayPlan {
         let is_on_uplink = allocation.range.is_some();
         match &self.site.uplink {
             None if is_on_uplink => {
-                return Err("no uplink is set; run `corral set network.uplink INTERFACE`".into());
+                return Err(
+                    "no uplink is set for public addresses; run `corral set network.uplink INTERFACE`".into(),
+                );
             }
             Some(name) if is_on_uplink && !is_interface_name(name) => {
                 return Err(format!("network.uplink is {name:?}, which is not a valid interface name"));
@@ -252,7 +257,10 @@ impl GatewayPlan {
             _ => {}
         }
         if (self.is_router() || is_on_uplink) && allocation.subnet.overlaps(self.range) {
-            return Err(format!("its subnet {} overlaps the network's {}", allocation.subnet, self.range));
+            return Err(format!(
+                "its subnet {} overlaps the network's address range {}",
+                allocation.subnet, self.range
+            ));
         }
         self.addresses.push(Address {
             id,

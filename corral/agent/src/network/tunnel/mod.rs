@@ -71,7 +71,9 @@ impl Tunnel {
             return Some(missing);
         }
         if let Err(error) = run("nft", &["list", "tables"], "").await {
-            return Some(format!("Corral may not configure the network ({error}). Run `corral up` as root"));
+            return Some(format!(
+                "Corral lacks permission to configure the network ({error}). Run `corral up` as root"
+            ));
         }
         if let Err(error) = run("ip", &["rule", "show"], "").await {
             return Some(format!(
@@ -193,7 +195,7 @@ impl Tunnel {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-        Err(failed(said.lines().last().unwrap_or("cannot create the interface").to_owned()))
+        Err(failed(said.lines().last().unwrap_or("cannot create the WireGuard interface").to_owned()))
     }
 
     /// Sends traffic into the tunnel and refuses plaintext, as far as `stage` requires.

@@ -62,7 +62,7 @@ fn gateway_obstacle(world: &World, network: NetworkId) -> Option<String> {
     trouble(world, network, gateway.host).or(match gateway_report(world, network) {
         None => Some(format!("The gateway is starting on host {name}.")),
         Some(report) if report.silenced => Some(format!(
-            "The gateway on host {name} saw another gateway with its address, and is being replaced."
+            "The gateway on host {name} detected another gateway that uses its public address, and is being replaced."
         )),
         Some(_) => remark,
     })

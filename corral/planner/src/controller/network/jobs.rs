@@ -99,11 +99,16 @@ impl NetworkPlanner<'_, '_> {
 
     fn explain_delay(&self, network: NetworkId, command: NetworkCommand) -> String {
         let outcome = match command {
-            NetworkCommand::Associate(_) => "the address could not be put into service, and was released",
+            NetworkCommand::Associate(_) => {
+                "the public address could not be activated on the gateway, and was released"
+            }
             _ => "the change is stored, but has not taken effect yet",
         };
         let reason = network_obstacle(self.world, network);
-        format!("{outcome}. {}", reason.as_deref().unwrap_or("A host of the network does not respond."))
+        format!(
+            "{outcome}. {}",
+            reason.as_deref().unwrap_or("One of the hosts that run this network does not respond.")
+        )
     }
 
     /// Handles the addresses and jobs of a network that does not exist.

@@ -62,7 +62,7 @@ pub(crate) fn restore_into_directory(
     if !is_member && options.placement.id.is_some() {
         return Err(Failure::new(
             Code::Invocation,
-            "--id needs --address, because the data is of a standalone server",
+            "--id needs --address, because the data comes from a standalone server, which has no quorum address to reuse",
         ));
     }
     if !options.drill {
@@ -75,7 +75,7 @@ pub(crate) fn restore_into_directory(
     let archive = match (options.archive, in_settings.as_ref().map(SurvivingArchive::get)) {
         (None, Some(Err(problem))) => {
             print_stderr(&format!(
-                "warning: cannot start a new timeline in the archive of the zoo.cfg: {problem}"
+                "warning: cannot start a new timeline in the archive that the zoo.cfg names: {problem}"
             ));
             None
         }

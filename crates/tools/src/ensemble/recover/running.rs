@@ -66,7 +66,7 @@ pub(super) fn check_usable(survivors: &[Survivor], best: &Survivor) -> Result<()
         |survivor: &&Survivor| survivor.medium == Medium::Running && survivor.contents.database().is_none();
     let text = if let Some(silent) = survivors.iter().find(is_silent) {
         format!(
-            "{} did not answer the survey; make it reachable, or leave it out",
+            "{} did not report its last zxid, so it may have newer data; make that server reachable, or remove it from the arguments",
             silent.files.data_dir.display()
         )
     } else if best.medium == Medium::Running {
