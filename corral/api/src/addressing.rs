@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn traffic_rejects_parameters_of_another_protocol() {
+    fn rule_rejects_parameters_that_belong_to_another_protocol() {
         let any_icmp = [("protocol", "ICMP"), ("icmptype", "-1"), ("icmpcode", "-1")];
         assert_eq!(traffic(&parameters(&any_icmp), 1), Ok(Traffic::Icmp { kind: None, code: None }));
         for wrong in [

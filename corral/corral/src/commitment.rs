@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commitment_survives_a_restart_and_never_falls() {
+    fn saved_encryption_stage_survives_a_restart_and_never_decreases() {
         let data = tempfile::tempdir().unwrap();
         assert_eq!(Commitment::load(data.path()).unwrap(), None);
         std::fs::write(data.path().join("host.id"), "").unwrap();

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_names_start_with_the_one_for_urls() {
+    fn first_name_in_the_certificate_is_the_one_used_in_urls() {
         let own = Some([10, 0, 0, 2].into());
         assert_eq!(on("10.0.0.1").names(own, "h1"), ["10.0.0.1", "h1"]);
         assert_eq!(on("0.0.0.0").names(own, "h1"), ["10.0.0.2", "h1", "localhost", "127.0.0.1", "::1"]);

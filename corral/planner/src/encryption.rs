@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn each_stage_waits_for_all_hosts() {
+    fn each_encryption_stage_begins_only_when_all_hosts_have_reached_the_previous_one() {
         assert_eq!((status(&cloud()).as_str(), advance(&cloud())), ("off", None));
         let mut world = switching_cloud();
         assert_eq!(world.cloud.as_ref().unwrap().layout, Cloud::LAYOUT);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn switch_is_refused_while_a_host_cannot_take_part() {
+    fn enabling_encryption_is_refused_while_a_host_cannot_take_part() {
         let refusal = |change: &dyn Fn(&mut World)| {
             let mut world = cloud();
             change(&mut world);
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_stage_can_be_cancelled() {
+    fn switch_to_encryption_can_be_cancelled_only_in_its_first_stage() {
         let mut world = switching_cloud();
         let (mut cancelled, cancel) = (world.clone(), set(&world, false).unwrap());
         commit(&mut cancelled, cancel);

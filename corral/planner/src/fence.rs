@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_never_returns_to_a_fenced_instance_of_its_owner() {
+    fn address_is_never_routed_back_to_a_fenced_vm_instance() {
         let mut fence = Fence::default();
         for (owner, host, epoch, accepted, is_reported) in [
             (1, Some(7), 5, Some(7), false),

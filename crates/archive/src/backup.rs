@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_reads_back() {
+    fn written_backup_is_read_back_unchanged() {
         let (tree, bytes) = sample();
         let (header, read) = parse(&bytes).unwrap();
         assert_eq!((header.zxid, header.last_write_ms, header.created_ms), (0x1_0000_0001, Some(5), 9));
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn every_truncation_is_reported_as_one() {
+    fn backup_cut_at_any_length_is_reported_as_truncated() {
         let (_, bytes) = sample();
         for len in 0..bytes.len() {
             assert!(matches!(parse(&bytes[..len]), Err(BackupError::Truncated(_))), "{len}");
@@ -312,7 +312,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn changes_under_a_valid_checksum_never_panic(
+        fn reading_a_corrupt_backup_with_a_valid_checksum_never_panics(
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         ) {
             let (tree, mut bytes) = sample();

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checkpoints_survive_copying() {
+    fn checkpoint_is_parsed_back_from_its_copied_text() {
         let statement = Statement {
             archive: "0a".repeat(16),
             timeline: Epoch::new(3),

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_recipient_can_decrypt_and_nobody_else() {
+    fn only_the_recipients_keys_can_decrypt() {
         let [first, second, third] = [(); 3].map(|()| generate_identity());
         let plain = vec![0; 200_000];
         let packed = pack(&plain, &[first.1, second.1]).unwrap();
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn key_files_are_checked() {
+    fn invalid_key_files_are_rejected() {
         let (_, public) = generate_identity();
         assert!(Identities::parse("# nothing\n").is_err());
         assert!(Identities::parse(&format!("\n{public}")).unwrap_err().to_string().starts_with("line 2 "));

@@ -119,7 +119,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn leaves_round_trip(
+        fn entries_round_trip_through_their_merkle_leaf_encoding(
             body in prop::collection::vec(any::<u8>(), 0..64),
             actor in prop::option::of((prop::option::of(".{1,9}"), prop::collection::vec(".{0,9}", 0..3))),
         ) {

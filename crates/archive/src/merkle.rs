@@ -232,7 +232,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn edge_gives_the_root_of_the_rfc(size in 0..200u64) {
+        fn root_computed_from_the_right_edge_matches_rfc_6962(size in 0..200u64) {
             prop_assert_eq!(edge_of(size).root(), reference_root(0..size));
         }
 

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_names_are_refused() {
+    fn invalid_key_names_are_rejected() {
         for name in ["", "a b", "a+b", "a\n"] {
             assert!(Signer::generate(name).is_err(), "{name:?}");
         }

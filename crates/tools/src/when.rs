@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn common_forms_are_understood() {
+    fn common_time_formats_are_parsed() {
         for (expected, forms) in [
             ("2026-12-24T17:00:00Z", &["now", "18:00", "6pm", "6:00 PM", "today at 18:00", "17:00 UTC"][..]),
             (
@@ -204,7 +204,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_panics(text in "([0-9]{1,14}|[-+:./@, tTé]|ago|years|yesterday|pm|dec|utc){0,10}") {
+        fn parsing_arbitrary_text_never_panics(text in "([0-9]{1,14}|[-+:./@, tTé]|ago|years|yesterday|pm|dec|utc){0,10}") {
             let _ = time_at(&text, &now());
         }
     }

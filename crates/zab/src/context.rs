@@ -332,7 +332,7 @@ mod tests {
     use crate::testing::disk::Disk;
 
     #[test]
-    fn epoch_jumps_only_while_the_history_is_the_restored_database() {
+    fn epoch_is_raised_for_a_restore_only_while_the_history_ends_with_the_restored_database() {
         let (durable, recent, _) = Disk::default().start();
         let mut state = State::new(&durable, recent);
         state.restore_epoch = Epoch::new(70_000);

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn migration_among_10000_nics_changes_one_element_and_removes_first() {
+    fn migrating_one_of_10000_nics_deletes_one_set_element_and_then_adds_one() {
         let before = fence(std::iter::repeat_n(1, 10_000));
         let after = fence([2].into_iter().chain(std::iter::repeat_n(1, 9_999)));
         assert_eq!(
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn speakers_are_parsed_from_nft_listing() {
+    fn allowed_senders_are_parsed_from_nft_output() {
         let listing = "table inet f {\n\tset speakers {\n\t\ttypeof ip saddr . @th,96,24 . @th,176,48\n\t\t\
                        elements = { 10.0.0.1 . 0x5 . 0x1,\n\t\t\t     10.0.0.2 . 0x5 . 0x2 }\n\t}\n}";
         assert_eq!(parse_speakers(listing), fence([1, 2]).speakers);
@@ -149,7 +149,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn rendered_speakers_round_trip(speakers: Vec<(u32, u32, IpAddr)>) {
+        fn allowed_senders_are_unchanged_after_rendering_and_parsing(speakers: Vec<(u32, u32, IpAddr)>) {
             let speakers = speakers.into_iter().map(|(vni, mac, host)| Speaker { vni, mac: Mac(mac.into()), host });
             let fence = Fence::new(speakers.collect());
             proptest::prop_assert_eq!(parse_speakers(&fence.script(None)), fence.speakers);

@@ -123,7 +123,7 @@ mod tests {
     const NEIGHBORS: &str = "10.0.0.1 dev br0 lladdr 52:54:00:00:00:01 PERMANENT \n10.0.0.7 dev br0 FAILED\n";
 
     #[test]
-    fn only_corrals_entries_are_read_from_the_kernel() {
+    fn parser_ignores_forwarding_entries_that_corral_did_not_create() {
         let (bridge, ip) = Forwarding::default().commands(&Forwarding::parse(ENTRIES, NEIGHBORS));
         assert_eq!(
             bridge,

@@ -45,7 +45,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn mac_matches_the_lease_and_round_trips(address: u32) {
+        fn mac_address_is_derived_from_the_ip_address_and_survives_formatting_and_parsing(address: u32) {
             let lease = Lease(address.into());
             proptest::prop_assert_eq!(Mac::of(lease).to_string(), lease.mac());
             proptest::prop_assert_eq!(Mac::parse(&lease.mac()), Some(Mac::of(lease)));

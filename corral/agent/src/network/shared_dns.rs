@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_stays_with_its_first_vm_and_local_names_are_added_first() {
+    fn duplicate_dns_name_stays_with_the_first_vm_and_local_vms_are_published_first() {
         let lease = |number| Lease([10, 77, 0, number].into());
         let wanted = [(2, "web", true), (3, "far", false), (4, "near", true), (5, "web", false)];
         let wanted = wanted.map(|(number, name, is_local)| (lease(number), (name.to_owned(), is_local)));

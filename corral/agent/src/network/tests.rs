@@ -99,7 +99,7 @@ fn groups(view: &View) -> Groups {
 }
 
 #[test]
-fn tap_is_admitted_only_while_plan_and_page_agree() {
+fn tap_carries_traffic_only_while_host_plan_and_address_record_both_place_it_here() {
     let mut view = empty_view();
     // VM 2 runs here, 3 is arriving or stale, 4 is not assigned yet, and the host of 5 is unknown.
     for (number, on) in [(2, 1), (3, 2), (4, 1), (5, 9)] {
@@ -140,7 +140,7 @@ fn migration_between_other_hosts_changes_one_forwarding_entry() {
 }
 
 #[test]
-fn new_member_and_handover_do_not_reload_security_groups() {
+fn adding_a_group_member_or_migrating_a_vm_does_not_reload_security_groups() {
     let mut view = empty_view();
     place(&mut view, 2, 2, &[GROUP]);
     assign(&mut view, 2);
@@ -169,7 +169,7 @@ fn unknown_security_group_allows_nothing() {
 }
 
 #[test]
-fn libvirts_tap_is_adopted_and_an_unplanned_tap_is_moved_out() {
+fn tap_on_libvirt_bridge_is_taken_over_and_unwanted_tap_is_moved_out_of_the_namespace() {
     let mut view = empty_view();
     place(&mut view, 2, 1, &[]);
     assign(&mut view, 2);

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn adopted_nic_is_kept_unless_only_a_nic_of_another_network_has_its_mac() {
+    fn nic_on_libvirt_network_is_kept_unless_its_mac_now_belongs_only_to_another_network() {
         assert_eq!(nic_changes(ON_LIBVIRT, &[nic(1)]).unwrap(), NicChanges::default());
         let twin = GuestNic { lease: nic(1).lease, ..nic(2) };
         let changes = nic_changes(ON_LIBVIRT, &[twin]).unwrap();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn migrating_adopted_nic_becomes_a_plain_tap_with_the_same_hardware() {
+    fn nic_on_libvirt_network_becomes_a_plain_tap_with_the_same_hardware_on_migration() {
         for (nics, tap) in [([nic(1)], nic(1).tap()), ([nic(2)], "cnicx4d0001".into())] {
             let mut domain = Element::parse(ON_LIBVIRT).unwrap();
             leave_libvirt_network(&mut domain, &nics);

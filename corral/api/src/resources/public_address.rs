@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_addresses_are_not_held_but_have_their_own_limit() {
+    fn released_addresses_that_are_still_reserved_count_toward_a_separate_limit() {
         for (is_deleted, is_released) in [(true, false), (false, true)] {
             let mut world = cloud(is_deleted);
             request_addresses(&mut world, 39, is_released);
@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_for_waiting_requests_are_not_free() {
+    fn addresses_needed_by_pending_requests_are_not_counted_as_free() {
         let mut world = cloud(false);
         let third = free_addresses(&world).nth(2).unwrap();
         request_addresses(&mut world, 2, false);

@@ -133,7 +133,7 @@ fn only_a_key_of_an_earlier_release_lets_a_new_host_fall_back_to_plaintext() {
 }
 
 #[test]
-fn unencrypted_cloud_warns_and_switches_with_one_command() {
+fn unencrypted_cloud_prints_a_warning_and_one_command_enables_encryption() {
     let (site, address) = (Site::with_key(OLD_KEY), free_address());
     let first = site.spawn("first", &["--hosts", &address, "--address", &address, "--no-encryption"]).ready();
     assert!(first.greeting.contains("NOT ENCRYPTED") && answers_plaintext(&address), "{}", first.greeting);

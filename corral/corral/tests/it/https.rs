@@ -65,7 +65,7 @@ fn certificate_from_the_clouds_ca_works_with_the_printed_environment() {
 }
 
 #[test]
-fn own_certificate_is_served_and_reloaded() {
+fn user_supplied_certificate_is_served_and_reloaded() {
     let data = tempfile::tempdir().unwrap();
     let [certificate, key] = ["cert.pem", "key.pem"].map(|name| data.path().join(name));
     let issue = || {

@@ -161,7 +161,7 @@ fn nics_are_added_and_removed() {
 }
 
 #[test]
-fn rules_of_an_address_conflict_and_are_deleted_with_it() {
+fn conflicting_rules_are_rejected_and_releasing_an_address_deletes_its_rules() {
     let (_cloud, admin, _data) = start();
     let network = admin.create_network("name=app");
     let (vm, address) = (admin.deploy_in(&format!("networkids={network}")), admin.acquire(&network));
@@ -215,7 +215,7 @@ fn rules_of_an_address_conflict_and_are_deleted_with_it() {
 }
 
 #[test]
-fn static_nat_is_exclusive() {
+fn static_nat_cannot_share_an_address_with_other_rules() {
     let (_cloud, admin, _data) = start();
     let shared = id(&admin.send("listNetworks")["network"][0]);
     let (vm, first, second) =
@@ -323,7 +323,7 @@ fn public_addresses_come_from_ranges_once_there_is_an_uplink() {
 }
 
 #[test]
-fn security_groups_have_rules_and_members() {
+fn security_group_rules_and_member_vms_are_managed_through_the_api() {
     let (_cloud, admin, _data) = start();
     let web = id(&admin.send("createSecurityGroup name=web")["securitygroup"]);
     admin.send("createSecurityGroup name=db");
@@ -468,7 +468,7 @@ fn account_cannot_see_or_use_the_resources_of_another() {
 }
 
 #[test]
-fn account_has_a_limited_number_of_addresses_and_cannot_be_deleted_with_any() {
+fn account_has_a_public_address_limit_and_cannot_be_deleted_while_it_holds_addresses() {
     let (_cloud, admin, _data) = start();
     let ada = admin.create_account("ada");
     for _ in 0..20 {
@@ -573,7 +573,7 @@ fn only_one_of_many_concurrent_conflicting_rules_is_created() {
 }
 
 #[test]
-fn released_cloud_keeps_its_answers_until_the_overlay_is_enabled() {
+fn cloud_from_an_earlier_release_returns_the_same_responses_until_the_overlay_is_enabled() {
     let data = tempfile::tempdir().unwrap();
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/promises/data/e200f0f/corral/.");
     assert!(Command::new("cp").arg("-r").arg(released).arg(data.path()).status().unwrap().success());
@@ -602,7 +602,7 @@ fn released_cloud_keeps_its_answers_until_the_overlay_is_enabled() {
 }
 
 #[test]
-fn web_ui_and_kubernetes_provider_get_the_answers_they_start_with() {
+fn api_answers_the_startup_requests_of_the_web_ui_and_the_kubernetes_provider() {
     let (_cloud, admin, _data) = start();
     let mut ada = admin.create_account("ada");
     ada.endpoint.push('/');
@@ -651,7 +651,7 @@ fn terraform_and_the_kubernetes_providers_get_the_answers_they_rely_on() {
 }
 
 #[test]
-fn account_can_forward_a_limited_number_of_shifted_ports() {
+fn account_can_forward_only_a_limited_number_of_ports_to_different_port_numbers() {
     let (_cloud, admin, _data) = start();
     let (vm, address) = (admin.deploy_in(""), id(&admin.send("associateIpAddress")["ipaddress"]));
     let forward = |public: u16, private: u16, count: u16| {

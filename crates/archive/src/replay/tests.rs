@@ -165,7 +165,7 @@ proptest! {
 }
 
 #[test]
-fn a_time_stops_before_the_first_later_transaction_even_if_the_clock_went_back() {
+fn replay_to_a_time_stops_at_the_first_later_transaction_even_if_the_clock_went_back() {
     let mut server = Server::new();
     let first = server.create("/at-10", b"", false);
     server.clock = 90;
@@ -190,7 +190,7 @@ fn only_a_zxid_that_exists_or_starts_an_epoch_is_accepted() {
 }
 
 #[test]
-fn a_gap_that_the_zxids_hide_is_found_by_its_snapshot() {
+fn snapshot_reveals_a_log_gap_that_the_zxids_do_not_show() {
     let mut server = Server::new();
     server.create("/a", b"", false);
     server.log.roll().unwrap();
@@ -226,7 +226,7 @@ fn a_damaged_log_fails_except_for_zxids_before_the_damage() {
 }
 
 #[test]
-fn later_counters_outlive_the_deletion_of_their_parent() {
+fn later_sequence_counters_are_found_even_if_the_parent_was_deleted() {
     let mut server = Server::new();
     server.create("/app", b"", false);
     let point = server.create("/app/queue", b"", false);
@@ -243,7 +243,7 @@ fn later_counters_outlive_the_deletion_of_their_parent() {
 }
 
 #[test]
-fn history_has_parts_of_multis_and_ephemerals_but_no_failed_multis() {
+fn history_lists_multi_operations_and_ephemerals_but_omits_failed_multis() {
     let mut server = Server::new();
     server.create("/app", b"1", false);
     server.create("/apple", b"", false);

@@ -30,7 +30,7 @@ fn follower(site: &Site, name: &str) -> Server {
 }
 
 #[test]
-fn ranges_of_entries_read_back() {
+fn ranges_of_archived_transactions_can_be_read_back() {
     let site = Site::new();
     let mut server = site.server("one");
     server.begin();
@@ -49,7 +49,7 @@ fn ranges_of_entries_read_back() {
 }
 
 #[test]
-fn a_base_of_several_chunks_reads_back() {
+fn base_snapshot_with_several_chunks_can_be_read_back() {
     let site = Site::new();
     let mut server = site.server("one");
     for number in 1..=5 {
@@ -136,7 +136,7 @@ fn a_new_member_without_a_log_sees_that_nothing_is_pending() {
 }
 
 #[test]
-fn an_inactive_member_archives_nothing() {
+fn member_without_a_leader_archives_nothing() {
     let site = Site::new();
     let mut server = site.server("one");
     server.source.set_role(Role::Inactive);
@@ -148,7 +148,7 @@ fn an_inactive_member_archives_nothing() {
 }
 
 #[test]
-fn a_follower_steps_in_and_yields_to_the_leader() {
+fn follower_takes_over_archiving_until_the_leader_resumes() {
     let site = Site::new();
     let (mut leader, mut second) = (site.server("one"), follower(&site, "two"));
     second.options.takeover = Duration::from_millis(200);
@@ -170,7 +170,7 @@ fn a_follower_steps_in_and_yields_to_the_leader() {
 }
 
 #[test]
-fn competing_writers_on_a_faulty_store_lose_and_repeat_nothing() {
+fn competing_writers_on_a_faulty_store_neither_lose_nor_duplicate_transactions() {
     let mut site = Site::new();
     let options = StoreOptions { timeout: Some(Duration::from_millis(250)), ..StoreOptions::default() };
     let patient = site.store.clone();
@@ -199,7 +199,7 @@ fn competing_writers_on_a_faulty_store_lose_and_repeat_nothing() {
 }
 
 #[test]
-fn an_outage_shows_in_the_status_and_is_made_up_for() {
+fn archiver_reports_a_store_outage_and_catches_up_afterwards() {
     for fault in [Fault::Fail, Fault::Hang, Fault::LoseReplies] {
         let mut site = Site::new();
         let patient = site.store.clone();
@@ -224,7 +224,7 @@ fn an_outage_shows_in_the_status_and_is_made_up_for() {
 }
 
 #[test]
-fn a_store_that_overwrites_is_refused() {
+fn store_without_conditional_writes_is_refused() {
     let site = Site::new();
     let mut server = site.server("one");
     server.faults.set(Fault::Overwrite);
@@ -235,7 +235,7 @@ fn a_store_that_overwrites_is_refused() {
 }
 
 #[test]
-fn a_purged_log_leaves_a_gap_and_a_new_base() {
+fn purging_unarchived_logs_causes_a_gap_and_a_new_base_snapshot() {
     let (site, mut server) = five_pieces(|_, _| {});
     server.write(5);
     server.source.purge();
@@ -319,7 +319,7 @@ fn another_ensembles_archive_is_refused() {
 }
 
 #[test]
-fn an_operator_can_vouch_for_a_server_that_lost_its_state_file() {
+fn server_resumes_archiving_after_an_operator_recreates_its_state_file() {
     let (site, mut server) = five_pieces(|_, _| {});
     fs::remove_file(&server.options.state_file).unwrap();
     server.write(1);
@@ -351,7 +351,7 @@ fn an_online_restore_starts_a_timeline() {
 }
 
 #[test]
-fn a_recovery_finishes_the_old_timeline_from_its_log() {
+fn recovered_server_archives_the_rest_of_the_old_timeline_from_its_log() {
     let (site, mut server) = five_pieces(|_, _| {});
     server.write(2);
     server.write_at(zxid(70_000, 1));
@@ -362,7 +362,7 @@ fn a_recovery_finishes_the_old_timeline_from_its_log() {
 }
 
 #[test]
-fn a_claimed_timeline_stops_old_servers_and_is_adopted() {
+fn new_timeline_stops_old_servers_and_is_continued_by_the_restored_server() {
     let (site, mut old) = five_pieces(|_, _| {});
     let archive = site.open();
     let tree = restored_tree(archive.highest_epoch().unwrap());
@@ -382,7 +382,7 @@ fn a_claimed_timeline_stops_old_servers_and_is_adopted() {
 }
 
 #[test]
-fn other_locations_and_later_formats_are_named() {
+fn opening_a_non_archive_or_a_newer_format_reports_the_reason() {
     let site = Site::new();
     let open = || Archive::open(site.store.clone(), Identities::default()).unwrap_err();
     assert!(matches!(open(), Error::NotAnArchive { .. }));

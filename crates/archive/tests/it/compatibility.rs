@@ -26,7 +26,7 @@ fn recorded() -> Site {
 }
 
 #[test]
-fn format_1_verifies_and_reads() {
+fn recorded_format_1_archive_can_be_verified_and_read() {
     let site = recorded();
     let trusted = vec![read("signer.pub").trim().parse().unwrap()];
     let options = VerifyOptions { trusted, since: vec![read("checkpoint.txt").parse().unwrap()] };
@@ -46,7 +46,7 @@ fn format_1_verifies_and_reads() {
 }
 
 #[test]
-fn format_1_can_be_continued() {
+fn archiver_can_append_to_a_recorded_format_1_archive() {
     let site = recorded();
     let mut server = site.server("successor");
     server.options.retention = None;

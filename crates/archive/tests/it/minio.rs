@@ -83,7 +83,7 @@ fn open(location: &str, options: &StoreOptions) -> Error {
 
 #[test]
 #[ignore = "needs MinIO"]
-fn competing_writers_archive_join_and_expire_across_an_outage() {
+fn competing_writers_archive_and_clean_up_despite_an_s3_outage() {
     let mut minio = Minio::new();
     let options = minio.options("http");
     minio.start(&options);

@@ -39,7 +39,7 @@ pub(crate) fn expired() -> (Site, Server) {
 }
 
 #[test]
-fn joining_changes_no_entry_or_checkpoint_and_needs_no_private_key() {
+fn combining_log_pieces_preserves_their_contents_and_needs_no_private_key() {
     let (site, mut server) = five_pieces(encrypt);
     let (entries, checkpoint) = (site.entries(0, Zxid::ZERO), site.open().checkpoint().unwrap());
     let second = fs::read(site.piece(2)).unwrap();
@@ -56,7 +56,7 @@ fn joining_changes_no_entry_or_checkpoint_and_needs_no_private_key() {
 }
 
 #[test]
-fn a_reader_follows_pieces_that_are_joined_meanwhile() {
+fn reader_continues_when_log_pieces_are_combined_during_the_read() {
     let (site, mut server) = five_pieces(|_, _| {});
     let entries = site.open().entries(Epoch::new(0), zxid(0, 4), None).unwrap();
     join(&site, &mut server);
@@ -64,7 +64,7 @@ fn a_reader_follows_pieces_that_are_joined_meanwhile() {
 }
 
 #[test]
-fn a_log_that_outgrows_the_tree_causes_a_base() {
+fn log_larger_than_the_tree_triggers_a_new_base_snapshot() {
     let site = Site::new();
     let mut server = site.server("one");
     (server.options.base_spacing, server.options.base_log_len) = (Duration::ZERO, 0);
@@ -76,7 +76,7 @@ fn a_log_that_outgrows_the_tree_causes_a_base() {
 }
 
 #[test]
-fn retention_keeps_the_newest_old_base_and_the_log_after_it() {
+fn retention_keeps_the_last_snapshot_before_the_cutoff_and_the_log_after_it() {
     let (site, server) = expired();
     let timeline = site.open().timelines().unwrap().remove(0);
     assert_eq!(timeline.bases.iter().map(|base| base.zxid).collect::<Vec<_>>(), [zxid(0, 15)]);
@@ -104,7 +104,7 @@ fn retention_does_not_rely_on_a_damaged_base() {
 }
 
 #[test]
-fn an_old_timeline_expires_once_its_successor_has_an_old_base() {
+fn old_timeline_expires_once_the_next_has_a_snapshot_older_than_the_retention() {
     let (site, mut server) = five_pieces(|_, _| {});
     server.source.replace(restored_tree(Epoch::new(0)));
     server.options.retention = Some(Duration::ZERO);
@@ -116,7 +116,7 @@ fn an_old_timeline_expires_once_its_successor_has_an_old_base() {
 }
 
 #[test]
-fn an_old_timeline_stays_while_its_successors_only_base_is_damaged() {
+fn old_timeline_is_kept_while_the_only_snapshot_of_the_next_is_damaged() {
     let (site, mut server) = five_pieces(|_, _| {});
     server.source.replace(restored_tree(Epoch::new(0)));
     server.begin();

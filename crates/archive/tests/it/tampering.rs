@@ -91,7 +91,7 @@ fn dropped_swapped_repeated_and_truncated_pieces_are_found_without_the_private_k
 }
 
 #[test]
-fn damage_inside_a_joined_object_is_located() {
+fn verification_locates_damage_inside_a_combined_log_object() {
     let (site, mut server) = five_pieces(|_, _| {});
     join(&site, &mut server);
     flip_last_byte(&site.files("0000000000/log")[0]);
@@ -100,7 +100,7 @@ fn damage_inside_a_joined_object_is_located() {
 }
 
 #[test]
-fn damage_does_not_hide_the_rest_of_the_log() {
+fn log_after_a_damaged_piece_can_still_be_read() {
     let (site, _) = five_pieces(|_, _| {});
     edit(&site.piece(3), Vec::clear);
     assert_eq!(site.entries(0, zxid(0, 9)).len(), 6);
@@ -109,7 +109,7 @@ fn damage_does_not_hide_the_rest_of_the_log() {
 }
 
 #[test]
-fn servers_archive_again_what_was_removed_from_a_damaged_end() {
+fn servers_rearchive_transactions_after_the_damaged_last_piece_is_removed() {
     let (site, mut server) = five_pieces(|_, _| {});
     let entries = site.entries(0, Zxid::ZERO);
     edit(&site.piece(5), Vec::clear);
@@ -123,7 +123,7 @@ fn servers_archive_again_what_was_removed_from_a_damaged_end() {
 }
 
 #[test]
-fn a_dropped_start_is_not_mistaken_for_retention() {
+fn deleted_start_of_the_log_is_not_mistaken_for_expired_data() {
     let (site, server) = five_pieces(|_, _| {});
     fs::remove_file(site.piece(0)).unwrap();
     assert_finds(&site, &trusting(&server, &[]), None, "piece 0 is missing");
@@ -137,7 +137,7 @@ fn a_dropped_start_is_not_mistaken_for_retention() {
 }
 
 #[test]
-fn a_cut_end_is_found_with_an_earlier_checkpoint() {
+fn earlier_checkpoint_reveals_a_truncated_log() {
     let (site, server) = five_pieces(|_, _| {});
     let since = [site.open().checkpoint().unwrap()];
     assert_eq!(site.verify(&trusting(&server, &since)).findings, []);
@@ -157,7 +157,7 @@ fn pieces_signed_by_another_key_are_found() {
 }
 
 #[test]
-fn a_rewrite_with_the_servers_key_is_found_with_an_earlier_checkpoint() {
+fn earlier_checkpoint_reveals_a_log_rewritten_with_the_servers_key() {
     let (site, server) = five_pieces(|_, _| {});
     let (fourth, fifth) = (fs::read(site.piece(4)).unwrap(), site.open().checkpoint().unwrap());
     rewrite(&site, 3, "one");
@@ -180,7 +180,7 @@ fn pieces_and_checkpoints_of_another_archive_are_found() {
 }
 
 #[test]
-fn changes_to_bases_and_claims_are_found() {
+fn verification_detects_changes_to_snapshots_and_timeline_files() {
     let (original, server) = five_pieces(|_, _| {});
     let options = trusting(&server, &[]);
     let replace = |path: &Path, old: &str, new: &str| {
@@ -201,7 +201,7 @@ fn changes_to_bases_and_claims_are_found() {
 }
 
 #[test]
-fn a_transaction_with_a_wrong_digest_is_named() {
+fn verification_reports_the_transaction_with_a_wrong_digest() {
     let (site, mut server) = five_pieces(|_, _| {});
     server.write(1);
     // This transaction was prepared against another tree.
@@ -213,7 +213,7 @@ fn a_transaction_with_a_wrong_digest_is_named() {
 }
 
 #[test]
-fn a_base_that_differs_from_the_log_is_found() {
+fn verification_detects_a_base_snapshot_that_contradicts_the_log() {
     let (site, mut server) = five_pieces(|_, _| {});
     // The server's tree has silently lost its contents.
     server.source = MemorySource::new().into();

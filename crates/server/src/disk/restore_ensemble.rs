@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn high_epoch_with_another_leaders_snapshot_is_not_a_success() {
+    fn restore_fails_if_another_leaders_snapshot_replaces_it_despite_a_raised_epoch() {
         let above = Epoch::new(70_000);
         let (low, high) = (Zxid::new(Epoch::new(4), 1), Zxid::new(Epoch::new(70_002), 1));
         assert!(judge(true, high, above).is_ok());

@@ -135,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn actor_has_no_digest_hash_and_prefers_the_http_caller() {
+    fn recorded_client_omits_the_digest_hash_and_prefers_the_http_callers_address() {
         let actor = Actor::new(&from("127.0.0.1"), Some([10, 0, 0, 9].into()));
         assert_eq!(actor.address.as_deref(), Some("10.0.0.9"));
         assert_eq!(actor.identities, ["digest:alice"]);
     }
 
     #[test]
-    fn transaction_belongs_to_the_latest_actor_of_its_epoch() {
+    fn transaction_is_attributed_to_the_sessions_latest_identity_in_its_epoch() {
         let mut actors = Actors::default();
         for (counter, address) in [(3, "10.0.0.1"), (4, "10.0.0.1"), (6, "10.0.0.2")] {
             actors.record(SESSION, zxid(1, counter), &from(address), || None);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn actors_are_kept_until_their_last_transaction_is_archived() {
+    fn client_identities_are_kept_until_their_last_transaction_is_archived() {
         let mut actors = Actors::default();
         actors.record(SESSION, zxid(1, 1), &from("10.0.0.1"), || None);
         actors.record(SESSION, zxid(1, 5), &from("10.0.0.2"), || None);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn change_beyond_the_limit_is_unknown_rather_than_wrong() {
+    fn client_is_reported_as_unknown_once_too_many_identity_changes_are_recorded() {
         let mut actors = Actors::default();
         actors.record(SESSION, zxid(1, 1), &from("10.0.0.1"), || None);
         actors.runs = RUNS_MAX;

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_committed_transactions_are_offered() {
+    fn only_committed_transactions_are_passed_to_the_archiver() {
         let feed = FeedState::new(Zxid::ZERO);
         push(&feed, 1, &Bytes::new());
         feed.queue.lock().mark_committed();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn full_queue_drops_the_oldest_transactions_and_keeps_the_lag() {
+    fn full_queue_drops_the_oldest_transactions_but_still_reports_their_lag() {
         let feed = FeedState::new(Zxid::ZERO);
         let payload = Bytes::from(vec![0; QUEUE_BYTES_MAX / 3]);
         (1..=4).for_each(|zxid| push(&feed, zxid, &payload));

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn learner_with_a_discarded_restore_gets_a_snapshot() {
+    fn learner_holding_data_from_a_failed_restore_gets_a_snapshot() {
         let (history, restored) = (history(), zxid(4, crate::restore::RESTORED_COUNTER));
         for committed in [zxid(4, 2), zxid(6, 3)] {
             assert_eq!(view(&history, committed).choose(restored), SyncChoice::Snap);

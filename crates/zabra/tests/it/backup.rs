@@ -140,19 +140,19 @@ fn check_exact_under_load(rig: &Rig, options: &[&str]) {
 }
 
 #[test]
-fn a_backup_of_a_busy_server_is_exact() {
+fn backup_of_a_busy_server_is_consistent_at_one_zxid() {
     check_exact_under_load(&Rig::new(), &[]);
 }
 
 #[test]
-fn a_backup_of_the_files_of_a_busy_server_is_exact() {
+fn backup_from_the_files_of_a_busy_server_is_consistent_at_one_zxid() {
     let rig = Rig::new();
     check_exact_under_load(&rig, &["--from", &rig.config()]);
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_backup_of_the_files_of_a_busy_zookeeper_is_exact() {
+fn backup_from_the_files_of_a_busy_zookeeper_is_consistent_at_one_zxid() {
     let rig = Rig::start(ZooKeeperInstall::require().program(&JvmOptions::small()), true);
     rig.fail(&["backup", "zk.backup"], "--from");
     check_exact_under_load(&rig, &["--from", &rig.config()]);
@@ -379,7 +379,7 @@ fn a_restore_to_an_earlier_zxid_keeps_sequence_numbers_and_can_be_undone() {
 
 #[test]
 #[ignore = "slow: restores 12 MB in a debug build"]
-fn the_refusal_of_a_large_restore_is_explained() {
+fn rate_limited_restore_reports_the_reason_even_for_a_large_upload() {
     let spec = ServerSpec::new(zabra_server()).with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
     let server = spec.start().unwrap();
     let rig = Rig { client: connect(&server), server, dir: TempDir::new().unwrap() };

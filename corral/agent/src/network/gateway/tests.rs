@@ -214,7 +214,7 @@ fn cluster_ports_and_link_local_addresses_are_dropped_before_egress_rules() {
 }
 
 #[test]
-fn invalid_egress_rule_fails_closed_under_both_policies() {
+fn invalid_egress_rule_blocks_traffic_whether_the_default_is_allow_or_deny() {
     let mut records = Records::new([egress(tcp(81, 80))]);
     assert_eq!(records.chain("forward"), Records::new([]).chain("forward"));
     records.spec.egress_allowed = true;
@@ -223,7 +223,7 @@ fn invalid_egress_rule_fails_closed_under_both_policies() {
 }
 
 #[test]
-fn only_static_nat_vms_get_out_without_a_source_nat_address() {
+fn without_a_source_nat_address_only_vms_with_static_nat_can_connect_out() {
     let mut records = Records::new([]);
     (records.address.source_nat, records.address.static_nat) = (false, Some(vm(3)));
     assert!(records.chain("forward").contains(&"ip saddr != { 10.1.0.3 } drop".into()));
@@ -239,7 +239,7 @@ fn shared_network_gateway_forwards_only_translated_connections() {
 }
 
 #[test]
-fn forwarded_ranges_are_shifted_and_invalid_ones_are_reported() {
+fn port_forwarding_maps_port_ranges_and_reports_invalid_ranges() {
     let records = Records::new([
         forward((22, 22), (2222, 2222)),
         forward((100, 200), (100, 200)),
@@ -257,7 +257,7 @@ fn forwarded_ranges_are_shifted_and_invalid_ones_are_reported() {
 }
 
 #[test]
-fn address_without_uplink_or_with_overlapping_subnet_is_reported() {
+fn public_address_reports_error_if_uplink_is_missing_or_subnets_overlap() {
     let mut records = Records::new([]);
     records.site.uplink = None;
     assert!(records.plan().omissions[0].contains("network.uplink"));
@@ -298,7 +298,7 @@ fn new_member_waits_for_its_health_check_unless_no_member_is_healthy() {
 }
 
 #[test]
-fn member_drains_only_while_another_is_healthy() {
+fn load_balancer_member_is_drained_only_while_another_member_is_healthy() {
     let mut records = balanced(&[2, 3]);
     records.endpoint(2).draining = true;
     assert_eq!(records.commands(&[(2, "UP"), (3, "UP")]), ["set server 2 state drain"]);
@@ -315,7 +315,7 @@ fn removed_member_keeps_its_connections_unless_it_has_stopped() {
 }
 
 #[test]
-fn only_changes_other_than_members_need_a_reload() {
+fn haproxy_reloads_only_if_something_other_than_its_members_changes() {
     let needs_reload = |records: Records| {
         haproxy::without_servers(&records.haproxy(&[]))
             .ne(haproxy::without_servers(&balanced(&[2]).haproxy(&[])))
@@ -341,7 +341,7 @@ fn reload_keeps_unhealthy_and_draining_members_disabled() {
 }
 
 #[test]
-fn closed_sockets_are_not_open_connections() {
+fn closed_sockets_are_not_counted_as_open_connections() {
     let remote = format!("{:08X}", u32::from_ne_bytes([10, 1, 0, 2]));
     let line = |port, inode| format!("0: 00000000:9C40 {remote}:{port} 01 0:0 00:0 0 104 0 {inode} 1\n");
     let table = format!("sl local_address rem_address st\n{}{}", line("0050", 7), line("0051", 0));
@@ -349,7 +349,7 @@ fn closed_sockets_are_not_open_connections() {
 }
 
 #[test]
-fn macs_are_local_unicast_addresses_in_the_order_of_their_epochs() {
+fn gateway_mac_addresses_are_local_unicast_and_increase_with_the_epoch() {
     assert_eq!(fence::mac(ZONE, Epoch(0x0102)), "c6:c7:00:00:01:02");
     let rules = fence::render(&Records::new([]).plan());
     assert!(rules.contains("ether > c6:c7:00:00:01:02 arp saddr ether <= c6:c7:ff:ff:ff:ff"), "{rules}");
@@ -377,7 +377,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn text_with_syntax_characters_never_reaches_a_configuration(
+    fn names_with_special_characters_are_never_written_to_configuration_files(
         text in "/?[a-z]{0,3}[\n\r \t\"'#;$\\\\{}][ -~]{0,3}",
         field in 0..4,
     ) {

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn own_duplicate_and_malformed_peers_are_left_out() {
+    fn peer_list_omits_this_host_and_duplicate_or_malformed_peers() {
         let remotes = remotes(&[
             ("10.0.0.1:8091", key(1)),
             ("10.0.0.2:9001", key(2)),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn only_missing_changed_and_unknown_peers_are_touched() {
+    fn wireguard_update_affects_only_missing_changed_and_unknown_peers() {
         let remotes =
             remotes(&[("10.0.0.2:8091", key(2)), ("10.0.0.3:8091", key(3)), ("10.0.0.4:8091", key(4))]);
         let row = |number, preshared| {

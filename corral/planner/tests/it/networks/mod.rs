@@ -139,7 +139,7 @@ fn network_invariants_hold_under_all_faults() {
 }
 
 #[test]
-fn an_existing_cloud_is_adopted_under_all_faults() {
+fn existing_cloud_switches_to_overlay_networks_under_all_faults() {
     for seed in 0..zabra_testkit::rounds(10) as u64 {
         let mut cloud = crate::busy_cloud(seed, Rules::ALL);
         (0..30).for_each(|_| crate::random_step_with_outages(&mut cloud));
@@ -151,7 +151,7 @@ fn an_existing_cloud_is_adopted_under_all_faults() {
 }
 
 #[test]
-fn no_address_is_freed_while_a_late_gateway_may_hold_it() {
+fn public_address_is_not_freed_while_a_lagging_gateway_may_still_hold_it() {
     for seed in 0..zabra_testkit::rounds(20) as u64 {
         let (mut cloud, ..) = balanced_cloud(seed, 3, 0);
         crate::simulate(&mut cloud, seed, random_step_with_addresses);
@@ -160,7 +160,7 @@ fn no_address_is_freed_while_a_late_gateway_may_hold_it() {
 }
 
 #[test]
-fn planned_commands_cut_no_connections() {
+fn planned_stops_and_migrations_break_no_load_balancer_connections() {
     for seed in 0..zabra_testkit::rounds(10) as u64 {
         let (mut cloud, ..) = balanced_cloud(seed, 3, 3);
         crate::simulate(&mut cloud, seed, |cloud| random_step_with_drains(cloud).unwrap());
@@ -169,7 +169,7 @@ fn planned_commands_cut_no_connections() {
 }
 
 #[test]
-fn a_page_lags_behind_its_vm_without_a_common_transaction() {
+fn address_records_lag_behind_their_vm_if_written_in_a_separate_transaction() {
     for atomic_pages in [true, false] {
         let (mut cloud, ..) = balanced_cloud(0, 2, 2);
         cloud.fences.atomic_pages = atomic_pages;
@@ -181,7 +181,7 @@ fn a_page_lags_behind_its_vm_without_a_common_transaction() {
 }
 
 #[test]
-fn a_restore_reopens_a_fenced_vm_unless_agents_remember_epochs() {
+fn restoring_a_backup_reconnects_a_fenced_vm_unless_agents_remember_epochs() {
     for remembers_epochs in [true, false] {
         let (mut cloud, ..) = balanced_cloud(0, 3, 3);
         cloud.fences.remembers_epochs = remembers_epochs;
@@ -214,7 +214,7 @@ fn a_vm_is_restarted_if_hosts_remember_a_failover_that_a_backup_lacks() {
 }
 
 #[test]
-fn a_lost_gateway_holds_a_freed_address_unless_the_controller_waits_for_it() {
+fn unreachable_gateway_still_holds_a_freed_address_unless_the_controller_waits_for_it() {
     for awaits_previous in [true, false] {
         let (mut cloud, _, address) = balanced_cloud(0, 2, 0);
         cloud.fences.awaits_previous = awaits_previous;
@@ -226,7 +226,7 @@ fn a_lost_gateway_holds_a_freed_address_unless_the_controller_waits_for_it() {
 }
 
 #[test]
-fn a_late_gateway_takes_a_freed_address_unless_its_revision_counts_changes() {
+fn lagging_gateway_takes_a_freed_address_unless_address_changes_are_counted() {
     for counts_changes in [true, false] {
         let (mut cloud, network, _) = balanced_cloud(0, 1, 0);
         cloud.fences.counts_changes = counts_changes;
@@ -243,7 +243,7 @@ fn a_late_gateway_takes_a_freed_address_unless_its_revision_counts_changes() {
 }
 
 #[test]
-fn a_late_host_builds_a_withdrawn_gateway_unless_its_report_has_a_serial() {
+fn lagging_host_builds_a_withdrawn_gateway_unless_reports_identify_the_applied_plan() {
     for reports_serial in [true, false] {
         let mut cloud = overlay_cloud(0, 1);
         cloud.fences.reports_serial = reports_serial;
@@ -260,7 +260,7 @@ fn a_late_host_builds_a_withdrawn_gateway_unless_its_report_has_a_serial() {
 }
 
 #[test]
-fn a_new_gateway_takes_a_freed_address_unless_its_allocation_matches_the_plan() {
+fn new_gateway_takes_a_freed_address_unless_the_agent_rejects_outdated_allocations() {
     for matches_allocation in [true, false] {
         let (mut cloud, _, address) = balanced_cloud(0, 2, 0);
         cloud.fences.matches_allocation = matches_allocation;
@@ -275,7 +275,7 @@ fn a_new_gateway_takes_a_freed_address_unless_its_allocation_matches_the_plan() 
 }
 
 #[test]
-fn connections_are_cut_unless_gateways_wait_for_them() {
+fn connections_break_unless_gateways_wait_for_them_to_drain() {
     let fails = |seed: u64| {
         let (mut cloud, ..) = balanced_cloud(seed, 3, 3);
         cloud.fences.awaits_connections = false;

@@ -49,7 +49,7 @@ impl Cloud {
 }
 
 #[test]
-fn a_cloud_without_the_setting_writes_only_the_earlier_format() {
+fn cloud_without_overlay_networks_writes_only_the_earlier_storage_format() {
     let mut cloud = crate::settled(2, 2);
     let nic = cloud.nic(SHARED, Some([10, 77, 0, 99]));
     let (_, refused) = cloud.deploy_with(vec![nic]);
@@ -68,7 +68,7 @@ fn a_cloud_without_the_setting_writes_only_the_earlier_format() {
 }
 
 #[test]
-fn the_switch_needs_every_host_and_keeps_addresses_and_running_vms() {
+fn enabling_the_overlay_requires_all_hosts_and_keeps_addresses_and_running_vms() {
     let mut cloud = crate::settled(2, 2);
     let change = |cloud: &Cloud, setting| settings::change(cloud.world(), setting);
     assert!(
@@ -116,7 +116,7 @@ fn the_switch_needs_every_host_and_keeps_addresses_and_running_vms() {
 }
 
 #[test]
-fn peers_and_host_addresses_follow_the_hosts() {
+fn peer_list_and_host_addresses_are_updated_when_hosts_change() {
     let mut cloud = overlay_cloud(0, 70);
     let pages = |cloud: &Cloud| cloud.world().peers.values().map(|page| page.peers.len()).collect::<Vec<_>>();
     assert_eq!((pages(&cloud), cloud.world().nets.spec(SHARED).unwrap().mtu), (vec![64, 6], 1370));
@@ -133,7 +133,7 @@ fn peers_and_host_addresses_follow_the_hosts() {
 }
 
 #[test]
-fn nics_get_their_requested_addresses_or_a_reason() {
+fn nic_gets_its_requested_address_or_the_job_fails_with_a_reason() {
     let mut cloud = overlay_cloud(0, 2);
     let (back, foreign) = (cloud.create_network(ACCOUNT), cloud.create_network(STRANGER));
     let nics = vec![cloud.nic(back, Some([10, 1, 0, 3])), cloud.nic(SHARED, None)];
@@ -172,7 +172,7 @@ fn nics_get_their_requested_addresses_or_a_reason() {
 }
 
 #[test]
-fn pages_follow_names_and_security_groups_and_the_first_vm_keeps_a_name() {
+fn address_records_track_vm_names_and_security_groups_and_the_first_vm_keeps_a_duplicate_name() {
     let mut cloud = overlay_cloud(0, 1);
     let [first, second] = [(); 2].map(|()| cloud.deploy_with(Vec::new()).0);
     let group = SecurityGroupId::from_bytes([1; 16]);
@@ -191,7 +191,7 @@ fn pages_follow_names_and_security_groups_and_the_first_vm_keeps_a_name() {
 }
 
 #[test]
-fn nothing_is_placed_on_a_host_that_cannot_provide_it() {
+fn vms_and_gateways_are_not_placed_on_hosts_that_lack_the_required_networking() {
     let mut cloud = overlay_cloud(0, 1);
     let problem = Some("haproxy is missing; run apt-get install haproxy".to_owned());
     cloud
@@ -215,7 +215,7 @@ fn nothing_is_placed_on_a_host_that_cannot_provide_it() {
 }
 
 #[test]
-fn a_gateway_gets_a_higher_epoch_whenever_its_host_fails_it() {
+fn gateway_gets_a_higher_epoch_whenever_its_host_can_no_longer_run_it() {
     type Event = fn(&mut Cloud, NetworkId, usize);
     let events: [(Event, bool); 5] = [
         (|cloud, _, host| cloud.partition_host(host), true),
@@ -257,7 +257,7 @@ fn a_gateway_waits_briefly_for_a_restarting_agent() {
 }
 
 #[test]
-fn no_table_changes_without_the_ensemble_or_the_agent() {
+fn network_tables_stay_unchanged_while_the_ensemble_or_the_agent_is_down() {
     let (mut cloud, ..) = balanced_cloud(0, 3, 3);
     let tables = |cloud: &Cloud| {
         let kernels = cloud.hosts.values().map(|host| &host.networking.kernel);
@@ -361,7 +361,7 @@ fn a_drain_lasts_at_most_30_seconds_and_a_forced_stop_skips_it() {
 }
 
 #[test]
-fn maintenance_drains_members_but_never_the_last() {
+fn host_maintenance_drains_load_balancer_members_except_the_last_serving_one() {
     for members in [1, 4] {
         let (mut cloud, network, _) = balanced_cloud(0, 2, members);
         let host = cloud.hosts_of(cloud.first_vm())[0];

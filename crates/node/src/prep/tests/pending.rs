@@ -124,7 +124,7 @@ fn exhausted_sequence_counter_never_repeats_a_name() {
 }
 
 #[test]
-fn only_the_super_user_raises_a_sequence_counter_with_a_marker() {
+fn only_the_super_user_can_raise_a_sequence_counter_by_creating_a_marker_znode() {
     let mut world = World::new(extended());
     world.set_up(ALICE, &[create("/p", 0)]);
     for (session, path, counter) in [

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_requests_for_commands_are_recognized() {
+    fn only_http_requests_for_admin_commands_are_recognized() {
         for (bytes, expected) in [
             ("GET /commands/backup HTTP/1.1", Some(true)),
             ("POST /commands/", Some(true)),

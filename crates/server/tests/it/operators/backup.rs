@@ -56,7 +56,7 @@ pub(crate) fn exact_snapshot(address: SocketAddr) -> Vec<u8> {
 }
 
 #[test]
-fn backup_under_writes_is_exact_at_its_last_zxid() {
+fn backup_taken_during_writes_matches_the_state_at_its_last_zxid() {
     let running = TestServer::start_with(|config| {
         allow_backups(config);
         config.storage.force_sync = false;
@@ -92,7 +92,7 @@ fn backup_under_writes_is_exact_at_its_last_zxid() {
 }
 
 #[test]
-fn client_port_serves_only_the_super_user() {
+fn client_port_accepts_admin_commands_only_from_the_super_user() {
     let running = TestServer::start_with(|config| {
         allow_backups(config);
         config.admin.enabled = true;

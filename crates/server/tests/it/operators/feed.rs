@@ -43,14 +43,14 @@ fn zxids_after(feed: &Feed, mut after: Zxid) -> Option<Vec<i64>> {
 }
 
 #[test]
-fn server_without_an_archiver_refuses_the_setting() {
+fn server_without_an_archiver_refuses_to_start_if_archive_url_is_set() {
     let dir = TempDir::new().unwrap();
     let refused = Runtime::new().unwrap().block_on(Server::start(config(dir.path()))).unwrap_err();
     assert!(matches!(refused, StartError::Refused(_)) && refused.to_string().contains("archive.url"));
 }
 
 #[test]
-fn feed_names_the_actor_and_reports_lag() {
+fn archive_feed_identifies_the_client_and_reports_lag() {
     let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
     let (server, feed, mut client) = start(&runtime, config(dir.path()));
     succeed(&mut client, &RawRequest::create("/anonymous", b"", 0));
@@ -99,7 +99,7 @@ fn unarchived_transactions_survive_purges_and_a_restart_up_to_the_limit() {
 }
 
 #[test]
-fn feed_finishes_the_old_timeline_after_a_restore() {
+fn archive_feed_still_delivers_pre_restore_transactions_after_a_restore() {
     let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
     let (server, feed, _client) = start(&runtime, config(dir.path()));
     let (address, (_, before)) = (server.client_address().unwrap(), feed.position());
