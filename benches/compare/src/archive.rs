@@ -181,7 +181,8 @@ fn cost(args: &Args) -> Result<Vec<[Row; 2]>, Failure> {
     (0..args.rounds).map(round).collect()
 }
 
-/// Kills a loaded ensemble, and returns the seconds of acknowledged writes that its archive lacks.
+/// Kills all servers of an ensemble under write load, and returns how many seconds of acknowledged writes are
+/// missing from its archive.
 fn loss(args: &Args, trial: u16) -> Result<f64, Failure> {
     let archive = args.temporary_dir()?;
     let url = url(archive.path());
@@ -237,7 +238,8 @@ struct Restore {
     peak_mib: u64,
 }
 
-/// Archives a large tree and transactions after it. Restores the tree alone, and then everything.
+/// Archives a large tree and the transactions that follow it. Measures a restore of only the tree, and then a
+/// restore that also replays the transactions.
 fn restore(args: &Args) -> Result<[Restore; 2], Failure> {
     let (archive, nodes) = (args.temporary_dir()?, args.nodes as usize);
     let url = url(archive.path());

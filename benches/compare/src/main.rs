@@ -53,7 +53,8 @@ enum Command {
     Rejoin(rejoin::Args),
     /// Measure handshakes, gets and sets with and without TLS.
     Tls(tls::Args),
-    /// Measure what continuous archiving costs, how much a total loss loses, and how long a restore takes.
+    /// Measure the throughput cost of continuous archiving, the writes lost when all servers fail, and the
+    /// duration of a restore.
     Archive(archive::Args),
     /// Run the minimal baseline server, which only logs and answers requests, until stdin closes.
     #[command(hide = true)]

@@ -41,7 +41,8 @@ pub struct HostSetup {
     /// A handle to the live migration tasks, which may outlive an agent. Pass the same handle when restarting
     /// the agent within a process.
     pub transfers: TransferTasks,
-    /// A handle to the network task, which also outlives an agent.
+    /// A handle to the task that maintains this host's networks. The task keeps running when the agent is
+    /// restarted within the process.
     pub network: NetworkTask,
     /// Whether the host needs its own address in the shared network, to reach VMs on other hosts.
     pub wants_address: bool,

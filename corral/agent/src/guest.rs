@@ -20,7 +20,7 @@ pub(crate) struct GuestSpec {
     pub(crate) disk: GuestDisk,
 }
 
-/// The start of the name of every tap that [`tap_name`] returns.
+/// The prefix of every tap device name that [`tap_name`] returns.
 pub(crate) const TAP_PREFIX: &str = "cnic";
 
 /// Returns the name of a NIC's tap, which is the same on every host. The kernel allows 15 characters.

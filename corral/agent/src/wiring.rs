@@ -35,7 +35,7 @@ pub(crate) struct NetworkStatus {
 #[derive(Debug)]
 pub(crate) struct Rescan {
     pub(crate) network: NetworkId,
-    /// Dropped when the request has been handled.
+    /// A sender that is dropped to signal that the request has been handled.
     pub(crate) _pending: oneshot::Sender<()>,
 }
 
@@ -43,7 +43,8 @@ pub(crate) struct Rescan {
 #[derive(Clone, Debug)]
 pub(crate) struct Wiring {
     pub(crate) rescans: mpsc::UnboundedSender<Rescan>,
-    /// `None` until the first pass has finished.
+    /// The latest state of this host's networks, or `None` until the network task has finished its first
+    /// pass.
     pub(crate) status: watch::Receiver<Option<NetworkStatus>>,
 }
 

@@ -85,7 +85,7 @@ pub(crate) fn derived_id(content: &str) -> Uuid {
 }
 
 impl Api {
-    /// Waits until this server runs no other serialized command.
+    /// Acquires the lock that makes this server run commands marked as serialized one at a time.
     pub(crate) async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
         timeout(WRITE_TIMEOUT, self.serial.lock()).await.map_err(|_| {
             let reason = if self.cache.is_disconnected() {

@@ -97,8 +97,9 @@ impl Command {
         self
     }
 
-    /// Makes a server run the command only while it runs no other serialized command. Use this for commands that often
-    /// change the same record, such as the rules of one address, so that parallel requests do not use up their retries.
+    /// Marks the command as serialized: each server runs only one such command at a time. Use this for
+    /// commands that often change the same record, such as the rules of one address, so that parallel
+    /// requests do not use up their retries on conflicts.
     pub(crate) const fn serialized(mut self) -> Self {
         self.is_serialized = true;
         self

@@ -59,17 +59,17 @@ impl ApiError {
         Self { code: 531, text: text.to_string() }
     }
 
-    /// The account or resource has reached a limit.
+    /// Creates the error for an account or resource that has reached a limit.
     pub(crate) fn limit(text: impl fmt::Display) -> Self {
         Self { code: 532, text: text.to_string() }
     }
 
-    /// The requested address is taken, or no address is free.
+    /// Creates the error for a requested address that is taken, or for a lack of free addresses.
     pub(crate) fn no_capacity(text: impl fmt::Display) -> Self {
         Self { code: 533, text: text.to_string() }
     }
 
-    /// A network rule conflicts with an existing one.
+    /// Creates the error for a network rule that conflicts with an existing one.
     pub(crate) fn conflict(text: impl fmt::Display) -> Self {
         Self { code: 537, text: text.to_string() }
     }

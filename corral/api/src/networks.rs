@@ -45,7 +45,8 @@ impl<'a> NetworkView<'a> {
         Self { id, zone, name: &spec.name, account, range, router, entry: None }
     }
 
-    /// Looks up a network. A deleted network keeps its records until all hosts have removed it, and is not found.
+    /// Looks up a network. Returns `None` for a deleted network, although its records remain until all hosts
+    /// have removed it.
     pub(crate) fn find(world: &'a World, id: NetworkId) -> Option<Self> {
         let shared = Self::shared(world)?;
         if id == shared.id {
@@ -122,14 +123,16 @@ pub(crate) fn security_groups(
     entry.into_iter().flat_map(|entry| &entry.groups).map(|(&id, group)| (id, group))
 }
 
-/// Returns whether an account still holds an address. A released address, and an address of a deleted network, keep their
-/// records until every earlier gateway has let go of them.
+/// Returns whether an account still holds a public address. The record's existence does not show this: after
+/// the address is released or its network is deleted, the record remains until all earlier gateways have
+/// stopped using the address.
 pub(crate) fn is_held(world: &World, address: &PublicAddress) -> bool {
     !address.released && world.nets.spec(address.network).is_none_or(|network| !network.deleted)
 }
 
-/// Returns the text of a job's failure as `role` may see it. If a network's job timed out, the sentences after the first one
-/// name hosts and quote their errors, which can concern other accounts.
+/// Returns the part of a job's error message that `role` may see. If a network job timed out, only the first
+/// sentence is safe for all users. The rest names hosts and quotes their errors, which can concern other
+/// accounts.
 pub(crate) fn failure_text(role: Role, job: &Job, failure: &Failure) -> String {
     let is_delay = job.target.id::<NetworkId>().is_some() && matches!(failure.kind, FailureKind::Unavailable);
     match failure.text.split_once(". ") {
@@ -140,7 +143,8 @@ pub(crate) fn failure_text(role: Role, job: &Job, failure: &Failure) -> String {
     }
 }
 
-/// Returns whether networks span hosts, which all networking features except the shared network require.
+/// Returns whether networks that span hosts are enabled. All networking features except the shared network
+/// require them.
 pub(crate) fn has_overlay(world: &World) -> bool {
     world.zone().is_some_and(|(_, zone)| zone.networking.overlay)
 }
@@ -159,7 +163,8 @@ pub(crate) fn address_in(world: &World, vm: VmId, network: NetworkId) -> Option<
 }
 
 impl<'a> Request<'a> {
-    /// Fails unless networks span hosts. `feature` is the plural subject of the error message.
+    /// Fails unless networks that span hosts are enabled. `feature` names the feature in the error message,
+    /// and must be a plural such as "isolated networks".
     pub(crate) fn require_overlay(&self, feature: &str) -> Result<(), ApiError> {
         if has_overlay(self.world) {
             return Ok(());

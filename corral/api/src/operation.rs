@@ -1,4 +1,5 @@
-//! Records a change to a networking resource as a receipt, which holds the command's result and its event.
+//! Records a change to a networking resource. The record, called a receipt, holds the API command's result
+//! and its entry in the event list.
 
 use std::collections::BTreeSet;
 

@@ -27,8 +27,8 @@ pub(crate) fn filtered(key: &str, mut rows: Vec<Row>, parameters: &Parameters) -
     Ok(page.of(key, rows.into_iter().filter(fits).collect()))
 }
 
-/// Returns the test for the `id` parameter. Clients read resources one at a time by ID, so a list applies this test before
-/// it describes rows that are costly to describe.
+/// Returns a predicate that checks a resource's ID against the `id` parameter. Clients often list a single
+/// resource by ID, so list commands apply this predicate before they do the costly work of building each row.
 pub(crate) fn id_filter(parameters: &Parameters) -> Result<impl Fn(Uuid) -> bool + use<>, ApiError> {
     let wanted = parameters.text("id")?.map(|text| Uuid::try_parse(text).ok());
     Ok(move |id: Uuid| wanted.is_none_or(|wanted| wanted == Some(id)))

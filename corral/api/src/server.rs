@@ -29,7 +29,7 @@ pub const BODY_MAX: usize = 160 * 1024;
 /// The route of the CloudStack API.
 const PATH: &str = "/client/api";
 
-/// The same route as CloudStack's web UI requests it.
+/// The API's path with a trailing slash, which is the form that CloudStack's web UI requests.
 const PATH_WITH_SLASH: &str = "/client/api/";
 
 /// The HTTP header that marks a response as possibly stale. The header's value explains why the data may be

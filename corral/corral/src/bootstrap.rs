@@ -29,7 +29,8 @@ use crate::output::print_notice;
 const OFFERINGS: [(&str, u32, u32); 4] =
     [("tiny", 1, 128), ("small", 1, 512), ("medium", 2, 2048), ("large", 4, 8192)];
 
-/// Chooses the networking of a new cloud: everything that its first host, at `address`, can provide.
+/// Chooses the network settings of a new cloud. Enables every feature that the first host, at `address`,
+/// supports.
 pub(crate) async fn first_networking(
     options: &Up,
     address: Option<SocketAddr>,

@@ -43,8 +43,8 @@ pub(crate) struct Access {
     pub(crate) endpoint: String,
     /// The file with the CA of the API's certificate, unless the operating system trusts that CA.
     pub(crate) authority: Option<PathBuf>,
-    /// With HTTPS, the URL that commands on the same host use, and the file with the server's own certificate.
-    /// These commands therefore work without DNS, and with a certificate from any CA.
+    /// If the API uses HTTPS, the URL for commands on the same host, and the file with the server's own
+    /// certificate. With these, local commands work without DNS, whichever CA issued the certificate.
     pub(crate) direct: Option<(String, PathBuf)>,
 }
 
@@ -151,7 +151,7 @@ impl Client {
         &self.access.endpoint
     }
 
-    /// Returns an HTTP client, and the API's URL for it.
+    /// Returns an HTTP client, and the API URL to use with that client.
     fn connection(&self) -> Result<(ureq::Agent, &str), Failure> {
         let (url, trust) = match &self.access {
             Access { direct: Some((url, certificate)), .. } => (url, Trust::Pinned(certificate.clone())),

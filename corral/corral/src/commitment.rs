@@ -1,5 +1,5 @@
-//! The encryption that a host has committed to. It is stored in the data directory, so that nothing on the
-//! network can lower it.
+//! The minimum level of encryption that a host will use from now on. It is stored in the data directory, so
+//! that an attacker on the network cannot lower it.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -11,19 +11,22 @@ use crate::failure::Failure;
 use crate::files::write_private;
 use crate::server::TlsMode;
 
-/// The file in the data directory.
+/// The name of the file in the data directory that stores the host's minimum level of encryption.
 pub(crate) const FILE: &str = "encryption.json";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commitment {
-    /// The highest stage that the cloud has had, once that is `Sending` or later.
+    /// The highest encryption stage that this host has seen the cloud reach. Stages before `Sending` are not
+    /// recorded.
     pub(crate) stage: EncryptionStage,
-    /// Whether the embedded ensemble requires TLS at every stage, as that of a new cloud does.
+    /// Whether the embedded ensemble requires TLS regardless of the encryption stage. This is the case in a
+    /// newly created cloud.
     pub(crate) tls_only: bool,
 }
 
 impl Commitment {
-    /// Reads the commitment. Returns `None` for a host that has never joined a cloud.
+    /// Reads the host's saved minimum level of encryption. Returns `None` for a host that has never joined a
+    /// cloud.
     pub(crate) fn load(data: &Path) -> Result<Option<Self>, Failure> {
         let file = data.join(FILE);
         match std::fs::read(&file) {
@@ -42,7 +45,7 @@ impl Commitment {
         write_private(&data.join(FILE), &serde_json::json!(self).to_string())
     }
 
-    /// Returns the commitment after the host has seen the cloud at `stage`.
+    /// Returns the host's minimum level of encryption after it has seen the cloud at `stage`.
     pub(crate) fn raised_to(self, stage: EncryptionStage) -> Self {
         if stage >= EncryptionStage::Sending { Self { stage: self.stage.max(stage), ..self } } else { self }
     }

@@ -34,7 +34,7 @@ const UPDATE_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Context<'a> {
     pub(crate) data: &'a Path,
     pub(crate) store: &'a Store,
-    /// A cache that has at least the zone.
+    /// A cache of the cluster state that contains at least the zone's record.
     pub(crate) cache: &'a StateCache,
     pub(crate) ensemble: &'a Ensemble,
     pub(crate) zone: ZoneId,
@@ -42,7 +42,8 @@ pub(crate) struct Context<'a> {
     pub(crate) name: &'a str,
 }
 
-/// The state of the tunnel. A host that needs no tunnel reaches every stage at once.
+/// The progress of this host's WireGuard tunnel through the stages of encryption. A host that needs no tunnel
+/// reaches every stage at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Progress {
     stage: EncryptionStage,
@@ -50,7 +51,7 @@ struct Progress {
     unreachable: BTreeSet<HostId>,
 }
 
-/// The encryption of one `corral up` process.
+/// The state that one `corral up` process keeps to encrypt its traffic with other hosts.
 pub(crate) struct Encryption<'a> {
     context: Context<'a>,
     tunnel: Option<TunnelKeeper<'a>>,
@@ -146,8 +147,9 @@ impl<'a> Encryption<'a> {
         if progress.stage == EncryptionStage::Enforcing { "encrypted" } else { "switching to encryption" }
     }
 
-    /// Follows the cloud's stage. With `coordinates`, which needs a cache of the whole cluster state, also
-    /// moves a switching cloud to its next stage. Never returns.
+    /// Keeps this host at the cloud's encryption stage. Never returns. If `coordinates` is set, also advances
+    /// a cloud that is switching to encryption to its next stage, which needs a cache of the whole cluster
+    /// state.
     pub(crate) async fn run(&mut self, coordinates: bool) {
         let context = self.context;
         let coordinating = async {
@@ -224,7 +226,7 @@ impl Context<'_> {
         }
     }
 
-    /// Writes this host's record, unless it is up to date.
+    /// Writes this host's encryption status to the cluster state, unless it is up to date there.
     async fn publish(self, progress: Progress) -> Result<(), Failure> {
         let member = Member {
             name: self.name.to_owned(),
@@ -260,13 +262,14 @@ impl Context<'_> {
     }
 }
 
-/// Connects the tunnel to the records of the other hosts.
+/// Keeps the WireGuard tunnel's peers in step with the hosts in the cluster state.
 struct TunnelKeeper<'a> {
     context: Context<'a>,
     tunnel: Tunnel,
-    /// The identities of all hosts. An unencrypted cloud does not watch them.
+    /// A cache of the WireGuard identities of all hosts. An unencrypted cloud has no such cache.
     peers: Option<StateCache>,
-    /// The missing program or permission, if there is one.
+    /// A description of the missing program or permission that prevents this host from running a tunnel, if
+    /// any.
     problem: Option<String>,
 }
 
@@ -286,7 +289,8 @@ impl TunnelKeeper<'_> {
         }
     }
 
-    /// Configures the tunnel, and returns the hosts that the cloud must wait for.
+    /// Configures the tunnel for `stage`. Returns the hosts with which a handshake must still succeed before
+    /// the cloud can move to the next stage.
     async fn apply(&mut self, stage: EncryptionStage, verify: bool) -> Result<BTreeSet<HostId>, Failure> {
         let mut registered = Ok(());
         if stage > EncryptionStage::Off {

@@ -26,7 +26,7 @@ fn status(client: &Client) -> Result<Option<String>, Failure> {
     Ok(answer["configuration"][0]["value"].as_str().map(str::to_owned))
 }
 
-/// Waits until all hosts encrypt, and prints what delays them.
+/// Waits until all hosts encrypt their traffic, and prints the reason for any delay.
 pub(crate) fn await_switch(client: &Client) -> Result<(), Failure> {
     accept_stale_responses();
     let (mut last, mut since, mut is_printed) = (String::new(), Instant::now(), false);

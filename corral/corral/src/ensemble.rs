@@ -25,7 +25,7 @@ use crate::transport::{EnsembleFiles, Transport, answers_plaintext, pem_store};
 /// migrations.
 const PORT: u16 = 8091;
 
-/// The distance from the base port to the last port of a host, which WireGuard uses.
+/// The offset from a host's base port to its last port, which is the WireGuard port.
 const LAST_PORT_OFFSET: u16 = 6;
 
 /// The default root znode of the cluster state, used unless `--ensemble` includes a path.
@@ -40,7 +40,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The lock that makes the servers of the embedded ensemble restart one at a time.
 const RESTART_LOCK: &str = "/restarting";
 
-/// How long the holder of that lock waits for its restarted server to join the quorum.
+/// How long a host that holds the restart lock waits for its restarted ensemble server to rejoin the quorum.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 const WRONG_KEY: &str = "access to the cluster state was denied because it was created with another key; pass the same --key file as on the other hosts";
@@ -117,8 +117,8 @@ pub(crate) struct Ensemble {
     root: String,
     data: PathBuf,
     commitment: Cell<Commitment>,
-    /// Whether this is a new ensemble host that cannot tell from its key or its flags if the other servers
-    /// use TLS.
+    /// Whether this host runs a new ensemble server and cannot determine from the cloud's key or its flags
+    /// whether the other servers use TLS.
     is_undecided: bool,
     /// The address at which other hosts reach this one. `None` in a single-host cloud.
     pub(crate) address: Option<SocketAddr>,
@@ -195,7 +195,8 @@ impl Ensemble {
         }
     }
 
-    /// Completes when most servers have presented a certificate that was not derived from this host's key.
+    /// Completes when most ensemble servers have presented a certificate that was not derived from this
+    /// host's cloud key, which means that the key is wrong.
     async fn until_key_is_refused(&self) {
         let Kind::Embedded(transport, _) = &self.kind else { return pending().await };
         let servers = self.servers.split(',').count();
@@ -243,8 +244,9 @@ impl Ensemble {
         self.commitment.get().tls_mode()
     }
 
-    /// Saves that the cloud has reached `stage`, and returns the stage that this host must apply. That is a
-    /// later stage if the cluster state has gone back.
+    /// Saves that the cloud has reached the encryption stage `stage`, and returns the stage that this host
+    /// must apply. The result is later than `stage` if the host has already seen a later stage, for example
+    /// before a backup was restored.
     pub(crate) fn commit_to(&self, stage: EncryptionStage) -> Result<EncryptionStage, Failure> {
         let raised = self.commitment.get().raised_to(stage);
         if Commitment::load(&self.data)? != Some(raised) {
@@ -257,7 +259,8 @@ impl Ensemble {
         Ok(stage.max(raised.stage))
     }
 
-    /// Returns whether this host's server, if it has one, uses TLS as the host has committed to.
+    /// Returns whether this host's ensemble server, if it has one, runs in the TLS mode that the host's saved
+    /// encryption stage requires.
     pub(crate) async fn is_server_current(&self) -> bool {
         let Kind::Embedded(_, Some(server)) = &self.kind else { return true };
         server.mode().await == Some(self.tls_mode())

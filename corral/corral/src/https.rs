@@ -19,11 +19,11 @@ use crate::transport::pem_store;
 /// The server certificates that a client accepts.
 #[derive(Clone, Debug)]
 pub(crate) enum Trust {
-    /// Those from the operating system's CAs.
+    /// Accepts certificates issued by the operating system's CAs.
     System,
-    /// Those from the CAs in a PEM file.
+    /// Accepts certificates issued by the CAs in a PEM file.
     Authorities(PathBuf),
-    /// Exactly those in a PEM file, under any name.
+    /// Accepts only the certificates in a PEM file, regardless of the server's name.
     Pinned(PathBuf),
 }
 

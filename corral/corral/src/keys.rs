@@ -13,11 +13,11 @@ use ring::rand::SystemRandom;
 
 use crate::failure::Failure;
 
-/// The first digits of every key that this version generates. No earlier cloud has such a key, so a host
-/// knows without asking the network that the ensemble supports TLS.
+/// The prefix of every cloud key that this version generates. Keys from earlier versions do not have it, so a
+/// host can tell from the key that the ensemble supports TLS, without trusting the network.
 const TLS_ONLY_PREFIX: &str = "ec01ec01";
 
-/// The length below which a key may be guessed from captured traffic.
+/// The minimum length of a strong key. A shorter key may be guessed from captured traffic.
 const STRONG_LEN: usize = 32;
 
 /// The lifetime of a certificate for the API. Some browsers reject lifetimes above 398 days.
@@ -156,7 +156,7 @@ mod tests {
         assert!(!CloudKey::new("0".repeat(64)).implies_tls());
     }
 
-    /// The expected values come from Python's `hmac` module.
+    /// Checks that key derivation gives fixed results. The expected values come from Python's `hmac` module.
     #[test]
     fn derived_keys_never_change() {
         let key = CloudKey::new("key".into());

@@ -83,7 +83,7 @@ pub(crate) struct Listening {
 struct Certificate {
     directory: PathBuf,
     source: Source,
-    /// The private key and certificates that were last tried.
+    /// The private key and certificates from the last attempt to install a certificate.
     last: String,
 }
 

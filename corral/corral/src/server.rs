@@ -1,4 +1,4 @@
-//! This host's server of an embedded ensemble that other hosts connect to.
+//! The ensemble server that this host runs as part of an embedded ensemble, and to which other hosts connect.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -17,13 +17,14 @@ use crate::transport::EnsembleFiles;
 /// How long a restart waits for the previous server's ports to close.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
-/// How a host uses TLS with the embedded ensemble. Servers in adjacent modes can form a quorum.
+/// The way in which a host uses TLS with the embedded ensemble. Servers whose modes are next to each other in
+/// this list can form a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TlsMode {
-    /// The server accepts TLS and plaintext. It connects to the others in plaintext, which earlier releases
-    /// need.
+    /// The server accepts TLS and plaintext. It connects to the other servers in plaintext, because earlier
+    /// releases do not support TLS.
     Accepted,
-    /// The server accepts both, and the host connects only with TLS.
+    /// The server accepts TLS and plaintext, and the host's outgoing connections use only TLS.
     Used,
     /// The server accepts only TLS.
     Required,

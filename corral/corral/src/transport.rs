@@ -55,8 +55,8 @@ pub(crate) struct Refusals {
     pub(crate) without_tls: BTreeSet<SocketAddr>,
 }
 
-/// The transport to the embedded ensemble. It always tries TLS first, so that a host that was offline during
-/// the switch to encryption can return. Clones share their state.
+/// The transport for connections to the embedded ensemble. It always tries TLS first, so that a host that was
+/// offline while the cloud enabled encryption can reconnect. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
     tls: Tls,

@@ -75,7 +75,7 @@ impl Cloud {
     /// The earliest version of the storage format that this build reads and writes.
     pub const OLDEST_LAYOUT: u32 = 2;
 
-    /// Returns the lowest format version that allows these settings.
+    /// Returns the lowest version of the storage format that supports these network settings.
     pub const fn layout_for(networking: &ZoneNetworking) -> u32 {
         if networking.overlay || networking.encrypted { 3 } else { Self::OLDEST_LAYOUT }
     }

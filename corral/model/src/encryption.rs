@@ -1,5 +1,5 @@
-//! The records through which hosts encrypt their traffic. Every `corral up` process writes its own, whatever
-//! its roles.
+//! The records that hosts use to coordinate the encryption of their traffic. Every `corral up` process writes
+//! its own records, regardless of its roles.
 //!
 //! ```text
 //! /ZONE/members/ID           Member
@@ -20,8 +20,8 @@ use crate::id::HostId;
 use crate::record::{Versioned, Znode};
 use crate::resource::{Directory, Entry, NoStatus, Resource, plain_resource, update, version_of};
 
-/// A step from plaintext to encryption. Hosts in adjacent stages can communicate, so a cloud moves to the
-/// next stage only when all its hosts have reached the current one.
+/// A stage in a cloud's switch from plaintext to encryption. Only hosts in the same or adjacent stages can
+/// communicate, so a cloud moves to the next stage only when all its hosts have reached the current one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EncryptionStage {
@@ -49,8 +49,8 @@ pub struct Member {
     /// The reason why the host cannot encrypt, with the command that fixes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// In the stage [`Accepting`](EncryptionStage::Accepting), the hosts with which no WireGuard handshake
-    /// has succeeded.
+    /// The hosts with which no WireGuard handshake has succeeded. This is reported only in the stage
+    /// [`Accepting`](EncryptionStage::Accepting).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unreachable: BTreeSet<HostId>,
     /// The addresses of all servers of the embedded ensemble, if this host runs one of them.

@@ -106,7 +106,8 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// Returns whether the VM may use its NICs on this host: it runs, arrives, or is still shutting down.
+    /// Returns whether the VM may use its NICs on this host, because it is running, migrating here, or still
+    /// shutting down.
     pub const fn needs_network(&self) -> bool {
         match self.wish {
             DesiredState::Run { .. } => true,

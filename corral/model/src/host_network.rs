@@ -33,7 +33,8 @@ pub struct HostNetworkPlan {
     /// The host's own address in the shared network, if it asked for one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Lease>,
-    /// The number of gateways that were withdrawn from the host. The agent copies it into its report.
+    /// The number of gateways that the controller has taken away from the host so far. The agent copies this
+    /// number into its report, to show which plan the report reflects.
     #[serde(default)]
     pub serial: u64,
 }
@@ -56,14 +57,16 @@ pub struct HostNetworkReport {
     pub gateways: BTreeMap<NetworkId, GatewayReport>,
     /// The reasons why networks do not work on this host, as messages for an administrator.
     pub troubles: BTreeMap<NetworkId, String>,
-    /// The [serial](HostNetworkPlan::serial) of the plan that `gateways` reflects. It distinguishes a gateway
-    /// that was removed from one that a late agent has yet to build.
+    /// The [serial](HostNetworkPlan::serial) of the plan that `gateways` reflects. With it, the controller
+    /// can tell whether a missing gateway was removed or a lagging agent has not built it yet.
     #[serde(default)]
     pub serial: u64,
-    /// The gateways that the host knows with a higher epoch than the pages name, as after a restore from a backup.
+    /// The gateways for which the host has seen a higher epoch than the one in the cluster state. This can
+    /// happen after a restore from a backup.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newer_gateways: BTreeMap<NetworkId, Epoch>,
-    /// The VM instances that the host knows although the pages name earlier ones, each with its epoch and host.
+    /// The VMs for which the host has seen a newer instance than the one in the networks' address records,
+    /// each with that instance's epoch and host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newer_vms: BTreeMap<VmId, (Epoch, HostId)>,
 }

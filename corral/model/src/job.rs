@@ -114,7 +114,7 @@ pub struct Receipt {
     pub at_ms: i64,
     /// The result, as the API returns it.
     pub result: Value,
-    /// Whether a [`Job`] with the same id must succeed before the result is valid.
+    /// Whether a [`Job`] with the same id must succeed before this receipt's result is valid.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_job: bool,
     /// The event that describes the command. The receipt of a synchronous command has only this event, and a null result.

@@ -26,7 +26,7 @@ pub struct Network {
     pub zone: ZoneId,
     /// The network address.
     pub address: Ipv4Addr,
-    /// The prefix length. That of the shared network is from 16 to 24.
+    /// The prefix length of the network's address range. For the shared network, it is from 16 to 24.
     pub prefix: u8,
     /// The default route of the guests.
     pub router: Ipv4Addr,
@@ -41,7 +41,8 @@ impl Network {
         Self { id: NetworkId::default_of(id), zone: id, address, prefix, router }
     }
 
-    /// Returns the guests' default route: the host in the shared network, and the gateway in an isolated one.
+    /// Returns the address of the guests' default router. That router is the VM's host in the shared network,
+    /// and the network's gateway in an isolated network.
     pub const fn gateway(&self) -> Ipv4Addr {
         self.router
     }

@@ -90,7 +90,8 @@ pub struct NetworkAllocation {
     /// The public addresses that the gateway must hold.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: BTreeMap<PublicAddressId, GatewayAddress>,
-    /// The number of changes to `addresses`. It keeps a gateway's report from matching a later, equal list.
+    /// The number of times that `addresses` has changed. If the list returns to an earlier value, this count
+    /// prevents an old gateway report from appearing current.
     #[serde(default)]
     pub address_changes: u64,
     /// The reason why the network is not ready, as a message for the user.
@@ -100,12 +101,13 @@ pub struct NetworkAllocation {
 
 plain_resource!(NetworkCounters, ZoneId, Directory::Zone("counters"));
 
-/// The numbers that the controller has handed out in a zone. None of them is used again.
+/// The counters from which the controller assigns VXLAN identifiers and gateway epochs in a zone. No value is
+/// assigned twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkCounters {
-    /// The highest VXLAN network identifier.
+    /// The highest VXLAN network identifier assigned so far.
     pub vni: u32,
-    /// The highest gateway epoch.
+    /// The highest gateway epoch assigned so far.
     pub epoch: Epoch,
 }
 
@@ -224,8 +226,9 @@ pub struct NetworkEntry {
     pub spec: Option<Versioned<NetworkSpec>>,
     /// The VXLAN identifier, gateway and public addresses, which the controller writes.
     pub status: Option<Versioned<NetworkAllocation>>,
-    /// The pages of addresses, by page number. Copies of the entry share them, so an agent can copy and compare a
-    /// network with 10,000 NICs after every change.
+    /// The network's address records, in pages of up to 64 addresses, by page number. Clones of this entry
+    /// share the pages, so an agent can cheaply copy and compare a network with 10,000 NICs after every
+    /// change.
     pub pages: BTreeMap<u32, Arc<Versioned<Page>>>,
     /// The gateway's rules.
     pub rules: BTreeMap<RuleId, Versioned<Rule>>,
@@ -244,8 +247,9 @@ impl NetworkEntry {
         self.pages.get(&Page::number_of(lease))?.endpoints.get(&lease)
     }
 
-    /// Returns whether a host may build or update the gateway that its plan names with `epoch`. An allocation
-    /// that is older than the plan can list addresses that have since been freed.
+    /// Returns whether these records have a gateway with `epoch`, the epoch in a host's plan. Only then may
+    /// the host build or update the gateway, because older records can list public addresses that have since
+    /// been freed.
     pub fn has_gateway(&self, epoch: Epoch) -> bool {
         self.status.as_ref().and_then(|status| status.gateway).is_some_and(|gateway| gateway.epoch == epoch)
     }

@@ -46,7 +46,8 @@ pub struct ZoneNetworking {
     /// Whether networks span all hosts. Otherwise each host has its own separate copy of the shared network.
     #[serde(default)]
     pub overlay: bool,
-    /// Whether hosts exchange guest traffic, disks and VM memory only through WireGuard, or are switching to that.
+    /// Whether encryption is enabled or being enabled. With encryption, hosts exchange guest traffic, disks
+    /// and VM memory only through WireGuard.
     #[serde(default)]
     pub encrypted: bool,
     /// The current stage while a running cloud switches to encryption.

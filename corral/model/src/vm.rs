@@ -137,22 +137,24 @@ pub struct VmAllocation {
     /// The VM's NICs, the default NIC first. An empty list means one NIC in the shared network, with the address `lease`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<AllocatedNic>,
-    /// The latest request that load balancers stop sending connections to the VM.
+    /// The latest request to drain the VM, which means that load balancers send it no new connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<Drain>,
 }
 
-/// A request that load balancers stop sending new connections to a VM, before it stops or migrates.
+/// A request to drain a VM before it stops or migrates: load balancers must send it no new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     /// The epoch of the VM instance that is drained.
     pub epoch: Epoch,
     /// The time at which the drain began, in milliseconds since 1970.
     pub since_ms: i64,
-    /// The host to which the VM will migrate, if no job asked for the drain and the migration has not begun.
+    /// The host to which the VM will migrate after the drain. This is set only for a migration that the
+    /// controller decided on without a job, and only until that migration begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<HostId>,
-    /// Whether this instance was drained before. A gateway's report may then be about the earlier drain.
+    /// Whether this VM instance was drained before. If so, a gateway's report that the VM has no connections
+    /// may refer to the earlier drain.
     pub is_repeated: bool,
     /// Whether the drain has ended although the instance keeps running.
     pub is_over: bool,

@@ -243,8 +243,9 @@ impl World {
 }
 
 impl HostNetworkReport {
-    /// Returns the report of a host that has applied `plan`, as far as `world` holds its networks, and whose load
-    /// balancers have no connections. Hosts with simulated VMs report it.
+    /// Returns the report of a host that has fully applied `plan` and whose load balancers have no
+    /// connections. The report covers only the networks that are in `world`. Hosts with simulated VMs send
+    /// this report.
     pub fn all_applied(world: &World, plan: &HostNetworkPlan) -> Self {
         let is_loaded = |network: &NetworkId| world.nets.status(*network).is_some();
         let gateway = |(&id, &epoch): (&NetworkId, &_)| {

@@ -1,4 +1,4 @@
-//! The pages of all networks as they will be after the changes planned so far, and their free addresses.
+//! Tracks the used and free addresses of all networks, including the changes planned so far.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use corral_model::{
     Endpoint, Lease, Network, NetworkId, NetworkSpec, Page, Transaction, Versioned, World, ZoneId,
 };
 
-/// A network and the number of one of its pages.
+/// The key of a page (a record of up to 64 consecutive addresses): its network and its page number.
 pub(crate) type PageKey = (NetworkId, u32);
 
 /// Tracks the addresses of a zone's networks during one planning round. An address that is released in a round
@@ -20,14 +20,16 @@ pub(crate) struct AddressBook<'a> {
     /// Addresses of the shared network and the uplink that are reserved by a znode but have no known owner.
     pub(crate) blocked: BTreeSet<Lease>,
     changed: BTreeMap<PageKey, PlannedPage>,
-    /// The next two are computed on first use, because most rounds need neither.
+    /// The free addresses of each network. This field and `shared_names` are computed on first use, because
+    /// most planning rounds need neither.
     supplies: BTreeMap<NetworkId, Supply>,
     shared_names: Option<BTreeMap<String, Lease>>,
 }
 
 struct PlannedPage {
     page: Page,
-    /// The znode as the transactions planned so far leave it, or `None` if it does not exist yet.
+    /// The page's znode as it will be after the transactions planned so far, or `None` if it does not exist
+    /// yet.
     stored: Option<Versioned<Page>>,
 }
 
@@ -40,7 +42,8 @@ fn first_free(candidates: &mut Candidates, taken: &BTreeSet<Lease>) -> Option<Le
 
 struct Supply {
     taken: BTreeSet<Lease>,
-    /// The network's addresses, without those at each end that were found to be taken.
+    /// The network's addresses that may still be free. Addresses that turn out to be taken are removed from
+    /// either end.
     ascending: Candidates,
     descending: Candidates,
 }
@@ -58,12 +61,13 @@ impl<'a> AddressBook<'a> {
         }
     }
 
-    /// Returns whether this round has changed a page of the network.
+    /// Returns whether this planning round has changed any address record of the network.
     pub(crate) fn has_changed(&self, network: NetworkId) -> bool {
         self.changed.range((network, 0)..=(network, u32::MAX)).next().is_some()
     }
 
-    /// Sets or removes an endpoint, and returns whether that modified its page.
+    /// Sets or removes the endpoint (the owner and host) of an address. Returns whether this changed the page
+    /// that stores the address.
     pub(crate) fn set(&mut self, network: NetworkId, lease: Lease, endpoint: Option<Endpoint>) -> bool {
         if self.endpoint(network, lease) == endpoint.as_ref() {
             return false;
@@ -87,8 +91,8 @@ impl<'a> AddressBook<'a> {
         true
     }
 
-    /// Returns the name that DNS should resolve to a VM's address. Names are unique only within an account, so in
-    /// the shared network the first VM keeps a name, and later ones get none.
+    /// Returns the DNS name for a VM's address. VM names are unique only within an account. If several VMs in
+    /// the shared network have the same name, the first one keeps it and the later ones get no DNS name.
     pub(crate) fn dns_name<'n>(&mut self, network: NetworkId, lease: Lease, name: &'n str) -> &'n str {
         let has_it = self.endpoint(network, lease).is_some_and(|endpoint| endpoint.name == name);
         if has_it || network != NetworkId::default_of(self.zone) {
@@ -104,7 +108,7 @@ impl<'a> AddressBook<'a> {
         if names.get(&name.to_ascii_lowercase()).is_none_or(|holder| *holder == lease) { name } else { "" }
     }
 
-    /// Returns the number of endpoints that a changed page has now.
+    /// Returns the number of addresses that are now in use in a changed page of address records.
     pub(crate) fn page_len(&self, key: PageKey) -> usize {
         self.changed.get(&key).map_or(0, |planned| planned.page.endpoints.len())
     }
@@ -122,7 +126,8 @@ impl<'a> AddressBook<'a> {
         transaction.create(path, page)
     }
 
-    /// Makes `transaction` fail if a page differs from the one that this book knows.
+    /// Makes `transaction` fail if the stored page of address records differs from the version in this
+    /// address book.
     pub(crate) fn check_page(&self, transaction: Transaction, key: PageKey) -> Transaction {
         let path = NetworkSpec::page_path(self.zone, key.0, key.1);
         let stored = match self.changed.get(&key) {
@@ -141,8 +146,8 @@ impl<'a> AddressBook<'a> {
         first_free(&mut supply.ascending, &supply.taken)
     }
 
-    /// Returns the highest free address of a network, without reserving it. Hosts and gateways take these, so
-    /// that VMs get the same addresses however many hosts there are.
+    /// Returns the highest free address of a network, without reserving it. Hosts and gateways use the
+    /// highest addresses, so that the addresses given to VMs do not depend on the number of hosts.
     pub(crate) fn highest_free(&mut self, network: Network) -> Option<Lease> {
         let supply = self.supply(network);
         first_free(&mut supply.descending, &supply.taken)

@@ -15,8 +15,8 @@ pub fn stage(world: &World) -> EncryptionStage {
     world.zone().map_or(EncryptionStage::Off, |(_, zone)| zone.networking.encryption_stage())
 }
 
-/// Returns the transaction that starts the switch to encryption, or cancels a switch that no host acts on
-/// yet.
+/// Returns the transaction that starts the switch to encryption, or that cancels the switch if no host sends
+/// encrypted traffic yet.
 ///
 /// # Errors
 /// A message for the administrator, if a host is not ready or encryption can no longer be turned off.
@@ -103,7 +103,8 @@ fn participants(world: &World) -> BTreeMap<HostId, &str> {
     hosts.chain(pools).chain(connected(world).map(|(id, member)| (id, member.name.as_str()))).collect()
 }
 
-/// Describes the hosts that keep the cloud from leaving `stage`, or returns `None` if there are none.
+/// Describes the hosts that prevent the cloud from advancing beyond the encryption stage `stage`, or returns
+/// `None` if there are none.
 fn obstacles(world: &World, stage: EncryptionStage) -> Option<String> {
     const ABSENT: &str = "is offline or runs an earlier release. Start this release on it";
     let participants = participants(world);

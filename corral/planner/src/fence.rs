@@ -1,4 +1,5 @@
-//! Decides which endpoints of the network pages an agent programs into its host.
+//! Decides which address records an agent applies to its host, so that an address never reverts to an
+//! outdated instance of a VM or gateway.
 //!
 //! A host accepts an address's frames only from the host that the accepted endpoint names, and sends only there.
 //! The pages normally move forward. After a restore from a backup they can name an instance that was fenced long
@@ -11,7 +12,8 @@ use corral_model::{
     Endpoint, EndpointOwner, Epoch, HostId, Lease, NetworkEntry, NetworkId, Page, Versioned, VmId, World,
 };
 
-/// The endpoints that an agent has accepted, in all networks of its host.
+/// The endpoints (the owner, host and epoch of each address) that an agent has accepted, in all networks of
+/// its host.
 #[derive(Clone, Debug, Default)]
 pub struct Fence {
     networks: BTreeMap<NetworkId, BTreeMap<u32, AcceptedPage>>,
@@ -20,7 +22,8 @@ pub struct Fence {
 #[derive(Clone, Debug)]
 struct AcceptedPage {
     seen: Arc<Versioned<Page>>,
-    /// The addresses about which `seen` does not say everything: those of stopped owners, and refused ones.
+    /// Additional state for the addresses whose owner is stopped, or whose latest record was refused as
+    /// outdated. `seen` is not sufficient for those.
     exceptions: BTreeMap<Lease, Exception>,
 }
 
@@ -43,7 +46,8 @@ impl AcceptedPage {
             .or_else(|| self.seen.endpoints.get(&lease))
     }
 
-    /// Decides about the new endpoint of an address. Returns `None` if it is accepted and supersedes all earlier ones.
+    /// Checks the new record of an address against the earlier ones. Returns `None` if the record is accepted
+    /// and supersedes them, and otherwise the state to remember for the address.
     fn exception_for(&self, lease: Lease, new: &Endpoint) -> Option<Exception> {
         let before = self.endpoint(lease).filter(|before| before.owner == new.owner)?;
         let highest = self.exceptions.get(&lease).map(|exception| exception.highest).or(location(before))?;
@@ -65,7 +69,8 @@ impl AcceptedPage {
 }
 
 impl Fence {
-    /// Accepts the current pages of all networks in `world`, and forgets the other networks.
+    /// Processes the current address records of all networks in `world`, and forgets the networks that are
+    /// not in `world`.
     pub fn update(&mut self, world: &World) {
         self.networks.retain(|id, _| world.nets.contains_key(id));
         for (&id, entry) in &world.nets {
@@ -86,7 +91,8 @@ impl Fence {
         }
     }
 
-    /// Replaces the refused endpoints in a copy of a network's records with the accepted ones.
+    /// Corrects a copy of a network's records: each address record that was refused as outdated is replaced
+    /// with the last accepted one.
     pub fn correct(&self, network: NetworkId, entry: &mut NetworkEntry) {
         for (number, accepted) in self.networks.get(&network).into_iter().flatten() {
             for (lease, exception) in accepted.refused() {
@@ -96,8 +102,8 @@ impl Fence {
         }
     }
 
-    /// Returns the gateways whose current endpoints were refused, each with the epoch that the controller must
-    /// exceed. An agent reports them.
+    /// Returns the gateways whose address records were refused as outdated, each with the highest epoch seen.
+    /// The agent reports them, so that the controller assigns a higher epoch.
     pub fn newer_gateways(&self) -> BTreeMap<NetworkId, Epoch> {
         let mut newer = BTreeMap::new();
         for (_, exception) in
@@ -111,8 +117,8 @@ impl Fence {
         newer
     }
 
-    /// Returns the latest known instance of each VM whose endpoints were refused or have a lower epoch. An agent
-    /// reports them, and the controller starts those VMs with higher epochs.
+    /// Returns the latest known instance of each VM whose address records were refused or have a lower epoch
+    /// than that instance. The agent reports these VMs, and the controller starts them with higher epochs.
     pub fn newer_vms(&self) -> BTreeMap<VmId, (Epoch, HostId)> {
         let mut newer = BTreeMap::new();
         for page in self.networks.values().flat_map(BTreeMap::values) {

@@ -18,8 +18,9 @@ pub enum NetworkSetting {
     Uplink(Option<String>),
 }
 
-/// Returns the transaction that changes a setting. It also raises the cloud's format version if the new settings
-/// need that, and fails if a host that it relies on has changed.
+/// Returns the transaction that changes a network setting. The transaction also raises the cloud's format
+/// version if the new settings need that. It fails if a host that was checked for this change has been
+/// modified since.
 ///
 /// # Errors
 /// The change is not allowed. The message says why, and what to do.

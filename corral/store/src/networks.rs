@@ -53,7 +53,7 @@ struct WatchedNetwork {
     cache: Cache,
     forwarder: AbortHandle,
     is_loaded: bool,
-    /// Holds the network's records while they must not be visible.
+    /// The network's records while they are hidden from the cache's readers.
     hidden: World,
 }
 
@@ -89,7 +89,8 @@ impl Follower {
         }
     }
 
-    /// Publishes `base`, and watches exactly the networks of its plan.
+    /// Publishes the contents of `base`, and starts and stops watches so that exactly the networks in the
+    /// host's plan are watched.
     fn follow_plan(
         &mut self,
         mut base: World,

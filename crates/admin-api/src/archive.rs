@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What a server's archiver is doing.
+/// The state of a server's archiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -34,7 +34,7 @@ impl ArchiveState {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveStatus {
-    /// What the archiver is doing.
+    /// The archiver's current state.
     pub state: ArchiveState,
     /// The current problem; null if there is none.
     pub error: Option<String>,
@@ -44,16 +44,18 @@ pub struct ArchiveStatus {
     pub lag_ms: u64,
     /// The time of the archive's newest base snapshot, in milliseconds since the Unix epoch; null if unknown.
     pub last_base: Option<i64>,
-    /// The number of log pieces that this server has uploaded.
+    /// The number of log pieces (batches of transactions) that this server has uploaded.
     pub pieces: u64,
     /// The number of base snapshots that this server has uploaded.
     pub bases: u64,
     /// The number of bytes that this server has uploaded.
     pub bytes: u64,
-    /// How often transactions were missing from the archive and no longer in this server's log.
+    /// The number of gaps that this server has recorded in the archive, because its log no longer had the
+    /// transactions to archive.
     pub gaps: u64,
     /// The number of failed attempts to use the archive.
     pub errors: u64,
-    /// The size in bytes of the files that the last purge kept only for the archive.
+    /// The size in bytes of the files that the last purge kept only because their transactions were not
+    /// archived yet.
     pub kept_log_bytes: u64,
 }

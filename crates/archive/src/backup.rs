@@ -1,5 +1,5 @@
-//! The backup file: one tree, exact at one zxid, with a description and a checksum. See
-//! `docs/internals/formats/backup.md`.
+//! The backup file format. A backup holds the data tree exactly as it was at one zxid, with a descriptive
+//! header and a checksum. See `docs/internals/formats/backup.md`.
 
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 
@@ -49,7 +49,7 @@ pub struct Header {
     pub ttl_353: bool,
 }
 
-/// The facts in a [`Header`] that the tree does not contain.
+/// The fields of a backup's [`Header`] that cannot be derived from the data tree.
 #[derive(Clone, Debug)]
 pub struct Origin {
     /// The server, directory or archive that the tree came from.
@@ -60,7 +60,7 @@ pub struct Origin {
     pub last_write: Option<WallTime>,
     /// The current time.
     pub created: WallTime,
-    /// The rules with which the tree was loaded.
+    /// The rules for interpreting `ephemeralOwner` (TTL encoding) that were used to load the tree.
     pub owner_rules: OwnerRules,
 }
 
@@ -156,8 +156,8 @@ pub fn read(mut file: impl Read + Seek, progress: &dyn Fn(u64)) -> Result<(Heade
     Ok((header, loaded.tree))
 }
 
-/// Checks the markers and the checksum. Returns the header and the length of the body, at whose start `file`
-/// is left.
+/// Checks a backup file's markers and checksum. Returns the header and the length of the body, and leaves
+/// `file` positioned at the start of the body.
 fn verify(file: &mut (impl Read + Seek), progress: &dyn Fn(u64)) -> Result<(Header, u64), BackupError> {
     let len = file.seek(SeekFrom::End(0))?;
     file.rewind()?;
@@ -212,12 +212,13 @@ fn read_array<const N: usize>(file: &mut impl Read) -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// Completes the start of a file with a valid trailer. Fuzzers use it to get past the checksum.
+/// Appends a valid checksum and end marker to `start`. Fuzzers use this so that their input passes the
+/// checksum test.
 pub fn seal(start: &[u8]) -> Vec<u8> {
     [start, ring::digest::digest(&SHA256, start).as_ref(), &END_MAGIC].concat()
 }
 
-/// A stream that shows all bytes that pass through it to a function.
+/// A stream wrapper that calls a function with all bytes that are read or written.
 struct Tap<S, F> {
     inner: S,
     seen: F,

@@ -56,7 +56,8 @@ pub struct Base {
     pub timeline: Epoch,
     /// The snapshot has all transactions up to this zxid. Replay starts after it.
     pub zxid: Zxid,
-    /// The snapshot may have effects of transactions up to this zxid, so it restores only this or later ones.
+    /// The last zxid whose effects the fuzzy snapshot may contain. The snapshot can only be used to restore
+    /// this zxid or a later one.
     pub last_zxid: Zxid,
     /// The time when the snapshot ended.
     pub time: WallTime,
@@ -68,7 +69,7 @@ pub struct Base {
     pub len: u64,
     /// Whether the snapshot is encrypted.
     pub encrypted: bool,
-    /// The length of the timeline's log when the snapshot started.
+    /// The total uncompressed size in bytes of the timeline's archived log when the snapshot started.
     pub(crate) log_len: u64,
     pub(crate) signer: Verifier,
     /// The common prefix of the keys of the manifest and the chunks.
@@ -170,7 +171,8 @@ pub(crate) struct BaseWriter<'a> {
 }
 
 impl<'a> BaseWriter<'a> {
-    /// `zxid` only makes the names sort by age. The manifest has the snapshot's exact zxids.
+    /// Creates a writer for a base snapshot. `zxid` is only used in object names, so that they sort by age;
+    /// the manifest records the exact zxids.
     pub(crate) fn new(place: &'a Place, zxid: Zxid, keys: Keys<'a>) -> Self {
         let prefix = place.key(&format!("base/{:016x}-{}", zxid.raw(), to_hex(&random::<6>())));
         Self { place, keys, prefix, buffer: Vec::new(), chunks: Vec::new(), len: 0, stored: 0, failure: None }
@@ -212,7 +214,8 @@ impl<'a> BaseWriter<'a> {
         Ok(Base::new(self.place.timeline, &self.prefix, manifest, self.keys.signer.verifier()))
     }
 
-    /// Deletes the chunks of a base that will not be finished. Retention removes whatever this leaves.
+    /// Deletes the uploaded chunks of an unfinished base snapshot. Chunks that cannot be deleted now are
+    /// removed by a later cleanup.
     pub(crate) fn abandon(self) {
         let keys: Vec<_> = (0..self.chunks.len()).map(|index| chunk_key(&self.prefix, index)).collect();
         let _ = self.place.store.delete(&keys);
@@ -275,7 +278,8 @@ pub struct BaseReader {
 }
 
 impl BaseReader {
-    /// Reads the first chunk at once, so that a missing or wrong key is reported here.
+    /// Opens a base snapshot and reads its first chunk immediately, so that a missing or wrong decryption key
+    /// is reported here.
     pub(crate) fn open(place: &Place, base: &Base, keys: &Identities) -> Result<Self> {
         let chunks = Chunks::new(place, base);
         let mut reader =
@@ -283,7 +287,7 @@ impl BaseReader {
         reader.load().map(|_| reader)
     }
 
-    /// Returns `false` at the end of the base.
+    /// Loads the next chunk. Returns `false` at the end of the base snapshot.
     fn load(&mut self) -> Result<bool> {
         let Some((chunk, name)) = self.chunks.next().transpose()? else { return Ok(false) };
         self.current = io::Cursor::new(unpack(&chunk, self.chunks.base.encrypted, &self.keys, &name)?);

@@ -12,12 +12,13 @@ use crate::note::{Note, Signer, Verifier};
 
 const ORIGIN_PREFIX: &str = "zabra-archive/";
 
-/// The statement that a checkpoint makes.
+/// The signed contents of a checkpoint: the size and root hash of a timeline's Merkle tree, and the matching
+/// position in the archived log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statement {
     /// The archive's id.
     pub archive: String,
-    /// The timeline.
+    /// The timeline that the checkpoint describes, identified by its first epoch.
     pub timeline: Epoch,
     /// The number of transactions in the tree.
     pub size: u64,
@@ -27,7 +28,8 @@ pub struct Statement {
     pub zxid: Zxid,
     /// The number of the piece that carries the checkpoint.
     pub piece: u64,
-    /// The hash of that piece's header, which covers all earlier pieces through the hash chain.
+    /// The hash of the header of the log piece that carries the checkpoint. Through the hash chain, it covers
+    /// all earlier pieces too.
     pub piece_hash: Hash,
 }
 

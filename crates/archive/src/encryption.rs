@@ -15,7 +15,8 @@ use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
 
 use crate::error::{Error, Result};
 
-/// Snappy cannot compress better than this, so a larger stated length is damage and is not allocated.
+/// An upper bound on Snappy's compression ratio. Data that states a larger uncompressed length is treated as
+/// corrupt, and no memory is allocated for it.
 const COMPRESSION_RATIO_MAX: usize = 32;
 
 /// A public key to which data is encrypted. Its text form starts with `age1`.

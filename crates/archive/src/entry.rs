@@ -55,7 +55,8 @@ impl Entry {
         sha256(&[self.payload.get(..TXN_HEADER_LEN).unwrap_or_default()])
     }
 
-    /// Appends the entry's leaf: the actor with its length, then the payload.
+    /// Appends the entry's Merkle leaf to `out`: the length-prefixed client information, followed by the
+    /// transaction payload.
     pub(crate) fn put_leaf(&self, out: &mut Vec<u8>) {
         match self.actor.as_deref() {
             None => put_len(out, 0),
@@ -74,8 +75,8 @@ impl Entry {
     }
 }
 
-/// Identifies a transaction across members. Only the header is hashed, because members of different
-/// versions can log the body with different bytes.
+/// Returns a hash that identifies a transaction on every member. Only the header is hashed, because members
+/// that run different versions can encode the body differently.
 pub(crate) fn fingerprint(header: &TxnHeader) -> Hash {
     let mut bytes = Vec::with_capacity(TXN_HEADER_LEN);
     put_txn_header(&mut bytes, header);

@@ -22,7 +22,7 @@ pub enum Error {
         action: &'static str,
         /// The object's URL or path.
         object: String,
-        /// The store's answer.
+        /// The error that the store reported.
         reason: String,
     },
     /// The store replaced an object although it was told to only create one.
@@ -53,13 +53,13 @@ pub enum Error {
     Damaged {
         /// The object's URL or path.
         object: String,
-        /// The defect.
+        /// A description of the damage.
         problem: String,
     },
     /// The data is encrypted and no private key was given.
     #[error("the data is encrypted; pass the private key with --identity FILE")]
     KeyNeeded,
-    /// The data is encrypted to other keys than the given ones.
+    /// None of the given private keys can decrypt the data.
     #[error("none of the given private keys can decrypt the data; pass the right one with --identity FILE")]
     WrongKey,
     /// A key or key file is invalid or cannot be accessed.
@@ -68,10 +68,12 @@ pub enum Error {
     /// A checkpoint or proof is malformed or does not hold.
     #[error("{0}")]
     Proof(String),
-    /// The archive holds another history than this server's.
+    /// The archive's transaction history differs from this server's, for example because it belongs to
+    /// another ensemble.
     #[error("{0}")]
     Foreign(String),
-    /// A restore has started a later timeline.
+    /// The data is outdated, because a restore has since started a newer timeline (a separate history) in the
+    /// archive.
     #[error(
         "the archive continues in timeline {timeline}, which a restore started, but this data is in epoch \
          {epoch}; stop the servers that still have the old data, or give them another archive"

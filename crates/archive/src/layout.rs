@@ -1,4 +1,5 @@
-//! The archive's small objects: `archive.json`, the timelines' claims, and signed records.
+//! The archive's metadata objects: `archive.json`, the `timeline.json` file that creates each timeline, and
+//! signed records.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -76,7 +77,7 @@ pub(crate) fn check_store(store: &Store) -> Result<()> {
     store.check_create_only(ROOT_KEY, contents)
 }
 
-/// Returns the epochs that have a directory, in ascending order.
+/// Returns the starting epochs of the timelines that have a directory in the store, in ascending order.
 pub(crate) fn timelines(store: &Store) -> Result<Vec<Epoch>> {
     let names = store.directories()?;
     let numbers = names.iter().filter(|name| name.len() == 10).filter_map(|name| decimal(name));
@@ -92,7 +93,7 @@ pub(crate) struct Claim {
     parent: Option<Parent>,
     pub(crate) reason: String,
     pub(crate) created: i64,
-    /// The hash of the object, with which the timeline's hash chain starts.
+    /// The hash of `timeline.json`, which is the first link of the timeline's hash chain.
     #[serde(skip)]
     pub(crate) hash: Hash,
 }
@@ -105,7 +106,7 @@ struct Parent {
 }
 
 impl Claim {
-    /// Claims a timeline. Returns `false` if it has been claimed already.
+    /// Creates a timeline by writing its `timeline.json`. Returns `false` if the timeline already exists.
     pub(crate) fn create(
         store: &Store,
         epoch: Epoch,
@@ -122,7 +123,8 @@ impl Claim {
         store.create(&timeline_key(epoch, "timeline.json"), to_json(&claim))
     }
 
-    /// Returns `None` if the timeline was never claimed. An interrupted claim can leave an empty directory.
+    /// Reads a timeline's `timeline.json`. Returns `None` if it is missing, since an interrupted attempt to
+    /// create a timeline can leave an empty directory.
     pub(crate) fn read(store: &Store, epoch: Epoch) -> Result<Option<Self>> {
         let key = timeline_key(epoch, "timeline.json");
         let Some(contents) = store.get(&key)? else {
@@ -143,7 +145,7 @@ impl Claim {
         Ok(Some(Self { hash: sha256(&[&contents]), ..claim }))
     }
 
-    /// Returns the claim with the highest epoch.
+    /// Returns the `timeline.json` of the timeline with the highest epoch.
     pub(crate) fn newest(store: &Store) -> Result<Option<Self>> {
         timelines(store)?.into_iter().rev().find_map(|epoch| Self::read(store, epoch).transpose()).transpose()
     }
@@ -157,8 +159,9 @@ impl Claim {
     }
 }
 
-/// Returns the first line of a signed record. It names the object, so that a record cannot be moved, and it
-/// differs from the first line of every checkpoint.
+/// Returns the first line of a signed record. The line contains the object's name, so that the record is
+/// invalid under any other name. It also differs from the first line of every checkpoint, so that the two
+/// cannot be confused.
 fn record_origin(place: &Place, key: &str) -> String {
     format!("zabra-archive-record/{}/{key}", place.archive)
 }

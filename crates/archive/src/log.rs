@@ -16,7 +16,7 @@ use crate::note::{Signer, Verifier};
 use crate::piece::{HEAD_LEN_MAX, Head, Header, Piece};
 use crate::store::{Object, Prefetch};
 
-/// How often to list again before believing that an object is missing.
+/// The maximum number of times that the store is listed before an object is reported as missing.
 const LISTINGS_MAX: usize = 3;
 
 /// An object that holds the pieces `first..=last`.
@@ -51,7 +51,7 @@ pub(crate) fn list_objects(place: &Place, from: u64) -> Result<Vec<LogObject>> {
     Ok(place.store.list(&place.key("log"), after.as_deref())?.into_iter().filter_map(parse).collect())
 }
 
-/// Checks that a piece is where it belongs.
+/// Checks that a log piece's header has the expected archive, timeline and piece number.
 fn check_position(place: &Place, header: &Header, number: u64, object: &str) -> Result<()> {
     if header.archive != place.archive || header.timeline != place.timeline {
         return Err(Error::damaged(object, "it belongs to another archive or timeline"));
@@ -65,7 +65,8 @@ fn check_position(place: &Place, header: &Header, number: u64, object: &str) -> 
     Ok(())
 }
 
-/// Reads the head of piece `number`, which `object` holds. Returns `None` if the object has vanished.
+/// Reads the header and checkpoint of log piece `number` from `object`. Returns `None` if the object no
+/// longer exists.
 pub(crate) fn read_head(place: &Place, object: &LogObject, number: u64) -> Result<Option<Head>> {
     let Object { key, len, .. } = &object.object;
     let name = place.store.name(key);
@@ -84,7 +85,7 @@ pub(crate) fn read_head(place: &Place, object: &LogObject, number: u64) -> Resul
     Ok(Some(head))
 }
 
-/// Records that retention removes the pieces before `start`.
+/// Writes a signed record which states that the log pieces before `start` have expired and are being deleted.
 pub(crate) fn mark_expired(place: &Place, start: u64, signer: &Signer) -> Result<()> {
     let key = place.key(&format!("expired/{start:012}"));
     create_record(place, &key, &serde_json::json!({ "before": start }), signer)
@@ -102,7 +103,8 @@ pub(crate) struct Log {
     pub(crate) place: Place,
     /// The first piece that has not expired.
     pub(crate) start: u64,
-    /// The objects to read, in order. Joined objects are preferred.
+    /// The stored objects to read, in order. An object that combines several pieces is preferred to the
+    /// separate pieces.
     pub(crate) objects: Vec<LogObject>,
     /// Objects that have expired or whose pieces are also in `objects`.
     pub(crate) redundant: Vec<LogObject>,
@@ -168,8 +170,8 @@ impl Log {
         }
     }
 
-    /// Returns the header of the first of these pieces that is not damaged. Damage in one part of the log
-    /// must not prevent a restore from another part.
+    /// Returns the header of the first undamaged log piece among `numbers`. Damaged pieces are skipped, so
+    /// that they do not prevent a restore from another part of the log.
     pub(crate) fn first_intact(&self, numbers: impl Iterator<Item = u64>) -> Result<Option<Header>> {
         let mut headers = numbers.map(|number| self.head(number).map(|head| head.header));
         headers.find(|header| !matches!(header, Err(Error::Damaged { .. }))).transpose()
@@ -179,8 +181,9 @@ impl Log {
         self.objects.last().map(|object| self.head(object.last)).transpose()
     }
 
-    /// Returns the first piece of the last object that starts with a header for which `is_early` holds, or
-    /// else the log's start. `is_early` must hold for a prefix of the log.
+    /// Searches for the last stored object whose first header satisfies `is_early`, and returns the number of
+    /// its first piece. Returns the start of the log if there is no such object. `is_early` must be true up
+    /// to some point in the log, and false after it.
     pub(crate) fn seek(&self, is_early: impl Fn(&Header) -> bool) -> Result<u64> {
         let (mut low, mut high) = (0, self.objects.len());
         while high - low > 1 {
@@ -194,7 +197,8 @@ impl Log {
         Ok(if low == 0 { self.start } else { self.objects[low].first.max(self.start) })
     }
 
-    /// Returns a piece from which reading yields all transactions after `zxid` that the log has.
+    /// Returns the number of the log piece at which to start reading in order to get all archived
+    /// transactions after `zxid`.
     pub(crate) fn seek_zxid(&self, zxid: Zxid) -> Result<u64> {
         self.seek(|header| header.after <= zxid)
     }

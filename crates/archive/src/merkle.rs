@@ -158,7 +158,8 @@ pub(crate) fn check_consistency(old: (u64, &Hash), new: (u64, &Hash), proof: &[H
     old_root == *old.1 && new_root == *new.1
 }
 
-/// Computes the hashes of a proof from an edge and the leaves after it.
+/// A builder that computes the hashes of a Merkle proof from the right edge of an earlier tree and the leaves
+/// appended since.
 pub(crate) struct Prover {
     edge: Edge,
     path: Vec<Range<u64>>,
@@ -166,7 +167,8 @@ pub(crate) struct Prover {
 }
 
 impl Prover {
-    /// `edge` must not include the leaf to prove, or any leaf beyond the old tree of a consistency proof.
+    /// Creates a prover that starts from `edge`, the right edge of an earlier tree. That tree must not
+    /// include the leaf to prove or, for a consistency proof, any leaf beyond the old tree.
     pub(crate) fn new(edge: Edge, path: Vec<Range<u64>>) -> Self {
         let known: HashMap<_, _> = complete_subtrees(0..edge.size).zip(edge.hashes.iter().copied()).collect();
         let subtrees = path.iter().cloned().flat_map(complete_subtrees);
@@ -199,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    /// The recursive definition from section 2.1 of the RFC.
+    /// Computes the root hash with the recursive definition in section 2.1 of RFC 6962.
     fn reference_root(leaves: Range<u64>) -> Hash {
         match leaves.end - leaves.start {
             0 => sha256(&[]),

@@ -149,7 +149,7 @@ impl Signer {
         self.verifier.clone()
     }
 
-    /// Returns a note with `text`, which must end with a newline.
+    /// Signs `text`, which must end with a newline, and returns the text followed by its signature.
     pub(crate) fn sign(&self, text: &str) -> String {
         let signature = [&self.verifier.id()[..], self.pair.sign(text.as_bytes()).as_ref()].concat();
         format!("{text}\n{SIGNATURE_PREFIX}{} {}\n", self.verifier.name, to_base64(&signature))

@@ -1,4 +1,5 @@
-//! Pieces of the log: a header in the clear, a checkpoint that signs it, and a body with transactions.
+//! Log pieces, the batches in which transactions are archived. Each has an unencrypted header, a checkpoint
+//! that signs the header, and a body with the transactions.
 
 use bytes::Bytes;
 use zabra_types::{Epoch, WallTime, Zxid};
@@ -17,7 +18,8 @@ const ENCRYPTED: u32 = 1;
 /// A header and its checkpoint always fit in this many bytes at the start of a piece.
 pub(crate) const HEAD_LEN_MAX: u64 = 8192;
 
-/// The start of a run of pieces without a gap. The run's first piece is empty.
+/// The start of a span, which is a sequence of log pieces with no missing transactions. The first piece of a
+/// span is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SpanStart {
     pub(crate) piece: u64,
@@ -25,7 +27,8 @@ pub(crate) struct SpanStart {
     pub(crate) time: WallTime,
 }
 
-/// Everything that another server needs to append the next piece.
+/// The unencrypted header of a log piece. It has everything that another server needs to append the next
+/// piece.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) archive: String,
@@ -34,14 +37,15 @@ pub(crate) struct Header {
     /// The hash of the previous header, or of `timeline.json` in the first piece.
     pub(crate) previous: Hash,
     pub(crate) span: SpanStart,
-    /// The piece holds the transactions after this zxid, from `first` to `last`.
+    /// The zxid just before this piece. The piece holds the following transactions, from `first` to `last`.
     pub(crate) after: Zxid,
     pub(crate) first: Zxid,
     pub(crate) last: Zxid,
     pub(crate) first_time: WallTime,
     pub(crate) last_time: WallTime,
     pub(crate) count: u32,
-    /// The fingerprint of the transaction `last`, if its writer had that transaction.
+    /// The hash of the header of transaction `last`, or `None` if the server that wrote this piece did not
+    /// have that transaction.
     pub(crate) fingerprint: Option<Hash>,
     /// The uncompressed length of all bodies of the timeline, including this one.
     pub(crate) log_len: u64,
@@ -230,7 +234,7 @@ pub(crate) struct Keys<'a> {
     pub(crate) recipients: &'a [Recipient],
 }
 
-/// The position in a timeline at which a span starts.
+/// The point in a timeline after which a new span (a gap-free sequence of log pieces) starts.
 pub(crate) enum Predecessor<'a> {
     /// The timeline has no piece yet.
     Claim {
@@ -241,7 +245,7 @@ pub(crate) enum Predecessor<'a> {
     Piece(&'a Head),
 }
 
-/// Builds the empty piece that starts a span after the zxid `after`.
+/// Builds the empty log piece that starts a new span (a gap-free sequence of pieces) after the zxid `after`.
 pub(crate) fn start_span(
     predecessor: &Predecessor<'_>,
     after: Zxid,
@@ -330,7 +334,8 @@ fn finish(header: Header, body: &[u8], signer: &Signer) -> (Head, Bytes) {
     (Head { header, checkpoint }, out.into())
 }
 
-/// Parses the parts of a piece that a signature or hash would keep random input away from.
+/// Parses `bytes` as the inner parts of a log piece, for fuzzing. It skips the signature and hash checks,
+/// which would reject random input first.
 #[cfg(feature = "testing")]
 pub(crate) fn parse_unsigned(bytes: &[u8]) {
     if let Some(header) = Header::decode(bytes) {

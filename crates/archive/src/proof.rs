@@ -22,7 +22,7 @@ use crate::reader::Archive;
 /// A Merkle proof. Its text form is JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof {
-    /// The claim.
+    /// The statement that the proof supports.
     pub subject: Subject,
     /// The checkpoint of the tree that the claim is about.
     pub checkpoint: Checkpoint,
@@ -37,7 +37,7 @@ pub enum Subject {
     Inclusion {
         /// The transaction's position in the tree.
         index: u64,
-        /// The transaction and its actor, unencrypted.
+        /// The unencrypted Merkle leaf: the transaction and the client that requested it.
         leaf: Bytes,
     },
     /// The tree extends the tree of an older checkpoint.
@@ -152,8 +152,9 @@ impl FromStr for Proof {
 }
 
 impl Archive {
-    /// Proves that the archive includes the transaction `zxid`, as of `checkpoint` or else the newest
-    /// checkpoint of its timeline. Reads the log from that transaction to the checkpoint.
+    /// Proves that the archive includes the transaction `zxid`. The proof refers to `checkpoint`, or by
+    /// default to the newest checkpoint of the transaction's timeline. Reads the log from that transaction to
+    /// the checkpoint.
     ///
     /// # Errors
     /// Fails if the archive lacks the transaction, cannot be read, or contradicts the checkpoint.

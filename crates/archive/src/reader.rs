@@ -31,13 +31,15 @@ pub struct Timeline {
     pub epoch: Epoch,
     /// The timeline and zxid from which this timeline continues. The zxid is [`Zxid::NONE`] if it is unknown.
     pub parent: Option<(Epoch, Zxid)>,
-    /// The reason for the timeline, for people.
+    /// A human-readable explanation of why the timeline was started.
     pub reason: String,
-    /// The time when the timeline was claimed.
+    /// The time when this timeline of the archive was created.
     pub created: WallTime,
-    /// The parts of the log that have no gap, oldest first. Empty if the timeline is only claimed, or expired.
+    /// The gap-free ranges of the log, oldest first. Empty if nothing has been archived to the timeline yet,
+    /// or if it has expired.
     pub spans: Vec<Span>,
-    /// The bases whose fuzzy range is covered by the log, oldest first.
+    /// The usable base snapshots, oldest first. A snapshot is usable if the log has every transaction that
+    /// was applied while it was written.
     pub bases: Vec<Base>,
     /// Whether the newest piece of the log is encrypted.
     pub encrypted: bool,
@@ -61,7 +63,8 @@ pub struct Span {
 }
 
 impl Span {
-    /// Returns whether the span has every transaction of the base's fuzzy range.
+    /// Returns whether this range of the log has every transaction that was applied while the snapshot `base`
+    /// was written.
     pub fn covers(&self, base: &Base) -> bool {
         self.after <= base.zxid && base.last_zxid <= self.last
     }
@@ -73,14 +76,15 @@ impl Timeline {
         self.spans.last().map(|span| span.last)
     }
 
-    /// Returns the newest base from which the log leads to `zxid` without a gap.
+    /// Returns the newest base snapshot from which `zxid` can be reached by replaying the log without a gap.
     pub fn base_for(&self, zxid: Zxid) -> Option<&Base> {
         let span = self.spans.iter().rfind(|span| (span.after..=span.last).contains(&zxid))?;
         self.bases.iter().rfind(|base| span.covers(base) && base.last_zxid <= zxid)
     }
 }
 
-/// Finds the spans from the end of the log. Each header names the first piece of its span.
+/// Finds the gap-free ranges (spans) of the log by walking backwards from its end. Each piece's header names
+/// the first piece of its span.
 pub(crate) fn spans(log: &Log, last: Option<&Head>) -> Result<Vec<Span>> {
     let (mut spans, mut end) = (Vec::new(), last.map(|head| head.header.clone()));
     while let Some(header) = end {
@@ -194,7 +198,7 @@ impl Archive {
         BaseReader::open(&self.place(base.timeline), base, &self.identities)
     }
 
-    /// Returns the highest epoch in any timeline. A restore must move far above it.
+    /// Returns the highest epoch in any timeline. Restored data must continue in an epoch far above this one.
     ///
     /// # Errors
     /// Fails if the store is unreachable.

@@ -30,9 +30,10 @@ pub use location::StoreOptions;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// A request may take one more timeout for each this many bytes, so that slow links still make progress.
+/// The number of transferred bytes for which a request gets one additional timeout period, so that large
+/// transfers succeed on slow links.
 const BYTES_PER_TIMEOUT: u64 = 4 << 20;
-/// The limits for reading ahead.
+/// The maximum number of objects that are read ahead.
 const PREFETCH_OBJECTS: usize = 16;
 const PREFETCH_BYTES: u64 = 32 << 20;
 const DELETE_BATCH: usize = 500;
@@ -46,7 +47,7 @@ pub struct Store {
     runtime: Arc<Background>,
 }
 
-/// A runtime that can be dropped anywhere, even while requests hang.
+/// A Tokio runtime that can be dropped in any context without blocking, even while requests hang.
 struct Background(Option<Runtime>);
 
 impl Drop for Background {
@@ -66,7 +67,7 @@ pub(crate) struct Object {
     pub(crate) modified: WallTime,
 }
 
-/// The result of a request that is under way.
+/// The pending result of a request that is in progress.
 struct Pending<T>(mpsc::Receiver<Result<T>>);
 
 impl<T> Pending<T> {
@@ -97,7 +98,7 @@ impl Store {
         Ok(Self { client, runtime: Arc::new(Background(Some(runtime))) })
     }
 
-    /// Returns a handle to the same store whose requests suffer from `faults`.
+    /// Returns a handle to the same store that injects `faults` into its requests.
     #[cfg(feature = "testing")]
     pub fn with_faults(&self, faults: &faults::Faults) -> Self {
         Self { client: Client { faults: faults.clone(), ..self.client.clone() }, ..self.clone() }

@@ -30,10 +30,10 @@ pub struct VerifyOptions {
 pub struct Finding {
     /// The affected timeline.
     pub timeline: Epoch,
-    /// The first zxid that cannot be trusted, if the defect is in the log. A piece is trusted as a whole. If
-    /// its header is lost, this is the successor of the last good zxid.
+    /// The first zxid that cannot be trusted, if the defect is in the log. A log piece is accepted or
+    /// rejected as a whole. If the piece's header is lost, this is the zxid after the last good one.
     pub first_bad_zxid: Option<Zxid>,
-    /// The description.
+    /// A description of the defect.
     pub problem: String,
 }
 
@@ -65,7 +65,7 @@ pub struct Report {
     pub signers: BTreeSet<Verifier>,
     /// Whether encrypted data was checked only against its signed hashes, because no private key was given.
     pub skipped_encrypted: bool,
-    /// The newest zxid that a base and the verified log lead to.
+    /// The newest zxid that can be restored from a base snapshot and the verified log.
     pub restorable: Option<Zxid>,
 }
 
@@ -119,9 +119,11 @@ struct Check<'a> {
     verified: Verified,
     /// The last good piece.
     last: Option<Head>,
-    /// The first bad zxid if the current step fails, where it is known exactly.
+    /// The zxid to report as the first bad one if the current check fails, or `None` if it is not known
+    /// exactly.
     suspect: Option<Zxid>,
-    /// The zxid after the last one at which the restored tree was wrong. Earlier bases do not lead beyond it.
+    /// The zxid that follows the most recent mismatch in the replayed tree. Base snapshots from before this
+    /// zxid cannot be used to restore later states.
     diverged: Zxid,
 }
 

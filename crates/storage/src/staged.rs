@@ -23,7 +23,8 @@ use crate::{
 /// The name of the file that holds the epoch above which a restored database must continue.
 const RESTORE_EPOCH_NAME: &str = "restoreEpoch";
 
-/// The counter of a restored database's zxid. It is above those of all transactions that the leader proposed.
+/// The counter (low 32 bits) of the zxid under which a restored database is stored. It is higher than the
+/// counter of every transaction that the leader has proposed.
 const RESTORED_COUNTER: u32 = u32::MAX - 0xf;
 
 /// Returns the zxid under which the leader of `epoch` stores a restored database.

@@ -61,7 +61,7 @@ pub(crate) struct Survey {
     leader_id: Option<i64>,
     leader_host: Option<String>,
     leader_client_port: Option<u16>,
-    /// A random name of the server process.
+    /// A random id that identifies the server process.
     instance: Option<String>,
 }
 
@@ -79,7 +79,7 @@ impl Survey {
     }
 }
 
-/// A server that has answered a survey.
+/// A server that has responded to the `survey` admin command.
 pub(crate) struct Server {
     /// The address by which the server was found.
     pub(crate) name: String,
@@ -255,7 +255,8 @@ impl Remote {
         Ok(server)
     }
 
-    /// Asks for a survey. The error has an explanation and the server's answer, if any.
+    /// Sends the `survey` admin command. On failure, returns an explanation and the server's response, if
+    /// any.
     fn survey(&self, name: &str, endpoint: Endpoint) -> Result<Server, (String, Value)> {
         let response = endpoint.send(&self.runtime, "survey", None, SURVEY_TIMEOUT).map_err(|error| {
             let advice = match error.kind() {

@@ -40,11 +40,11 @@ trait Input: BufRead + Seek {}
 
 impl<T: BufRead + Seek> Input for T {}
 
-/// A place that holds old data.
+/// A source of earlier data: a backup file, a snapshot, a server's files or an archive.
 pub(crate) struct Source {
     /// The name of the place in messages.
     pub(crate) name: String,
-    /// The server's configuration file, if the user named the place by it.
+    /// The path of the server's configuration file, if the user gave that file as the source.
     pub(crate) config_file: Option<std::path::PathBuf>,
     owner_rules: OwnerRules,
     /// The members in the configuration file.
@@ -56,7 +56,7 @@ pub(crate) struct Source {
 
 enum Kind {
     Backup(Box<dyn Input>),
-    /// A snapshot file, which is taken when it is read.
+    /// A snapshot file. The value becomes `None` once the file has been read.
     Snapshot(Option<Box<dyn Input>>),
     Local(LocalFiles),
     Archive(Box<Archived>),

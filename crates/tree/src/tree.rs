@@ -295,8 +295,8 @@ impl Tree {
         if zxid == self.last_zxid { self.digests.check(digest) } else { DigestCheck::Skipped }
     }
 
-    /// Declares that the tree is complete and exact at `zxid`, which may be lower than its last zxid. A
-    /// restore uses this to make a tree from another history part of its own.
+    /// Sets the tree's last zxid to `zxid`, which may be lower than before, and marks the tree as complete at
+    /// that zxid. A restore uses this to fit a tree from another history into the server's own history.
     pub fn renumber(&mut self, zxid: Zxid) {
         self.last_zxid = zxid;
         self.digests.restart_at(zxid);

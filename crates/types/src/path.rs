@@ -125,8 +125,9 @@ pub fn parent_of(path: &str) -> Option<&str> {
     }
 }
 
-/// The start of the name with which the super user raises a parent's sequence counter. Creating a znode with
-/// this prefix and a number makes that number the parent's next sequence number, unless the counter is higher.
+/// The znode name prefix with which the super user can raise a parent's sequence counter. Creating a znode
+/// whose name is this prefix plus a number makes that number the parent's next sequence number, unless the
+/// counter is already higher.
 pub const SEQUENCE_MARKER: &str = ".zabra-sequence-";
 
 /// A validated znode path.

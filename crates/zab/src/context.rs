@@ -100,7 +100,7 @@ impl State {
         if self.data_missing { Zxid::NONE } else { self.history.last() }
     }
 
-    /// Returns the epoch above which this server must lead.
+    /// Returns the epoch that a new epoch must exceed if this server becomes the leader.
     pub(crate) fn epoch_to_exceed(&self) -> Epoch {
         let promised = self.accepted_epoch.max(self.promised_elsewhere);
         if is_restored(self.history.last()) { promised.max(self.restore_epoch) } else { promised }

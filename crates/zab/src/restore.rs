@@ -14,8 +14,9 @@ pub(crate) fn is_restored(zxid: Zxid) -> bool {
     zxid.counter() == RESTORED_COUNTER
 }
 
-/// Returns whether a restored database may be missing between two neighbours in a log. A ZooKeeper server keeps
-/// its log when it receives that database, so its log leads from the old data directly into the new epoch.
+/// Returns whether a restore may have happened between the consecutive log entries `last` and `next`. A
+/// ZooKeeper server keeps its old log when it receives a restored database, so that log goes directly from
+/// the old data to the new epoch.
 pub(crate) fn may_skip_restore(last: Zxid, next: Zxid) -> bool {
     !is_restored(last) && next.epoch().get().saturating_sub(last.epoch().get()) >= EPOCH_STEP
 }

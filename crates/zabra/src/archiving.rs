@@ -21,7 +21,7 @@ use zabra_types::{OwnerRules, Zxid};
 const SIGNING_KEY_NAME: &str = "archive-signing.key";
 /// The file in `dataDir` that records which archive the data belongs to.
 const STATE_NAME: &str = "archive.state";
-/// How long a stopping server waits for the store to take its last transactions.
+/// How long a stopping server waits for its last transactions to be uploaded to the archive.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Validated archive settings.

@@ -177,7 +177,8 @@ impl HypervisorDriver {
     }
 }
 
-/// Returns a future with the result of a simulated call, which then applies `change` to the VM's namespace if it has one.
+/// Returns a future that yields the result of a simulated hypervisor call. If a network namespace simulates
+/// the VM's guest, the future also applies `change` to that namespace.
 fn with_namespace<F: Future<Output = Result<(), Error>> + Send + 'static>(
     guest: Option<NamespaceGuest>,
     simulated: Result<(), Error>,

@@ -17,7 +17,7 @@ pub fn has_namespace_guests() -> bool {
     std::env::var_os("CORRAL_TEST_NAMESPACE_GUESTS").is_some_and(|value| value == "1")
 }
 
-/// One host's part of a guest.
+/// The devices that one host manages for a guest that is simulated by a network namespace.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NamespaceGuest {
     pub(super) vm: VmId,
@@ -33,7 +33,8 @@ impl NamespaceGuest {
         self.resume().await
     }
 
-    /// Creates and deletes this host's taps. New ones carry nothing until [`resume`](Self::resume).
+    /// Creates and deletes the guest's tap devices on this host so that they match `nics`. New taps carry no
+    /// traffic until [`resume`](Self::resume) is called.
     pub(super) async fn set_nics(self, nics: &[GuestNic]) -> Result<(), Error> {
         let Some((namespace, links)) = self.find().await? else { return Ok(()) };
         let key = |nic: &GuestNic| nic.tap().chars().rev().take(6).collect::<String>();
@@ -69,7 +70,8 @@ impl NamespaceGuest {
         Ok(())
     }
 
-    /// Deletes this host's taps, and the namespace unless the guest continues on another host.
+    /// Deletes the guest's tap devices on this host. Also deletes its network namespace, unless the guest
+    /// continues to run on another host.
     pub(super) async fn leave(self) -> Result<(), Error> {
         let Some((namespace, links)) = self.find().await? else { return Ok(()) };
         let own: Vec<_> = self.own_keys(&links).map(|key| self.port(key)).collect();
@@ -90,7 +92,8 @@ impl NamespaceGuest {
         links.iter().filter_map(move |link| link.strip_prefix(&self.port("")))
     }
 
-    /// Returns the namespace of the latest boot up to this epoch, with the names of its interfaces.
+    /// Returns the network namespace of the guest's most recent boot whose epoch is not higher than this one,
+    /// with the names of its interfaces.
     async fn find(self) -> Result<Option<(String, Vec<String>)>, Error> {
         #[derive(Deserialize)]
         struct Link {

@@ -373,9 +373,9 @@ impl ComputeReconciler {
     }
 }
 
-/// Extends `work`, which creates the taps of `nics`, to wait for their networks first and to connect the taps afterwards.
-/// The guest runs meanwhile. A tap carries nothing until it is connected, and the network task also finds it if the agent
-/// is killed in between.
+/// Wraps `work`, which creates the tap devices of `nics`, so that it first waits for their networks and
+/// afterwards connects the taps. The guest may already run before the taps are connected, but an unconnected
+/// tap carries no traffic. If the agent is killed in between, the network task still finds the taps.
 fn wired(work: Work, nics: Vec<GuestNic>, wiring: Wiring) -> Work {
     Box::pin(async move {
         wiring.await_networks(&nics).await?;

@@ -55,7 +55,8 @@ impl SimulatedHypervisor {
         self.guests.iter().chain(&self.arrivals).map(|(&vm, &epoch)| (vm, guest(vm, epoch))).collect()
     }
 
-    /// Returns the namespace that stands in for a running or arriving VM, if VMs have namespaces.
+    /// Returns the network namespace that simulates the guest of a running or incoming VM, if guests are
+    /// simulated by namespaces.
     pub(super) fn namespace(&self, vm: VmId) -> Option<NamespaceGuest> {
         let &epoch = self.arrivals.get(&vm).or(self.guests.get(&vm))?;
         has_namespace_guests().then_some(NamespaceGuest { vm, epoch })

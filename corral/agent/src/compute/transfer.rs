@@ -107,7 +107,8 @@ impl Transfer {
 
     /// Receives a live-migrating VM, listening for its memory on `address`. The VM stays paused. Its
     /// anti-spoofing network filter is removed unless `is_filtered` is set. The taps of `nics` are attached
-    /// before the memory is sent, so that the handover only changes tables.
+    /// before the memory is sent, so that only forwarding and filter tables need to change when this host
+    /// takes over the VM.
     pub(crate) async fn receive(
         &self,
         libvirt: &Connection,

@@ -1,4 +1,4 @@
-//! Applies the records of all networks to this host's kernel.
+//! Configures this host's kernel to match the networks in the cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,20 +14,21 @@ use super::view::View;
 use crate::error::Error;
 use crate::wiring::NetworkStatus;
 
-/// A part of the kernel's state that is due for a comparison with the records.
+/// A part of the kernel's network configuration that is due to be compared with the cluster state.
 #[derive(Clone, Copy, Debug)]
 enum Audit {
     Fence,
     Network(NetworkId),
 }
 
-/// The fence and the namespaces of this host's networks. A host without networks runs no program.
+/// The kernel state of this host's networks: their namespaces, and the nftables table that filters incoming
+/// VXLAN packets. On a host without networks, it runs no external programs.
 #[derive(Debug)]
 pub(super) struct DataPlane {
     names: Names,
     has_peers: bool,
     segments: BTreeMap<NetworkId, Segment>,
-    /// The contents of the fence's table, if they are known.
+    /// The contents of the nftables table that filters incoming VXLAN packets, if they are known.
     fence: Option<Fence>,
     is_fence_current: bool,
     last_view: Option<View>,
@@ -121,8 +122,9 @@ impl DataPlane {
             .collect()
     }
 
-    /// Updates the fence. If it is already loaded and `may_overlap` is set, the networks change at the same time, which
-    /// shortens the pause of a migration. The fence drops unknown senders, so the order is not a matter of safety.
+    /// Updates the fence, the nftables table that filters incoming VXLAN packets. If the table is already
+    /// loaded and `may_overlap` is set, the networks are updated concurrently, which shortens the pause of a
+    /// migration. Either order is safe, because the table drops packets from unknown senders.
     async fn apply_fence(&mut self, may_overlap: bool) -> Result<(), Error> {
         if self.is_fence_current {
             return Ok(());
@@ -152,7 +154,7 @@ impl DataPlane {
         Ok(())
     }
 
-    /// Schedules a comparison of the kernel's state with the records.
+    /// Schedules a comparison of the kernel's network configuration with the cluster state.
     pub(super) fn begin_audit(&mut self) {
         self.audits = self.segments.keys().copied().map(Audit::Network).collect();
         self.audits.extend((!self.segments.is_empty()).then_some(Audit::Fence));
@@ -162,8 +164,9 @@ impl DataPlane {
         !self.audits.is_empty()
     }
 
-    /// Reads the next part of the kernel's state, which the next [`apply`](Self::apply) repairs. This method is cancel
-    /// safe, so a change of the records need not wait for a long listing.
+    /// Reads the next part of the kernel's network configuration, so that the next [`apply`](Self::apply) can
+    /// repair any difference. This method is cancel safe, so a change of the cluster state can interrupt a
+    /// slow read.
     pub(super) async fn audit_step(&mut self) {
         match self.audits.last() {
             Some(Audit::Fence) => (self.fence, self.is_fence_current) = (Fence::read().await, false),

@@ -16,22 +16,23 @@ const BRIDGE_MAC: &str = "02:00:00:00:00:01";
 /// Three batches of `ip` commands, to be run in this order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct DeviceChanges {
-    /// Removes devices, in the network's namespace.
+    /// The commands that remove devices. They run in the network's namespace.
     pub(super) removals: String,
-    /// Creates devices and moves them into the network's namespace, in the host's namespace.
+    /// The commands that create devices and move them into the network's namespace. They run in the host's
+    /// namespace.
     pub(super) additions: String,
-    /// Attaches devices to the bridge, in the network's namespace.
+    /// The commands that attach devices to the bridge. They run in the network's namespace.
     pub(super) attachments: String,
-    /// The ports that are attached afterwards.
+    /// The ports that are attached to the bridge once the commands have run.
     pub(super) attached: BTreeSet<String>,
-    /// Those of the attached ports that keep their forwarding entries.
+    /// The attached ports whose forwarding entries remain in the kernel after the commands have run.
     pub(super) kept: BTreeSet<String>,
     /// Whether another round of changes must follow. Taps leave libvirt's bridge only once the network's tables are loaded
     /// and the two bridges are joined, so that running VMs lose as few packets as possible.
     pub(super) is_partial: bool,
 }
 
-/// The devices of a network's namespace and of the host's.
+/// The devices that exist in a network's namespace and in the host's namespace.
 pub(super) struct Observed<'a> {
     pub(super) namespace: &'a str,
     pub(super) inner: &'a Links,
@@ -46,8 +47,9 @@ impl Observed<'_> {
         self.removals(|_| false)
     }
 
-    /// Returns the commands that remove Corral's devices, except those that `is_wanted` accepts. A tap goes back to the
-    /// host's namespace, where it carries nothing, because deleting it would break the VM's NIC for good.
+    /// Returns the commands that remove Corral's devices, except those that `is_wanted` accepts. A tap device
+    /// is moved back to the host's namespace, where it carries no traffic. Deleting the tap would permanently
+    /// break the VM's NIC.
     fn removals(&self, is_wanted: impl Fn(&Link) -> bool) -> String {
         let command = |link: &Link| match link.ifname.as_str() {
             name if link.is_tap() => Some(format!("link set dev {name} netns {}\n", self.process)),

@@ -64,7 +64,8 @@ async fn probe(namespace: &str) -> Result<(), String> {
     })
 }
 
-/// Warns if the namespaces that this process creates would end with it.
+/// Logs a warning if this process runs in a private mount namespace, where the network namespaces that it
+/// creates would disappear when it exits.
 pub(super) fn check_mount_namespace() {
     let of = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
     if of("1").is_some_and(|first| Some(first) != of("self")) {

@@ -1,4 +1,5 @@
-//! The fence: the table in the host's namespace that accepts a NIC's frames only from the host that the records name.
+//! The fence: an nftables table that accepts a NIC's VXLAN frames only from the host on which the cluster
+//! state places that NIC.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -12,7 +13,8 @@ use crate::xml::NETWORK;
 
 const TABLE: &str = "inet corral_fence";
 
-/// The VNI and the inner source MAC address of a VXLAN packet.
+/// The nftables expression for the network identifier (VNI) and the inner source MAC address of a VXLAN
+/// packet.
 const INNER: &str = "@th,96,24 . @th,176,48";
 
 /// A host's permission to send frames with one source address into one network.
@@ -23,7 +25,7 @@ pub(super) struct Speaker {
     pub(super) host: IpAddr,
 }
 
-/// The contents of the fence's table.
+/// The contents of the nftables table that accepts VXLAN frames only from permitted senders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Fence {
     /// Whether the table's rules must be written again, because another program may have changed them.
@@ -36,7 +38,7 @@ impl Fence {
         Self { needs_rules: false, speakers }
     }
 
-    /// Reads the speakers from the kernel. Returns `None` if the table is missing.
+    /// Reads the permitted senders from the kernel's nftables table. Returns `None` if the table is missing.
     pub(super) async fn read() -> Option<Self> {
         let listing = program::run("nft", &["list", "table", "inet", "corral_fence"], "").await.ok()?;
         Some(Self { needs_rules: true, speakers: parse_speakers(&listing) })

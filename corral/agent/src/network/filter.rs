@@ -1,4 +1,5 @@
-//! The anti-spoofing filter of a network's bridge. A port sends only from its own address and receives only for it.
+//! The anti-spoofing filter of a network's bridge. Each port may send frames only from its own address, and
+//! receives only frames for that address.
 
 use std::fmt::Write as _;
 

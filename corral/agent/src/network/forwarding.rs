@@ -1,4 +1,5 @@
-//! The tables from which a network's bridge forwards frames and answers ARP requests. Nothing is learned or flooded.
+//! The tables that a network's bridge uses to forward frames and answer ARP requests. The bridge never learns
+//! addresses or floods frames.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

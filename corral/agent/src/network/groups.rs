@@ -13,13 +13,16 @@ use crate::error::Error;
 
 const TABLE: &str = "ip corral_groups";
 
-/// The table of migrated VMs. It is never replaced, so the kernel's timers survive a restart of the agent.
+/// The nftables table that lists recently migrated VMs. It is never replaced, so the timeouts of its entries
+/// survive a restart of the agent.
 const GRACE_TABLE: &str = "ip corral_grace";
 
-/// How long a migrated VM may exchange TCP packets of connections that this host has not seen open.
+/// The grace period after a migration, in seconds. During it, the VM may continue TCP connections that were
+/// opened before it arrived on this host.
 const GRACE_SECONDS: u32 = 600;
 
-/// The packet marks with which the grace table exempts a packet from the receiver's and the sender's groups.
+/// The packet marks that exempt a packet of a recently migrated VM from security groups: one for the
+/// receiver's groups and one for the sender's.
 const TO_MIGRATED: u8 = 1;
 const FROM_MIGRATED: u8 = 2;
 
@@ -32,7 +35,7 @@ pub(super) struct Groups {
     definitions: String,
     /// The addresses in each group that a rule refers to.
     members: BTreeSet<(SecurityGroupId, Lease)>,
-    /// The rules that send the packets of each admitted NIC through its groups.
+    /// The nftables rules that pass the packets of each active NIC to the chains of its security groups.
     dispatch: String,
 }
 
@@ -150,14 +153,16 @@ table {GRACE_TABLE} {{
     }
 }
 
-/// Returns the script that starts or restarts the grace period of a VM that has just migrated to this host.
+/// Returns the nftables script that starts or restarts the grace period in which a newly migrated VM may
+/// continue its existing TCP connections.
 pub(super) fn grace(lease: Lease) -> String {
     let element = format!("element {GRACE_TABLE} migrated {{ {}", lease.0);
     format!("add {element} }}\ndelete {element} }}\nadd {element} timeout {GRACE_SECONDS}s }}\n")
 }
 
-/// Returns the rules that precede all groups: known connections, DHCP and DNS. A SYN always goes through the groups,
-/// because an ACK during the grace period is enough to make its connection known.
+/// Returns the rules that accept established connections, DHCP and DNS before any security group is checked.
+/// A SYN packet is always checked against the groups, because after a migration a single ACK is enough to
+/// make a connection count as established.
 fn preamble(layout: &Layout) -> String {
     let router = layout.router;
     let mut rules = Vec::new();
@@ -176,7 +181,8 @@ fn name(id: SecurityGroupId) -> String {
     id.to_string().replace('-', "")
 }
 
-/// Renders a rule, whose other end is in the IP header field `remote`. Returns `None` if it can match nothing.
+/// Renders a security group rule for nftables. `remote` is the IP header field that holds the peer's address.
+/// Returns `None` if the rule can match no packet.
 fn accept(rule: &GroupRule, remote: &str) -> Option<String> {
     let addresses = match rule.remote {
         Remote::Range(range) => range.to_string(),

@@ -1,4 +1,5 @@
-//! Routes the host's own connections to the shared network through `corral1`, so that they reach VMs on all hosts.
+//! Routes the host's own connections to the shared network through the interface `corral1`, so that they
+//! reach VMs on all hosts.
 //!
 //! Packets that the host forwards, and its replies from other addresses, keep using libvirt's `corral0`.
 
@@ -11,7 +12,8 @@ use crate::error::Error;
 /// The number of the routing table, and the priority of its rules.
 const TABLE: &str = "8096";
 
-/// Sets the host's address in the network `range`, or removes its routing rules if `lease` is `None`.
+/// Sets the host's own address in the shared network, given as the address and the network's range. Removes
+/// the routing rules for that address if `own` is `None`.
 pub(super) async fn configure(own: Option<(Lease, Cidr)>) -> Result<(), Error> {
     let listing = program::run("ip", &["-4", "rule", "show"], "").await;
     // A kernel without policy routing has no rules to remove.

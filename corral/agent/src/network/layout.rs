@@ -1,4 +1,4 @@
-//! Derives the desired state of one network on this host from the records.
+//! Derives the desired state of one network on this host from the cluster state.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,11 +9,11 @@ use super::names::{HOST_PORT, NAT_PORT, gateway_port};
 use super::view::View;
 use crate::guest::tap_name;
 
-/// The user of a bridge port.
+/// The kind of device that is connected to a bridge port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Nic(VmId, NicId),
-    /// The network's default route, which forwards packets from and to any address and serves DHCP.
+    /// The network's default router, which serves DHCP and may forward packets from and to any address.
     Router,
     /// A gateway's address in the shared network.
     Gateway,
@@ -26,8 +26,8 @@ pub(super) enum Role {
 pub(super) struct Port {
     pub(super) role: Role,
     pub(super) lease: Lease,
-    /// Whether the records place the address on this host. The tap of a migrating VM is attached before that, and
-    /// carries nothing until then.
+    /// Whether the port may carry traffic, which is the case once the cluster state assigns its address to
+    /// this host. The tap device of an incoming VM is attached earlier, but stays blocked until then.
     pub(super) is_admitted: bool,
 }
 
@@ -48,7 +48,8 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Returns `None` if the network's records are incomplete. `has_peers` says whether to use VXLAN.
+    /// Builds the desired state of a network, or returns `None` if the network's records are incomplete.
+    /// `has_peers` says whether to use VXLAN.
     pub(super) fn new(
         view: &View,
         (id, network): (NetworkId, &NetworkEntry),

@@ -69,7 +69,8 @@ impl NetworkReconciler {
         Self { driver, store, zone, task }
     }
 
-    /// Prepares the NICs of a VM in networks that span hosts. `has_guests` is as for [`prepare`](Self::prepare).
+    /// Prepares a VM's NICs in networks that span hosts. `has_guests` has the same meaning as in
+    /// [`prepare`](Self::prepare).
     pub(crate) async fn prepare_nics(
         &self,
         nics: &[AllocatedNic],

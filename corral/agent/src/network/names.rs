@@ -19,13 +19,13 @@ pub(super) const VXLAN: &str = "vx";
 /// The bridge port of the shared network that leads to libvirt's `corral0`.
 pub(super) const NAT_PORT: &str = "nat";
 
-/// The other end of [`NAT_PORT`], which is a port of `corral0`.
+/// The veth peer of [`NAT_PORT`]. It is attached to libvirt's bridge `corral0`.
 pub(super) const NAT_INTERFACE: &str = "corral-nat";
 
 /// The bridge port of the shared network that carries the host's own address.
 pub(super) const HOST_PORT: &str = "host";
 
-/// The other end of [`HOST_PORT`], in the host's namespace.
+/// The veth peer of [`HOST_PORT`]. It is in the host's network namespace.
 pub(super) const HOST_INTERFACE: &str = "corral1";
 
 /// Returns the name of the bridge port through which a gateway uses the address `lease`.

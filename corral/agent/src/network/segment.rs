@@ -24,7 +24,8 @@ struct Applied {
     forwarding: Forwarding,
     filter: Option<String>,
     groups: Option<Groups>,
-    /// The layout's ports when the devices were last read, or `None` if they must be read again.
+    /// The desired device settings at the time when the devices were last read, or `None` if the devices must
+    /// be read again.
     scanned_for: Option<ScanKey>,
     attached: BTreeSet<String>,
     /// The address of libvirt's bridge, which is the shared network's router.
@@ -41,9 +42,9 @@ pub(super) struct Segment {
     source: Option<Arc<NetworkEntry>>,
     pub(super) layout: Option<Layout>,
     groups: Groups,
-    /// The addresses that have just been admitted, and whether each came by live migration.
+    /// The addresses that have just become active on this host, and whether each arrived by live migration.
     newcomers: BTreeMap<Lease, bool>,
-    /// `None` if the namespace must be read first.
+    /// The known contents of the network namespace, or `None` if they must be read from the kernel first.
     applied: Option<Applied>,
     is_current: bool,
 }
@@ -106,7 +107,7 @@ impl Segment {
         self.is_current = false;
     }
 
-    /// Whether devices can be connected.
+    /// Returns whether the network is set up far enough for devices to be connected to it.
     pub(super) const fn is_ready(&self) -> bool {
         self.applied.is_some()
     }
@@ -120,7 +121,8 @@ impl Segment {
         })
     }
 
-    /// Brings the kernel in line with the layout. Unless `is_fenced` is set, the network is cut off from other hosts.
+    /// Configures the kernel to match the network's desired state. `is_fenced` says whether the filter for
+    /// incoming VXLAN packets is loaded. If it is not, the network is disconnected from other hosts.
     pub(super) async fn apply(&mut self, is_fenced: bool) -> Result<(), Error> {
         let Some(layout) = self.layout.as_ref().filter(|_| !self.is_current || !is_fenced) else {
             return Ok(());
@@ -171,8 +173,9 @@ struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Returns the new state, and the reason if VMs with security groups had to be disconnected. The filters change
-    /// before the devices, so a port has its rules before it carries a frame.
+    /// Applies the desired state to the namespace. Returns the resulting state, and an error if VMs with
+    /// security groups had to be disconnected. Filters are updated before devices, so a port has its rules
+    /// before it carries a frame.
     async fn apply(&self, applied: Option<Applied>) -> Result<(Applied, Option<Error>), Error> {
         let Self { namespace, layout, .. } = *self;
         let mut applied = match applied {

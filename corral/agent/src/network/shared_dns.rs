@@ -14,10 +14,11 @@ use super::view::View;
 use crate::connection::LibvirtOptions;
 use crate::error::Error;
 
-/// How often libvirt's entries are compared with the records.
+/// The interval at which libvirt's DNS entries are compared with the cluster state.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The number of entries that are changed before the records are read again. libvirt changes one entry per call.
+/// The maximum number of DNS entries to change before reading the cluster state again. libvirt changes only
+/// one entry per call.
 const BATCH_MAX: usize = 64;
 
 /// The name of each address, and whether its VM runs on this host.
@@ -78,8 +79,8 @@ async fn publish(
     Ok(changes.len() <= BATCH_MAX)
 }
 
-/// Returns the removals, then the additions for this host's VMs, then the other additions. If two VMs have one name, it
-/// stays with the VM that has it already.
+/// Returns the DNS changes in the order in which to apply them: removals, additions for this host's VMs, then
+/// other additions. If two VMs have the same name, the VM that already has the DNS entry keeps it.
 fn changes(present: &[(Lease, String)], wanted: &Wanted) -> Vec<(NetworkChange, Lease, String)> {
     let (mut changes, mut owners) = (Vec::new(), BTreeMap::new());
     for (lease, name) in present {

@@ -23,10 +23,11 @@ use super::{facts, links, shared_dns};
 use crate::connection::LibvirtOptions;
 use crate::wiring::{NetworkStatus, Rescan, Wiring};
 
-/// How often the kernel's state is compared with the records.
+/// The interval at which the kernel's network configuration is compared with the cluster state.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long changes of the records may keep interrupting that comparison.
+/// The maximum time for which changes of the cluster state may postpone the periodic check of the kernel's
+/// network configuration.
 const AUDIT_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The delay before a failed change is tried again.
@@ -36,7 +37,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(crate) enum Backend {
     Simulated,
-    /// The kernel's bridges. The value identifies the libvirt network that serves DNS to the shared network.
+    /// Networks use the kernel's bridges. The value identifies the libvirt network that serves DNS to the
+    /// shared network.
     Kernel(Option<(LibvirtOptions, Network)>),
 }
 
@@ -51,8 +53,8 @@ pub(crate) struct NetworkSetup {
     pub(crate) disk_port: Option<u16>,
 }
 
-/// The task that maintains a host's networks. It outlives the agent that started it, so the host keeps following
-/// the other hosts' VMs while libvirt is down.
+/// The task that maintains a host's networks. It outlives the agent that started it, so routes to VMs on
+/// other hosts stay current while libvirt is down.
 #[derive(Clone, Debug, Default)]
 pub struct NetworkTask(Arc<Mutex<Slot>>);
 
@@ -193,7 +195,8 @@ impl Tables {
         }
     }
 
-    /// Reports every plan as applied, or as failed if the host has a `problem`.
+    /// Runs in place of the network task without configuring the kernel. Reports every network plan as
+    /// applied, or as failed if the host has a `problem`.
     async fn run_without_kernel(
         mut self,
         problem: Option<String>,
@@ -269,13 +272,14 @@ pub(crate) struct NetworkHandle {
     pub(crate) wiring: Wiring,
     /// The parts of the report that concern gateways.
     gateways: watch::Receiver<Option<HostNetworkReport>>,
-    /// `None` if the task does not use the kernel.
+    /// The names of this host's network namespaces, or `None` if the task does not configure the kernel.
     names: Option<Names>,
 }
 
 impl NetworkHandle {
-    /// Returns the host's report. Parts that a restarted agent has not observed yet are copied from `previous`, because
-    /// the controller would take a missing gateway for a removed one.
+    /// Returns the host's network report. Parts that a restarted agent has not observed yet are copied from
+    /// `previous`. Otherwise the controller would assume that a gateway missing from the report has been
+    /// removed.
     pub(crate) fn report(&self, previous: &HostNetworkReport) -> HostNetworkReport {
         let (Some(status), Some(gateways)) = (&*self.wiring.status.borrow(), &*self.gateways.borrow()) else {
             return previous.clone();

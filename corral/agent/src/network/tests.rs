@@ -1,4 +1,5 @@
-//! Tests that follow records through the layout to the rendered commands, and one that loads them into the kernel.
+//! Tests of the commands that are generated from network records. One test also loads the result into the
+//! kernel.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -44,7 +45,8 @@ fn tap(number: u32) -> String {
     tap_name(NicId::primary_of(vm(number)))
 }
 
-/// Returns the view of host 1, in a shared network without VMs. The group accepts TCP from its members.
+/// Returns the cluster state that host 1 sees: a shared network without VMs, and a security group that
+/// accepts TCP from its own members.
 fn empty_view() -> View {
     let spec = json!({
         "name": "guests", "display_text": "", "account": null, "range": "10.77.0.0/16", "router": "10.77.0.1",

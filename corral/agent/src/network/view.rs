@@ -16,12 +16,14 @@ pub(super) struct View {
     pub(super) plan: HostNetworkPlan,
     /// The VMs that are migrating to this host, or have migrated to it.
     pub(super) arrivals: BTreeSet<VmId>,
-    /// The planned networks that have been loaded. Their endpoints never go back to a lower epoch.
+    /// The networks that this host needs and whose records have been loaded. An address in them never reverts
+    /// to an older instance (a lower epoch) of its owner.
     pub(super) networks: BTreeMap<NetworkId, Arc<NetworkEntry>>,
     pub(super) peers: Arc<BTreeMap<HostId, Peer>>,
-    /// The gateways that this host has seen with a higher epoch than the records name.
+    /// The gateways for which this host has seen a higher epoch than the one in the cluster state.
     pub(super) newer_gateways: BTreeMap<NetworkId, Epoch>,
-    /// The VM instances that are newer than the pages say.
+    /// The VMs for which this host has seen a newer instance than the one in the networks' address records,
+    /// each with that instance's epoch and host.
     pub(super) newer_vms: BTreeMap<VmId, (Epoch, HostId)>,
     /// The networks whose namespace and bridge exist on this host.
     pub(super) ready: BTreeSet<NetworkId>,

@@ -23,7 +23,8 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Waits until all records are loaded. A restarted agent changes no table before that.
+    /// Creates a watcher, and waits until it has loaded all records. Until then, a restarted agent leaves the
+    /// kernel's network tables unchanged.
     pub(super) async fn load(store: &Store, zone: ZoneId, host: HostId) -> Self {
         loop {
             match StateCache::of_networks(store, zone, host).await {
@@ -88,7 +89,8 @@ impl Watcher {
         view.clone()
     }
 
-    /// Returns the report of a host that has applied the last view, as simulated hosts do at once.
+    /// Returns a report which says that the last view is fully applied. Simulated hosts send it, because they
+    /// have nothing to configure.
     pub(super) fn all_applied(&self) -> HostNetworkReport {
         HostNetworkReport::all_applied(&self.cache.world(), &self.view.plan)
     }

@@ -116,7 +116,7 @@ impl Element {
         })
     }
 
-    /// Like [`find`](Self::find), for changing the children.
+    /// Like [`find`](Self::find), but returns mutable references.
     pub(super) fn find_mut<'a>(&'a mut self, name: &'a str) -> impl Iterator<Item = &'a mut Self> {
         self.content.iter_mut().filter_map(move |node| match node {
             Node::Element(child) if child.name == name => Some(child),

@@ -7,8 +7,9 @@ use super::element::{Element, element};
 use crate::error::Error;
 use crate::guest::{GuestNic, TAP_PREFIX};
 
-/// The PCI buses of additional NICs. libvirt assigns lower ones to the other devices, so an additional NIC does not
-/// move a disk, and a hot-plugged NIC has the same name in the guest after a restart.
+/// The PCI bus numbers for additional NICs. libvirt gives lower numbers to the other devices. Adding a NIC
+/// therefore does not change a disk's PCI address, and a hot-plugged NIC keeps its name in the guest after a
+/// restart.
 const EXTRA_BUSES: RangeInclusive<u8> = 8..=14;
 
 /// Returns the interfaces of a new domain, and PCIe ports for hot-plugging more if `is_pc` is set.
@@ -46,7 +47,8 @@ fn child_attribute<'a>(parent: &'a Element, child: &'a str, name: &str) -> Optio
     parent.find(child).next()?.attribute(name)
 }
 
-/// Returns whether an interface belongs to libvirt's network, because its VM started before networks spanned hosts.
+/// Returns whether an interface is attached to libvirt's own network. That is the case if the VM started
+/// before networks that span hosts were enabled.
 fn is_libvirts(interface: &Element) -> bool {
     interface.attribute("type") != Some("ethernet")
 }

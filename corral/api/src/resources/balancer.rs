@@ -239,7 +239,8 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     )
 }
 
-/// Reads the VMs in `virtualmachineids` and `vmidipmap`, each with the address that the client expects it to have.
+/// Reads the VMs from the `virtualmachineids` and `vmidipmap` parameters, each with the IP address that the
+/// client specified for it, if any.
 fn requested_members(parameters: &Parameters) -> Result<BTreeMap<VmId, Option<Ipv4Addr>>, ApiError> {
     let mut members = BTreeMap::new();
     for id in parameters.ids("virtualmachineids", MEMBERS_MAX)? {
@@ -353,7 +354,8 @@ fn list_members(request: &Request<'_>) -> Result<Answer, ApiError> {
     }))
 }
 
-/// Returns whether a member receives new connections (`up`), and otherwise why not.
+/// Returns `up` if a load balancer member receives new connections, and otherwise the state that explains why
+/// it does not.
 fn member_state(world: &World, found: &Found<'_, Balancer>, vm: VmId) -> &'static str {
     let address = address_in(world, vm, found.network.id);
     let endpoint =
@@ -383,7 +385,8 @@ struct MemberWithAddresses {
     lbvmipaddresses: Vec<Ipv4Addr>,
 }
 
-/// A load balancer rule. As in CloudStack, the ports are text, and spaces separate the ranges.
+/// A load balancer rule in an API response. As in CloudStack, the ports are strings, and the address ranges
+/// are separated by spaces.
 #[derive(Serialize)]
 struct BalancerAnswer {
     id: RuleId,

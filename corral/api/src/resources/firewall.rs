@@ -106,7 +106,9 @@ fn have_common_range(one: &[Cidr], other: &[Cidr]) -> bool {
     one == other || one.iter().any(|range| other.contains(range))
 }
 
-/// Cluster API's provider ignores an error with the text `conflicts with rule` when it creates its rules again.
+/// Builds the error for a rule that conflicts with an existing one. The message must contain
+/// `conflicts with rule`, because the Kubernetes Cluster API provider ignores such errors when it creates its
+/// rules again.
 fn conflict(new: Traffic, id: RuleId, existing: Traffic) -> ApiError {
     ApiError::conflict(format_args!(
         "the rule for {} conflicts with rule {id}, which already covers {} for the same addresses; delete that rule first",

@@ -121,7 +121,8 @@ pub(super) fn is_vm_type(kind: &str) -> bool {
     ["VirtualMachine", "UserVm"].iter().any(|name| name.eq_ignore_ascii_case(kind))
 }
 
-/// Returns whether a receipt stands for a job by itself, rather than holding the result of a real job or only an event.
+/// Returns whether a receipt (the stored outcome of an API command) should be shown as a finished job. This
+/// is false if the receipt belongs to a real job or holds only an event.
 fn is_finished_job(receipt: &Receipt) -> bool {
     !receipt.has_job && !receipt.result.is_null()
 }
@@ -232,7 +233,7 @@ enum JobResult {
     Succeeded {
         success: bool,
     },
-    /// The result that a receipt holds.
+    /// A result that was stored when the API accepted the command.
     Stored(Value),
 }
 

@@ -12,7 +12,8 @@ use crate::rows::{filtered, keep, to_rows};
 
 const FILTERS: &[Parameter] = &[id("id"), text("name"), text("version"), flag("peers")];
 
-/// Every role may call these commands, because CloudStack's Kubernetes provider does not start until it has read the version.
+/// The commands for management servers. Every role may call them, because CloudStack's Kubernetes provider
+/// does not start until it has read the version from them.
 pub(super) const COMMANDS: &[Command] = &[
     Command::read(
         "listManagementServers",

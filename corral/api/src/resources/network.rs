@@ -165,8 +165,9 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     )
 }
 
-/// Fails unless an isolated network can use `range`. Its gateway could not route between overlapping inner and outer
-/// subnets.
+/// Fails unless an isolated network can use `range`. The range must be private. It must not overlap the
+/// shared network or a subnet of public addresses, because the network's gateway could not route between the
+/// two.
 fn check_range(world: &World, range: Cidr) -> Result<(), ApiError> {
     if !PRIVATE_RANGES
         .iter()
@@ -327,7 +328,7 @@ struct NetworkAnswer {
     gatewayhostname: Option<String>,
 }
 
-/// The fields that only a network that spans hosts has.
+/// The response fields that are present only for networks that span hosts.
 #[derive(Serialize)]
 struct OverlayFields {
     networkdomain: String,

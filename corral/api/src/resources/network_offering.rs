@@ -55,7 +55,8 @@ static SHARED: NetworkOffering = NetworkOffering {
     is_default: true,
 };
 
-/// Cluster API's provider for CloudStack looks this offering up by its name.
+/// The offering that blocks outgoing connections by default. The Kubernetes Cluster API provider for
+/// CloudStack looks it up by name.
 static CLOSED_EGRESS: NetworkOffering = NetworkOffering {
     id: "00000000-0000-4000-8000-000000000101",
     name: "DefaultIsolatedNetworkOfferingWithSourceNatService",

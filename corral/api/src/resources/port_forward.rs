@@ -22,8 +22,9 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
 
-/// The maximum number of ports, for one account in one network, in ranges whose private ports differ from the public ones.
-/// The gateway needs a table entry for each such port, and the gateway of the shared network serves all accounts.
+/// The maximum number of ports that one account may forward, in one network, with ranges whose private ports
+/// differ from the public ones. The gateway needs a table entry for each such port, and all accounts share
+/// the gateway of the shared network.
 const SHIFTED_PORTS_MAX: usize = 4096;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -85,7 +86,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(Page::from_parameters(request.parameters)?.of("portforwardingrule", rows))
 }
 
-/// Reads the private ports, which must be as many as the `public` ones.
+/// Reads the private port range, which must have the same length as the `public` range.
 fn private_ports(parameters: &Parameters, public: Ports) -> Result<Option<Ports>, ApiError> {
     match addressing::ports(parameters, ["privateport", "privateendport"], 1)? {
         Some(private) if private.last - private.first != public.last - public.first => {
@@ -97,7 +98,8 @@ fn private_ports(parameters: &Parameters, public: Ports) -> Result<Option<Ports>
     }
 }
 
-/// Fails if the account would forward too many shifted ports once the rule `id` has the parameters `action`.
+/// Fails if giving the rule `id` the parameters `action` would exceed the account's limit on ports that are
+/// forwarded to different port numbers.
 fn check_shifted_ports(address: &Address<'_>, id: RuleId, action: &ForwardRule) -> Result<(), ApiError> {
     let shifted = |rule: &ForwardRule| {
         let Ports { first, last } = rule.public;
@@ -185,7 +187,7 @@ fn operation(
     }
 }
 
-/// A port forwarding rule. As in CloudStack, the ports are text.
+/// A port forwarding rule in an API response. As in CloudStack, the ports are strings.
 #[derive(Serialize)]
 struct ForwardAnswer {
     id: RuleId,

@@ -128,8 +128,9 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(Page::from_parameters(parameters)?.of("publicipaddress", rows))
 }
 
-/// Describes free addresses. `forvirtualnetwork=false` selects those that VMs can get in the shared network. Cluster API's
-/// provider deploys a VM with a list of networks only if it finds one of those.
+/// Lists free public addresses. With `forvirtualnetwork=false`, lists the addresses that VMs can get in the
+/// shared network instead. The Kubernetes Cluster API provider needs to find one of those before it deploys a
+/// VM with a list of networks.
 fn list_free(request: &Request<'_>) -> Result<Vec<AddressAnswer>, ApiError> {
     let (world, parameters, shared) = (request.world, request.parameters, request.shared_network()?);
     let wanted = addressing::address(parameters, "ipaddress")?;
@@ -151,8 +152,8 @@ fn unused_addresses(network: NetworkView<'_>) -> impl DoubleEndedIterator<Item =
     all.filter(move |&ip| network.is_assignable(ip) && !network.is_in_use(ip))
 }
 
-/// Iterates over the addresses that can be acquired, each with its range. Without an uplink, they are addresses of the
-/// shared network, highest first, because VMs get the lowest ones.
+/// Iterates over the public addresses that can be acquired, each with its range. If `network.uplink` is not
+/// set, they come from the shared network, highest first, because VMs get the lowest ones.
 fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<PublicRangeId>)> {
     let addresses = &world.public_addresses;
     let requested = addresses.specs().filter_map(|(_, spec)| spec.requested);
@@ -187,8 +188,9 @@ fn check_quota(world: &World, account: AccountId) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the ID of a free address. The address keeps this ID if it is acquired by value, because Cluster API's provider
-/// reads the ID before it acquires the address. Two concurrent requests for one address also collide on this ID.
+/// Derives the ID of a free public address from its IP address. The ID stays the same if a client acquires
+/// that specific address, because the Kubernetes Cluster API provider reads the ID beforehand. Two concurrent
+/// requests for one address also use the same ID, so only one succeeds.
 fn id_of_free(zone: ZoneId, ip: Ipv4Addr) -> PublicAddressId {
     derived_id(&format!("{zone} public address {ip}")).into()
 }
@@ -389,7 +391,7 @@ struct AddressAnswer {
     owner: Option<Owner>,
 }
 
-/// The fields that a free address does not have.
+/// The response fields that are present only for an allocated public address.
 #[derive(Serialize)]
 struct Association {
     allocated: String,

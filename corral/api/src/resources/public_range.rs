@@ -16,7 +16,8 @@ use crate::operation::Operation;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
 
-/// The maximum number of ranges. Every process caches them.
+/// The maximum number of public address ranges. The limit exists because every Corral process caches all
+/// ranges.
 const RANGES_MAX: usize = 100;
 
 pub(super) const COMMANDS: &[Command] = &[

@@ -74,8 +74,9 @@ impl<'a> Address<'a> {
         NetworkSpec::rule_path(self.network.zone, self.network.id, id)
     }
 
-    /// Returns a transaction that replaces the address's record with `spec`, and creates and deletes rules of the address.
-    /// The transaction fails unless [`rules`](Self::rules) is complete when it commits.
+    /// Returns a transaction that replaces the address's record with `spec`, and creates and deletes rules of
+    /// the address. The transaction fails if, at commit time, the address has a rule that is missing from
+    /// [`rules`](Self::rules).
     pub(super) fn write(
         &self,
         mut spec: PublicAddress,
@@ -352,7 +353,8 @@ impl<'a, T> Found<'a, T> {
     }
 }
 
-/// The state of a rule that the gateway has applied. The result of a job always has it, because the job waits for the gateway.
+/// The API's name for the state of a rule that the gateway has applied. A rule in a job's result is always in
+/// this state, because the job waits for the gateway.
 pub(super) const ACTIVE: &str = "Active";
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ const GROUPS_MAX: usize = 100;
 /// The maximum number of rules in each direction of one group.
 const RULES_MAX: usize = 200;
 
-/// The maximum number of groups of one VM. Every host of the shared network reads this list.
+/// The maximum number of security groups of one VM. The limit exists because every host of the shared network
+/// reads each VM's list of groups.
 const VM_GROUPS_MAX: usize = 8;
 
 const RULE: &[Parameter] = &[
@@ -119,7 +120,8 @@ fn find_by_name<'a>(world: &'a World, account: AccountId, name: &str) -> Result<
     found.ok_or_else(|| ApiError::parameter(format_args!("there is no security group named {name}")))
 }
 
-/// Names are case-insensitive, as in CloudStack. Ansible relies on that when it compares a VM's groups.
+/// Returns whether the group has this name, ignoring case as CloudStack does. Ansible relies on that when it
+/// compares a VM's groups.
 fn has_name(group: &SecurityGroup, name: &str) -> bool {
     group.name.eq_ignore_ascii_case(name)
 }
@@ -373,7 +375,7 @@ fn operation(
     Operation { command, event, resource: ("SecurityGroup", id.into()), owner: group.account, description }
 }
 
-/// A security group without its rules, as the responses for its VMs show it.
+/// A security group without its rules, as it appears in the API response for a VM.
 #[derive(Serialize)]
 pub(super) struct GroupSummary {
     id: SecurityGroupId,

@@ -133,7 +133,8 @@ pub(super) fn find_address(client: &Client, address: Ipv4Addr) -> Result<Value, 
     })
 }
 
-/// Joins ranges in the form of the API's `cidrlist`. An empty list means every address.
+/// Formats address ranges as a value for the API's `cidrlist` parameter. An empty list stands for all
+/// addresses.
 pub(super) fn cidr_list(ranges: &[Cidr]) -> String {
     let ranges = if ranges.is_empty() { &[Cidr::ALL] } else { ranges };
     ranges.iter().map(Cidr::to_string).collect::<Vec<_>>().join(",")

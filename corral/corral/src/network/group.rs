@@ -45,7 +45,7 @@ pub(crate) struct Allow {
     name: String,
     /// The ports, such as 22, 8000-8010 or 53/udp; or icmp; or all
     ports: PortSpec,
-    /// The allowed ranges at the other end of the connection (default: all)
+    /// The address ranges that may connect, or with --out the allowed destinations (default: all)
     #[arg(long, visible_alias = "to", value_name = "ADDRESS/BITS", value_parser = exact_range, value_delimiter = ',')]
     from: Vec<Cidr>,
     /// Allows the VMs of this security group instead of a range

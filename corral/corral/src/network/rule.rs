@@ -42,7 +42,8 @@ pub(crate) enum Command {
         #[arg(long)]
         closed: bool,
     },
-    /// Allows outgoing connections from a network that was created with --closed, or blocks them in any other network
+    /// Adds an egress rule. It allows the matching outgoing connections if the network was created with
+    /// --closed, and otherwise blocks them
     Egress {
         /// The network's name or ID
         network: String,
@@ -65,7 +66,8 @@ pub(crate) enum Command {
     },
 }
 
-/// The name of each kind of rule on the command line, its name in API commands, and its key in API responses.
+/// The kinds of rules. Each entry has the kind's name on the command line, its name in API commands, and its
+/// key in API responses.
 const KINDS: [(&str, &str, &str); 3] = [
     ("open", "FirewallRule", "firewallrule"),
     ("forward", "PortForwardingRule", "portforwardingrule"),

@@ -14,7 +14,7 @@ use zabra_testkit::{free_port, free_ports};
 
 use crate::cloud::{Cloud, corral};
 
-/// A key that may come from an earlier release.
+/// A cloud key in the format that earlier releases generated, which does not imply TLS.
 const OLD_KEY: &str = "0123456789ab4def0123456789abcdef0123456789ab4def0123456789abcdef";
 
 const TIMEOUT: Duration = Duration::from_secs(60);

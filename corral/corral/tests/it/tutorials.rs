@@ -8,7 +8,7 @@ use crate::cloud::Cloud;
 
 const QUICK_START: &str = include_str!("../../../../docs/corral/quick-start.md");
 
-/// Each of these pages continues with the VMs of the first one.
+/// The networking tutorials, concatenated because the later pages use the VMs that the first page creates.
 const NETWORKING: &str = concat!(
     include_str!("../../../../docs/corral/networks.md"),
     include_str!("../../../../docs/corral/firewalls.md"),

@@ -10,7 +10,8 @@ use super::round::Round;
 /// How long the result of a job is kept, in milliseconds: one day.
 const RESULT_KEPT_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// How long a job waits for hosts to apply a change to a network, in milliseconds. A gateway's failover fits in.
+/// How long a job waits for hosts to apply a change to a network, in milliseconds. This is long enough for a
+/// gateway to fail over.
 const NETWORK_WAIT_MS: i64 = 60_000;
 
 /// The oldest unfinished job on a resource, which is the next one to run.

@@ -1,4 +1,5 @@
-//! The NIC planner: allocates addresses, and keeps pages and host plans in step with the VMs' allocations.
+//! The NIC planner. It allocates addresses, and updates the networks' address records and the hosts' plans
+//! whenever a VM's allocation changes.
 //!
 //! [`follow`] extends every decision about a VM, so a page changes in the same transaction as the VM's host or
 //! epoch. [`plan`] covers the remaining VMs: those that were renamed, and those of a cloud whose networks have only
@@ -20,12 +21,12 @@ use super::round::Round;
 pub(super) struct Refusal {
     pub(super) nic: NicId,
     pub(super) failure: Failure,
-    /// Fails if the refusal rests on an outdated cache.
+    /// A transaction whose checks fail if the refusal was based on outdated cached state.
     pub(super) guard: Transaction,
 }
 
-/// Returns the NICs that `spec` requests. Those in `kept` keep their addresses, and the others get new ones.
-/// Reserves nothing unless all succeed.
+/// Allocates the NICs that `spec` requests. The NICs in `kept` keep their addresses, and the others get new
+/// ones. If any NIC cannot get an address, no address is reserved.
 pub(super) fn allocate(
     round: &mut Round<'_>,
     vm: VmId,
@@ -99,7 +100,7 @@ fn check_network(round: &Round<'_>, transaction: Transaction, network: NetworkId
     transaction.check_same(NetworkSpec::path(round.zone, network), round.world.nets.spec(network))
 }
 
-/// Makes `transaction` fail if the requested address has been released since its page was read.
+/// Makes `transaction` fail if the requested address has been released since its record was read.
 fn check_requested_page(round: &Round<'_>, transaction: Transaction, request: NicRequest) -> Transaction {
     let key = request.address.map(|lease| (request.network, Page::number_of(lease)));
     let is_stored = |key: &(NetworkId, u32)| {
@@ -108,8 +109,8 @@ fn check_requested_page(round: &Round<'_>, transaction: Transaction, request: Ni
     key.into_iter().filter(is_stored).fold(transaction, |all, key| round.addresses.check_page(all, key))
 }
 
-/// Completes the current decision about a VM with the changes to its addresses, pages and hosts. Does nothing if
-/// the decision is empty.
+/// Extends the transaction being planned for a VM with the resulting changes to address records and host
+/// plans. Does nothing if no change is being planned.
 ///
 /// The new allocation is taken from the decision's writes, so no planner can move a VM without its addresses.
 pub(super) fn follow(round: &mut Round<'_>, id: VmId) {
@@ -162,7 +163,8 @@ pub(super) fn release(
     }
 }
 
-/// Updates the pages and plans of the VMs about which this round has decided nothing else.
+/// Updates the address records and host plans of the VMs for which this planning round has planned no other
+/// change.
 pub(super) fn plan(round: &mut Round<'_>) {
     if !round.has_overlay {
         return;
@@ -210,8 +212,8 @@ pub(super) fn plan(round: &mut Round<'_>) {
     }
 }
 
-/// Removes endpoints whose VM no longer has the address, which happens if an earlier version of Corral expunged
-/// the VM. `owned` is the number of endpoints that are known to match their VM.
+/// Removes the records of addresses that their VM no longer has. Such records remain if an earlier version of
+/// Corral expunged the VM. `owned` is the number of address records that are known to match their VM.
 fn remove_orphans(round: &mut Round<'_>, owned: usize) {
     let world = round.world;
     let of_vms = || {
@@ -272,8 +274,8 @@ fn endpoint(
     }
 }
 
-/// Returns the only host that may send the VM's frames. Like a write grant, this ends as soon as the VM is to be
-/// powered off.
+/// Returns the only host that may send the VM's frames. Like the permission to write to the VM's disk, this
+/// permission ends as soon as the VM is to be powered off.
 fn sending_host(round: &Round<'_>, id: VmId, allocation: &VmAllocation) -> Option<HostId> {
     let guest = |host: &HostId| round.ledger.host_plan(*host)?.guests.get(&id);
     allocation.host.filter(|host| guest(host).is_some_and(Assignment::needs_network))

@@ -11,7 +11,7 @@ use corral_model::{
 use super::nic;
 use super::round::Round;
 
-/// The maximum number of hosts in one page of peers.
+/// The maximum number of hosts whose addresses are stored in one znode.
 const PAGE_HOSTS: usize = 64;
 
 pub(super) fn plan(round: &mut Round<'_>) {
@@ -22,7 +22,8 @@ pub(super) fn plan(round: &mut Round<'_>) {
     }
 }
 
-/// Returns the entry for a host, unless its version of Corral or its address rules out networks across hosts.
+/// Returns the entry for a host in the list of peers, or `None` if the host's version of Corral or its
+/// address does not support networks that span hosts.
 fn peer_of(host: &HostEntry) -> Option<Peer> {
     let facts = host.facts.as_ref().filter(|facts| facts.network.is_some())?;
     Some(Peer { address: facts.address.parse().ok()? })

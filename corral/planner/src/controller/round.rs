@@ -42,13 +42,16 @@ pub(super) struct Round<'a> {
     /// the desired state only with [`change_host`](Self::change_host) and [`set_volume`](Self::set_volume),
     /// or the changes are not written.
     pub(super) ledger: Ledger<'a>,
-    /// The pages, including this round's changes. Modify them only with [`set_endpoint`](Self::set_endpoint).
+    /// The address records of all networks, including this round's changes. Modify them only with
+    /// [`set_endpoint`](Self::set_endpoint).
     pub(super) addresses: AddressBook<'a>,
-    /// Whether networks span hosts, so that pages and the hosts' network plans are written.
+    /// Whether networks span hosts. Only then does the controller write address records and the hosts'
+    /// network plans.
     pub(super) has_overlay: bool,
     /// The VMs about which this round has made a decision.
     pub(super) followed: BTreeSet<VmId>,
-    /// The earliest time at which a planner would decide differently about the same cluster state.
+    /// The earliest time at which a timeout expires, so that another planning round is needed even if the
+    /// cluster state has not changed.
     pub(super) wake_ms: Option<i64>,
     /// The resources that planners must skip.
     pub(super) excluded: BTreeSet<Target>,
@@ -58,7 +61,7 @@ pub(super) struct Round<'a> {
     pub(super) users_of_traced_path: Vec<Target>,
     /// The writes planned so far for the current resource. They are all committed in the same transaction.
     decision: Vec<Transaction>,
-    /// Whether the current decision uses the page at `traced_path`.
+    /// Whether the change being planned uses the page of address records at `traced_path`.
     uses_traced_page: bool,
     batch: Batch,
     /// The finished transactions of this planning round, in the order in which they must be committed.
@@ -72,7 +75,7 @@ struct Batch {
     changed_hosts: BTreeSet<HostId>,
     changed_pools: BTreeSet<PoolId>,
     changed_pages: BTreeSet<PageKey>,
-    /// The pages that the batched changes rely on.
+    /// The pages of address records that must be unchanged for the batched changes to commit.
     checked_pages: BTreeSet<PageKey>,
     /// The hosts that the batched changes assume to be lost. The transaction checks that they still are.
     lost_hosts: BTreeSet<HostId>,
@@ -165,7 +168,8 @@ impl<'a> Round<'a> {
         writes.rfind(|write| write.path() == path && !matches!(write, Write::Check { .. }))
     }
 
-    /// Sets or removes an endpoint. The batch writes its page, or checks the page's version if nothing changes.
+    /// Sets or removes the endpoint (the owner and host) of an address. The batched transaction then writes
+    /// the page that stores the address, or only checks the page's version if nothing has changed.
     pub(super) fn set_endpoint(
         &mut self,
         transaction: Transaction,
@@ -191,7 +195,8 @@ impl<'a> Round<'a> {
         transaction
     }
 
-    /// Makes `transaction` fail if a host's desired state differs from the one in the ledger.
+    /// Makes `transaction` fail if a host's stored plan differs from the version that this planning round
+    /// uses.
     pub(super) fn check_host(&self, transaction: Transaction, host: HostId) -> Transaction {
         match self.ledger.hosts.get(&host) {
             Some(planned) => transaction.check(path::plan(self.zone, host), &planned.plan),
@@ -333,7 +338,8 @@ fn check_unless_empty<T>(transaction: Transaction, path: String, plan: &Versione
     if transaction.writes.is_empty() { transaction } else { transaction.check(path, plan) }
 }
 
-/// Removes the NICs of VMs that may no longer use them, and lists the networks that the rest of the plan needs.
+/// Removes from a host's plan the NICs of VMs that may no longer use them, and then sets the plan's list of
+/// networks to those that the host still needs.
 fn derive_networks(HostPlan { guests, network }: &mut HostPlan, shared: NetworkId) {
     network.nics.retain(|vm, _| guests.get(vm).is_some_and(Assignment::needs_network));
     // A gateway may have public addresses from the shared network.

@@ -10,8 +10,8 @@ use super::replayer::{Replayed, Replayer};
 use super::source::{Base, Entry, ReplayError, Source, Visit};
 use crate::{Archive, Error};
 
-/// How far the clock of a leader may have been ahead of a later leader's. A search for a time starts this much
-/// earlier, instead of reading the whole archive.
+/// The assumed maximum clock skew between successive leaders, in milliseconds. A search for a time starts
+/// this much earlier, so that it need not read the whole archive.
 const CLOCK_SKEW_MAX_MS: i64 = 3_600_000;
 
 /// The snapshots and transactions of all timelines of an archive.

@@ -18,7 +18,7 @@ pub struct Selection<'a> {
     pub path: &'a str,
     /// Whether to include the descendants of the znode.
     pub recursive: bool,
-    /// Leave out transactions before this time.
+    /// The start of the period. Earlier transactions are left out.
     pub since: Option<WallTime>,
 }
 
@@ -154,8 +154,8 @@ struct Tracker<'a> {
 }
 
 impl Tracker<'_> {
-    /// Takes the state of the selected znodes from a snapshot, except for values that are newer than the
-    /// snapshot's zxid.
+    /// Initializes the state of the selected znodes from a fuzzy snapshot. Values that were written after the
+    /// snapshot's zxid are left out.
     fn reset(&mut self, tree: &Tree) {
         self.nodes.clear();
         self.ephemerals.clear();

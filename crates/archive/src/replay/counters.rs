@@ -13,8 +13,9 @@ use super::source::{ReplayError, Source, Step, scan};
 /// The id of the open ACL in a snapshot.
 const OPEN_ACL: i64 = -1;
 
-/// Returns a tree for [`Tree::raise_sequence_counters`] that has the highest counter which each znode of `tree`
-/// reached in the later transactions of `source`. If not all of them can be read, also returns the reason.
+/// Finds the highest sequence counter that each znode of `tree` reached in the later transactions of
+/// `source`. Returns the counters as a tree for [`Tree::raise_sequence_counters`], along with the error if
+/// some transactions could not be read.
 pub fn later_counters(source: &dyn Source, tree: &Tree, progress: &dyn Fn()) -> (Tree, Option<ReplayError>) {
     // The root has the empty path, as in a snapshot.
     let mut counters = BTreeMap::from([(String::new(), 0)]);

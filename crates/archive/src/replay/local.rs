@@ -13,7 +13,7 @@ use zabra_types::{OwnerRules, WallTime, Zxid, chain};
 
 use super::source::{Base, Entry, ReplayError, Source, Visit};
 
-/// The server that wrote the files has already enforced its own size limit.
+/// No limit on field lengths, because the server that wrote the files has already enforced its own limit.
 const ANY_LEN: FieldLimit = FieldLimit(i32::MAX as usize);
 
 /// The file that exists while a server replaces its data with a leader's.
@@ -49,9 +49,9 @@ impl LocalFiles {
         LogReader::open(Arc::new(RealDisk), &self.dirs.logs, after, ANY_LEN).map_err(unreadable)
     }
 
-    /// Returns a snapshot that proves that transactions between two neighbours in the log are missing. A
-    /// learner that received a leader's whole database has such a gap, and the zxids hide it if an epoch
-    /// starts there.
+    /// Returns the zxid of a snapshot which shows that transactions are missing between the consecutive log
+    /// entries `last` and `next`. A learner that received a leader's whole database has such a gap. If `next`
+    /// starts an epoch, the two zxids do not reveal the gap.
     fn snapshot_between(&self, last: Zxid, next: Zxid) -> Option<Zxid> {
         if last.next() == Some(next) {
             return None;

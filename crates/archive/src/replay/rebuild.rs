@@ -14,8 +14,9 @@ pub enum Until {
     End,
     /// This transaction, inclusive.
     Zxid(Zxid),
-    /// The transaction before the first one that is later than this time. Times come from the clocks of
-    /// different leaders and can go back, so a transaction after that point may have an earlier time.
+    /// The point just before the first transaction whose timestamp is later than this time. Timestamps come
+    /// from different leaders' clocks and can go backwards, so a transaction after that point may have an
+    /// earlier timestamp.
     Time(WallTime),
 }
 

@@ -1,4 +1,4 @@
-//! Applies transactions to a fuzzy snapshot until the tree is exact.
+//! Applies transactions to a fuzzy snapshot until the tree matches the state at a single zxid.
 
 use zabra_storage::LoadedSnapshot;
 use zabra_tree::{DigestCheck, NodeRef, Tree, ZOOKEEPER_PATH};
@@ -6,7 +6,7 @@ use zabra_types::{WallTime, Zxid};
 
 use super::source::{Entry, ReplayError};
 
-/// A tree that is exact at its last zxid.
+/// The result of a replay: a data tree that reflects exactly the transactions up to its last zxid.
 #[derive(Debug)]
 pub struct Replayed {
     /// The tree.
@@ -28,7 +28,7 @@ pub struct Replayer {
 }
 
 impl Replayer {
-    /// Starts at a snapshot.
+    /// Creates a replayer that starts from the snapshot `base`.
     pub fn new(base: LoadedSnapshot) -> Self {
         // The start of an epoch is not a transaction, so no log can reach it.
         let ends = [base.last_zxid, base.digest.map(|(zxid, _)| zxid)].into_iter().flatten();
@@ -36,7 +36,7 @@ impl Replayer {
         Self { tree: base.tree, end, last_write: None, first_mismatch: None }
     }
 
-    /// Returns the first zxid at which the tree can be exact.
+    /// Returns the earliest zxid that can be rebuilt exactly from this fuzzy snapshot.
     pub fn exact_from(&self) -> Zxid {
         self.end.unwrap_or(self.tree.last_zxid())
     }

@@ -77,10 +77,10 @@ pub enum ReplayError {
     Interrupted {
         /// The last transaction that was read.
         last: Zxid,
-        /// What is wrong with the next one.
+        /// The reason why the next transaction cannot be read.
         reason: String,
     },
-    /// The zxid is before the end of the oldest snapshot.
+    /// The requested zxid is earlier than the first state that can be rebuilt from the oldest snapshot.
     #[error("{wanted} is too old: the earliest state that can be rebuilt is {earliest}")]
     ZxidTooEarly {
         /// The requested zxid.
@@ -102,7 +102,8 @@ pub enum ReplayError {
         /// The closest earlier zxid.
         last: Zxid,
     },
-    /// The transactions end before a fuzzy snapshot does.
+    /// The log ends before the last transaction that the fuzzy snapshot reflects, so the snapshot cannot be
+    /// made consistent.
     #[error(
         "cannot rebuild a consistent state: the log ends at {last}, but the fuzzy snapshot needs all transactions up to {end}"
     )]

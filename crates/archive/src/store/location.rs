@@ -81,7 +81,7 @@ impl fmt::Debug for StoreOptions {
     }
 }
 
-/// A client, and the archive's place in it.
+/// An object store client, together with the archive's location in that store.
 pub(super) struct Backend {
     pub(super) objects: Box<dyn ObjectStore>,
     pub(super) root: Path,
@@ -90,7 +90,8 @@ pub(super) struct Backend {
     pub(super) directory: Option<PathBuf>,
 }
 
-/// Errors never repeat the location, because a mistyped URL may contain a secret.
+/// Returns the error for an invalid location. The message omits the location itself, because a mistyped URL
+/// may contain a secret.
 fn invalid(problem: impl fmt::Display) -> Error {
     Error::Location(format!("invalid archive location: {problem}"))
 }
@@ -189,7 +190,8 @@ fn parse_endpoint(text: &str) -> Result<Url> {
     url.ok_or_else(|| Error::Location("the S3 endpoint must be a URL such as https://HOST:PORT".into()))
 }
 
-/// Without an access key, `object_store` asks the cloud's metadata service. That needs the operator's consent.
+/// Adds S3 credentials to `builder`. Without an access key, `object_store` would contact the cloud's metadata
+/// service, so that case is an error unless the operator has enabled it.
 fn with_credentials(builder: AmazonS3Builder, options: &StoreOptions) -> Result<AmazonS3Builder> {
     match (&options.access_key_id, &options.secret_access_key) {
         (Some(id), Some(secret)) => {

@@ -12,15 +12,15 @@ use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::reader::Archive;
 
-/// A tree that the log is applied to. Each base is loaded when the log reaches it, and is compared with the
-/// older tree at the end of its fuzzy range.
+/// The state of replaying a timeline's log in memory. Each base snapshot is loaded when the replay reaches
+/// its first zxid, and is compared with the previously replayed tree at its last zxid.
 pub(super) struct Replay<'a> {
     archive: &'a Archive,
     /// The bases that the log has not reached.
     waiting: VecDeque<&'a Base>,
     /// The exact tree, once a base has been loaded.
     exact: Option<Tree>,
-    /// A base that is still in its fuzzy range.
+    /// A loaded base snapshot that is still fuzzy, because the replay has not reached its last zxid.
     fuzzy: Option<(&'a Base, Tree)>,
 }
 
@@ -29,7 +29,7 @@ impl<'a> Replay<'a> {
         Self { archive, waiting: bases.collect(), exact: None, fuzzy: None }
     }
 
-    /// Drops the trees, because the log continues after `after` without the transactions before it.
+    /// Discards the replayed trees at a gap in the log. The log resumes after the zxid `after`.
     pub(super) fn restart(&mut self, after: Zxid) -> Result<()> {
         self.discard(after);
         self.reach(after)

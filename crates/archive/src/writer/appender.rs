@@ -1,4 +1,5 @@
-//! The thread that appends pieces to the log, and decides when this server should.
+//! The thread that uploads transactions to the archive's log. It also decides whether this server or another
+//! member should upload them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,18 +47,20 @@ enum Next {
 pub(super) struct Appender {
     shared: Arc<Shared>,
     membership: Membership,
-    /// `None` while the store has no timeline.
+    /// The last known state of the archive's newest timeline, or `None` while the archive has no timeline.
     view: Option<View>,
     /// When `view` was read, or `None` if it must be read again.
     refreshed: Option<Instant>,
     is_store_checked: bool,
-    /// Whether this follower has stepped in for the leader.
+    /// Whether this follower is archiving in place of the leader.
     is_standing_in: bool,
-    /// Since when the archive has been behind this server without advancing.
+    /// The time since which the archive has lagged behind this server without making progress.
     stalled_since: Option<Instant>,
-    /// Since when this server has lacked the next transactions while the store worked.
+    /// The time since which the store has been reachable but this server has lacked the transactions that the
+    /// archive needs next.
     lacking_since: Option<Instant>,
-    /// The start of an epoch without transactions, at which the log was found to have nothing pending.
+    /// The starting zxid of an epoch that has no transactions yet, if the log was found to have nothing left
+    /// to archive at that zxid.
     idle_at: Option<Zxid>,
     last_write: Option<Instant>,
     checkpoint_logged: Option<Instant>,
@@ -243,7 +246,8 @@ impl Appender {
             .update(|status| (status.timeline, status.archived, status.checkpoint) = (None, None, None));
     }
 
-    /// Checks a fresh view against this server's data, and publishes the archive's progress if it is ours.
+    /// Compares the newly read state of the archive with this server's data. If the archive holds this
+    /// server's history, publishes how far it has progressed.
     fn examine(&mut self, role: Role, applied: Zxid) -> Result<()> {
         let Some(view) = self.view.clone() else { return Ok(()) };
         if applied.epoch() < view.claim.epoch() {
@@ -269,7 +273,8 @@ impl Appender {
         Ok(())
     }
 
-    /// Compares the end of the archive with the log, and updates the membership.
+    /// Compares the last archived transaction with this server's log, and updates the record of which archive
+    /// the server's data belongs to.
     fn check(&mut self, applied: Zxid) -> Result<Comparison> {
         let Some(View { place, head: Some(head), is_checked, .. }) = &mut self.view else {
             return Ok(Comparison::Unknown);
@@ -322,7 +327,7 @@ impl Appender {
         }
     }
 
-    /// Does the next thing that the archive needs from a writer.
+    /// Performs the next write that the archive needs, and returns when to run again.
     fn write(&mut self, applied: Zxid, phase: Phase) -> Result<Next> {
         let shared = Arc::clone(&self.shared);
         if self.view.is_none() && layout::read_id(&shared.store)?.is_none() {
@@ -414,7 +419,8 @@ impl Appender {
         }
     }
 
-    /// Reads the transactions for one piece. Those from after a restore belong to the next timeline.
+    /// Reads the transactions for one log piece. Transactions that follow a restore are left out, because
+    /// they belong to the next timeline.
     fn collect(&self, after: Zxid, applied: Zxid) -> Result<Option<Vec<Entry>>> {
         let (mut entries, mut last, mut room) = (Vec::new(), after, self.shared.options.piece_len.max(1));
         while last < applied && room > 0 {
@@ -439,7 +445,8 @@ impl Appender {
         Ok(Next::Now)
     }
 
-    /// Starts the log of a timeline, or continues it after a gap. The upkeep thread then sends a base.
+    /// Starts the log of a timeline, or resumes it after a gap. The maintenance thread then uploads a base
+    /// snapshot.
     fn start_span(&mut self, view: &View, after: Zxid) -> Result<Next> {
         let Place { archive, timeline, .. } = &view.place;
         let predecessor = match &view.head {

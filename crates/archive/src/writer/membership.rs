@@ -90,7 +90,8 @@ impl Membership {
         replace(&self.path, &format!("{}\n", line(place))).map_err(|error| self.failed(&error))
     }
 
-    /// Forgets the membership after the log has contradicted it.
+    /// Clears the record that this server's data belongs to the archive. Called when the server's log
+    /// contradicts that record.
     pub(super) fn leave(&self) -> Result<()> {
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),
@@ -98,7 +99,8 @@ impl Membership {
         }
     }
 
-    /// Returns the error for a server that has neither a proof nor a record of its membership.
+    /// Returns the error for a server that cannot show that the archive is its own, either from its
+    /// transaction log or from its state file.
     pub(super) fn unproven(&self, place: &Place) -> Error {
         Error::Foreign(format!(
             "cannot tell whether {} belongs to this ensemble, because this server's log does not have the \

@@ -21,21 +21,26 @@ pub struct ArchiverOptions {
     pub recipients: Vec<Recipient>,
     /// How far back a restore must remain possible, or `None` to keep everything. The default is 7 days.
     pub retention: Option<Duration>,
-    /// The time between two pieces while clients write. The default is 1 second.
+    /// The time between two uploads of transactions while clients write. The default is 1 second.
     pub interval: Duration,
-    /// How long a follower lets a transaction wait before it archives it. The default is 30 seconds.
+    /// How long a transaction may remain unarchived before a follower archives it in place of the leader. The
+    /// default is 30 seconds.
     pub takeover: Duration,
     /// The time between two checks of the archive's end while clients write. The default is 5 seconds.
     pub poll: Duration,
-    /// The longest time between two bases of a tree that changes. The default is 24 hours.
+    /// The maximum time between two base snapshots, provided that the data has changed. The default is 24
+    /// hours.
     pub base_interval: Duration,
-    /// The shortest time between two bases when the log outgrows the tree. The default is 10 minutes.
+    /// The minimum time between base snapshots that are taken because the log has grown larger than the data
+    /// tree. The default is 10 minutes.
     pub base_spacing: Duration,
-    /// The log between two bases may reach this length even if the tree is smaller. The default is 64 MiB.
+    /// The size in bytes up to which the log can grow without triggering a new base snapshot, even if the
+    /// data tree is smaller. The default is 64 MiB.
     pub base_log_len: u64,
-    /// The time between two passes that join pieces and apply the retention. The default is 1 hour.
+    /// The time between two cleanups, which combine small log pieces and delete expired data. The default is
+    /// 1 hour.
     pub join_interval: Duration,
-    /// The length of transactions at which a piece is written without waiting. The default is 4 MiB.
+    /// The size in bytes of pending transactions that triggers an immediate upload. The default is 4 MiB.
     pub piece_len: usize,
 }
 
@@ -62,7 +67,7 @@ impl ArchiverOptions {
         Keys { signer: &self.signer, recipients: &self.recipients }
     }
 
-    /// Returns the time between two looks at the server's position.
+    /// Returns the interval at which the archiver polls the server's role and last zxid.
     pub(super) fn tick(&self) -> Duration {
         (self.interval / 10).clamp(Duration::from_millis(1), Duration::from_millis(100))
     }

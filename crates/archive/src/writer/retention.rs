@@ -20,7 +20,7 @@ use crate::reader::spans;
 use crate::store::Object;
 
 const JOINED_LEN_MAX: u64 = 16 << 20;
-/// Larger pieces are not worth copying.
+/// The maximum size of a log piece that is combined with others. Larger pieces are not worth copying.
 const JOINABLE_LEN_MAX: u64 = 1 << 20;
 /// Chunks without a manifest are deleted after this time. Until then their base may still be uploading.
 const UNFINISHED_BASE_AGE: Duration = Duration::from_secs(24 * 3600);
@@ -33,8 +33,8 @@ fn keys<'a>(objects: impl IntoIterator<Item = &'a LogObject>) -> Vec<String> {
     objects.into_iter().map(|object| object.object.key.clone()).collect()
 }
 
-/// Joins runs of small pieces that are older than `min_age`. The last piece is left alone, so that a writer
-/// finds the end of the log in one small object.
+/// Combines consecutive small log pieces that are older than `min_age` into larger objects. The last piece
+/// stays separate, so that a writer can find the end of the log by reading one small object.
 pub(super) fn join(place: &Place, min_age: Duration) -> Result<()> {
     let log = Log::list(place)?;
     let is_joinable = |object: &&LogObject| {
@@ -90,7 +90,8 @@ fn join_run(place: &Place, run: &[&LogObject]) -> Result<()> {
     place.store.delete(&keys(run.iter().copied()))
 }
 
-/// Deletes the objects that an interrupted or concurrent join left behind, after reading their replacement.
+/// Deletes the duplicate log objects that an interrupted or concurrent [`join`] left behind. First reads the
+/// combined object that replaces them.
 fn remove_duplicates(log: &Log) -> Result<()> {
     let duplicates: Vec<_> = log.redundant.iter().filter(|object| object.last >= log.start).collect();
     for joined in &log.objects {

@@ -15,7 +15,7 @@ use crate::store::Store;
 pub(super) enum Phase {
     #[default]
     Running,
-    /// The appender archives the remaining transactions and ends.
+    /// The archiver is stopping: its upload thread archives the remaining transactions and then exits.
     Finishing,
     Aborted,
 }
@@ -32,7 +32,7 @@ pub(super) enum Task {
 struct Inner {
     status: Status,
     problems: [Option<String>; 3],
-    /// The end of the log, while this server is the one that writes.
+    /// The header of the last log piece, if this server is currently the one that writes to the archive.
     written: Option<Header>,
     phase: Phase,
 }

@@ -8,7 +8,7 @@ use zabra_types::{Epoch, WallTime, Zxid};
 use crate::base::SnapshotMeta;
 use crate::entry::Entry;
 
-/// A server's part in archiving.
+/// A server's role in the ensemble, which determines when it archives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// A standalone server. It archives at once.
@@ -65,11 +65,11 @@ pub trait Source: Send + Sync + 'static {
     /// Fails if `out` fails, or if the tree was replaced or the server became inactive in the meantime.
     fn snapshot(&self, out: &mut dyn Write) -> io::Result<SnapshotMeta>;
 
-    /// Receives the archiver's status whenever it changes.
+    /// Receives the archiver's status each time the status changes.
     fn report(&self, _status: &Status) {}
 }
 
-/// The state of an archiver. No state is final.
+/// The state of an archiver. The archiver can leave every state, including the error states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
     /// The archiver has not reached the store yet.
@@ -79,11 +79,12 @@ pub enum State {
     Archiving,
     /// This server leaves archiving to another member.
     Standby,
-    /// The store or the server's files fail.
+    /// The archiver cannot access the store or cannot read the server's files.
     Failing,
-    /// The archive holds another history, has an unknown format, or its store is unsuitable.
+    /// The archiver refuses to write, because the archive holds a different history or has an unknown format,
+    /// or because the store is unsuitable.
     Refused,
-    /// A restore has started a later timeline.
+    /// The archiver has stopped writing, because a restore has started a newer timeline in the archive.
     Superseded,
 }
 

@@ -1,4 +1,5 @@
-//! The thread that sends bases and cleans up, so that neither delays the log.
+//! The thread that uploads base snapshots and cleans up the archive, so that neither task delays the
+//! archiving of transactions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,11 +16,13 @@ use crate::error::{Error, Result};
 use crate::layout::Place;
 use crate::piece::Header;
 
-/// The longest pause after a failed base, as a multiple of the poll interval. Each attempt walks the tree.
+/// The maximum delay before a failed snapshot upload is retried, as a multiple of the poll interval. Retries
+/// are expensive, because each one traverses the whole tree.
 const BACKOFF_POLLS_MAX: u32 = 60;
 
-/// A piece is joined once it is older than this fraction of the join interval. By then every other writer
-/// has refreshed its view, so none will try to use the piece's number.
+/// The join interval divided by this number is the minimum age at which a log piece is combined with others
+/// and deleted. By then every other writer has reread the end of the log, so none will reuse the piece's
+/// number.
 const JOIN_AGE_DIVISOR: u32 = 12;
 
 pub(super) struct Upkeep {
@@ -27,7 +30,8 @@ pub(super) struct Upkeep {
     /// The timeline whose bases were listed, and the newest base in it.
     newest: Option<(Place, Option<Base>)>,
     cleaned: Option<Instant>,
-    /// The pause after a failed cleanup, or zero. A prompt retry ends the alarm soon after an outage.
+    /// The delay before a failed cleanup is retried, or zero if the last cleanup succeeded. Retrying early
+    /// clears the error status soon after an outage ends.
     cleanup_backoff: Duration,
 }
 
@@ -67,7 +71,7 @@ impl Upkeep {
         }
     }
 
-    /// Joins pieces and applies the retention, if that is due.
+    /// Combines small log pieces and deletes expired data, if a cleanup is due.
     fn clean_up(&mut self, place: &Place) {
         let options = &self.shared.options;
         let pause = if self.cleanup_backoff.is_zero() { options.join_interval } else { self.cleanup_backoff };

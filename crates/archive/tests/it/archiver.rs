@@ -14,7 +14,7 @@ use zabra_types::{Epoch, WallTime, Zxid};
 
 use crate::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
 
-/// Returns an empty tree that a restore has moved beyond `known_epoch`.
+/// Returns an empty tree whose epoch is far above `known_epoch`, as after a restore.
 pub(crate) fn restored_tree(known_epoch: Epoch) -> Tree {
     let mut tree = Tree::new(TreeOptions::default());
     let time = WallTime::from_millis(0);

@@ -1,4 +1,4 @@
-//! New bases, joining and retention.
+//! Tests of taking new base snapshots, combining log pieces and deleting expired data.
 
 use std::fs;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use zabra_types::{Epoch, Zxid};
 use crate::archiver::restored_tree;
 use crate::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
 
-/// Starts the server with immediate joining, and waits until the log is two objects.
+/// Starts the server so that it combines log pieces immediately, and waits until the archived log consists of
+/// two objects.
 pub(crate) fn join(site: &Site, server: &mut Server) {
     let usual = std::mem::replace(&mut server.options.join_interval, Duration::from_millis(10));
     server.start();

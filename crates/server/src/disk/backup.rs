@@ -44,7 +44,7 @@ impl From<StorageError> for BackupError {
     }
 }
 
-/// What a fuzzy snapshot contains.
+/// The zxid range, znode count and size of a fuzzy snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     /// The snapshot contains all transactions up to this zxid.
@@ -57,7 +57,7 @@ pub(crate) struct Extent {
     pub(crate) len: u64,
 }
 
-/// Notes the state of the tree each time the snapshot writer reads it.
+/// A tree wrapper that records the state of the tree each time the snapshot writer reads it.
 struct ObservedTree<'a> {
     tree: RateLimitedTree<'a>,
     last_seen: Cell<(Zxid, u64)>,

@@ -88,7 +88,8 @@ pub(crate) enum RestoreError {
          server becomes the next leader, and is discarded otherwise; check the data once the ensemble is serving"
     )]
     Undecided,
-    /// This server lost its leadership after the epoch had jumped, so the epoch does not show which data won.
+    /// This server lost the leadership after the epoch was raised, so it is unknown whether the ensemble has
+    /// the old or the restored data.
     #[error(
         "this server lost the leadership during the restore, and the new leader has either the old or the restored \
          data. All servers agree on it; check the data, and restore again if it is the old data"

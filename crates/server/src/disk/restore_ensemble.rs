@@ -29,7 +29,8 @@ use crate::state::{self, Core, Ensemble, ExclusiveAccess};
 use crate::stats::millis;
 use crate::{options, quorum};
 
-/// The head start of this server's vote over the followers' election. Followers keep an early vote for 200 ms.
+/// The delay between sending this server's vote and disconnecting the followers, so that the vote arrives
+/// before they start their election. Followers keep an early vote for 200 ms.
 const VOTE_HEAD_START: Duration = Duration::from_millis(50);
 /// The minimum time to wait for the outcome of the election.
 const OUTCOME_TIMEOUT_MIN: Duration = Duration::from_secs(60);
@@ -90,8 +91,8 @@ pub(crate) fn restore(
     Ok(Restored { zxid, timeline })
 }
 
-/// Decides the outcome once the ensemble has a leader and has reached `zxid`. `is_kept` is whether this server
-/// still builds on the restored snapshot.
+/// Decides whether the restore succeeded, once the ensemble has a leader and has reached `zxid`. `is_kept` is
+/// whether this server's data is still based on the restored snapshot.
 ///
 /// An epoch above `above` alone proves nothing. The followers may have accepted that epoch, lost this server
 /// before its snapshot arrived, and continued with the old data.
@@ -103,8 +104,8 @@ fn judge(is_kept: bool, zxid: Zxid, above: Epoch) -> Result<(), RestoreError> {
     }
 }
 
-/// Makes the staged database this server's own and starts an election for an epoch above `above`. Returns the
-/// links that are still to be closed. Runs on the log thread.
+/// Replaces this server's database with the staged one, and starts an election for an epoch higher than
+/// `above`. Returns the learner connections that the caller must close. Runs on the log thread.
 fn switch(
     access: &mut ExclusiveAccess<'_>,
     staged: StagedRestore,

@@ -43,7 +43,7 @@ pub(super) struct RateLimitedTree<'a> {
 }
 
 impl<'a> RateLimitedTree<'a> {
-    /// Returns access at the rate for a snapshot that something waits for.
+    /// Returns access to the tree at the higher rate that is used when a caller is waiting for the snapshot.
     pub(super) fn fast(core: &'a Core) -> Self {
         Self { core, rate: RATE_AT_START, due: Cell::new(Instant::now()) }
     }

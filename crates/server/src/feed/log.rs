@@ -1,4 +1,5 @@
-//! Reads the transactions that have left the feed's queue from the log.
+//! Reads transactions for the archiver from the transaction log when they are no longer in the in-memory
+//! queue.
 
 use std::sync::Arc;
 

@@ -22,9 +22,11 @@ use crate::disk::backup;
 use crate::disk::lookup::{self, Lookup};
 use crate::state::{Actor, AppliedTxn, ArchiveProgress, Core, FeedState};
 
-/// The minimum time between two sweeps of the actors that are no longer needed.
+/// The minimum time between two passes that discard the client identities recorded for transactions that are
+/// now archived.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of actors that are looked up under one lock, since writes wait for it.
+/// The maximum number of transactions whose client is looked up each time the lock is held. Writes block
+/// while the lock is held.
 const ACTORS_STEP_LEN: usize = 256;
 
 /// A server's role, as far as it matters for archiving.
@@ -47,7 +49,8 @@ pub struct FeedEntry {
     pub time: WallTime,
     /// The header, record and digest, as in the transaction log.
     pub payload: Bytes,
-    /// The client that made the transaction. Only the server that prepared it knows, until it restarts.
+    /// The client that requested the transaction. It is known only to the server that prepared the
+    /// transaction, and only until that server restarts.
     pub actor: Option<Arc<Actor>>,
 }
 
@@ -142,7 +145,8 @@ impl Feed {
         Ok(Some(entries))
     }
 
-    /// Returns `None` if the queue starts later than `after`.
+    /// Reads about `bytes_max` bytes of the transactions that follow `after` from the in-memory queue.
+    /// Returns `None` if the queue no longer reaches back that far.
     fn read_queue(&self, mut after: Zxid, bytes_max: usize) -> Option<Vec<AppliedTxn>> {
         let (mut txns, mut bytes) = (Vec::new(), 0);
         let committed = self.state.queue.lock().committed();

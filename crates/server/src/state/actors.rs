@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use zabra_types::{Identity, SessionId, Zxid};
 
-/// The maximum number of changes of identity that are remembered. Further ones make their session's
-/// transactions unknown.
+/// The maximum number of changes of client identity that are remembered across all sessions. Beyond this
+/// limit, the transactions of a session whose identity changes are archived without a client.
 const RUNS_MAX: usize = 250_000;
 
 /// The client that made a transaction.
@@ -23,7 +23,8 @@ pub struct Actor {
 }
 
 impl Actor {
-    /// `caller` is the address of the HTTP client for which the web console made the request, if it did.
+    /// Creates the record of a client with `identities`. If the web console made the request, `caller` is the
+    /// address of the console's HTTP client.
     fn new(identities: &[Identity], caller: Option<IpAddr>) -> Self {
         let mut actor = Self { address: caller.map(|caller| caller.to_string()), identities: Vec::new() };
         for Identity { scheme, id } in identities {
@@ -42,7 +43,7 @@ impl Actor {
     }
 }
 
-/// The actors of the sessions that have written.
+/// The client addresses and identities of the sessions that have made writes.
 #[derive(Debug, Default)]
 pub(crate) struct Actors {
     sessions: HashMap<SessionId, SessionActors>,
@@ -55,7 +56,7 @@ struct SessionActors {
     /// The session's actors, each with the zxid of its first write, oldest first. An entry is valid only in
     /// the epoch of that zxid, because another leader prepared the writes of other epochs.
     runs: Vec<(Zxid, Arc<Actor>)>,
-    /// The identities from which the newest actor was made.
+    /// The identities from which the last entry of `runs` was built.
     identities: Vec<Identity>,
     /// The zxid of the session's last transaction.
     last: Zxid,
@@ -88,7 +89,8 @@ impl Actors {
         self.runs += 1;
     }
 
-    /// Records that `zxid` ended a session, so that its actor is kept until that transaction is archived.
+    /// Records that the transaction `zxid` closed a session, so that the session's client identity is kept
+    /// until that transaction is archived.
     pub(crate) fn record_end(&mut self, session: SessionId, zxid: Zxid) {
         if let Some(known) = self.sessions.get_mut(&session) {
             known.last = known.last.max(zxid);
@@ -102,8 +104,8 @@ impl Actors {
         (first.epoch() == zxid.epoch()).then_some(actor)
     }
 
-    /// Forgets the actors that only transactions up to `archived` need. Open sessions keep their newest actor,
-    /// to which their expiry is attributed.
+    /// Discards the client identities that are needed only for transactions up to `archived`. An open session
+    /// keeps its newest identity, because the session's expiry is attributed to that client.
     pub(crate) fn forget(&mut self, archived: Zxid, is_open: impl Fn(SessionId) -> bool) {
         self.sessions.retain(|session, known| {
             let begun = known.runs.partition_point(|(first, _)| *first <= archived);

@@ -133,8 +133,8 @@ impl Core {
         self.is_member() && self.config.sessions.local_enabled
     }
 
-    /// Returns whether every transaction in the tree is committed. A member without a leader may have applied
-    /// others when it started.
+    /// Returns whether every transaction in the tree is known to be committed. A member without a leader may
+    /// have applied uncommitted transactions from its log at startup.
     pub(crate) fn is_established(&self) -> bool {
         self.ensemble.as_ref().is_none_or(Ensemble::is_established)
     }

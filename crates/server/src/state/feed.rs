@@ -18,7 +18,8 @@ use super::actors::Actors;
 
 /// The maximum memory in bytes of the queued transactions. Older ones are read from the log.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of transactions that the archiver takes or drops under one lock, since commits wait.
+/// The maximum number of transactions that the archiver fetches or discards each time it holds the lock.
+/// Commits block while the lock is held.
 const STEP_LEN: usize = 1024;
 
 /// The state that the commit path and the archiver share.
@@ -31,7 +32,7 @@ pub(crate) struct FeedState {
     pub(crate) kept_log_bytes: AtomicU64,
 }
 
-/// What the archiver reports to the server.
+/// The progress that the archiver reports to the server.
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveProgress {
     /// The zxid up to which transactions are archived, or `None` if that is not known yet.

@@ -166,7 +166,8 @@ async fn within<T>(limit: Duration, future: impl Future<Output = io::Result<T>>)
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, probe::NO_ANSWER)))
 }
 
-/// Converts an error on an open connection, which callers tell from a failure to connect by its kind.
+/// Converts an error on an established connection into an I/O error, whose kind lets callers distinguish it
+/// from a failure to connect.
 fn broken(error: hyper::Error) -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, zabra_types::chain(&error))
 }

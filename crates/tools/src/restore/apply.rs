@@ -1,4 +1,4 @@
-//! Writes the plan of a subtree restore as a client.
+//! Applies the planned writes of a subtree restore through an ordinary client session.
 
 use std::time::Duration;
 
@@ -10,11 +10,13 @@ use zabra_types::{Acl, EphemeralOwner, Perms, SEQUENCE_MARKER};
 use super::plan::{Plan, Write, acl_of, advice, sequence_counter};
 use crate::progress;
 
-/// The limits of one multi, which keep it far below the default `jute.maxbuffer`.
+/// The maximum number of operations in one multi. Together with the size limit, it keeps a request far below
+/// the default `jute.maxbuffer`.
 const BATCH_OPS_MAX: usize = 500;
 const BATCH_LEN_MAX: usize = 256 << 10;
 
-/// How far a counter is raised one step at a time, if the server cannot set it.
+/// The maximum amount by which a sequence counter is raised in increments of one, when the server cannot set
+/// the counter directly.
 const STEPS_MAX: i32 = 100_000;
 
 /// Makes the writes in bounded multis, and then raises the sequence counters.

@@ -84,8 +84,9 @@ async fn top_level(client: Client) -> Option<BTreeMap<String, Stat>> {
     names.map(|_| nodes)
 }
 
-/// Returns whether there is evidence that the running data has another origin than `state`. Ensembles have no
-/// id, but the zxid and time of a znode's creation identify the history that it belongs to.
+/// Returns whether there is evidence that the running servers' data and `state` come from different
+/// ensembles. Ensembles have no id, so the check uses the creation zxid and time of znodes, which identify
+/// the history that they belong to.
 fn is_foreign(state: &State, live: Option<&BTreeMap<String, Stat>>, members: Option<&Members>) -> bool {
     let has_other_members = state.members.as_ref().zip(members).is_some_and(|(old, new)| {
         !old.servers.values().any(|old| new.servers.values().any(|new| new.addresses == old.addresses))

@@ -54,7 +54,8 @@ pub(super) fn acl_of(node: NodeRef<'_>) -> Vec<Acl> {
     }
 }
 
-/// Returns the number of children that were ever created, which clients see only as `2 * count - children`.
+/// Returns the number of children that were ever created under a znode. The server does not expose this
+/// count, so it is derived from `cversion`, which is `2 * count - children`.
 pub(super) fn sequence_counter(stat: &Stat) -> i32 {
     (stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2).cast_signed()
 }
@@ -100,7 +101,8 @@ pub(super) fn read_failure(error: Error) -> Failure {
     Failure::new(Code::Unexpected, format!("nothing was changed: {error}{}", advice(&error)))
 }
 
-/// Returns advice for an error of the running server, starting with a full stop.
+/// Returns advice to append to the message of a server error. The text starts with a full stop, which ends
+/// the preceding sentence.
 pub(super) fn advice(error: &Error) -> &'static str {
     let code = match error {
         Error::Keeper { error, .. } => *error,

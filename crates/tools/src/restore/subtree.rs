@@ -13,7 +13,7 @@ use crate::confirm::confirm;
 use crate::diff;
 use crate::remote::Remote;
 
-/// How much of the difference is shown, unless the restore is a dry run.
+/// The maximum number of planned writes that are printed. A dry run prints all of them.
 const WRITES_SHOWN_MAX: usize = 200;
 const DIFF_LINES_MAX: usize = 20;
 

@@ -24,8 +24,9 @@ const USUAL_PLACES: [&str; 5] =
 /// The size above which a file is not taken for a `zoo.cfg`.
 const CONFIG_LEN_MAX: u64 = 1 << 20;
 
-/// `extendedTypesEnabled` is often a JVM flag, which the files do not show. A session id that looks like a TTL
-/// needs server id 255.
+/// The TTL rules to assume when a server's settings are unknown. TTL support is on, because
+/// `extendedTypesEnabled` is often a JVM flag that the files do not show. This is safe unless a server has id
+/// 255, whose session ids resemble TTL values.
 pub(crate) const USUAL_RULES: OwnerRules = OwnerRules { extended_types: true, emulate_353_ttl: false };
 
 /// Returns the files of the server on this machine.

@@ -102,8 +102,8 @@ fn connect(server: &ServerProcess) -> Client {
     builder.connect_blocking(&server.addr().to_string()).unwrap()
 }
 
-/// Takes backups with `options` while a client sets many znodes to the same number in each multi. Each backup
-/// must have the number that belongs to its zxid in all of them.
+/// Takes backups with `options` while a client repeatedly sets many znodes to one number in a single multi.
+/// In each backup, all of these znodes must have the number that was current at the backup's zxid.
 fn check_exact_under_load(rig: &Rig, options: &[&str]) {
     let paths: Vec<_> = (0..20).map(|number| format!("/n{number}")).collect();
     paths.iter().for_each(|path| rig.create(path, &"0".repeat(8000)));

@@ -1,4 +1,5 @@
-//! Runs a gateway's HAProxy, and observes the health and the open connections of its members.
+//! Runs a gateway's HAProxy, and observes the health and the open connections of the VMs behind its load
+//! balancers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,17 +19,17 @@ use crate::error::Error;
 
 const PROGRAM: &str = "haproxy";
 
-/// The configuration of the running process.
+/// The name of the configuration file of the running HAProxy process.
 const CONFIG: &str = "haproxy.cfg";
 
-/// The configuration of a process that is starting.
+/// The name of the configuration file of an HAProxy process that is starting.
 const NEXT_CONFIG: &str = "haproxy.next.cfg";
 
 /// How long HAProxy may take to answer a runtime command before it counts as hung.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most HAProxy processes of one gateway. Each reload leaves one behind while it has connections, so without a
-/// limit a user could exhaust the host's memory.
+/// The maximum number of HAProxy processes of one gateway. After each reload, the old process runs until its
+/// connections end, so without a limit a user could exhaust the host's memory.
 const PROCESSES_MAX: usize = 16;
 
 /// The observed state of a gateway's TCP load balancers.
@@ -36,7 +37,8 @@ const PROCESSES_MAX: usize = 16;
 pub(super) struct Health {
     /// The members that fail their health check.
     pub(super) unhealthy: BTreeMap<RuleId, BTreeSet<VmId>>,
-    /// The draining members that have open connections, or that must stay until another member is healthy.
+    /// The draining VMs that cannot stop yet, because they have open connections or because no other member
+    /// of their load balancer is healthy.
     pub(super) busy: BTreeSet<VmId>,
 }
 

@@ -114,7 +114,8 @@ impl Home {
         self.runs(pid, program).then_some(pid)
     }
 
-    /// Checks the namespace as well as the program, because the PID may belong to another process by now.
+    /// Returns whether process `pid` runs `program` in this network namespace. The namespace is checked too,
+    /// because the PID may have been reused.
     fn runs(&self, pid: Pid, program: &str) -> bool {
         let process = PathBuf::from(format!("/proc/{}", pid.as_raw_nonzero()));
         let identity = |path: PathBuf| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));

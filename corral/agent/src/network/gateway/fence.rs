@@ -1,4 +1,5 @@
-//! The `yield` fence, which silences an outdated gateway on the uplink.
+//! The nftables table `yield`, which stops an outdated gateway from using the uplink (the host's external
+//! network interface).
 //!
 //! A gateway's MAC address on the uplink contains its epoch. When a gateway receives ARP for one of its addresses from a MAC
 //! with a higher epoch, its own kernel adds an element to a set, and from then on drops all frames in both directions. The
@@ -21,7 +22,8 @@ pub(super) fn mac(zone: ZoneId, epoch: Epoch) -> String {
     format!("{first:02x}:{:02x}:{a:02x}:{b:02x}:{c:02x}:{d:02x}", zone[1])
 }
 
-/// Returns the script that installs or updates the fence. It keeps the set, so a silenced gateway stays silent.
+/// Returns the nftables script that installs or updates the rules which block an outdated gateway. The script
+/// keeps the set that records the block, so a blocked gateway stays blocked.
 pub(super) fn render(plan: &GatewayPlan) -> String {
     let (own, last) = (mac(plan.site.zone, plan.epoch), mac(plan.site.zone, Epoch(u32::MAX.into())));
     let addresses = plan.uplink_addresses().map(|ip| ip.to_string()).collect::<Vec<_>>().join(", ");
@@ -49,7 +51,8 @@ table netdev yield {{
     )
 }
 
-/// Returns whether the fence has closed, given the output of `nft` for [`LIST`].
+/// Returns whether the gateway has blocked its own traffic because it detected a newer gateway. `listing` is
+/// the output of `nft` for [`LIST`].
 pub(super) fn is_silenced(listing: &str) -> bool {
     listing.contains("elements")
 }

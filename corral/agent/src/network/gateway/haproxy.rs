@@ -56,7 +56,8 @@ impl Servers {
         self.0.get(&(service.id, member.ip)).copied()
     }
 
-    /// Whether a member that is not draining is healthy, and can therefore take the connections of the others.
+    /// Returns whether the load balancer has a healthy member that is not draining. Such a member can take
+    /// over the traffic of the draining ones.
     fn has_healthy(&self, service: &Service) -> bool {
         let is_healthy = |member| matches!(self.state(service, member), Some(State::Up | State::Drain));
         service.members.iter().any(|member| !member.is_draining && is_healthy(member))
@@ -111,8 +112,8 @@ pub(super) fn is_accepted(command: &str, answer: &str) -> bool {
     command.starts_with("del server") || ["", "New server registered."].contains(&answer.trim())
 }
 
-/// Renders the configuration file. Members that must not get connections yet, according to the `previous`
-/// process, start disabled.
+/// Renders HAProxy's configuration file. A member starts disabled if its state in the `previous` HAProxy
+/// process shows that it must not get connections yet.
 pub(super) fn config(
     plan: &GatewayPlan,
     previous: &Servers,

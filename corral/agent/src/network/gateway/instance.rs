@@ -18,7 +18,8 @@ use crate::error::Error;
 use crate::network::program;
 use crate::wiring::Wiring;
 
-/// How often the processes, the members' health and the fence are checked.
+/// The interval between checks of the gateway's processes, the health of its load balancer members, and
+/// whether a newer gateway has replaced it.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the connections of draining members are counted.
@@ -30,7 +31,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the UDP flows of a draining member continue, so that replies in flight reach their clients.
 const UDP_DRAIN: Duration = Duration::from_secs(1);
 
-/// How often a new address is announced in quick succession.
+/// The number of ARP announcements that are sent in quick succession for a new address.
 const FIRST_ANNOUNCEMENTS: u32 = 3;
 
 const RECORD_FILE: &str = "gateway.json";
@@ -42,7 +43,7 @@ struct Record {
     epoch: Epoch,
     /// The addresses that the gateway may hold. An address is added before it is configured.
     addresses: BTreeSet<PublicAddressId>,
-    /// The host's interface on which the outer interface was created.
+    /// The host's network interface on which the gateway's external (macvlan) interface was created.
     uplink: Option<String>,
     /// The NAT mappings that connections may be using.
     translations: BTreeSet<Translation>,
@@ -54,14 +55,15 @@ pub(super) struct Instance {
     home: Home,
     wiring: Wiring,
     record: Record,
-    /// The results of the last checks. Its epoch and addresses are in `record`.
+    /// The gateway's status according to the last checks. The epoch and the addresses are kept in `record`
+    /// instead.
     report: GatewayReport,
     has_sysctls: bool,
     /// The plan that was last applied without an error, and when.
     applied: Option<(Arc<GatewayPlan>, Instant)>,
     /// The rules that were last loaded.
     ruleset: String,
-    /// The start of each draining VM's drain.
+    /// The time at which the gateway began to drain the connections of each VM.
     draining: BTreeMap<(VmId, Epoch), Instant>,
     /// The number of announcements of each address on the uplink, and the time of the last one.
     announced: BTreeMap<Ipv4Addr, (u32, Instant)>,
@@ -69,7 +71,8 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    /// Adopts the gateway in `home`, if there is one.
+    /// Creates the instance, and takes over the gateway that an earlier agent left running in `home`, if
+    /// there is one.
     pub(super) fn open(home: Home, wiring: Wiring) -> Self {
         let record = home.read(RECORD_FILE).filter(|_| home.exists());
         Self {
@@ -100,8 +103,8 @@ impl Instance {
         if is_draining { DRAIN_INTERVAL } else { CHECK_INTERVAL }
     }
 
-    /// Makes the gateway match `plan`. A part that fails does not keep the other parts from working, except that
-    /// nothing is connected without the firewall.
+    /// Makes the gateway match `plan`. If one part fails, the other parts are still configured. The exception
+    /// is the firewall: if it cannot be loaded, no interface is connected.
     pub(super) async fn reconcile(&mut self, plan: &Arc<GatewayPlan>) -> Result<(), Error> {
         if self.record.epoch != plan.epoch || !self.home.exists() {
             self.remove().await?;
@@ -288,7 +291,8 @@ impl Instance {
         Ok(())
     }
 
-    /// Ends the connections of NAT mappings that are gone, and records which draining VMs have no connections left.
+    /// Ends the connections that use removed NAT mappings, and records which draining VMs have no connections
+    /// left.
     async fn drain(&mut self, plan: &GatewayPlan, health: balancer::Health) -> Result<(), Error> {
         let draining =
             plan.guests.iter().filter(|(_, guest)| guest.is_draining).map(|(&vm, guest)| (vm, guest.epoch));

@@ -13,7 +13,7 @@ use super::fence;
 use super::plan::{Address, GatewayPlan, Segment};
 use crate::network::names::gateway_port;
 
-/// The gateway's interface in its own network.
+/// The name of the interface that connects the gateway to the network that it serves.
 pub(super) const INNER: &str = "in";
 
 /// The gateway's macvlan interface on the host's uplink.
@@ -190,13 +190,14 @@ impl Veth<'_> {
     }
 }
 
-/// Returns the commands that enable the inner interface.
+/// Returns the commands that enable the interface between the gateway and the network that it serves.
 pub(super) fn configure_inner(plan: &GatewayPlan) -> String {
     let (ip, prefix) = (plan.inner.0, plan.range.prefix());
     format!("link set dev lo up\nlink set dev {INNER} up\naddress replace {ip}/{prefix} dev {INNER}\n")
 }
 
-/// Returns the command that creates the outer interface from the host's namespace. The interface starts disabled.
+/// Returns the command that creates the gateway's macvlan interface on `uplink`. The command must run in the
+/// host's namespace. The interface starts disabled.
 pub(super) fn create_outer(plan: &GatewayPlan, uplink: &str, namespace: &str) -> String {
     let mac = fence::mac(plan.site.zone, plan.epoch);
     format!("link add link {uplink} name {OUTER} address {mac} netns {namespace} type macvlan mode bridge\n")

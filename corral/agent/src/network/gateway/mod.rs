@@ -33,7 +33,8 @@ use super::program;
 use super::view::View;
 use crate::wiring::Wiring;
 
-/// The first of the five TCP ports that hosts use by default: three for the ensemble, then disks and migration.
+/// The first of the five consecutive TCP ports that hosts use by default: three for the ensemble, one for
+/// disks and one for migrations.
 const FIRST_CLUSTER_PORT: u16 = 8091;
 
 /// The files that name the host's DNS servers. With systemd-resolved, the first names only a loopback address.
@@ -52,10 +53,10 @@ pub(super) struct GatewayOutcome {
 /// The instruction for a gateway's task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Order {
-    /// Leave the gateway as it is, because its records are incomplete.
+    /// Leave the gateway as it is, because its data in the cluster state is incomplete.
     Keep,
     Run(Arc<GatewayPlan>),
-    /// Remove the gateway and end. This order is final.
+    /// Remove the gateway and end the task. No further instruction follows.
     Remove,
 }
 
@@ -65,7 +66,7 @@ struct Status {
     trouble: Option<String>,
 }
 
-/// The manager's end of a gateway's task.
+/// The handle through which [`Gateways`] controls the task of one gateway.
 struct Slot {
     orders: watch::Sender<Order>,
     status: watch::Receiver<Status>,
@@ -77,7 +78,7 @@ struct Slot {
 pub(super) struct Gateways {
     names: Names,
     wiring: Wiring,
-    /// The port on which this host serves disks, from which its other cluster ports follow.
+    /// The port on which this host serves disks. The host's other Corral ports are at fixed offsets from it.
     disk_port: Option<u16>,
     resolvers: Vec<Ipv4Addr>,
     slots: BTreeMap<NetworkId, Slot>,
@@ -91,8 +92,9 @@ impl Gateways {
         Self { names, wiring, disk_port, resolvers: host_resolvers(), slots, tasks, changed }
     }
 
-    /// Passes `view` to the gateways' tasks, and returns their latest state. A planned gateway is listed at once,
-    /// and every gateway stays listed until it is gone. `is_full` also reads the host's DNS settings again.
+    /// Passes `view` to the gateways' tasks, and returns their latest state. The result includes a gateway
+    /// from the moment it is planned until it is completely removed. If `is_full` is set, the host's DNS
+    /// settings are also read again.
     pub(super) fn reconcile(&mut self, view: &View, is_full: bool) -> GatewayOutcome {
         if is_full {
             self.resolvers = host_resolvers();
@@ -134,7 +136,7 @@ impl Gateways {
         Instance::open(Home::new(self.names.gateway(id)), self.wiring.clone())
     }
 
-    /// Returns the slot of a gateway, after starting its task if necessary.
+    /// Returns the handle of a gateway's task, and starts the task if it is not running.
     fn slot(&mut self, id: NetworkId) -> &mut Slot {
         if !self.slots.contains_key(&id) {
             let instance = self.open(id);
@@ -166,7 +168,8 @@ impl Gateways {
 }
 
 impl Slot {
-    /// Gives the task its order. Fails if the records are invalid, in which case the last order stands.
+    /// Sends a gateway's task the instruction that follows from `view`. Fails if the network's records are
+    /// invalid, in which case the task keeps its previous instruction.
     fn follow(&mut self, view: &View, site: &Site, id: NetworkId, namespace: String) -> Result<(), String> {
         let Some(&planned) = view.plan.gateways.get(&id) else {
             self.order(Order::Remove);
@@ -191,7 +194,8 @@ impl Slot {
     }
 }
 
-/// Whether the records name the planned gateway, and the networks that it connects to exist on this host.
+/// Returns whether the network's records have a gateway with the `planned` epoch, and the networks that this
+/// gateway connects to exist on this host.
 fn is_buildable(view: &View, id: NetworkId, entry: &NetworkEntry, planned: Epoch) -> bool {
     entry.status.as_ref().is_some_and(|status| {
         let needs_shared = status.addresses.values().any(|address| address.allocation.range.is_none());
@@ -202,7 +206,7 @@ fn is_buildable(view: &View, id: NetworkId, entry: &NetworkEntry, planned: Epoch
     })
 }
 
-/// The task of one gateway. It ends when the gateway has been removed.
+/// Runs the task that maintains one gateway. Returns when the gateway has been removed.
 async fn supervise(
     mut instance: Instance,
     mut orders: watch::Receiver<Order>,

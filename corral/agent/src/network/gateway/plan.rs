@@ -53,7 +53,7 @@ pub(super) struct GatewayPlan {
     pub(super) balancers: Vec<Service>,
     /// Whether an earlier gateway of the network may still be running.
     pub(super) has_predecessor: bool,
-    /// The reasons why addresses or rules of the records are missing from this plan.
+    /// The reasons why some of the network's addresses or rules were left out of this plan.
     pub(super) omissions: Vec<String>,
 }
 
@@ -64,7 +64,8 @@ pub(super) struct Address {
     pub(super) ip: Ipv4Addr,
     pub(super) subnet: Cidr,
     pub(super) router: Ipv4Addr,
-    /// Whether the address is on the uplink, rather than in the shared network.
+    /// Whether the address is on the host's external interface (the uplink), rather than in the shared
+    /// network.
     pub(super) is_on_uplink: bool,
     pub(super) is_source_nat: bool,
     /// The private address to which static NAT forwards connections.
@@ -176,7 +177,8 @@ impl GatewayPlan {
         Ok(plan)
     }
 
-    /// Whether the gateway is the default route of its network. The shared network's gateway is not.
+    /// Returns whether the gateway is the default router for its network's VMs. This is false for the gateway
+    /// of the shared network.
     pub(super) fn is_router(&self) -> bool {
         self.segment.network != NetworkId::default_of(self.site.zone)
     }
@@ -193,7 +195,7 @@ impl GatewayPlan {
         self.addresses.iter().find(|address| address.is_source_nat)
     }
 
-    /// Returns the address whose router is the gateway's default route.
+    /// Returns the public address through which the gateway's default route leads.
     pub(super) fn primary(&self) -> Option<&Address> {
         self.source_nat().or(self.addresses.first())
     }
@@ -343,7 +345,8 @@ impl GatewayPlan {
 }
 
 impl Service {
-    /// Whether all running members are draining. They then keep receiving connections, which would otherwise fail.
+    /// Returns whether all running members are draining. In that case they keep receiving new connections,
+    /// because those connections would otherwise fail.
     pub(super) fn is_all_draining(&self) -> bool {
         self.members.iter().all(|member| member.is_draining)
     }

@@ -27,7 +27,8 @@ pub(super) fn render(plan: &GatewayPlan) -> String {
     format!("table ip gateway {{}}\ndelete table ip gateway\ntable ip gateway {{\n{}}}\n", chains.concat())
 }
 
-/// Selects the routing table of the public address on which the connection arrived.
+/// The nftables rule that routes a reply with the routing table of the public address on which its connection
+/// arrived.
 const ROUTE_REPLY: &str = "ct direction reply meta mark set ct mark accept";
 
 fn chain(name: &str, hook: &str, rules: Vec<String>) -> String {

@@ -1,4 +1,5 @@
-//! Tests of the gateway's pure parts. `corral/testing/network` runs the rendered text against the real programs.
+//! Tests of the gateway code that does no I/O. `corral/testing/network` tests the generated configuration
+//! with the real programs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};

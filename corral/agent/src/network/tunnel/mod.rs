@@ -37,7 +37,8 @@ pub struct Tunnel {
     preshared_key: String,
     /// The peers that the interface has, or `None` if they are unknown.
     remotes: Option<Vec<Remote>>,
-    /// The stage and ports that the routing rules and the firewall reflect, or `None` if they are unknown.
+    /// The encryption stage and the ports for which the routing rules and the firewall were last configured,
+    /// or `None` if they are unknown.
     routed: Option<(EncryptionStage, BTreeSet<String>)>,
 }
 
@@ -90,7 +91,8 @@ impl Tunnel {
         run("ip", &["link", "delete", &probe], "").await.err().map(|error| error.to_string())
     }
 
-    /// Returns the record that other hosts need to accept this one. Generates the key pair on first use.
+    /// Returns this host's WireGuard identity, which other hosts need to add it as a peer. Generates the key
+    /// pair on first use.
     ///
     /// # Errors
     /// `wg` fails, or the private key cannot be saved.
@@ -215,8 +217,8 @@ impl Tunnel {
         Ok(())
     }
 
-    /// Removes the tunnel of a cancelled switch, or of an earlier cloud on this host. wireguard-go exits when
-    /// its interface is deleted.
+    /// Removes a tunnel that is left over from a cancelled switch to encryption, or from an earlier cloud on
+    /// this host. wireguard-go exits when its interface is deleted.
     async fn remove(&mut self) -> Result<(), Error> {
         self.remotes = None;
         let (name, table) = (&self.layout.interface, self.layout.table().to_string());

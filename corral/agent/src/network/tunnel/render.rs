@@ -10,7 +10,7 @@ use corral_model::{HostId, TunnelPeer};
 
 use crate::network::names::VXLAN_PORT;
 
-/// The distances from a host's first port to its ports for disks, for migrations and for WireGuard.
+/// The offsets of the ports for disks, migrations and WireGuard from a host's base port.
 const DISKS_OFFSET: u16 = 3;
 const MIGRATION_OFFSET: u16 = 4;
 const WIREGUARD_OFFSET: u16 = 6;
@@ -60,13 +60,14 @@ pub(super) fn is_key(text: &str) -> bool {
 }
 
 impl Layout {
-    /// `namespace` identifies the host's network namespace. It is part of the interface's name, because
-    /// wireguard-go keeps the control sockets of all namespaces in one directory.
+    /// Describes the tunnel of the host at `address`. `namespace` identifies the host's network namespace. It
+    /// becomes part of the interface's name, because wireguard-go keeps the control sockets of all namespaces
+    /// in one directory.
     pub(super) fn new(address: SocketAddr, namespace: u64) -> Self {
         Self { interface: format!("cwg{:04x}{:08x}", address.port(), namespace & 0xffff_ffff), address }
     }
 
-    /// Returns the number of the routing table, which is that of the WireGuard port.
+    /// Returns the number of the tunnel's routing table, which equals the WireGuard port number.
     pub(super) fn table(&self) -> u16 {
         wireguard_port(self.address)
     }
@@ -157,7 +158,8 @@ impl Layout {
     }
 
     /// Returns the `ip` commands that route this host's own traffic for disks, migrations and guests into the
-    /// tunnel. They match every destination, so that nothing is sent to an unknown host.
+    /// tunnel. The rules match every destination, so that traffic for an unknown host cannot bypass the
+    /// tunnel.
     pub(super) fn rules(&self, ports: &BTreeSet<String>) -> Vec<String> {
         let tcp = ports.iter().flat_map(|ports| [format!("tcp dport {ports}"), format!("tcp sport {ports}")]);
         let rule = |selector| {
@@ -172,8 +174,8 @@ impl Layout {
         format!("table {table} {{}}\ndelete table {table}\n")
     }
 
-    /// Returns the `nft` script that drops the same traffic as the [rules](Self::rules) match, unless it uses
-    /// the tunnel or stays on this host.
+    /// Returns the `nft` script that drops traffic for disks, migrations and guests (see
+    /// [`rules`](Self::rules)), unless it uses the tunnel or stays on this host.
     pub(super) fn firewall(&self, ports: &BTreeSet<String>) -> String {
         let chain = |hook: &str, direction: &str| {
             let mut rules = format!("    {direction} {{ \"lo\", \"{}\" }} accept\n", self.interface);

@@ -26,7 +26,7 @@ impl<'a> Request<'a> {
         Self { id, spec, allocation: world.public_addresses.status(id) }
     }
 
-    /// Starts a transaction that is refused if the request has changed.
+    /// Starts a transaction that fails if the request for the public address has changed since it was read.
     pub(super) fn check(&self, zone: ZoneId) -> Transaction {
         Transaction::default().check(PublicAddress::path(zone, self.id), self.spec)
     }
@@ -36,7 +36,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Returns a public address as an address of the shared network, unless it is on the uplink.
+/// Returns a public address as a lease in the shared network, or `None` if the address is on the hosts'
+/// external interface (the uplink).
 pub(super) fn shared_lease(allocation: &PublicAllocation) -> Option<Lease> {
     allocation.range.is_none().then_some(Lease(allocation.address))
 }
@@ -163,7 +164,8 @@ impl NetworkPlanner<'_, '_> {
         free.min_by_key(|free| !held().any(|held| held.subnet == free.subnet))
     }
 
-    /// Returns whether the current gateway has reported that it no longer holds an address, and cannot take it again.
+    /// Returns whether the current gateway has reported that it no longer holds an address, and cannot
+    /// configure that address again from outdated records.
     pub(super) fn gateway_has_dropped(&self, network: &StoredNetwork<'_>, address: PublicAddressId) -> bool {
         network.entry.status.as_ref().is_some_and(|allocation| {
             let has_reported =

@@ -16,7 +16,8 @@ impl NetworkPlanner<'_, '_> {
             || network.entry.endpoints().any(|(_, endpoint)| matches!(endpoint.owner, EndpointOwner::Vm(_)))
     }
 
-    /// Takes back a deletion that raced with a deployment. The job then fails.
+    /// Cancels the deletion of a network in which a VM was deployed concurrently. The deletion job then
+    /// fails.
     pub(super) fn undelete(&mut self, network: &StoredNetwork<'_>) {
         let (zone, id) = (self.round.zone, network.id);
         let pages = network.entry.pages.keys();
@@ -60,7 +61,8 @@ impl NetworkPlanner<'_, '_> {
         self.round.push(all.delete_unchanged(NetworkSpec::path(zone, id), network.spec));
     }
 
-    /// If a VM is being expunged or has no NIC in the network, returns the checks that confirm it.
+    /// If a VM is being expunged or has no NIC in the network, returns a transaction that checks that this is
+    /// still true at commit time.
     fn has_left(&self, network: NetworkId, vm: VmId) -> Option<Transaction> {
         let (zone, allocation) = (self.round.zone, self.world.vms.status(vm));
         let Some(spec) = self.world.vms.spec(vm) else {
@@ -77,7 +79,8 @@ impl NetworkPlanner<'_, '_> {
         })
     }
 
-    /// If a rule's public address was released, returns the check that confirms it.
+    /// If a rule's public address was released, returns a transaction that checks that this is still true at
+    /// commit time.
     fn has_lost_address(&self, rule: &Rule) -> Option<Transaction> {
         let id = match &rule.action {
             RuleAction::Firewall(rule) => rule.address,

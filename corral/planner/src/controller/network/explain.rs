@@ -68,7 +68,8 @@ fn gateway_obstacle(world: &World, network: NetworkId) -> Option<String> {
     })
 }
 
-/// Says what would give a gateway a host. Returns an empty text if there is one.
+/// Returns advice on how to make a host available for a gateway, or an empty string if a suitable host
+/// exists.
 fn advice(world: &World) -> String {
     let usable =
         || world.hosts.iter().filter(|&(&id, entry)| entry.alive && !host::is_in_maintenance(world, id));

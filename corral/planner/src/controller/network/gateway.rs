@@ -10,14 +10,15 @@ use corral_model::{
 use super::planner::{NetworkPlanner, StoredNetwork, gateway_report};
 use crate::controller::nic;
 
-/// How long a gateway stays on a host after an orderly shutdown of its agent, in milliseconds. The gateway keeps
-/// forwarding, but follows no changes. A restart of the agent fits in, and moving breaks open connections.
+/// How long a gateway stays on a host after the host's agent has shut down cleanly, in milliseconds.
+/// Meanwhile the gateway keeps forwarding, but applies no changes. The delay gives the agent time to restart,
+/// because moving the gateway would break open connections.
 const AWAY_GRACE_MS: i64 = 20_000;
 
 const NO_HOST: &str = "no host can run the network's gateway";
 const NO_ADDRESS: &str = "the shared network has no free address for its gateway";
 
-/// Returns the reason why a host's software rules out gateways.
+/// Returns the reason why a host's installed software cannot run gateways, if there is one.
 pub(super) fn software_problem(host: &HostEntry) -> Option<&str> {
     let facts = host.facts.as_ref()?;
     crate::settings::overlay_problem(facts).or_else(|| facts.network.as_ref()?.gateway_problem.as_deref())
@@ -30,7 +31,8 @@ fn is_suitable(host: &HostEntry) -> bool {
 }
 
 impl NetworkPlanner<'_, '_> {
-    /// Forgets the earlier gateways whose hosts have reported their removal, or were removed themselves.
+    /// Removes a network's earlier gateways from its record once their hosts have reported them gone, or once
+    /// those hosts have been removed from the cloud.
     pub(super) fn forget_previous_gateways(
         &mut self,
         network: &StoredNetwork<'_>,
@@ -102,7 +104,8 @@ impl NetworkPlanner<'_, '_> {
         }
     }
 
-    /// Returns whether a gateway cannot work with its epoch, because it has silenced itself or hosts know a later one.
+    /// Returns whether a gateway needs a new epoch, because it has blocked its own traffic after detecting
+    /// another gateway, or because hosts have seen a higher epoch.
     fn is_spent(&self, network: NetworkId, gateway: Gateway) -> bool {
         gateway_report(self.world, network).is_some_and(|report| report.silenced)
             || self.reported_epochs.get(&network).is_some_and(|epoch| *epoch > gateway.epoch)
@@ -137,7 +140,8 @@ impl NetworkPlanner<'_, '_> {
         Some(lease)
     }
 
-    /// Returns the host that should run a gateway. A gateway stays on an unfit host while there is no better one.
+    /// Returns the host that should run a gateway. If the current host is unsuitable but no other host is
+    /// suitable either, the gateway stays where it is.
     fn choose_host(&mut self, current: Option<HostId>) -> Option<HostId> {
         let world = self.world;
         let current = current.and_then(|host| Some((host, world.hosts.get(&host)?)));

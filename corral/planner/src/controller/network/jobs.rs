@@ -1,4 +1,5 @@
-//! Network jobs. They only wait for the state that the API has requested, so those of one network run concurrently.
+//! Network jobs. A job only waits until hosts have applied a change that the API has stored, so several jobs
+//! of one network can run concurrently.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,7 +17,7 @@ use crate::controller::host;
 
 enum Progress {
     Done,
-    /// Hosts have yet to act.
+    /// Hosts have not applied the change yet.
     Waiting,
     /// Waiting cannot help, because no host can run the gateway.
     Hopeless,

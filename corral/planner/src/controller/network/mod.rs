@@ -25,7 +25,8 @@ use self::planner::{NetworkPlanner, StoredNetwork};
 use super::job;
 use super::round::Round;
 
-/// The MTU of a shared network whose guests booted before it spanned hosts. They cannot be told a new one.
+/// The MTU of a shared network that existed before networks spanned hosts. Its running guests cannot be given
+/// a new MTU.
 const ADOPTED_MTU: u16 = 1500;
 
 /// Creates the record of the shared network once the zone's networks span hosts. Returns whether it did, in which
@@ -118,7 +119,8 @@ impl NetworkPlanner<'_, '_> {
         }
     }
 
-    /// Points the gateway's inner address and its public addresses from the shared network at its host.
+    /// Updates the address records of a gateway so that they name its current host. This covers its address
+    /// in its own network, and those of its public addresses that come from the shared network.
     fn update_endpoints(&mut self, network: &StoredNetwork<'_>, allocation: &NetworkAllocation) {
         let gateway = allocation.gateway;
         let endpoint = |is_held: bool| {

@@ -30,7 +30,7 @@ pub(super) struct NetworkPlanner<'r, 'w> {
     pub(super) world: &'w World,
     pub(super) round: &'r mut Round<'w>,
     counters: NetworkCounters,
-    /// The counters' znode as the decisions so far leave it.
+    /// The znode of the zone's counters, as it will be after the changes planned so far.
     stored_counters: Option<Versioned<NetworkCounters>>,
     /// The highest epoch that a host reports for each network's gateway.
     pub(super) reported_epochs: BTreeMap<NetworkId, Epoch>,
@@ -85,7 +85,7 @@ impl<'r, 'w> NetworkPlanner<'r, 'w> {
         self.counters.epoch
     }
 
-    /// Adds the counters to the current decision if it has advanced them.
+    /// Adds a write of the zone's counters to the transaction being planned, if they have been incremented.
     pub(super) fn write_counters(&mut self) {
         let stored = self.stored_counters.as_ref();
         if stored.map(|stored| stored.record).unwrap_or_default() == self.counters {

@@ -33,8 +33,8 @@ impl VmPlanner<'_, '_> {
         !is_forced(&job.command) && !job.queued.iter().any(is_forced) && self.drains(vm, None)
     }
 
-    /// Drains a VM that is about to migrate, and returns whether the migration must wait. `to` is the destination
-    /// of a migration that no job asked for.
+    /// Drains the load balancer connections of a VM that is about to migrate, and returns whether the
+    /// migration must wait. `to` is the destination if the controller decided on the migration without a job.
     ///
     /// Connections survive a migration, so the last member that serves a load balancer is not taken out.
     pub(super) fn drains_before_migration(&mut self, vm: DeployedVm<'_>, to: Option<HostId>) -> bool {
@@ -84,13 +84,14 @@ impl VmPlanner<'_, '_> {
             && self.round.is_before(drain.since_ms + DRAIN_MAX_MS)
     }
 
-    /// Begins a migration that no job asked for, or the drain before it. Returns whether either began.
+    /// Begins a migration that the controller decided on without a job, or first begins to drain the VM's
+    /// load balancer connections. Returns whether the migration or the drain began.
     pub(super) fn migrate_unasked(&mut self, vm: DeployedVm<'_>, to: HostId) -> bool {
         self.drains_before_migration(vm, Some(to)) || self.begin_migration(vm, to).is_some()
     }
 
-    /// Returns whether a VM on `host` is draining for a migration that no job asked for. A host migrates one VM at
-    /// a time, so the others can keep serving until then.
+    /// Returns whether a VM on `host` is being drained for a migration that the controller decided on without
+    /// a job. A host migrates one VM at a time, so its other VMs keep serving connections until their turn.
     pub(super) fn has_draining_vm(&self, host: HostId) -> bool {
         let mut guests = self.round.ledger.host_plan(host).into_iter().flat_map(|plan| plan.guests.keys());
         let is_draining = |allocation: &VmAllocation| {

@@ -58,7 +58,8 @@ impl VmPlanner<'_, '_> {
     }
 }
 
-/// Stores `nics` in an allocation. A VM that requests no NICs lists none, which earlier versions can read.
+/// Stores `nics` in a VM's allocation. If the VM's spec requests no specific NICs, the list stays empty, so
+/// that earlier versions of Corral can read the record.
 pub(super) fn with_nics(allocation: VmAllocation, spec: &Vm, nics: Vec<AllocatedNic>) -> VmAllocation {
     let lease = nics.first().map_or(allocation.lease, |nic| nic.lease);
     VmAllocation { lease, nics: if spec.nics.is_empty() { Vec::new() } else { nics }, ..allocation }

@@ -62,9 +62,11 @@ pub(super) struct VmPlanner<'r, 'w> {
     pub(super) round: &'r mut Round<'w>,
     /// For each VM that runs on a host it is not assigned to, the instance with the highest epoch.
     pub(super) strays: BTreeMap<VmId, Stray>,
-    /// The latest instance of each VM that some host knows although the pages name an earlier one.
+    /// The VMs for which some host has seen a newer instance than the one in the networks' address records,
+    /// each with the latest such epoch and host.
     pub(super) newer_instances: BTreeMap<VmId, (Epoch, HostId)>,
-    /// The hosts on which this round has begun a drain for a migration that no job asked for.
+    /// The hosts on which this round has begun to drain a VM for a migration that the controller decided on
+    /// without a job.
     pub(super) draining_hosts: BTreeSet<HostId>,
 }
 

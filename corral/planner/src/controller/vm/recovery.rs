@@ -63,8 +63,9 @@ impl VmPlanner<'_, '_> {
         self.adopt(DeployedVm { allocation: &allocation, ..vm }, stray.host, stray.epoch);
     }
 
-    /// Restarts a running VM whose frames some host refuses. That host has seen a later instance elsewhere, which
-    /// the restored backup lacks and which left no trace on a disk.
+    /// Restarts a running VM if some host drops its frames because that host has seen a newer instance of the
+    /// VM elsewhere. This happens after a restore, if the newer instance is missing from the backup and left
+    /// no trace on a disk.
     pub(super) fn restart_if_outranked(&mut self, vm: DeployedVm<'_>, host: HostId) {
         let newer = self.newer_instances.get(&vm.id);
         if !newer.is_some_and(|&(epoch, other)| epoch >= vm.allocation.epoch && other != host) {

@@ -10,22 +10,23 @@ use corral_model::{
 };
 use corral_planner::fence::Fence;
 
-/// The safety mechanisms of the simulated cloud. A control run disables one.
+/// The safety mechanisms of the simulated cloud. A test can disable one to show that it is needed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fences {
-    /// Pages change in the same transaction as their VM.
+    /// Whether address records change in the same transaction as their VM.
     pub(crate) atomic_pages: bool,
-    /// Agents pass the pages through [`Fence`].
+    /// Whether agents use [`Fence`] to refuse outdated address records.
     pub(crate) remembers_epochs: bool,
-    /// The controller waits for earlier gateways before it frees an address.
+    /// Whether the controller waits until earlier gateways are gone before it frees a public address.
     pub(crate) awaits_previous: bool,
-    /// An agent builds a gateway only from an allocation that names it.
+    /// Whether an agent builds a gateway only from records that have the gateway's epoch.
     pub(crate) matches_allocation: bool,
-    /// A report says which plan it reflects.
+    /// Whether a host's report identifies the plan that it reflects.
     pub(crate) reports_serial: bool,
-    /// A gateway's revision differs from an earlier one with the same addresses.
+    /// Whether a gateway's revision includes a count of address changes, so that it differs from an earlier
+    /// revision with the same addresses.
     pub(crate) counts_changes: bool,
-    /// A gateway reports a VM as drained only once its connections have ended.
+    /// Whether a gateway waits for a VM's connections to end before it reports the VM as drained.
     pub(crate) awaits_connections: bool,
 }
 
@@ -72,13 +73,15 @@ pub(crate) struct ModelGateway {
 #[derive(Default)]
 pub(crate) struct ModelNetworking {
     pub(crate) kernel: Kernel,
-    /// The states that the agent has yet to see. The plan and the networks arrive through separate caches.
+    /// The cluster states that the agent's plan cache has not received yet. The networks arrive through a
+    /// separate cache.
     plans: VecDeque<Arc<World>>,
     networks: VecDeque<Arc<World>>,
     fence: Fence,
     /// The highest epoch and its host that this agent has programmed for each address and owner.
     highest: BTreeMap<(NetworkId, Lease), (EndpointOwner, Epoch, HostId)>,
-    /// Whether the agent has pointed an address at an instance older than one it had programmed elsewhere.
+    /// Whether the agent has ever routed an address to an older instance after routing it to a newer instance
+    /// on another host.
     pub(crate) went_back: bool,
 }
 
@@ -89,7 +92,8 @@ impl ModelNetworking {
             Self { kernel: std::mem::take(&mut self.kernel), went_back: self.went_back, ..Self::default() };
     }
 
-    /// Queues the current cluster state. Up to `lag` older states stay ahead of it, in each cache.
+    /// Queues the current cluster state for each of the agent's caches. Up to `lag` older states remain in
+    /// each queue before it.
     pub(crate) fn receive(&mut self, current: &Arc<World>, mut lag: impl FnMut() -> usize) {
         for queue in [&mut self.plans, &mut self.networks] {
             queue.push_back(current.clone());

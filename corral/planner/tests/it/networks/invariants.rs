@@ -11,7 +11,7 @@ use corral_planner::controller::network_obstacle;
 use super::user::SHARED;
 use crate::cloud::{Cloud, ZONE};
 
-/// Everything that the controller has handed out since the cloud was created or restored.
+/// The identifiers that the controller has assigned since the cloud was created or restored.
 #[derive(Default)]
 pub(crate) struct Issued {
     vnis: BTreeMap<u32, NetworkId>,
@@ -92,8 +92,8 @@ impl Cloud {
         Ok(())
     }
 
-    /// Checks that the commands which began since `before` found their VMs without load balancer connections.
-    /// Assumes that every VM is a member, and that no command is forced.
+    /// Checks that every VM whose stop or migration began since the state `before` had no load balancer
+    /// connections left. Assumes that every VM is a load balancer member, and that no stop is forced.
     pub(crate) fn check_drains(&self, before: &World) -> Result<(), &'static str> {
         for (id, job) in self.world().jobs.specs().filter(|(_, job)| job.begun.is_some()) {
             let Some((vm, command)) = job.decode::<VmCommand>() else { continue };

@@ -1,4 +1,5 @@
-//! Random simulations of networks with late, partitioned and restarted agents, and a control run for each fence.
+//! Random simulations of networks with lagging, partitioned and restarted agents. For each safety mechanism,
+//! one test shows the failure that occurs without it.
 
 pub(crate) mod agent;
 pub(crate) mod invariants;
@@ -98,7 +99,8 @@ impl Cloud {
         self.hosts.values().position(|host| !host.networking.kernel.gateways.is_empty()).unwrap()
     }
 
-    /// Lets a host apply and report a plan and networks from the given states, and then receive nothing more.
+    /// Makes a host apply the plan from the cluster state `plans` and the networks from the state `networks`,
+    /// and report the result. The host receives no later state.
     fn show(&mut self, number: usize, plans: &Arc<World>, networks: &Arc<World>) {
         let (&id, host) = self.hosts.iter_mut().nth(number).unwrap();
         host.is_partitioned = true;
@@ -117,7 +119,8 @@ impl Cloud {
         }
     }
 
-    /// Makes a gateway hear its address with a higher epoch.
+    /// Makes a gateway receive an announcement of its own address with a higher epoch, so that it stops
+    /// sending.
     fn silence_a_gateway(&mut self) {
         let gateways: Vec<_> =
             self.hosts.values_mut().flat_map(|host| host.networking.kernel.gateways.values_mut()).collect();

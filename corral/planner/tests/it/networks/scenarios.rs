@@ -1,4 +1,4 @@
-//! Single stories about networks, with the results and messages that users see.
+//! Tests of individual network scenarios, which check the results and messages that users see.
 
 use corral_model::{
     Cidr, Facts, FirewallRule, ForwardRule, Gateway, HostId, JobId, Lease, NetworkCommand, NetworkFacts,

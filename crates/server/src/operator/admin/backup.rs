@@ -20,7 +20,8 @@ use crate::disk::restore::RestoreError;
 use crate::disk::{restore, restore_ensemble, snapshots};
 use crate::state::Core;
 
-/// The leader copies the sequence counters before it writes the restored snapshot, and serves meanwhile.
+/// The warning that sequence numbers can repeat after an ensemble restore. The leader copies the sequence
+/// counters first, and keeps serving clients while it writes the restored snapshot.
 const LATE_SEQUENCE_NUMBERS: &str =
     " Sequence numbers that were assigned during the restore can repeat below any parent.";
 
@@ -155,7 +156,7 @@ fn take_and_open_snapshot(core: &Core) -> Result<(SnapshotInfo, Box<dyn DiskFile
     Ok((info, file))
 }
 
-/// Returns whether a `restore` request agrees to replace the data of all servers.
+/// Returns whether a `restore` request asks to replace the data of all servers in the ensemble.
 pub(super) fn is_for_ensemble(parameters: &Parameters) -> bool {
     parameters.get("ensemble").is_some_and(|text| text.eq_ignore_ascii_case("true"))
 }

@@ -18,7 +18,8 @@ use super::{Admin, CommandResponse, access, commands, execute, survey};
 use crate::audit;
 use crate::state::Core;
 
-/// The possible beginnings of a request. No valid frame length can be mistaken for one.
+/// The prefixes that identify an HTTP admin request on a client port. None of them starts with a valid
+/// ZooKeeper frame length.
 const REQUEST_STARTS: [&[u8]; 2] = [b"GET /commands/", b"POST /commands/"];
 
 const OFFERED: [&str; 3] = ["backup", "restore", "survey"];
@@ -74,7 +75,8 @@ async fn handle(
     execute(&admin, command, request.method() == Method::POST, request).await
 }
 
-/// Checks that the caller is the super user and meets the server's demands on all clients.
+/// Checks that the caller is the super user and meets the authentication requirements that the server
+/// enforces for all clients.
 fn authorize(
     core: &Core,
     headers: &HeaderMap,

@@ -1,5 +1,6 @@
-//! The `survey` admin command: how far this server's data reaches, and where the leader is. A member without
-//! a leader answers too, so that `zabra ensemble recover` can compare survivors without copying their data.
+//! The `survey` admin command, which reports this server's last zxid and the current leader. A member without
+//! a leader responds too, so that `zabra ensemble recover` can compare the surviving servers without copying
+//! their data.
 
 use serde_json::json;
 use zabra_admin_api::Role as ServingRole;
@@ -60,7 +61,8 @@ pub(super) fn report(core: &Core, _: &Parameters) -> Fields {
     fields.chain(whereabouts(core)).collect()
 }
 
-/// Returns the fields that lead a tool from a client port to the same server's admin port.
+/// Returns the response fields with which a tool that is connected to a client port can find the same
+/// server's admin port.
 pub(super) fn whereabouts(core: &Core) -> Fields {
     let endpoints = &core.endpoints;
     commands::fields([

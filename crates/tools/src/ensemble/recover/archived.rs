@@ -1,4 +1,5 @@
-//! The archive as a survivor of an ensemble, and the start of a new timeline in it.
+//! Uses the archive as a source of data for recovering an ensemble, and starts a new timeline in the archive
+//! afterwards.
 
 use zabra_archive::replay::{self, Archived, LocalFiles, Source as _, Until};
 use zabra_archive::{Archive, Error, Identities};
@@ -21,7 +22,8 @@ use crate::source::{State, USUAL_RULES, parse_members};
 /// The archive of the old ensemble.
 pub(super) struct SurvivingArchive {
     name: String,
-    /// `None` if the servers never wrote to the location.
+    /// The opened archive or the error from opening it. The value is `Ok(None)` if the servers never wrote to
+    /// the location.
     opened: Result<Option<Archived>, String>,
 }
 
@@ -65,7 +67,8 @@ impl SurvivingArchive {
         self.opened.as_ref().map(Option::as_ref).map_err(String::as_str)
     }
 
-    /// Returns the archive for a recovery, which must not silently do without the writes that it may have.
+    /// Returns the archive for a recovery. Fails if the archive cannot be read, because it may contain writes
+    /// that the recovery would otherwise lose silently.
     pub(super) fn opened(&self) -> Result<Option<&Archived>, Failure> {
         self.get().map_err(|problem| {
             let text = format!(
@@ -109,8 +112,9 @@ fn list(archive: Archive) -> Result<Archived, String> {
     Archived::open(archive).map_err(|error| error.to_string())
 }
 
-/// Returns the tree at the end of the archive. The archive has only committed transactions, so it also overrules
-/// a `disk` that ends in transactions of a deposed leader. The disk is used only if the archive lacks a snapshot.
+/// Returns the tree as of the last archived transaction. The archive has only committed transactions, so it
+/// takes precedence over a `disk` whose log ends with uncommitted ones from a former leader. `disk` is used
+/// only if the archive lacks a snapshot.
 pub(super) fn rebuild(archived: &Archived, disk: Option<&Survivor>) -> Result<Tree, Failure> {
     let bar = progress::counter("reading the archive");
     let replayed = replay::rebuild(archived, Until::End, &|| bar.inc(1)).or_else(|error| {

@@ -29,7 +29,7 @@ pub struct RecoverArguments {
     /// Create the new server in this directory, which must not exist yet
     #[arg(long, value_name = "DIR")]
     pub(crate) to: Option<PathBuf>,
-    /// Use this archive as one more survivor [default: archive.url in the zoo.cfg]
+    /// Also consider this archive as a source of the most recent data [default: archive.url in the zoo.cfg]
     #[arg(long, value_name = "URL")]
     pub(crate) archive: Option<String>,
     /// Ignore the archive that the zoo.cfg names

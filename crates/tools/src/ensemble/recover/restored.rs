@@ -25,7 +25,8 @@ use crate::source::State;
 
 const DEFAULT_PORT: u16 = 2181;
 
-/// Prefixes of the settings with which a drill would listen on a public port or write to the archive.
+/// The prefixes of the settings that `--drill` leaves out, because they would make the test server listen on
+/// a public port or write to the archive.
 const NOT_IN_A_DRILL: [&str; 7] = [
     "clientPort",
     "secureClientPort",
@@ -36,7 +37,7 @@ const NOT_IN_A_DRILL: [&str; 7] = [
     "oraclePath",
 ];
 
-/// How to create a server from restored data.
+/// Options for creating a server from restored data.
 pub(crate) struct NewServerOptions<'a> {
     pub(crate) to: &'a Path,
     /// The `zoo.cfg` whose settings the new server inherits.
@@ -169,7 +170,8 @@ fn check_stopped(old: &Survivor, connect: &ConnectArguments) -> Result<(), Failu
     checked.map_err(|failure| Failure::new(Code::Unexpected, format!("{}. {advice}", failure.text())))
 }
 
-/// Returns the settings without which a server would take the TTL znodes for orphaned ephemerals and delete them.
+/// Returns the settings that enable TTL znodes. Without them, a server would mistake those znodes for
+/// orphaned ephemerals and delete them.
 fn type_settings(state: &State) -> String {
     let has_ttl = state.tree.ttl_count() > 0;
     let lines = [

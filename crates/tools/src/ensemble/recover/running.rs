@@ -1,4 +1,5 @@
-//! Surveys a surviving server over the network, so that directories need not be copied only to compare them.
+//! Queries the state of a surviving server over the network, so that its data directory need not be copied
+//! just for a comparison.
 
 use std::path::Path;
 use std::thread;
@@ -13,12 +14,13 @@ use super::files::ServerFiles;
 use super::survey::{Database, DirContents, Medium, Survivor};
 use crate::remote::{Remote, ServerArguments, Survey};
 
-/// Returns whether a place is a client address or the URL of an admin server.
+/// Returns whether a command-line argument is a client address or the URL of an admin server, as opposed to a
+/// local path.
 pub(super) fn is_address(place: &Path) -> bool {
     !place.exists() && place.to_str().is_some_and(looks_like_servers)
 }
 
-/// Asks the server at `address` how far its data reaches.
+/// Queries the last zxid and the epochs of the running server at `address`.
 pub(super) fn inspect(address: &Path, arguments: &RecoverArguments) -> Survivor {
     let address = address.to_string_lossy();
     let server = ServerArguments {

@@ -58,7 +58,8 @@ impl Staging {
         self.part.join(VERSION_DIR)
     }
 
-    /// Closes the directory to other users, for data that comes from a private file or an encrypted archive.
+    /// Makes the directory accessible only to its owner. Used for data that comes from a private file or an
+    /// encrypted archive.
     pub(super) fn make_private(&self) -> Result<(), Failure> {
         fs::set_permissions(&self.part, Permissions::from_mode(0o700)).map_err(unusable(&self.part))
     }
