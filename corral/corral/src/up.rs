@@ -15,7 +15,7 @@ use corral_api::Api;
 use corral_model::{EncryptionStage, HostId, PoolId, Zone, ZoneId, path};
 use corral_store::{StateCache, Store, control};
 use rustix::fs::{FlockOperation, Mode, flock};
-use rustix::process::umask;
+use rustix::process::{geteuid, umask};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -50,6 +50,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait before retrying a failed attempt to record this host's shutdown in the cluster state.
 const SHUTDOWN_NOTICE_RETRY: Duration = Duration::from_millis(100);
+
+/// How often the rules that keep VMs from the cluster ports are written again.
+const BLOCK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The response to every request on a host that does not serve the API.
 const NO_API: &str = r#"{"errorresponse":{"errorcode":404,"errortext":"this host serves no API (--only); use a host that does"}}"#;
@@ -173,6 +176,7 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
         () = listening.keep_certificate_current() => {}
         () = encryption.run(is_for(HostRole::Api) || is_for(HostRole::Controller)) => {}
         () = host.supervise_agent(first_agent, &mut presence) => {}
+        () = host.keep_cluster_ports_blocked() => {}
         () = host.supervise_images() => {}
         () = host.supervise_pool(first_pool) => {}
         () = async {
@@ -332,17 +336,33 @@ impl<'a> ThisHost<'a> {
     /// Blocks this host's VMs from reaching the ports used for traffic between hosts. On failure, logs the
     /// firewall rule to add manually.
     async fn block_cluster_ports(&self) {
-        let Some(disks) = self.address.filter(|_| self.hypervisor.is_real()).map(|address| address.port())
-        else {
-            return;
-        };
-        let (first, last) = (disks.saturating_sub(3), disks.saturating_add(1));
+        let Some((first, last)) = self.ports_to_block() else { return };
         if let Err(error) = block_guest_access(first..=last).await {
             tracing::warn!(
                 %error,
                 "VMs can reach the cluster state and disks of the cloud: add a firewall rule that drops traffic from corral0 to \
                  ports {first} to {last}, on each host"
             );
+        }
+    }
+
+    /// Returns the first and last port that this host's VMs must not reach, if it has real VMs and other hosts.
+    fn ports_to_block(&self) -> Option<(u16, u16)> {
+        let has_vms = self.hypervisor.uses_kernel() && self.parts.has_role(HostRole::Agent);
+        let disks = self.address.filter(|_| has_vms)?.port();
+        Some((disks.saturating_sub(3), disks.saturating_add(1)))
+    }
+
+    /// Restores the block periodically, because reloading the host's firewall can delete it. Never returns.
+    async fn keep_cluster_ports_blocked(&self) {
+        let Some((first, last)) = self.ports_to_block().filter(|_| geteuid().is_root()) else {
+            return std::future::pending().await;
+        };
+        loop {
+            sleep(BLOCK_INTERVAL).await;
+            if let Err(error) = block_guest_access(first..=last).await {
+                tracing::debug!(%error, "failed to restore the rules that keep VMs from the cluster ports");
+            }
         }
     }
 

@@ -13,6 +13,7 @@ import struct
 import time
 from collections.abc import Iterator
 
+from guests import shared_bridge
 from node import Node, exchange, run, spawn, until
 from rig import WORK, Host, Rig, bare_scenario, scenario
 
@@ -234,6 +235,21 @@ def tunnel_outlives_corral_and_fails_closed(rig: Rig) -> None:
     rig.h1.start()
     workload.assert_alive()
     assert (capture.stop(), capture.unexpected_ports()) == (set(), set())
+
+
+@scenario
+def failing_nft_opens_nothing(rig: Rig) -> None:
+    """While `nft` fails, a host still repairs the tunnel's routing, and cuts its unfenced networks off."""
+    guest, bridge = rig.deploy("guest", rig.h1), shared_bridge(rig, rig.h1)
+    has_vxlan = lambda: bridge.run("ip", "link", "show", "type", "vxlan").strip()  # noqa: E731
+    until(has_vxlan, "the network is connected to other hosts")
+    with without("nft"):
+        rig.h1.ip("rule flush table 8097")
+        # The stop changes the bridge's filter, so every later attempt to configure the network runs `nft`.
+        rig.api("stopVirtualMachine", id=guest.id, forced=True)
+        until(lambda: not has_vxlan(), "the VXLAN device is deleted", timeout=30)
+        until(lambda: "lookup 8097" in rig.h1.run("ip", "rule"), "the routing rules are restored", timeout=30)
+    until(has_vxlan, "the network is connected again")
 
 
 @bare_scenario

@@ -344,6 +344,20 @@ def single_host(rig: Rig) -> None:
 
 
 @scenario
+def no_proxy_arp(rig: Rig) -> None:
+    """A gateway does not answer on the uplink for its private range, even if its namespace began with proxy ARP."""
+    rig.add_public_range()
+    network = rig.create_network("web")
+    guest, host = rig.deploy("web", rig.h1, network), gateway_host(rig, network)
+    until(lambda: guest.pings(SERVER), "the gateway works")
+    host.stop()
+    gateways()[0].run("busybox", "sysctl", "-w", "net.ipv4.conf.all.proxy_arp=1")
+    assert arp_replies(rig, "10.1.0.99"), "control: with proxy ARP, the gateway should answer"
+    host.start()
+    until(lambda: not arp_replies(rig, "10.1.0.99"), "the gateway stops answering", timeout=20)
+
+
+@scenario
 def missing_uplink(rig: Rig) -> None:
     """A gateway whose host lacks the uplink still serves DHCP, says why it is not ready, and recovers."""
     rig.add_public_range()

@@ -223,6 +223,28 @@ def tunnel_ports(rig: Rig) -> None:
     control(lambda: (open_bridge(), open_host()), lambda: arrives(8096), "the packet leaves the host")
 
 
+@bare_scenario
+def cluster_ports(rig: Rig) -> None:
+    """A guest cannot reach the port for disks, and the rule returns after the host's firewall has deleted it."""
+    rig.start("--no-encryption")
+    guest = rig.deploy("guest", rig.h1)
+    rig.h1.serve(80, 8094)
+    guest.reach(ROUTER, 80)
+    assert guest.ask(ROUTER, 8094) is None
+    control(lambda: rig.h1.nft("flush table inet corral_8091"), lambda: guest.ask(ROUTER, 8094), "the port is open")
+    await_repair(lambda: guest.ask(ROUTER, 8094), "the block")
+
+
+@scenario
+def exit_during_start(rig: Rig) -> None:
+    """Corral leaves its fence in place if it exits while a tap is not connected yet."""
+    rig.api("stopVirtualMachine", id=rig.deploy("earlier", rig.h1).id)
+    until(lambda: "cnic" not in shared_bridge(rig, rig.h1).run("ip", "link"), "no VM is attached")
+    rig.h1.ip("link add cnicstarting up type veth peer name guest")
+    rig.h1.stop()
+    assert "corral_fence" in rig.h1.run("nft", "list", "tables")
+
+
 @scenario
 def security_groups(rig: Rig) -> None:
     """Groups filter by range and by membership, in both directions, on one host and across hosts."""

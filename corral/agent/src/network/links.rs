@@ -52,9 +52,16 @@ pub(super) fn parse(listing: &str) -> Result<Links, Error> {
     Ok(links.into_iter().map(|link| (link.ifname.clone(), link)).collect())
 }
 
-/// Returns whether a VM is attached to one of this host's networks. A network that cannot be read counts as used.
+/// Returns whether a VM is attached to one of this host's networks, or is about to be. A network that cannot be read
+/// counts as used.
 pub(super) async fn has_taps(names: &Names) -> bool {
-    for id in names.networks() {
+    let networks = names.networks();
+    // Until a new tap is connected, only the fence's table keeps its guest out of the host's own network.
+    let has_new_tap = |links: Links| links.values().any(|link| link.is_tap() && link.is_up());
+    if !networks.is_empty() && read(None).await.map_or(true, has_new_tap) {
+        return true;
+    }
+    for id in networks {
         if !read(Some(&names.network(id))).await.is_ok_and(|links| !links.values().any(Link::is_tap)) {
             return true;
         }

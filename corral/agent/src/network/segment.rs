@@ -174,8 +174,8 @@ struct Target<'a> {
 
 impl Target<'_> {
     /// Applies the desired state to the namespace. Returns the resulting state, and an error if VMs with
-    /// security groups had to be disconnected. Filters are updated before devices, so a port has its rules
-    /// before it carries a frame.
+    /// security groups had to be disconnected. Filters are updated before devices are attached, so a port
+    /// has its rules before it carries a frame.
     async fn apply(&self, applied: Option<Applied>) -> Result<(Applied, Option<Error>), Error> {
         let Self { namespace, layout, .. } = *self;
         let mut applied = match applied {
@@ -215,8 +215,9 @@ impl Target<'_> {
 
         let is_rescanned = changes.is_some();
         if let Some(changes) = changes {
-            program::nft(Some(namespace), &std::mem::take(&mut script)).await?;
+            // Removals come first, so that an unfenced network loses its VXLAN device even if `nft` keeps failing.
             program::ip(Some(namespace), &changes.removals).await?;
+            program::nft(Some(namespace), &std::mem::take(&mut script)).await?;
             program::ip(None, &changes.additions).await?;
             program::ip(Some(namespace), &changes.attachments).await?;
             applied.forwarding.retain_ports(|name| changes.kept.contains(name));

@@ -37,6 +37,11 @@ pub(super) const SYSCTLS: [(&str, &[&str]); 2] = [
             "/proc/sys/net/ipv4/conf/default/send_redirects",
             "/proc/sys/net/ipv4/conf/all/accept_redirects",
             "/proc/sys/net/ipv4/conf/default/accept_redirects",
+            // A namespace inherits the machine's IPv4 settings. With proxy ARP, the gateway would answer on the uplink
+            // for its network's whole range, which a user chooses.
+            "/proc/sys/net/ipv4/conf/all/proxy_arp",
+            "/proc/sys/net/ipv4/conf/default/proxy_arp",
+            "/proc/sys/net/ipv4/conf/all/accept_source_route",
         ],
     ),
     (
@@ -44,6 +49,7 @@ pub(super) const SYSCTLS: [(&str, &[&str]); 2] = [
         &[
             // Several interfaces can be in one subnet, and each must answer ARP only for its own addresses.
             "/proc/sys/net/ipv4/conf/all/arp_ignore",
+            "/proc/sys/net/ipv4/conf/default/arp_ignore",
             "/proc/sys/net/ipv4/ip_forward",
         ],
     ),

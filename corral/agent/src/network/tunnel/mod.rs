@@ -202,8 +202,10 @@ impl Tunnel {
 
     /// Sends traffic into the tunnel and refuses plaintext, as far as `stage` requires.
     async fn route(&self, stage: EncryptionStage, ports: &BTreeSet<String>) -> Result<(), Error> {
+        // The firewall and the routing rules each prevent plaintext, so a failure of one must not skip the other.
+        let mut blocked = Ok(());
         if stage == EncryptionStage::Enforcing {
-            program::nft(None, &self.layout.firewall(ports)).await?;
+            blocked = program::nft(None, &self.layout.firewall(ports)).await;
         }
         if stage >= EncryptionStage::Sending {
             self.ip(&self.layout.fallback_route()).await?;
@@ -214,7 +216,7 @@ impl Tunnel {
                 }
             }
         }
-        Ok(())
+        blocked
     }
 
     /// Removes a tunnel that is left over from a cancelled switch to encryption, or from an earlier cloud on

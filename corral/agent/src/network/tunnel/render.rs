@@ -21,6 +21,10 @@ const MTU: u16 = 1420;
 /// The priority of the routing rules. It is low, so that they precede the rules of most other software.
 const RULE_PRIORITY: u16 = 97;
 
+/// Whenever systemd-networkd configures an interface, it deletes the routing rules of other programs, which would stall
+/// all disks. It spares rules and routes with this attribute.
+const KERNEL_OWNED: &str = "protocol kernel";
+
 /// The interval of keepalive packets in seconds. They make both sides start a handshake as soon as they know
 /// each other, so that no disk request has to wait for one.
 const KEEPALIVE_SECONDS: u16 = 25;
@@ -154,7 +158,7 @@ impl Layout {
     /// Returns the `ip` command for the route that takes over if the interface disappears. Without it, the
     /// kernel would fall back to the main table.
     pub(super) fn fallback_route(&self) -> String {
-        format!("route replace unreachable default metric 2 table {}\n", self.table())
+        format!("route replace unreachable default metric 2 table {} {KERNEL_OWNED}\n", self.table())
     }
 
     /// Returns the `ip` commands that route this host's own traffic for disks, migrations and guests into the
@@ -163,7 +167,10 @@ impl Layout {
     pub(super) fn rules(&self, ports: &BTreeSet<String>) -> Vec<String> {
         let tcp = ports.iter().flat_map(|ports| [format!("tcp dport {ports}"), format!("tcp sport {ports}")]);
         let rule = |selector| {
-            format!("rule add priority {RULE_PRIORITY} iif lo ipproto {selector} table {}\n", self.table())
+            format!(
+                "rule add priority {RULE_PRIORITY} iif lo ipproto {selector} table {} {KERNEL_OWNED}\n",
+                self.table()
+            )
         };
         tcp.chain([format!("udp dport {VXLAN_PORT}")]).map(rule).collect()
     }
@@ -267,7 +274,11 @@ mod tests {
             "tcp sport 9004-9005",
             "udp dport 8096",
         ];
-        assert_eq!(rules, selectors.map(|s| format!("rule add priority 97 iif lo ipproto {s} table 8097\n")));
+        assert_eq!(
+            rules,
+            selectors
+                .map(|s| format!("rule add priority 97 iif lo ipproto {s} table 8097 protocol kernel\n"))
+        );
         for selector in selectors {
             assert_eq!(firewall.matches(&format!("{selector} drop")).count(), 2, "{firewall}");
         }
