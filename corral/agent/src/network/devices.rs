@@ -136,7 +136,14 @@ impl Observed<'_> {
                         && link.master.as_deref() == Some(NETWORK)
                         && link.mac() == Some(Mac::of(port.lease).of_tap())
                 };
-                let tap = self.outer.get(name).or_else(|| self.outer.values().find(is_libvirts))?;
+                // libvirt configures a new tap by name and sets its MTU last. Moving the tap earlier would fail the
+                // VM's start.
+                let is_configured = |link: &&Link| link.mtu == u32::from(mtu);
+                let tap = self
+                    .outer
+                    .get(name)
+                    .filter(is_configured)
+                    .or_else(|| self.outer.values().find(is_libvirts))?;
                 Some(format!("link set dev {} netns {namespace} name {name}\n", tap.ifname))
             }
             Role::Router if name == NAT_PORT && self.outer.contains_key(NETWORK) => {

@@ -189,6 +189,19 @@ fn tap_on_libvirt_bridge_is_taken_over_and_unwanted_tap_is_moved_out_of_the_name
     assert_eq!(changes.attached, [tap(2), "nat".into(), "vx".into()].into());
 }
 
+#[test]
+fn new_tap_is_moved_only_after_libvirt_has_set_its_mtu() {
+    let mut view = empty_view();
+    place(&mut view, 2, 1, &[]);
+    assign(&mut view, 2);
+    let layout = layout(&view);
+    for (mtu, is_moved) in [(layout.mtu + 130, false), (layout.mtu, true)] {
+        let outer = &links::parse(&json!([{ "ifname": tap(2), "mtu": mtu }]).to_string()).unwrap();
+        let observed = Observed { namespace: "ns", inner: &links::Links::new(), outer, process: 42 };
+        assert_eq!(observed.changes(&layout).additions.contains(&tap(2)), is_moved, "{mtu}");
+    }
+}
+
 /// Prints how long the kernel takes for each kind of change.
 #[tokio::test]
 #[ignore = "needs root, iproute2 and nftables"]
