@@ -88,7 +88,15 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     let _held = lock_data_dir(data)?;
     let key = match &options.hosts.key {
         Some(file) => {
-            CloudKey::new(std::fs::read_to_string(file).map_err(Failure::file("read", file))?.trim().into())
+            let text = std::fs::read_to_string(file).map_err(Failure::file("read", file))?;
+            // A host that already belongs to a cloud must keep starting, whatever its key is.
+            if text.trim().is_empty() && !data.join("host.id").exists() {
+                let file = file.display();
+                return Err(Failure::Local(format!(
+                    "the key file {file} is empty; create a key with `corral key > {file}`"
+                )));
+            }
+            CloudKey::new(text.trim().into())
         }
         None => load_or_create_key(&data.join("corral.key"))?,
     };

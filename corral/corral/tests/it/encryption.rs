@@ -125,6 +125,12 @@ fn new_cloud_accepts_only_tls_from_hosts_with_its_key() {
 }
 
 #[test]
+fn new_host_refuses_an_empty_key_file() {
+    let refusal = Site::with_key("\n").refusal("host", &["--join", &free_address()]);
+    assert!(refusal.contains("is empty; create a key"), "{refusal}");
+}
+
+#[test]
 fn only_a_key_of_an_earlier_release_lets_a_new_host_fall_back_to_plaintext() {
     let generated = corral(Path::new("/")).arg("key").output().unwrap().stdout;
     assert!(!Site::with_key(&String::from_utf8(generated).unwrap()).uses_plaintext("host", &[]));
