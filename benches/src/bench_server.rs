@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_update_and_read_the_tree() {
+    fn benchmark_server_handles_read_and_write_requests() {
         let mut served = BenchServer::new();
         served.succeed(&create("/a", b"one", 0));
         served.succeed(&set("/a", b"two"));
@@ -274,7 +274,7 @@ mod tests {
     /// A batch's replies are returned together, and a watch event precedes the reply to the write that
     /// triggered it.
     #[test]
-    fn watch_event_precedes_batched_replies() {
+    fn watch_event_is_sent_before_the_replies_to_the_batch_that_triggered_it() {
         let mut served = BenchServer::new();
         served.succeed(&create("/a", b"", 0));
         served.succeed(&get("/a", true));

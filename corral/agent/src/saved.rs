@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn saved_value_survives_reopen_and_corrupt_file_is_reported_by_path() {
+    fn saved_value_is_read_back_after_reopening_and_the_error_for_a_corrupt_file_includes_its_path() {
         let directory = tempfile::tempdir().unwrap();
         let open = || Saved::<BTreeMap<String, u8>>::open(directory.path().join("numbers.json")).unwrap();
         let mut saved = open();

@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn vm_epoch_is_read_from_domain_xml_only_for_own_zone() {
+    fn vm_epoch_is_read_from_domain_xml_only_if_the_vm_belongs_to_this_zone() {
         let xml = sample_domain(17, true);
         assert_eq!(epoch(&xml, ZONE), Some(Epoch(17)));
         assert_eq!(epoch(&xml, ZoneId::from_bytes([9; 16])), None);
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn small_network_reserves_all_dhcp_addresses_and_large_network_only_one() {
+    fn dhcp_has_a_static_entry_per_address_on_small_networks_and_has_one_entry_on_large_ones() {
         let small = Network {
             id: corral_model::NetworkId::default_of(ZONE),
             zone: ZONE,

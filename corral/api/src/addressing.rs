@@ -276,7 +276,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn accepted_range_is_returned_as_it_was_sent(text in "[0-9]{1,3}(\\.(0|[0-9]{1,3})){3}(/[+0]?[0-9]{1,2})?") {
+        fn valid_cidr_list_is_unchanged_after_parsing_and_formatting(text in "[0-9]{1,3}(\\.(0|[0-9]{1,3})){3}(/[+0]?[0-9]{1,2})?") {
             if let Ok(found) = ranges(&parameters(&[("cidrlist", &text)]), "cidrlist") {
                 prop_assert_eq!(join_ranges(&found), text);
             }

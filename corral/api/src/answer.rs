@@ -74,7 +74,7 @@ mod tests {
     use crate::fields::Settings;
 
     #[test]
-    fn flattened_field_replaces_earlier_field_of_same_name_in_place() {
+    fn flattened_json_field_overwrites_an_earlier_field_with_the_same_name_and_keeps_its_position() {
         #[derive(Serialize)]
         struct Example {
             bits: u8,

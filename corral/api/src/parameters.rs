@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn only_true_parses_as_a_true_flag() {
+    fn boolean_parameter_is_enabled_only_by_the_word_true() {
         let sent = parameters(&[("a", "True"), ("b", "yes"), ("c", "")]);
         assert_eq!([sent.flag("a", false), sent.flag("b", true), sent.flag("c", true)], [true, false, true]);
     }

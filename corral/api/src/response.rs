@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invalid_command_name_is_not_used_as_root_element() {
+    fn invalid_command_name_is_not_used_as_the_root_element_of_the_response() {
         let refused = ApiError::unauthorized();
         assert_eq!(root("listZones", Some(&refused)), "listzonesresponse");
         assert_eq!(root("a><script>", Some(&refused)), "errorresponse");

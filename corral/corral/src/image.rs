@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn featured_flag_identifies_admin_image_only_when_account_type_is_missing() {
+    fn featured_image_is_assumed_to_belong_to_an_administrator_only_if_its_account_type_is_missing() {
         assert!(!is_from_admin(&json!({"accounttype": 0, "isfeatured": true})));
         assert!(is_from_admin(&json!({"accounttype": 1, "isfeatured": false})));
         assert!(is_from_admin(&json!({"isfeatured": true})));

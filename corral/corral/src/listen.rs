@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn only_loopback_is_served_without_tls() {
+    fn api_is_served_without_tls_only_on_loopback_addresses() {
         assert!(!ListenOptions::default().uses_tls() && !on("::1").uses_tls());
         for address in ["0.0.0.0", "::", "10.0.0.1", "::ffff:10.0.0.1"] {
             assert!(on(address).uses_tls(), "{address}");

@@ -90,7 +90,7 @@ mod tests {
         }
 
         #[test]
-        fn escaped_json_has_the_same_value(text in HOSTILE) {
+        fn escaping_json_for_the_terminal_does_not_change_its_parsed_value(text in HOSTILE) {
             let value = serde_json::json!({ "name": text });
             let printed = escape_lines(&format!("{value:#}"));
             prop_assert_eq!(serde_json::from_str::<serde_json::Value>(&printed).unwrap(), value);

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_write_grant_supersedes_only_earlier_grants() {
+    fn permission_to_write_a_disk_supersedes_only_permissions_granted_earlier() {
         let host = |number| Some(HostId::from_bytes([number; 16]));
         let grant = |epoch, host| WriteGrant { epoch: Epoch(epoch), host };
         let order = [grant(1, host(2)), grant(1, None), grant(2, host(1)), grant(2, None)];

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn job_on_root_volume_does_not_decode_as_vm_job() {
+    fn job_for_a_root_volume_cannot_be_decoded_as_a_vm_job() {
         let volume = VolumeId::root_of(VM);
         let stored = json!(Job::new(volume, &VolumeCommand::Expunge, ACCOUNT, None, 5));
         assert_eq!(stored["target"], json!({"kind": "Volume", "id": VM}));

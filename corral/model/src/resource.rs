@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn implementing_resource_trait_provides_paths_and_a_table() {
+    fn type_that_implements_the_resource_trait_gets_znode_paths_and_can_be_stored_in_a_table() {
         let (mut table, spec, status) =
             (Table::default(), Alarm::path(ZONE, ID), Alarm::status_path(ZONE, ID));
         assert_eq!(status, format!("/{ZONE}/alarms/{:02x}/{ID}/place", ID.as_bytes()[0]));

@@ -239,7 +239,7 @@ mod tests {
         }
 
         #[test]
-        fn inclusion_proofs_hold_for_their_leaf_only([start, index, last] in three_ordered()) {
+        fn inclusion_proof_is_valid_only_for_the_leaf_it_was_created_for([start, index, last] in three_ordered()) {
             let (size, leaf) = (last + 1, index.to_be_bytes());
             let (root, proof) = (reference_root(0..size), prove(start, size, inclusion_path(index, size)));
             prop_assert!(check_inclusion(&leaf, index, size, &root, &proof));
@@ -253,7 +253,7 @@ mod tests {
         }
 
         #[test]
-        fn consistency_proofs_hold_for_their_trees_only([start, old, size] in three_ordered()) {
+        fn consistency_proof_is_valid_only_for_the_two_trees_it_was_created_for([start, old, size] in three_ordered()) {
             let (old_root, root) = (reference_root(0..old), reference_root(0..size));
             let proof = prove(start, size, consistency_path(old, size));
             prop_assert!(check_consistency((old, &old_root), (size, &root), &proof));

@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connection_loss_gives_unknown_outcome_only_for_sent_writes() {
+    fn outcome_after_connection_loss_is_unknown_only_for_writes_that_were_already_sent() {
         let cases = [
             (OpCode::SetData, true, Outcome::Unknown),
             (OpCode::SetData, false, Outcome::DidNotHappen),

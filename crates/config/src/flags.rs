@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn autocreate_disable_variable_sets_the_property() {
+    fn datadir_autocreate_can_be_disabled_by_an_environment_variable() {
         let expected = [("zookeeper.datadir.autocreate".to_owned(), "false".to_owned())];
         assert_eq!(flags(&[("ZOO_DATADIR_AUTOCREATE_DISABLE", "1")]), expected);
         assert_eq!(flags(&[("ZOO_DATADIR_AUTOCREATE_DISABLE", "")]), []);

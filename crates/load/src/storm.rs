@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn session_resume_retries_after_disconnect_and_reports_rejection() {
+    fn resuming_a_session_is_retried_after_a_disconnect_and_fails_if_the_server_refuses_it() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let rejects = std::thread::spawn(move || {

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn error_replies_have_no_body_and_close_session_reply_ends_connection() {
+    fn error_replies_have_no_body_and_the_connection_closes_after_a_close_session_reply() {
         let error = Txn::Error { code: -110 };
         let (out, after) = reply(OpCode::Create, TxnType::Error, &error, &Outcome::Error(-110));
         assert_eq!((&out[16..], after), (&(-110_i32).to_be_bytes()[..], AfterReply::Keep));

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn non_positive_throttle_weights_use_defaults_and_none_is_below_local_session_weight() {
+    fn invalid_throttle_weights_are_replaced_by_defaults_or_raised_to_the_local_session_weight() {
         let weights = |global, renew, local| AdmissionWeights { global, renew, local };
         let cases = [
             ((3, 2, 1), weights(3, 2, 1)),

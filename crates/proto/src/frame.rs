@@ -95,7 +95,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn frames_split_at_their_length() {
+    fn frames_are_split_according_to_their_length_prefix() {
         assert_eq!(split_frame(&[0, 0, 0], 10), Ok(None));
         assert_eq!(split_frame(&[0, 0, 0, 2, 7], 10), Ok(None));
         assert_eq!(split_frame(&[0, 0, 0, 2, 7, 8, 9], 10), Ok(Some((&[7, 8][..], &[9][..]))));

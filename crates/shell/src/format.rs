@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn json_output_encodes_data_as_text_or_base64_if_binary() {
+    fn json_output_shows_text_data_unchanged_and_encodes_binary_data_as_base64() {
         for (data, expected) in [
             (None, json!({ "data": null })),
             (Some(&b"abc"[..]), json!({ "data": "abc" })),

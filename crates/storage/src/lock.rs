@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn same_data_and_log_directory_is_locked_once() {
+    fn directory_used_for_both_snapshots_and_logs_is_locked_only_once() {
         let temp = tempfile::tempdir().unwrap();
         let (data, link) = (temp.path().join("data"), temp.path().join("link"));
         symlink(&data, &link).unwrap();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn unlockable_directory_is_used_without_a_lock() {
+    fn directory_that_cannot_be_locked_is_used_without_a_lock() {
         let temp = tempfile::tempdir().unwrap();
         // A directory in place of the lock file cannot be opened for locking.
         fs::create_dir_all(temp.path().join("version-2").join(LOCK_NAME)).unwrap();

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_threshold_lies_between_half_and_full_size_limit() {
+    fn log_size_that_triggers_a_snapshot_is_between_50_and_100_percent_of_the_limit() {
         for (random, entries) in [(0, 51), (499, 100)] {
             assert_eq!(due_after(SnapshotTrigger::new(u32::MAX, Some(1000), [0, random]), 10, 0), entries);
         }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn large_tree_postpones_snapshots_but_not_indefinitely() {
+    fn snapshots_of_a_large_tree_are_postponed_but_not_indefinitely() {
         let trigger = || SnapshotTrigger::new(100, None, [0, 0]);
         assert_eq!(due_after(trigger(), 10, 400 * 10), 100);
         assert_eq!(due_after(trigger(), 10, u64::MAX), 801);

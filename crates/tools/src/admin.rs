@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn get_sends_credentials_and_reads_all_http_body_framings() {
+    async fn admin_client_sends_credentials_and_reads_chunked_fixed_length_and_close_delimited_responses() {
         for response in [
             "HTTP/1.0 200 OK\r\n\r\n42",
             "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n42",

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn open_and_null_acls_both_map_to_the_open_id() {
+    fn open_acl_and_null_acl_share_the_same_acl_id() {
         let mut table = table();
         let null = table.acquire(AclList::from_encoded(&[0xff; 4]).unwrap());
         assert_eq!((null, table.raw_id(null), table.get(null)), (AclId::OPEN, -1, NodeAcl::Open));

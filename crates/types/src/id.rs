@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn first_session_id_has_the_server_in_its_top_byte() {
+    fn first_session_id_has_the_server_id_in_its_top_byte() {
         let id = SessionId::first(ServerId::new(1), 0x1b_2ebd);
         assert_eq!(id.raw(), 0x0100_001b_2ebd_0000);
         assert_eq!(id.server_hint(), 1);

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn latin_1_conversion_keeps_or_escapes_non_ascii_characters() {
+    fn conversion_to_latin_1_escapes_only_characters_that_latin_1_cannot_represent() {
         let contents = utf16("a=é😀", u16::to_le_bytes);
         assert_eq!(TextFile::new(&contents).unwrap().latin_1().as_ref(), b"a=\xe9\\ud83d\\ude00");
         assert_eq!(TextFile::new(b"a=\xe9").unwrap().latin_1().as_ref(), b"a=\xe9");

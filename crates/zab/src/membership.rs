@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn pending_reconfiguration_needs_both_quorums() {
+    fn pending_reconfiguration_requires_a_quorum_of_both_the_old_and_the_new_members() {
         let proposed = Arc::new(Members { version: 7, ..members(3..=5, [2]) });
         let changing = Membership::new(Arc::new(members(1..=3, [])), Some(Arc::clone(&proposed)));
         for (servers, decides) in
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn startup_keeps_an_acknowledged_reconfiguration() {
+    fn restarted_server_keeps_a_pending_reconfiguration_that_it_had_acknowledged() {
         let zxid = |epoch, counter| Zxid::new(Epoch::new(epoch), counter);
         let proposed = Members { version: zxid(1, 9).raw(), ..members(1..=5, []) };
         let written = Membership::new(Arc::new(members(1..=3, [])), Some(Arc::new(proposed)));

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn rejoining_initial_member_does_not_vote_without_data() {
+    fn initial_member_that_rejoins_without_data_is_configured_not_to_create_an_empty_database() {
         let data = tempfile::tempdir().unwrap();
         let directories = Directories::all_in(data.path());
         fs::write(&directories.file, b"dataDir=/d\xe4ta").unwrap();

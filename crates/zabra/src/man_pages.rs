@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn command_reference_is_current() {
+    fn command_reference_page_is_up_to_date() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/commands.md");
         zabra_testkit::check_command_reference(&documented(), &path);
     }

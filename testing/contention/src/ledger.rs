@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn frozen_lock_holder_can_be_replaced_only_with_higher_fencing_token() {
+    fn lock_of_a_frozen_process_may_pass_only_to_a_holder_with_a_higher_fencing_token() {
         let mut book = Ledger::default();
         assert_eq!(book.record("a/0", enter(Mode::Exclusive, 5)), "ok");
         book.freeze("a");

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn orphaned_lock_znode_is_reported_only_if_a_third_party_session_has_two_queued() {
+    fn lock_znode_counts_as_orphaned_only_if_a_third_party_client_has_two_znodes_in_the_queue() {
         let stander = |name: &str, folder, owner, who: &str| Waiter {
             path: format!("/l{folder}/{name}"),
             folder,

@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn entry_number_parses_only_queue_paths() {
+    fn entry_number_is_parsed_only_from_paths_of_queue_entries() {
         assert_eq!(entry_number("/crash/queue/e-0000000012"), Some(12));
         assert_eq!(entry_number("/crash/queue/e-12"), None);
         assert_eq!(entry_number("/crash/other"), None);

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_differing_only_in_ids_and_times_normalise_equally() {
+    fn replies_that_differ_only_in_ids_and_times_are_equal_after_normalisation() {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
         let run = |base: i64, first_session: i64, now: i64| {
             let mut names = Normaliser::new(base);

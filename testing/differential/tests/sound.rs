@@ -21,7 +21,7 @@ fn identical_servers_show_no_difference() {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn skip_acl_on_one_server_is_detected() {
+fn differential_test_reports_a_difference_if_only_one_server_skips_acl_checks() {
     let (status, said) = compare(&["--ops", "1000", "--seed", "1", "--right-config", "skipACL=yes"]);
     assert_eq!(status.code(), Some(1), "{said}");
     assert!(said.contains("DIFFERENT at step"), "{said}");

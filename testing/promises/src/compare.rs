@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn breaking_change_listed_as_accepted_passes() {
+    fn compatibility_check_allows_a_breaking_change_that_is_listed_as_accepted() {
         assert!(compare("ls\nrm", "ls", "# A reason.\nrm").is_ok());
         assert!(compare("ls\nrm\nmv", "ls", "rm").is_err());
     }

@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn process_death_delivers_prefix_of_data_then_close() {
+    fn peer_of_a_killed_process_receives_a_prefix_of_the_sent_data_before_the_connection_closes() {
         for seed in 0..50 {
             let (mut network, mut schedule, id) = connected();
             schedule.rng = Rng::new(seed);
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_machine_resets_connections_only_after_restart() {
+    fn connections_to_a_crashed_machine_are_reset_only_after_it_restarts() {
         let (mut network, mut schedule, id) = connected();
         network.process_died(&mut schedule, A, true);
         assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "");

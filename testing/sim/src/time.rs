@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_clock_reading_converts_to_the_earliest_simulated_time_that_reaches_it() {
+    fn server_clock_reading_is_converted_to_the_earliest_matching_simulation_time() {
         for rate in [900_000, 999_999, 1_000_000, 1_100_001] {
             let clock = Clock::new(Duration::from_secs(17), rate);
             for micros in [0, 1, 999, 1_000_000, 123_456_789] {

@@ -16,7 +16,7 @@ fn first_twenty_seeds_run_without_invariant_violations() {
 }
 
 #[test]
-fn observer_master_and_oracle_runs_have_no_violations() {
+fn simulations_with_observer_masters_or_a_quorum_oracle_violate_no_invariants() {
     let mut counts = Counts::default();
     for seed in 0..8 {
         let oracle = seed % 2 == 0;

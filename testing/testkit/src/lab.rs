@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root and iproute2"]
-    fn network_faults_take_effect_and_drop_removes_namespaces() {
+    fn test_lab_injects_network_faults_and_removes_its_namespaces_when_dropped() {
         let lab = Lab::build(2).unwrap();
         let (one, two) = (Host(0), Host(1));
         let listener = TcpListener::bind((lab.gateway(), 0)).unwrap();

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn decodes_failed_multi_from_protocol_reference() {
+    fn failed_multi_reply_from_the_protocol_reference_is_decoded() {
         let frame = bytes(
             "00000003 0000000000000074 00000000 FFFFFFFF 00 00000000 00000000 FFFFFFFF 00 FFFFFF99 FFFFFF99
              FFFFFFFF 00 FFFFFFFE FFFFFFFE FFFFFFFF 01 FFFFFFFF",
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn decodes_events_and_preserves_malformed_bodies() {
+    fn reply_decoder_parses_watch_events_and_keeps_malformed_bodies_as_raw_bytes() {
         let frame = bytes("FFFFFFFF 0000000000000089 00000000 00000001 00000003 00000004 2F772F78");
         let reply = Reply::decode(&frame, Shape::Stat).unwrap();
         assert_eq!(reply.event().map(|event| event.kind), Some(1));

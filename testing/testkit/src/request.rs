@@ -242,7 +242,7 @@ mod tests {
 
     /// The server's decoder must accept each built request and consume all of its bytes.
     #[test]
-    fn server_decodes_every_built_request() {
+    fn server_can_decode_every_request_that_the_test_kit_builds() {
         let lists =
             WatchLists { lists: std::array::from_fn(|n| Some(vec![Blob(Some(vec![b'/', b'a' + n as u8]))])) };
         let mut multi = MultiBuilder::new();

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn literal_lines_come_last_and_unchanged() {
+    fn raw_lines_are_written_unchanged_at_the_end_of_zoo_cfg() {
         let config = ZooCfg::new().with_lines("a = 1").with_lines("").with_lines("b \\\n 2\n").with("a", 0);
         assert_eq!(config.to_string(), "a=0\na = 1\nb \\\n 2\n");
     }

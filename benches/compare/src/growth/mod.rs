@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn median_is_taken_per_column() {
+    fn median_of_benchmark_rounds_is_computed_separately_for_each_column() {
         let rounds =
             [vec![Some(1.0), Some(9.0), None], vec![Some(3.0), None, None], vec![Some(2.0), Some(5.0), None]];
         assert_eq!(medians(&rounds, 3), [Some(2.0), Some(5.0), None]);

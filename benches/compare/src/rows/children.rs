@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn listing_cost_excludes_the_background_load() {
+    fn cpu_cost_of_listing_children_excludes_the_background_load() {
         // The background load uses 0.1 s of CPU time per second.
         let cpu = cpu_us_per_list(&row(100.0, 5000), &row(1000.0, 100)).unwrap();
         assert!((cpu - 4000.0).abs() < 1.0, "{cpu}");

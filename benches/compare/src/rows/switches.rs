@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_scrape_fails_the_measurement() {
+    fn benchmark_measurement_fails_if_metrics_cannot_be_scraped() {
         let unused_addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port().unwrap()));
         assert!(while_scraping(unused_addr, || Ok(1)).is_err());
     }

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heap_used_parses_jcmd_output() {
+    fn used_heap_size_is_parsed_from_jcmd_output() {
         let heap_info = "4711:\n garbage-first heap   total 1048576K, used 2048K [0xc0, 0x100)\n  region size 1024K, 1 young\n \
                     Metaspace       used 9000K, committed 9200K\n";
         assert_eq!(heap_used(heap_info), Some(2048 * 1024));

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_rounds_are_reported_and_others_continue() {
+    fn failed_benchmark_round_is_reported_and_the_remaining_rounds_still_run() {
         let mut left = 1;
         let (printed, json, end) = run_comparison(|side| {
             if side == Side::ZooKeeper && std::mem::take(&mut left) > 0 {

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn undisturbed_measurements_are_not_marked_noisy_even_if_few() {
+    fn short_series_of_undisturbed_measurements_is_not_marked_as_noisy() {
         let middle = series(&[(1.0, 0.0), (3.0, 0.05)]).medians(1);
         assert_eq!((middle.value, middle.noisy), (Some(2.0), false));
         assert_eq!(series(&[(1.0, 0.0)]).medians(0).value, None, "this server has no value for the case");

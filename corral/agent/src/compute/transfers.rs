@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn restarted_agent_sees_result_of_migration_finished_during_shutdown() {
+    async fn restarted_agent_sees_the_result_of_a_migration_that_finished_during_its_shutdown() {
         let (directory, tasks) = (tempfile::tempdir().unwrap(), TransferTasks::default());
         let id = || json!("00000000-0000-4000-8000-000000000001");
         let to = Destination { host: from_value(id()).unwrap(), epoch: from_value(json!(2)).unwrap() };

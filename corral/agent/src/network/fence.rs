@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn migrating_one_of_10000_nics_deletes_one_set_element_and_then_adds_one() {
+    fn migrating_one_of_10000_nics_changes_only_its_own_entry_in_the_nftables_set() {
         let before = fence(std::iter::repeat_n(1, 10_000));
         let after = fence([2].into_iter().chain(std::iter::repeat_n(1, 9_999)));
         assert_eq!(
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn audit_rewrites_the_rules_without_reloading_the_set() {
+    fn restoring_nftables_rules_does_not_reload_the_set_of_allowed_senders() {
         let script = fence([1]).script(Some(&Fence { needs_rules: true, ..fence([1]) }));
         assert_eq!(script, rules());
     }

@@ -142,7 +142,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_listing_is_parsed_without_panic(text in "((52:54:00:00:00:01|dev|dst|static|lladdr|10.0.0.1|\\PC)[ \n]){0,20}") {
+        fn parsing_arbitrary_text_as_a_forwarding_table_never_panics(text in "((52:54:00:00:00:01|dev|dst|static|lladdr|10.0.0.1|\\PC)[ \n]){0,20}") {
             let tables = Forwarding::parse(&text, &text);
             proptest::prop_assert_eq!(tables.commands(&tables), Default::default());
         }

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routing_rules_are_added_once_and_removed_with_the_address() {
+    fn routing_rules_for_the_host_address_are_added_once_and_are_deleted_when_it_is_removed() {
         let own = Some((Lease([10, 77, 0, 9].into()), "10.77.0.0/24".parse().unwrap()));
         let others = "0:\tfrom all lookup local\n8096:\tfrom all lookup main\n";
         let listing = format!(

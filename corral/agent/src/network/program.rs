@@ -185,7 +185,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_input_is_piped_and_failure_reports_first_line_of_stderr() {
+    async fn external_program_can_receive_large_input_and_its_failure_is_reported_with_the_first_stderr_line()
+    {
         let input = "x".repeat(1 << 20);
         assert_eq!(run("cat", &[], &input).await.unwrap(), input);
         let error = run("sh", &["-c", "echo one >&2; echo two >&2; exit 1"], &input).await.unwrap_err();

@@ -101,7 +101,7 @@ fn groups(view: &View) -> Groups {
 }
 
 #[test]
-fn tap_carries_traffic_only_while_host_plan_and_address_record_both_place_it_here() {
+fn tap_device_carries_traffic_only_if_both_the_host_plan_and_the_address_record_assign_it_to_this_host() {
     let mut view = empty_view();
     // VM 2 runs here, 3 is arriving or stale, 4 is not assigned yet, and the host of 5 is unknown.
     for (number, on) in [(2, 1), (3, 2), (4, 1), (5, 9)] {
@@ -131,7 +131,7 @@ fn single_host_uses_no_vxlan() {
 }
 
 #[test]
-fn migration_between_other_hosts_changes_one_forwarding_entry() {
+fn vm_migration_between_two_other_hosts_changes_only_one_forwarding_entry_on_this_host() {
     let mut view = empty_view();
     (2..10_002).for_each(|number| place(&mut view, number, 2, &[]));
     let tables = |view: &View| Forwarding::new(&layout(view), &[], Mac::of(lease(1)), true);
@@ -171,7 +171,7 @@ fn unknown_security_group_allows_nothing() {
 }
 
 #[test]
-fn tap_on_libvirt_bridge_is_taken_over_and_unwanted_tap_is_moved_out_of_the_namespace() {
+fn agent_moves_needed_tap_devices_into_its_network_namespace_and_moves_unneeded_ones_out() {
     let mut view = empty_view();
     place(&mut view, 2, 1, &[]);
     assign(&mut view, 2);

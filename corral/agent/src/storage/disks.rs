@@ -360,7 +360,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "needs qemu-img"]
-    async fn vm_disk_keeps_its_backing_image_and_survives_a_failed_restore() {
+    async fn pruning_keeps_the_backing_image_of_a_vm_disk_and_a_failed_restore_leaves_the_disk_unchanged() {
         let directory = tempfile::tempdir().unwrap();
         let (disks, raw) = (Disks::open(directory.path(), true).unwrap(), directory.path().join("raw"));
         let (vm, [old, new]) = (VmId::from_bytes([1; 16]), [2, 3].map(|id| TemplateId::from_bytes([id; 16])));
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn template_image_is_not_pruned_while_unknown_vm_disk_exists() {
+    fn template_image_is_not_pruned_while_the_disk_of_an_unknown_vm_exists() {
         let directory = tempfile::tempdir().unwrap();
         let disks = Disks::open(directory.path(), true).unwrap();
         let (vm, unfinished) = (VmId::from_bytes([1; 16]), VmId::from_bytes([2; 16]));

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_that_was_created_and_went_missing_is_reported_not_recreated() {
+    fn missing_vm_disk_causes_an_error_instead_of_being_recreated() {
         let directory = tempfile::tempdir().unwrap();
         let disks = Disks::open(directory.path(), false).unwrap();
         let open = || LocalDisks::open(disks.clone(), directory.path()).unwrap();

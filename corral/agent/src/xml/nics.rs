@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn nic_on_libvirt_network_is_kept_unless_its_mac_now_belongs_only_to_another_network() {
+    fn nic_on_a_libvirt_network_is_replaced_only_if_its_mac_address_has_moved_to_another_network() {
         assert_eq!(nic_changes(ON_LIBVIRT, &[nic(1)]).unwrap(), NicChanges::default());
         let twin = GuestNic { lease: nic(1).lease, ..nic(2) };
         let changes = nic_changes(ON_LIBVIRT, &[twin]).unwrap();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn nic_on_libvirt_network_becomes_a_plain_tap_with_the_same_hardware_on_migration() {
+    fn migration_converts_a_libvirt_network_nic_to_a_tap_device_with_the_same_virtual_hardware() {
         for (nics, tap) in [([nic(1)], nic(1).tap()), ([nic(2)], "cnicx4d0001".into())] {
             let mut domain = Element::parse(ON_LIBVIRT).unwrap();
             leave_libvirt_network(&mut domain, &nics);

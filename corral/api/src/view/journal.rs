@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn vm_change_description_covers_starts_restarts_and_moves() {
+    fn vm_starts_restarts_and_moves_are_described_in_readable_text() {
         let (a, b) = (HostId::from_bytes([1; 16]), HostId::from_bytes([2; 16]));
         let hosts = [(a, host("a", true)), (b, host("b", true))].into();
         let mut world = World { hosts, ..World::default() };

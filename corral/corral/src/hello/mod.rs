@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_readable_kernel_and_packs_its_modules() {
+    fn readable_kernel_is_found_and_its_modules_are_packed_into_the_initramfs() {
         let system = tempfile::tempdir().unwrap();
         let (boot, modules) = (system.path().join("boot"), system.path().join("modules"));
         assert!(find_kernel(&boot, &modules).unwrap_err().contains("no kernel image was found"));

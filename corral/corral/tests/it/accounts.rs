@@ -14,7 +14,7 @@ fn stderr(output: &Output) -> String {
 }
 
 #[test]
-fn image_lookup_prefers_callers_image_over_administrators() {
+fn image_lookup_prefers_the_callers_own_image_to_an_administrators_image_with_the_same_name() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let admin = User::admin(&cloud);

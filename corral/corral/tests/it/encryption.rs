@@ -105,7 +105,7 @@ fn free_address() -> String {
 }
 
 #[test]
-fn new_cloud_accepts_only_tls_from_hosts_with_its_key() {
+fn new_cloud_accepts_only_tls_connections_from_hosts_that_have_the_cloud_key() {
     let (site, address) = (Site::with_key(OLD_KEY), free_address());
     let first = site.spawn("first", &["--hosts", &address, "--address", &address]).ready();
     assert!(first.greeting.contains("hosts     encrypted\n"), "{}", first.greeting);
@@ -131,7 +131,7 @@ fn new_host_refuses_an_empty_key_file() {
 }
 
 #[test]
-fn only_a_key_of_an_earlier_release_lets_a_new_host_fall_back_to_plaintext() {
+fn new_host_falls_back_to_plaintext_only_if_its_key_is_from_an_earlier_release() {
     let generated = corral(Path::new("/")).arg("key").output().unwrap().stdout;
     assert!(!Site::with_key(&String::from_utf8(generated).unwrap()).uses_plaintext("host", &[]));
     assert!(!Site::with_key(OLD_KEY).uses_plaintext("host", &["--require-encryption"]));

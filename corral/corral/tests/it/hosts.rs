@@ -332,7 +332,7 @@ fn stale_address_lease_does_not_block_other_vms() {
 
 #[test]
 #[ignore = "slow: waits for the timeout of corral down"]
-fn forced_down_times_out_on_unresponsive_host() {
+fn down_command_with_force_flag_times_out_if_a_host_is_unresponsive() {
     let hosts = JoinedCloud::new();
     let (cloud, silent) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
     cloud.run_ok(&["run", "hello", "--name", "web"]);
@@ -346,7 +346,7 @@ fn forced_down_times_out_on_unresponsive_host() {
 }
 
 #[test]
-fn down_command_waits_for_vm_that_is_already_stopping() {
+fn down_command_waits_for_a_vm_that_is_already_stopping() {
     let hosts = JoinedCloud::new();
     let (cloud, slow) = (hosts.start("records", "agent,api,controller"), hosts.start("a", "agent"));
     for name in ["web", "db"] {

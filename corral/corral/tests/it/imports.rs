@@ -43,7 +43,7 @@ fn begin_answer(server: &TcpListener) -> TcpStream {
 }
 
 #[test]
-fn slow_download_blocks_no_other_image_and_stops_on_template_deletion() {
+fn slow_image_download_does_not_block_other_downloads_and_stops_when_its_template_is_deleted() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let server = TcpListener::bind("127.0.0.1:0").unwrap();

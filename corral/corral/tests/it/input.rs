@@ -42,7 +42,7 @@ fn accepts_openssh_and_cloudstack_key_formats() {
 }
 
 #[test]
-fn key_pair_holds_exactly_one_key() {
+fn registering_two_public_keys_as_one_ssh_key_pair_is_rejected() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let admin = User::admin(&cloud);
@@ -58,7 +58,7 @@ fn ssh_keygen(arguments: &[&str], file: &Path) -> String {
 
 #[test]
 #[ignore = "needs ssh-keygen"]
-fn ssh_keygen_keys_are_accepted_or_get_conversion_advice() {
+fn keys_generated_by_ssh_keygen_are_either_accepted_or_rejected_with_advice_on_converting_them() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let admin = User::admin(&cloud);

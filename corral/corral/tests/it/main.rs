@@ -165,7 +165,7 @@ fn host_in_maintenance_gets_no_vms() {
 }
 
 #[test]
-fn renaming_failed_vm_does_not_affect_vm_reusing_its_name() {
+fn renaming_a_failed_vm_does_not_affect_a_new_vm_that_has_taken_its_old_name() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let host = cloud.api(&["listHosts"])["host"][0]["id"].as_str().unwrap().to_owned();
@@ -280,7 +280,7 @@ const KEY: &str =
 
 /// Repeatedly kills Corral right after it has accepted a job.
 #[test]
-fn accepted_job_survives_a_crash() {
+fn accepted_job_is_completed_after_corral_crashes_and_restarts() {
     let data = tempfile::tempdir().unwrap();
     let mut cloud = Cloud::start(data.path());
     cloud.add_image("debian");

@@ -16,7 +16,7 @@ fn assert_passes(script: &str) {
 
 #[test]
 #[ignore = "needs CloudStack's clients"]
-fn python_cs_client_publishes_a_service() {
+fn python_cs_client_passes_the_networking_scenario() {
     assert_passes("corral/testing/cs/networks.py");
 }
 
@@ -28,7 +28,7 @@ fn libcloud_manages_load_balancers_and_rules() {
 
 #[test]
 #[ignore = "needs CloudStack's clients"]
-fn second_ansible_run_changes_nothing() {
+fn running_the_ansible_network_playbook_a_second_time_changes_nothing() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     cloud.api(&["updateConfiguration", "name=network.uplink", "value=eth1"]);

@@ -293,7 +293,7 @@ fn load_balancer_reports_the_state_of_its_members() {
 }
 
 #[test]
-fn public_addresses_come_from_ranges_once_there_is_an_uplink() {
+fn public_addresses_are_allocated_from_configured_ip_ranges_when_an_uplink_is_set() {
     let (_cloud, admin, _data) = start();
     admin.send("updateConfiguration name=network.uplink value=eth1");
     admin.refused("associateIpAddress response=json", 533, "createVlanIpRange");
@@ -622,7 +622,7 @@ fn api_answers_the_startup_requests_of_the_web_ui_and_the_kubernetes_provider() 
 }
 
 #[test]
-fn terraform_and_the_kubernetes_providers_get_the_answers_they_rely_on() {
+fn api_returns_the_responses_that_terraform_and_kubernetes_providers_rely_on() {
     let (_cloud, admin, _data) = start();
     let shared = id(&admin.send("listNetworks")["network"][0]);
     let address = admin.acquire(&shared);

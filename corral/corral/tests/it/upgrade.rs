@@ -305,7 +305,7 @@ fn upgraded_cloud_switches_to_encryption_while_its_vms_run() {
 
 #[test]
 #[ignore = "needs the binary of an earlier release"]
-fn an_empty_ensemble_host_joins_servers_of_an_earlier_release() {
+fn new_ensemble_host_without_data_forms_a_quorum_with_a_host_running_an_earlier_release() {
     let site = TestCloud::new(3);
     // The two hosts have a quorum only together.
     let hosts = [site.spawn(New, "0", "api"), site.spawn(Old, "1", "api")].map(Cloud::ready);

@@ -187,7 +187,7 @@ fn vm_is_deployed_stopped_started_and_expunged() {
 }
 
 #[test]
-fn deploy_without_available_host_reports_reason_and_releases_vm_name() {
+fn deployment_without_an_available_host_fails_with_a_reason_and_frees_the_vm_name() {
     let mut cloud = Cloud::new(0, 1);
     cloud.put_into_maintenance(&[0]);
     cloud.deploy();

@@ -85,7 +85,7 @@ fn migration_to_lost_host_fails_and_can_be_retried() {
 }
 
 #[test]
-fn migration_waits_five_minutes_for_stopped_destination_agent() {
+fn migration_waits_five_minutes_if_the_agent_on_the_destination_host_is_stopped() {
     let mut cloud = settled(2, 1);
     let vm = *cloud.world().vms.keys().next().unwrap();
     let home = cloud.hosts_of(vm)[0];
@@ -113,7 +113,7 @@ fn failed_migration_does_not_block_draining_other_vms() {
 }
 
 #[test]
-fn stop_during_migration_waits_until_vm_resumes() {
+fn request_to_stop_a_migrating_vm_waits_until_the_vm_is_running_again() {
     let mut cloud = settled(2, 1);
     let vm = *cloud.world().vms.keys().next().unwrap();
     cloud.put_into_maintenance(&cloud.hosts_of(vm));
@@ -151,7 +151,7 @@ fn hosts_are_balanced_only_if_zone_enables_it() {
 }
 
 #[test]
-fn vm_history_omits_user_requested_events() {
+fn vm_history_omits_migrations_and_reboots_that_a_user_requested() {
     let mut cloud = settled(2, 1);
     let vm = *cloud.world().vms.keys().next().unwrap();
     let history = |cloud: &Cloud| {

@@ -108,7 +108,7 @@ fn disk_restore_is_refused_if_the_vm_would_be_unable_to_restart() {
 }
 
 #[test]
-fn reboot_without_capacity_fails_and_unblocks_next_job() {
+fn vm_reboot_fails_if_no_host_has_capacity_and_does_not_block_the_next_job() {
     let reboot = VmCommand::Reboot { forced: false };
     let (mut cloud, vm) = cloud_with_one_vm(1);
     cloud.put_into_maintenance(&[0]);

@@ -165,7 +165,7 @@ proptest! {
 }
 
 #[test]
-fn replay_to_a_time_stops_at_the_first_later_transaction_even_if_the_clock_went_back() {
+fn replay_stops_at_the_first_transaction_after_the_target_time_even_if_the_clock_later_went_back() {
     let mut server = Server::new();
     let first = server.create("/at-10", b"", false);
     server.clock = 90;
@@ -178,7 +178,7 @@ fn replay_to_a_time_stops_at_the_first_later_transaction_even_if_the_clock_went_
 }
 
 #[test]
-fn only_a_zxid_that_exists_or_starts_an_epoch_is_accepted() {
+fn replay_target_must_be_a_logged_zxid_or_the_start_of_an_epoch() {
     let mut server = Server::new();
     let first = server.create("/a", b"", false);
     server.elect();
@@ -211,7 +211,7 @@ fn snapshot_reveals_a_log_gap_that_the_zxids_do_not_show() {
 }
 
 #[test]
-fn a_damaged_log_fails_except_for_zxids_before_the_damage() {
+fn replaying_a_damaged_log_succeeds_only_if_the_target_zxid_precedes_the_damage() {
     let mut server = Server::new();
     let good = server.create("/a", b"", false);
     server.create("/b", b"damage here", false);
@@ -226,7 +226,7 @@ fn a_damaged_log_fails_except_for_zxids_before_the_damage() {
 }
 
 #[test]
-fn later_sequence_counters_are_found_even_if_the_parent_was_deleted() {
+fn sequence_counters_reached_after_the_restore_point_are_found_even_if_the_parent_znode_was_deleted() {
     let mut server = Server::new();
     server.create("/app", b"", false);
     let point = server.create("/app/queue", b"", false);
@@ -243,7 +243,7 @@ fn later_sequence_counters_are_found_even_if_the_parent_was_deleted() {
 }
 
 #[test]
-fn history_lists_multi_operations_and_ephemerals_but_omits_failed_multis() {
+fn znode_history_includes_multi_operations_and_ephemeral_nodes_but_omits_failed_multis() {
     let mut server = Server::new();
     server.create("/app", b"1", false);
     server.create("/apple", b"", false);

@@ -72,7 +72,7 @@ fn base_snapshot_with_several_chunks_can_be_read_back() {
 }
 
 #[test]
-fn stopping_archives_the_backlog() {
+fn archiver_writes_all_pending_transactions_before_it_stops() {
     let site = Site::new();
     let mut server = site.server("one");
     (server.options.interval, server.options.piece_len) = (Duration::from_secs(3600), 500);
@@ -126,7 +126,7 @@ fn a_new_leader_continues_the_log() {
 }
 
 #[test]
-fn a_new_member_without_a_log_sees_that_nothing_is_pending() {
+fn new_member_without_a_log_reports_no_transactions_waiting_to_be_archived() {
     let (site, _) = five_pieces(|_, _| {});
     let mut member = follower(&site, "new");
     member.replicate(&site.entries(0, Zxid::ZERO));
@@ -136,7 +136,7 @@ fn a_new_member_without_a_log_sees_that_nothing_is_pending() {
 }
 
 #[test]
-fn member_without_a_leader_archives_nothing() {
+fn member_archives_nothing_while_it_has_no_leader() {
     let site = Site::new();
     let mut server = site.server("one");
     server.source.set_role(Role::Inactive);
@@ -332,7 +332,7 @@ fn server_resumes_archiving_after_an_operator_recreates_its_state_file() {
 }
 
 #[test]
-fn an_online_restore_starts_a_timeline() {
+fn restoring_a_running_server_starts_a_new_timeline_in_the_archive() {
     let site = Site::new();
     let mut server = site.server("one");
     server.begin();
@@ -351,7 +351,7 @@ fn an_online_restore_starts_a_timeline() {
 }
 
 #[test]
-fn recovered_server_archives_the_rest_of_the_old_timeline_from_its_log() {
+fn server_archives_its_remaining_old_transactions_when_recovery_starts_a_new_timeline() {
     let (site, mut server) = five_pieces(|_, _| {});
     server.write(2);
     server.write_at(zxid(70_000, 1));
@@ -362,7 +362,7 @@ fn recovered_server_archives_the_rest_of_the_old_timeline_from_its_log() {
 }
 
 #[test]
-fn new_timeline_stops_old_servers_and_is_continued_by_the_restored_server() {
+fn new_archive_timeline_is_written_by_the_restored_server_and_old_servers_stop_archiving() {
     let (site, mut old) = five_pieces(|_, _| {});
     let archive = site.open();
     let tree = restored_tree(archive.highest_epoch().unwrap());
@@ -382,7 +382,7 @@ fn new_timeline_stops_old_servers_and_is_continued_by_the_restored_server() {
 }
 
 #[test]
-fn opening_a_non_archive_or_a_newer_format_reports_the_reason() {
+fn opening_an_archive_fails_with_a_reason_if_it_is_missing_or_its_format_is_too_new() {
     let site = Site::new();
     let open = || Archive::open(site.store.clone(), Identities::default()).unwrap_err();
     assert!(matches!(open(), Error::NotAnArchive { .. }));

@@ -83,7 +83,7 @@ fn open(location: &str, options: &StoreOptions) -> Error {
 
 #[test]
 #[ignore = "needs MinIO"]
-fn competing_writers_archive_and_clean_up_despite_an_s3_outage() {
+fn two_competing_archivers_store_all_transactions_despite_an_s3_outage() {
     let mut minio = Minio::new();
     let options = minio.options("http");
     minio.start(&options);

@@ -65,7 +65,7 @@ fn reader_continues_when_log_pieces_are_combined_during_the_read() {
 }
 
 #[test]
-fn log_larger_than_the_tree_triggers_a_new_base_snapshot() {
+fn new_base_snapshot_is_archived_when_the_log_grows_larger_than_the_data_tree() {
     let site = Site::new();
     let mut server = site.server("one");
     (server.options.base_spacing, server.options.base_log_len) = (Duration::ZERO, 0);
@@ -105,7 +105,7 @@ fn retention_does_not_rely_on_a_damaged_base() {
 }
 
 #[test]
-fn old_timeline_expires_once_the_next_has_a_snapshot_older_than_the_retention() {
+fn old_archive_timeline_is_deleted_once_its_successor_has_a_snapshot_older_than_the_retention_period() {
     let (site, mut server) = five_pieces(|_, _| {});
     server.source.replace(restored_tree(Epoch::new(0)));
     server.options.retention = Some(Duration::ZERO);
@@ -117,7 +117,7 @@ fn old_timeline_expires_once_the_next_has_a_snapshot_older_than_the_retention() 
 }
 
 #[test]
-fn old_timeline_is_kept_while_the_only_snapshot_of_the_next_is_damaged() {
+fn old_archive_timeline_is_kept_if_the_only_snapshot_of_its_successor_is_damaged() {
     let (site, mut server) = five_pieces(|_, _| {});
     server.source.replace(restored_tree(Epoch::new(0)));
     server.begin();

@@ -42,7 +42,7 @@ fn rewrite(site: &Site, number: u64, name: &str) {
 }
 
 #[test]
-fn a_change_to_any_field_of_a_piece_is_found() {
+fn verification_detects_a_change_to_any_field_of_an_archived_log_file() {
     let site = Site::new();
     let mut server = site.server("one");
     server.begin();
@@ -60,7 +60,7 @@ fn a_change_to_any_field_of_a_piece_is_found() {
 }
 
 #[test]
-fn dropped_swapped_repeated_and_truncated_pieces_are_found_without_the_private_key() {
+fn verification_detects_missing_swapped_repeated_and_truncated_log_files_without_the_private_key() {
     let (original, server) = five_pieces(encrypt);
     type Tamper = fn(&Site);
     let cases: [(Tamper, u32, &str); 8] = [
@@ -109,7 +109,7 @@ fn log_after_a_damaged_piece_can_still_be_read() {
 }
 
 #[test]
-fn servers_rearchive_transactions_after_the_damaged_last_piece_is_removed() {
+fn server_archives_transactions_again_after_the_damaged_last_archive_file_is_deleted() {
     let (site, mut server) = five_pieces(|_, _| {});
     let entries = site.entries(0, Zxid::ZERO);
     edit(&site.piece(5), Vec::clear);
@@ -149,7 +149,7 @@ fn earlier_checkpoint_reveals_a_truncated_log() {
 }
 
 #[test]
-fn pieces_signed_by_another_key_are_found() {
+fn verification_detects_archived_log_files_signed_by_another_key() {
     let (site, server) = five_pieces(|_, _| {});
     rewrite(&site, 3, "forger");
     assert_eq!(site.assert_intact().signers.len(), 2);
@@ -157,7 +157,7 @@ fn pieces_signed_by_another_key_are_found() {
 }
 
 #[test]
-fn earlier_checkpoint_reveals_a_log_rewritten_with_the_servers_key() {
+fn earlier_checkpoint_reveals_that_the_log_was_rewritten_even_if_the_server_key_signed_it() {
     let (site, server) = five_pieces(|_, _| {});
     let (fourth, fifth) = (fs::read(site.piece(4)).unwrap(), site.open().checkpoint().unwrap());
     rewrite(&site, 3, "one");
@@ -171,7 +171,7 @@ fn earlier_checkpoint_reveals_a_log_rewritten_with_the_servers_key() {
 }
 
 #[test]
-fn pieces_and_checkpoints_of_another_archive_are_found() {
+fn verification_detects_log_files_and_checkpoints_that_belong_to_another_archive() {
     let ((site, _), (other, _)) = (five_pieces(|_, _| {}), five_pieces(|_, _| {}));
     let since = vec![other.open().checkpoint().unwrap()];
     assert_finds(&site, &VerifyOptions { trusted: Vec::new(), since }, None, "another archive");

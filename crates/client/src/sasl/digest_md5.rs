@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digest_md5_starts_with_empty_token_and_never_prints_password() {
+    fn digest_md5_client_sends_an_empty_first_token_and_hides_the_password_in_debug_output() {
         let who = DigestMd5::new("ann", "hunter2");
         let mut conversation = who.begin();
         assert!(conversation.first().is_empty());

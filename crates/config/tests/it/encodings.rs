@@ -64,7 +64,7 @@ fn myid_and_dynamic_file_load_in_every_encoding() {
 /// ZooKeeper trims most values, but fails on whitespace around the number in `myid` or after the last port of
 /// a `server.N` line.
 #[test]
-fn whitespace_that_zookeeper_rejects_gives_notice() {
+fn notice_is_reported_for_whitespace_that_zookeeper_would_reject() {
     let dir = tempfile::tempdir().unwrap();
     let load = |id: &str, lines: &str| {
         fs::write(dir.path().join("myid"), id).unwrap();

@@ -274,7 +274,7 @@ fn server_id_above_254_is_rejected_when_ttl_nodes_are_enabled() {
 }
 
 #[test]
-fn single_server_line_means_standalone_unless_standalone_enabled_is_false() {
+fn config_with_one_server_line_runs_in_standalone_mode_unless_that_mode_is_disabled() {
     let one = "clientPort=2181\ninitLimit=1\nsyncLimit=1\nserver.1=zoo1:2888:3888\n";
     let home = ConfigDir::new(Some("1"));
     let loaded = home.load(one).unwrap();
@@ -489,7 +489,7 @@ fn membership_errors_in_dynamic_file_are_only_warnings() {
 }
 
 #[test]
-fn own_wildcard_address_is_accepted_with_reconfig() {
+fn server_may_list_itself_with_a_wildcard_address_when_reconfig_is_enabled() {
     let home = ConfigDir::new(Some("1"));
     let lines = format!("{LIMITS}{}reconfigEnabled=true\n", THREE.replace("zoo1", "0.0.0.0"));
     assert!(home.load(&lines).unwrap().config.quorum.listen_on_all_ips);

@@ -323,7 +323,7 @@ fn missing_setting_error_points_to_misspelled_line() {
 }
 
 #[test]
-fn harmless_settings_give_no_notice() {
+fn harmless_settings_produce_no_notice() {
     for line in [
         "audit.enable=false",
         "allowSaslFailedClients=false",
@@ -340,7 +340,7 @@ fn harmless_settings_give_no_notice() {
 }
 
 #[test]
-fn non_ascii_characters_give_encoding_notice() {
+fn non_ascii_characters_in_the_config_file_produce_a_notice_about_encoding() {
     let actual = notices("dataLogDir=/données");
     assert_eq!(actual.len(), 1);
     assert_eq!(actual[0].0, Encoding);

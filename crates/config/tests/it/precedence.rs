@@ -59,7 +59,7 @@ fn observer_sync_flag_overrides_file() {
 }
 
 #[test]
-fn overridden_flag_gives_notice() {
+fn jvm_flag_overridden_by_the_config_file_produces_a_notice() {
     let loaded =
         read_with(&format!("{BASE}snapCount=8"), &flags("-Dzookeeper.snapCount=7 -Dzookeeper.maxCnxns=5"))
             .unwrap();

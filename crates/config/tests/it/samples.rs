@@ -16,7 +16,7 @@ fn load_without_notices(file: &str) -> Config {
 }
 
 #[test]
-fn zookeeper_sample_file_loads() {
+fn sample_config_file_of_zookeeper_is_accepted() {
     let config = load_without_notices(
         "# The number of milliseconds of each tick\n\
          tickTime=2000\n\
@@ -44,7 +44,7 @@ fn zookeeper_sample_file_loads() {
 }
 
 #[test]
-fn kafka_sample_file_loads() {
+fn sample_config_file_of_kafka_is_accepted() {
     let config = load_without_notices(
         "# Licensed to the Apache Software Foundation (ASF) under one or more\n\
          # contributor license agreements.\n\
@@ -78,7 +78,7 @@ fn kafka_sasl_tutorial_file_loads_with_notices() {
 }
 
 #[test]
-fn official_docker_image_file_loads() {
+fn config_file_of_the_official_docker_image_is_accepted() {
     let config = load_without_notices(
         "dataDir=/data\ndataLogDir=/datalog\ntickTime=2000\ninitLimit=5\nsyncLimit=2\n\
          autopurge.snapRetainCount=3\nautopurge.purgeInterval=0\nmaxClientCnxns=60\n\
@@ -94,7 +94,7 @@ fn official_docker_image_file_loads() {
 /// Uses the file that the official Docker image writes for a standalone server: the client port is in the
 /// `server.1` line, and `myid` is 1.
 #[test]
-fn official_docker_image_standalone_file_loads() {
+fn standalone_config_file_of_the_official_docker_image_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("myid"), "1\n").unwrap();
     let file = format!(
@@ -112,7 +112,7 @@ fn official_docker_image_standalone_file_loads() {
 }
 
 #[test]
-fn clickhouse_example_config_fails_only_on_missing_myid() {
+fn only_error_in_the_clickhouse_example_config_is_the_missing_myid_file() {
     let loaded = read(
         "# http://hadoop.apache.org/zookeeper/docs/current/zookeeperAdmin.html\n\
          tickTime=2000\ninitLimit=300\nsyncLimit=10\nmaxClientCnxns=2000\n\
@@ -130,7 +130,7 @@ fn clickhouse_example_config_fails_only_on_missing_myid() {
 }
 
 #[test]
-fn kubernetes_chart_file_loads() {
+fn config_file_of_the_kubernetes_chart_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("myid"), "3").unwrap();
     let members: String = (1..=3)
@@ -164,7 +164,7 @@ fn kubernetes_chart_file_loads() {
 }
 
 #[test]
-fn legacy_file_loads_with_notices() {
+fn legacy_config_file_is_accepted_with_notices() {
     let loaded = read(
         "tickTime=2000\ndataDir=/var/zookeeper\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n\
          traceFile=/tmp/trace\nforceSync=no\nfsync.warningthresholdms=50\nsnapCount=10000\n",

@@ -165,7 +165,7 @@ fn changes_need_login_matching_version_and_permission() {
 }
 
 #[test]
-fn update_delete_and_import_do_not_destroy_unintended_data() {
+fn console_updates_deletes_and_imports_affect_only_the_requested_data() {
     let running = TestServer::start(ConsoleMode::Full);
     let world = |perms: &str| json!([{ "scheme": "world", "id": "anyone", "perms": perms }]);
     running.import(vec![

@@ -83,7 +83,7 @@ fn paused_leader_is_replaced() {
 }
 
 #[test]
-fn observer_serves_clients_and_invalid_server_counts_are_rejected() {
+fn observer_serves_clients_and_the_builder_rejects_an_invalid_number_of_servers() {
     let ensemble = zabra_embedded::Ensemble::builder(2).observers(1);
     zabra_embedded::blocking::block_on(async {
         let ensemble = ensemble.start().await.unwrap();

@@ -157,7 +157,7 @@ fn short_tick_time_allows_short_sessions() {
 }
 
 #[test]
-fn explicit_data_dir_is_kept_and_temporary_one_deleted() {
+fn dropping_a_server_deletes_its_data_directory_only_if_it_is_temporary() {
     let dir = tempfile::tempdir().unwrap();
     let port = {
         let server = Server::builder().data_dir(dir.path()).start_blocking().unwrap();

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn queued_connection_is_admitted_when_another_closes_or_idles() {
+    fn queued_connection_is_admitted_when_another_connection_closes_or_becomes_idle() {
         let now = Instant::now();
         let (mut slots, served) = full(now);
         for number in 3..6 {
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_over_its_limit_loses_its_oldest_waiting_connection() {
+    fn oldest_queued_connection_of_a_host_is_rejected_when_the_host_exceeds_its_limit() {
         let now = Instant::now();
         let (mut slots, _served) = full(now);
         for (host, number, rejected) in

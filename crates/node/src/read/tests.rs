@@ -171,7 +171,7 @@ fn code(error: KeeperError) -> (i32, Vec<u8>) {
 
 /// Covers the order in which read requests are validated, and which watch each type of read sets.
 #[test]
-fn reads_of_one_znode_return_the_expected_error_and_register_the_expected_watch() {
+fn each_type_of_read_returns_the_expected_error_code_and_sets_the_expected_watch() {
     use KeeperError::{BadArguments, NoAuth, NoNode};
     use OpCode::{Exists, GetChildren, GetChildren2, GetData};
     let rows: &[(OpCode, &str, Option<KeeperError>, Option<WatcherType>)] = &[
@@ -243,7 +243,7 @@ fn reply_frames_match_golden_bytes() {
 }
 
 #[test]
-fn reads_require_matching_identity_super_user_or_skip_acl() {
+fn protected_znode_is_readable_only_by_a_matching_identity_or_the_super_user_unless_acls_are_skipped() {
     let ask = |fixture: &mut Fixture| fixture.send_request(OpCode::GetData, &body!["/secret", false]).0;
     assert_eq!(ask(&mut Fixture::new()), KeeperError::NoAuth.code());
     assert_eq!(ask(&mut Fixture::new().log_in("digest", "bob:hash")), KeeperError::NoAuth.code());
@@ -256,7 +256,7 @@ fn reads_require_matching_identity_super_user_or_skip_acl() {
 
 /// getACL requires READ or ADMIN, and hides password hashes without ADMIN.
 #[test]
-fn get_acl_redacts_password_hashes_without_admin() {
+fn get_acl_hides_password_hashes_from_clients_without_admin_permission() {
     let list = |alice: &str, bob: &str| body![3, 31, "digest", alice, 1, "digest", bob, 1, "world", "anyone"];
     let mut reader = Fixture::new();
     let expected = body![list("alice:x", "bob:x"), reader.stat("/shown")];
@@ -310,7 +310,7 @@ fn who_am_i_lists_the_connection_identities() {
 }
 
 #[test]
-fn sync_echoes_any_path() {
+fn sync_reply_repeats_the_requested_path_even_if_it_is_invalid() {
     assert_eq!(Fixture::new().send_request(OpCode::Sync, &body!["any//thing"]), (0, body!["any//thing"]));
 }
 

@@ -35,7 +35,7 @@ fn create(session: SessionId, xid: i32, body: &[u8]) -> ClientRequest<'_> {
 }
 
 #[test]
-fn exhausted_epoch_makes_leader_step_down_but_standalone_continue() {
+fn leader_steps_down_when_zxids_run_out_but_a_standalone_server_starts_a_new_epoch() {
     let tree = Tree::new(TreeOptions::default());
     let now = Now::default();
     let last = Zxid::new(EPOCH, u32::MAX);
@@ -53,7 +53,7 @@ fn exhausted_epoch_makes_leader_step_down_but_standalone_continue() {
 }
 
 #[test]
-fn applying_transaction_returns_reply_handle_of_its_request() {
+fn applying_a_transaction_returns_the_handle_for_replying_to_its_request() {
     let tree = Tree::new(TreeOptions::default());
     let mut serving = Serving::standalone(options(), sessions(), &tree, Now::default());
     let session = serving.sessions.create(10_000, Now::default());
@@ -74,7 +74,7 @@ fn applying_transaction_returns_reply_handle_of_its_request() {
 }
 
 #[test]
-fn read_only_mode_starts_after_delay_without_leader() {
+fn server_without_a_leader_enters_read_only_mode_after_a_delay() {
     let at = |secs| Now::new(Duration::from_secs(secs));
     let mut serving = Serving::<()>::member(options(), sessions(), at(1));
     assert!(!serving.read_only_if_due(at(2)));

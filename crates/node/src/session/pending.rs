@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_match_oldest_request_of_their_session() {
+    fn transaction_is_matched_to_the_oldest_pending_request_of_its_session() {
         let mut pending = PendingRequests::default();
         let other = SESSION.next();
         pending.push(SESSION, request(5, OpCode::Create, 'a'));

@@ -92,7 +92,7 @@ fn shorter_session_timeout_takes_effect_immediately() {
 const LEARNER: Owner = Owner::Learner(LinkId(7));
 
 #[test]
-fn requests_through_another_server_fail_with_session_moved() {
+fn request_fails_with_session_moved_if_another_server_owns_the_session() {
     use KeeperError::{SessionExpired, SessionMoved};
     let mut sessions = tracker();
     let id = sessions.create(1000, at(0));

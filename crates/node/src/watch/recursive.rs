@@ -96,7 +96,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn ancestor_search_skips_similar_non_ancestor_paths() {
+    fn recursive_watch_lookup_ignores_paths_that_only_resemble_an_ancestor() {
         let paths = ["/", "/a", "/a!", "/a!/b", "/a/b", "/a/b/", "/a/bc", "/a//b", "/b", "/a/b/c/d", "a", ""];
         let mut recursive = RecursiveWatches::default();
         for (conn, path) in paths.iter().enumerate() {

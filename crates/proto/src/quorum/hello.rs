@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn election_hello_before_3_5_has_only_a_server_id() {
+    fn election_handshake_from_releases_before_3_5_contains_only_a_server_id() {
         let bytes = [0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 40];
         assert_eq!(ElectionHello::decode(&bytes), Ok(Some((hello(&[]), 8))));
     }

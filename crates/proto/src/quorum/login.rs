@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn login_packet_is_decoded_once_complete() {
+    fn login_packet_is_decoded_only_after_all_its_bytes_have_arrived() {
         let packet = LoginPacket { status: LoginStatus::Success, token: Some(b"rspauth=00".to_vec()) };
         let mut bytes = Vec::new();
         packet.encode(&mut bytes);

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn split_notification_splits_at_frame_length() {
+    fn election_notification_is_split_from_the_stream_according_to_its_length_prefix() {
         let mut bytes = Vec::new();
         notification().encode(&mut bytes);
         for len in 0..bytes.len() {

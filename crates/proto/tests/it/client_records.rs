@@ -293,7 +293,7 @@ fn failed_multi_response_decodes_from_golden_bytes() {
 }
 
 #[test]
-fn who_am_i_response_decodes_and_rejects_truncation() {
+fn complete_who_am_i_response_is_decoded_and_a_truncated_one_is_rejected() {
     let mut bytes = Vec::new();
     bytes.put_count(2);
     for text in ["ip", "127.0.0.1", "digest", "ann"] {

@@ -153,7 +153,7 @@ fn packets_match_zookeeper_bytes() {
 }
 
 #[test]
-fn split_packet_splits_only_complete_packets() {
+fn quorum_packet_is_split_from_the_stream_only_when_it_is_complete() {
     for (name, golden, _) in golden_packets() {
         let mut bytes = hex(golden);
         let len = bytes.len();

@@ -167,7 +167,7 @@ fn rolled_back_multi_operations_decode_with_error_code_zero() {
 /// ZooKeeper 3.4 has no create2, containers or TTL znodes, so those transactions must be translated to types
 /// that it knows.
 #[test]
-fn every_transaction_translates_for_older_releases() {
+fn every_transaction_type_can_be_translated_for_older_releases() {
     let known = [-11, -10, -1, 1, 2, 5, 7, 13, 14];
     let acl = AclList::encode_entries(&[Acl::new(Perms::ALL, "world", "anyone")]);
     let parts = Parts {

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_errors_mark_instance_down_until_thirty_seconds_after_first() {
+    fn service_instance_with_two_errors_is_marked_down_until_thirty_seconds_after_the_first_error() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let down = DownInstances::new(DownPolicy::default());

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn random_eventually_chooses_every_instance() {
+    fn random_strategy_eventually_chooses_every_instance() {
         let three = candidates(&[("a", 0), ("b", 0), ("c", 0)]);
         let mut seen = [false; 3];
         for _ in 0..1_000 {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn sticky_keeps_its_instance_while_available() {
+    fn sticky_strategy_chooses_the_same_instance_as_long_as_it_is_available() {
         let strategy = Sticky::new(RoundRobin::new());
         let three = candidates(&[("a", 0), ("b", 0), ("c", 0)]);
         assert_eq!((strategy.choose(&three), strategy.choose(&three)), (Some(0), Some(0)));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn least_loaded_prefers_reported_load_over_use_count() {
+    fn least_loaded_strategy_prefers_the_reported_load_to_the_use_count() {
         let load = |instance: &ServiceInstance| match instance.id.as_str() {
             "not-a-number" => -f64::NAN,
             _ => instance.payload.as_ref().and_then(|payload| payload.get().ok()).unwrap_or(f64::NAN),

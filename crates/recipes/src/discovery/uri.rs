@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_override_fields_and_unknown_fields_are_empty() {
+    fn uri_template_prefers_variables_to_instance_fields_and_expands_unknown_names_to_nothing() {
         let spec = UriSpec::parse("{scheme}://{address}:{port}/{zone}{nobody-knows}{[}x{]}").unwrap();
         let instance = ServiceInstance::new("web").address("10.0.0.1").port(80);
         let variables =

@@ -200,7 +200,7 @@ mod tests {
     /// The memory reserved for a queued read is based on `expected_len`, not on the request's size, so the
     /// estimate must be close to the real reply size.
     #[test]
-    fn estimated_read_reply_size_is_within_factor_two_of_actual() {
+    fn estimated_size_of_a_read_reply_is_within_a_factor_of_two_of_its_actual_size() {
         let mut tree = Tree::new(TreeOptions::default());
         create_node(&mut tree, "/long", &[7; 10_000]);
         create_node(&mut tree, "/dir", b"");

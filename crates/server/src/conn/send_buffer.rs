@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn socket_accepting_zero_bytes_fails_with_write_zero() {
+    fn sending_fails_with_a_write_zero_error_if_the_socket_accepts_no_bytes() {
         let mut sending = SendBuffer::default();
         sending.swap_in(&mut vec![1], &mut Vec::new());
         assert_eq!(sending.send(|_| Ok(0)).map_err(|error| error.kind()), Err(io::ErrorKind::WriteZero));

@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_is_low_only_below_both_percentage_and_byte_thresholds() {
+    fn free_disk_space_counts_as_low_only_if_it_is_below_both_the_percentage_and_byte_thresholds() {
         for (free, total, low) in [
             (99 << 20, 1 << 30, true),
             (200 << 20, 1 << 30, false),

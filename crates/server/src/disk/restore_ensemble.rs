@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restore_fails_if_another_leaders_snapshot_replaces_it_despite_a_raised_epoch() {
+    fn restore_is_reported_as_failed_if_another_leader_replaced_the_data_even_though_the_epoch_increased() {
         let above = Epoch::new(70_000);
         let (low, high) = (Zxid::new(Epoch::new(4), 1), Zxid::new(Epoch::new(70_002), 1));
         assert!(judge(true, high, above).is_ok());

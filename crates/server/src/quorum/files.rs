@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn reconfig_updates_zoo_cfg_with_bom_and_non_ascii_path() {
+    fn reconfig_updates_a_zoo_cfg_that_has_a_byte_order_mark_and_a_non_ascii_path() {
         let main = "server.1=a:1:2\r\ndataDir=/d\r\n";
         let utf16 = format!("\u{feff}{main}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for contents in [utf16, format!("\u{feff}{main}").into_bytes()] {
@@ -453,7 +453,7 @@ mod tests {
 
     /// Two joining servers must not be able to form their own ensemble.
     #[test]
-    fn joining_server_stores_committed_members_and_itself_but_no_other_joiners() {
+    fn member_list_saved_by_a_joining_server_includes_itself_but_omits_other_joining_servers() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("zoo.cfg");
         fs::write(&path, "server.1=a:1:2\nserver.4=d:1:2\nserver.5=b:1:2\n").unwrap();
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn member_lists_count_as_same_ensemble_despite_different_version_or_client_address() {
+    fn member_lists_that_differ_only_in_version_or_client_address_describe_the_same_ensemble() {
         let same = |one: &str, other: &str| {
             let [one, other] = [one, other].map(|text| Members::parse(text).unwrap());
             is_same_ensemble(&one, &other)

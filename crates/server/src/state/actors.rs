@@ -137,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn recorded_client_omits_the_digest_hash_and_prefers_the_http_callers_address() {
+    fn archived_client_identity_omits_the_password_hash_and_uses_the_address_of_the_http_caller() {
         let actor = Actor::new(&from("127.0.0.1"), Some([10, 0, 0, 9].into()));
         assert_eq!(actor.address.as_deref(), Some("10.0.0.9"));
         assert_eq!(actor.identities, ["digest:alice"]);
     }
 
     #[test]
-    fn transaction_is_attributed_to_the_sessions_latest_identity_in_its_epoch() {
+    fn transaction_is_attributed_to_the_identity_last_recorded_for_its_session_in_the_same_epoch() {
         let mut actors = Actors::default();
         for (counter, address) in [(3, "10.0.0.1"), (4, "10.0.0.1"), (6, "10.0.0.2")] {
             actors.record(SESSION, zxid(1, counter), &from(address), || None);

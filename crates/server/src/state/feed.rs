@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn full_queue_drops_the_oldest_transactions_but_still_reports_their_lag() {
+    fn full_archive_queue_drops_its_oldest_transactions_but_still_counts_them_in_the_reported_lag() {
         let feed = FeedState::new(Zxid::ZERO);
         let payload = Bytes::from(vec![0; QUEUE_BYTES_MAX / 3]);
         (1..=4).for_each(|zxid| push(&feed, zxid, &payload));

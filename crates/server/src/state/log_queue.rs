@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_log_queue_drops_job_waiting_for_exclusive_log_access() {
+    fn closing_the_log_queue_discards_a_job_that_is_waiting_for_exclusive_access_to_the_log() {
         let queue = LogQueue::default();
         queue.run_exclusively(Box::new(|_| {}));
         assert!(

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_for_snapshot_lock_marks_running_snapshot_as_urgent() {
+    fn snapshot_in_progress_becomes_urgent_when_another_thread_waits_for_the_snapshot_lock() {
         let snapshotting = SnapshotLock::default();
         let turn = snapshotting.lock();
         assert!(!snapshotting.is_urgent());

@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn size_stats_are_minus_one_before_first_message() {
+    fn message_size_statistics_are_minus_one_until_the_first_message_is_recorded() {
         let sizes = Sizes::default();
         assert_eq!(sizes.read(), SizesReading { last: -1, min: -1, max: -1 });
         sizes.record(20);
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn recent_percentiles_forget_older_values() {
+    fn recent_percentiles_exclude_values_older_than_the_time_window() {
         let distribution = Distribution::default();
         let (start, window) = (Instant::now(), Duration::from_secs(60));
         let median = |seconds| {

@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stats_reset_also_clears_metrics_only_if_asked_to() {
+    fn resetting_server_statistics_clears_the_metrics_only_if_requested() {
         let stats = ServerStats::default();
         stats.packets_sent.increment();
         stats.commit_count.increment();

@@ -234,7 +234,7 @@ fn admin_port_unification_accepts_https_and_http() {
 }
 
 #[test]
-fn unusable_admin_key_or_trust_store_disables_only_admin_server() {
+fn unusable_key_store_or_trust_store_for_the_admin_server_disables_only_the_admin_server() {
     let quorum = TlsOptions { prefix: TlsOptions::quorum().prefix, ..server_tls(ClientAuth::Need) };
     let no_key = TlsOptions { key_store: fixture("certificates/ca.pem"), ..quorum.clone() };
     let no_trust_store = TlsOptions { trust_store: StoreOptions::default(), ..quorum };

@@ -100,7 +100,7 @@ fn find_in_log_returns_the_learners_sync_point() {
 }
 
 #[test]
-fn log_older_than_loaded_snapshot_syncs_learners_only_within_that_snapshots_epoch() {
+fn log_entries_older_than_the_loaded_snapshot_are_used_to_sync_learners_only_if_they_share_its_epoch() {
     let disk = whole_server(&[1, 6, 13, 20], &[0]);
     let before = nth(29);
     let base = nth(22);
@@ -223,7 +223,7 @@ fn find_in_log_respects_the_size_limit() {
 }
 
 #[test]
-fn log_range_read_ignores_partial_write_after_the_range() {
+fn reading_a_range_of_the_log_ignores_a_partially_written_entry_after_that_range() {
     let disk = whole_server(&[1, 6, 13, 20], &[0]);
     for (after, before) in [(0, 30), (3, 5), (5, 6), (12, 13), (11, 20), (19, 20), (7, 7)] {
         let after_zxid = if after == 0 { Zxid::ZERO } else { nth(after) };
@@ -401,7 +401,7 @@ proptest! {
 }
 
 #[test]
-fn log_writes_to_a_new_file_after_being_restarted() {
+fn restarted_transaction_log_continues_in_a_new_file() {
     let disk = crate::common::disk_with_dir();
     let payloads = history_at(&ZXIDS);
     let mut log = open_log(&disk, 0, 0);

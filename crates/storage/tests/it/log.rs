@@ -143,7 +143,7 @@ fn append_rejects_old_zxids_and_bad_payloads() {
 
 /// ZooKeeper releases before 3.7 silently drop a multi that contains `Create2`, so a downgrade would lose it.
 #[test]
-fn multi_is_logged_compatibly_with_releases_before_3_7() {
+fn multi_is_logged_in_a_format_that_releases_before_3_7_can_read() {
     let create = CreateTxn {
         path: "/a".into(),
         data: Some(b"data"),
@@ -251,7 +251,7 @@ fn new_log_file_never_replaces_one_with_transactions() {
 }
 
 #[test]
-fn partial_last_log_entry_is_dropped_at_any_length() {
+fn incomplete_last_log_entry_is_dropped_wherever_it_was_cut_off() {
     let (_, bytes, ends) = log_with(&[1, 2, 3, 4]);
     for len in 16..bytes.len() {
         let whole = ends.iter().skip(1).filter(|&&end| end <= len).count() as i64;
@@ -277,7 +277,7 @@ fn partial_last_log_entry_is_dropped_at_any_length() {
 }
 
 #[test]
-fn truncated_log_header_is_corruption_but_empty_last_file_is_tolerated() {
+fn truncated_log_header_is_reported_as_corruption_but_an_empty_last_log_file_is_accepted() {
     let (_, bytes, _) = log_with(&[1]);
     for len in 1..16 {
         let damage = damage_of(reread("log.1", &bytes[..len]).unwrap_err());

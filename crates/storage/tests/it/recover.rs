@@ -56,7 +56,7 @@ fn assert_holds(recovered: &Recovered, payloads: &[Vec<u8>]) {
 }
 
 #[test]
-fn recovers_directories_written_by_zookeeper() {
+fn data_directories_written_by_zookeeper_can_be_recovered() {
     for name in ["datadir-plain", "datadir-gz", "datadir-snappy"] {
         let expected = std::fs::read_to_string(fixtures(name).join("expected.txt")).unwrap();
         let disk = copy_of(name);
@@ -97,7 +97,7 @@ fn recovers_directories_written_by_zookeeper() {
 /// leader's log. They include failed multi transactions that still contain records of their rolled-back
 /// operations.
 #[test]
-fn recovers_directories_of_every_zookeeper_release() {
+fn data_directories_of_every_zookeeper_release_can_be_recovered() {
     let releases = std::fs::read_dir(fixtures("releases")).unwrap();
     let mut releases: Vec<_> =
         releases.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
@@ -239,7 +239,7 @@ fn recovery_from_logs_alone_requires_snapshot_trust_empty_setting() {
 }
 
 #[test]
-fn damaged_snapshot_falls_back_to_an_older_one() {
+fn recovery_uses_an_older_snapshot_if_the_newest_one_is_damaged() {
     let (disk, payloads) = server_with(30, &[1, 11, 21], &[0, 10, 20]);
     let path = PathBuf::from("/data/version-2/snapshot.14");
     let whole = disk.get(&path).unwrap();
@@ -282,7 +282,7 @@ fn damaged_snapshot_newer_than_the_logs_fails_recovery() {
 }
 
 #[test]
-fn unreadable_snapshot_is_skipped_but_unreadable_log_fails() {
+fn recovery_skips_an_unreadable_snapshot_but_fails_on_an_unreadable_log() {
     let (disk, payloads) = server_with(30, &[1, 11, 21], &[0, 10, 20]);
     disk.make_unreadable(Path::new("/data/version-2/snapshot.14"));
     let recovered = run(&disk, &one_dir()).unwrap();
@@ -422,7 +422,7 @@ fn purge_holds_unarchived_logs_up_to_a_limit() {
 }
 
 #[test]
-fn a_log_that_was_not_replayed_is_not_overwritten() {
+fn existing_log_file_is_not_overwritten_even_if_it_was_never_replayed() {
     let (disk, _) = server_with(5, &[1], &[0]);
     let mut log = open_log(&disk, 0, 0);
     log.append(zxid(1), &history(1)[0]).unwrap();

@@ -276,7 +276,7 @@ fn crash_during_install_leaves_old_or_new_database() {
 }
 
 #[test]
-fn snapshot_install_completes_despite_second_crash_during_recovery() {
+fn interrupted_snapshot_installation_completes_even_if_the_server_crashes_again_during_recovery() {
     let tree = database(8, None);
     // Interrupt the installation just after the `installing` marker file is written, so that all later steps
     // remain.

@@ -191,7 +191,7 @@ fn truncated_or_corrupt_snapshots_are_rejected() {
 }
 
 #[test]
-fn restored_snapshot_must_record_its_zxid() {
+fn snapshot_cannot_be_restored_unless_it_contains_its_last_zxid() {
     let tree = tree_with(10);
     let bytes = encode(&tree, SnapshotOptions::default());
     let loaded = read_snapshot(&bytes[..], None, TreeOptions::default(), LIMIT()).unwrap();

@@ -40,7 +40,7 @@ const SIGNED: [&str; 6] =
     ["by-p256-sha1", "by-p384-sha512", "by-p521-sha256", "by-rsa-pss", "by-rsa-sha224", "by-rsa1024-sha384"];
 
 #[test]
-fn certificate_signatures_are_verified_even_if_ring_lacks_the_algorithm() {
+fn certificate_signatures_are_verified_even_if_the_ring_crate_lacks_their_algorithm() {
     for name in SIGNED {
         let subject =
             client_subject(options_with_keys("good.pem"), &options_with_keys(&format!("{name}.pem")));

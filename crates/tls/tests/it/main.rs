@@ -240,7 +240,7 @@ fn identity_is_extracted_from_alternative_names() {
 }
 
 #[test]
-fn unusable_stores_are_rejected_with_the_reason() {
+fn unusable_key_stores_are_rejected_with_an_explanation() {
     for (options, expected) in [
         (
             options("stores/mismatch.pem", "certificates/ca.pem"),

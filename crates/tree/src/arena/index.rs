@@ -232,7 +232,7 @@ mod tests {
 
     /// The hash must depend on the key, on every input byte and on the length.
     #[test]
-    fn hash_depends_on_key_length_and_every_byte() {
+    fn hash_changes_if_the_key_the_input_length_or_any_input_byte_changes() {
         let key = HashKey::from([7, 8]);
         let mut texts: Vec<Vec<u8>> = (0..40).map(|len| vec![0; len]).collect();
         for at in 0..40 {

@@ -152,7 +152,7 @@ fn multi_result_includes_the_stat_as_of_each_operation() {
 }
 
 #[test]
-fn inapplicable_transaction_only_advances_the_zxid() {
+fn transaction_that_cannot_be_applied_changes_nothing_except_the_last_zxid() {
     let mut bench = new_test_tree();
     bench.create("/a", b"1");
     let digest = bench.tree.digest();
@@ -205,7 +205,7 @@ fn replay_never_lowers_the_parent_cversion() {
 }
 
 #[test]
-fn replayed_delete_removes_descendants_created_after_it() {
+fn replaying_a_delete_also_removes_descendants_that_later_transactions_created() {
     let mut bench = new_test_tree();
     bench.create("/a", b"");
     bench.create("/a/b", b"");
@@ -321,7 +321,7 @@ fn quota_usage_updates_change_no_stat_and_fire_no_watch() {
 }
 
 #[test]
-fn nested_quotas_count_a_write_only_in_the_deepest_quota() {
+fn write_under_nested_quotas_counts_only_towards_the_deepest_quota() {
     let mut bench = new_test_tree();
     bench.create("/a", b"");
     bench.create("/a/b", b"");
@@ -361,7 +361,7 @@ fn invalid_quota_nodes_are_tolerated() {
 }
 
 #[test]
-fn digests_are_recorded_and_compared_unless_fuzzy() {
+fn digests_are_recorded_and_are_compared_unless_the_tree_is_from_a_fuzzy_snapshot() {
     let mut bench = new_test_tree();
     for _ in 0..300 {
         bench.apply(&Txn::Error { code: -1 });
@@ -496,7 +496,7 @@ fn preallocation_does_not_change_the_loaded_tree() {
 }
 
 #[test]
-fn acl_missing_from_snapshot_stays_unresolved_until_set_acl_is_applied() {
+fn znode_whose_acl_is_missing_from_the_snapshot_has_no_valid_acl_until_a_new_one_is_set() {
     let mut loader = TreeLoader::new(TreeOptions::default());
     let stat = StatPersisted::default();
     loader.node("", Some(b""), -1, &stat).unwrap();
@@ -511,7 +511,7 @@ fn acl_missing_from_snapshot_stays_unresolved_until_set_acl_is_applied() {
 }
 
 #[test]
-fn zookeeper_3_4_snapshot_gains_config_node_only_in_ensemble() {
+fn config_znode_is_added_to_a_zookeeper_3_4_snapshot_only_in_ensemble_mode() {
     let load = || {
         let mut loader = TreeLoader::new(TreeOptions::default());
         for path in ["", "/zookeeper", "/zookeeper/quota"] {
@@ -572,7 +572,7 @@ fn node_data_can_grow_and_shrink_across_size_classes() {
 }
 
 #[test]
-fn large_directory_lists_correctly_while_growing_and_shrinking() {
+fn children_of_a_large_znode_are_listed_correctly_while_they_are_added_and_deleted() {
     const COUNT: usize = 3000;
     let mut bench = new_test_tree();
     bench.create("/d", b"");

@@ -561,7 +561,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn simultaneous_start_elects_best_candidate(seed: u64, voters in 1..=5_i64, observers in 0..=2_i64) {
+    fn servers_that_start_simultaneously_elect_the_best_candidate(seed: u64, voters in 1..=5_i64, observers in 0..=2_i64) {
         let mut sim = Sim::new(seed, voters, observers, []);
         let best = sim.best_voter_except(Notification::NO_CANDIDATE);
         let took = sim.run_until_converged(Duration::from_secs(1));

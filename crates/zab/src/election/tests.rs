@@ -44,7 +44,7 @@ fn election_starts_by_sending_own_vote_to_every_voter() {
 /// Zabra must send the election result, not just its vote. A vote from a looking server would make the
 /// ZooKeeper server wait for more votes.
 #[test]
-fn zookeeper_server_leads_immediately_after_receiving_the_deciding_vote() {
+fn zookeeper_server_becomes_leader_as_soon_as_it_receives_the_deciding_vote() {
     let (begun, mut server) = (durable(1, Zxid::new(Epoch::new(1), 5)), server(2));
     let mut zookeeper = ZooKeeperElection::new(id(3), &server.membership, begun);
     server.call(at(0), |election, ctx| election.begin(ctx));
@@ -103,7 +103,7 @@ fn non_voter_that_is_not_looking_gets_no_reply() {
 }
 
 #[test]
-fn observer_does_not_reply_to_notifications() {
+fn observer_does_not_reply_to_election_notifications() {
     let mut server = server(4);
     server.call(at(0), |election, ctx| election.begin(ctx));
     server.call(at(0), |election, ctx| {
@@ -148,7 +148,7 @@ fn vote_received_before_election_begins_is_counted_unless_stale() {
 
 /// Between the end of its role and the start of the next election, a server must report that it is looking.
 #[test]
-fn server_reports_looking_after_leaving_its_role() {
+fn server_reports_the_looking_state_between_losing_its_role_and_starting_an_election() {
     let only_one = members([1], [4]);
     let config = Some(only_one.to_string());
     let looking = |leader, round| Notification { config: config.clone(), ..looking(leader, round) };

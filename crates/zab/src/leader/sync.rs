@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn learner_at_start_of_empty_epoch_gets_a_diff() {
+    fn learner_whose_zxid_is_the_start_of_an_epoch_without_transactions_is_synced_with_a_diff() {
         let mut history = History::after(zxid(2, 4));
         history.append(zxid(2, 5), Bytes::new());
         assert_eq!(view(&history, zxid(2, 5)).choose(zxid(4, 0)), diff(4, 0));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_learner_gets_a_diff_from_a_complete_history() {
+    fn learner_without_data_is_synced_with_a_diff_if_the_leader_has_the_complete_history() {
         let mut history = History::after(Zxid::ZERO);
         assert_eq!(view(&history, Zxid::ZERO).choose(Zxid::ZERO), diff(0, 0));
         history.append(zxid(1, 1), Bytes::new());

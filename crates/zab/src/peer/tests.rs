@@ -196,7 +196,7 @@ pub(super) fn check_progress(cluster: &mut Cluster) {
 }
 
 #[test]
-fn ensemble_elects_synchronizes_and_commits() {
+fn ensemble_elects_a_leader_synchronizes_its_learners_and_commits_transactions() {
     for (voters, observers) in [(1, 0), (1, 1), (2, 0), (3, 0), (3, 2), (5, 1)] {
         let mut cluster = cluster(voters, observers);
         for _ in 0..3 {

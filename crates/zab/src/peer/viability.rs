@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn connected_learner_counts_towards_quorum_after_election_connection_closes() {
+    fn learner_still_counts_towards_the_quorum_when_only_its_election_connection_closes() {
         let mut server = Server::start();
         server.receive_vote(1, 2, 1);
         server.introduce(id(1));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn learner_leaves_when_its_leader_starts_a_new_election() {
+    fn learner_stops_following_a_leader_that_starts_a_new_election() {
         let mut server = Server::start();
         server.receive_vote(3, 3, 1);
         server.receive_vote(1, 3, 1);

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_other_images_are_refused_only_if_they_restrict_access() {
+    fn environment_variables_for_other_docker_images_are_rejected_only_if_they_restrict_access() {
         for (name, value, is_refused) in [
             ("ZOO_ENABLE_AUTH", "yes", true),
             ("ZOO_ENABLE_AUTH", "no", false),
@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn quotes_around_a_value_change_nothing(value in "[a-z0-9:;=.\\[\\] é-]{0,40}", quote in "[\"']") {
+        fn quoted_and_unquoted_environment_variable_values_are_treated_alike(value in "[a-z0-9:;=.\\[\\] é-]{0,40}", quote in "[\"']") {
             for name in ["ZOO_ENABLE_AUTH", "ZOO_SERVERS", "ZOOKEEPER_SERVERS"] {
                 let (bare, quoted) = (variables(&[(name, &value)]), variables(&[(name, &format!("{quote}{value}{quote}"))]));
                 prop_assert_eq!(bare.get(name), quoted.get(name));

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn switching_to_the_superseding_member_list_is_idempotent() {
+    fn replacing_an_outdated_member_list_twice_has_the_same_effect_as_replacing_it_once() {
         let dir = tempfile::tempdir().unwrap();
         let directories = Directories::all_in(dir.path());
         fs::write(&directories.file, "tickTime=7\nserver.1=a:1:2\n").unwrap();

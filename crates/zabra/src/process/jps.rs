@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn process_is_listed_until_entry_is_dropped() {
+    fn process_is_visible_to_jps_until_its_entry_is_dropped() {
         let temporary = TempDir::new().unwrap();
         let listing = JpsEntry::publish_below(temporary.path(), &["/etc/zoo.cfg".to_owned()]).unwrap();
         assert_eq!(numbers(temporary.path()), [process::id()]);

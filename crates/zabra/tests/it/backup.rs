@@ -268,7 +268,7 @@ fn a_subtree_is_restored_without_touching_ephemerals_or_repeating_sequence_numbe
 }
 
 #[test]
-fn an_ordinary_user_restores_missing_ancestors_and_raises_counters_in_steps() {
+fn restore_by_an_ordinary_user_recreates_missing_ancestors_and_raises_sequence_counters() {
     let rig = Rig::new();
     ["/a", "/a/queue"].into_iter().for_each(|path| rig.create(path, "old"));
     let marker = "/a/queue/.zabra-sequence-700";
@@ -281,7 +281,7 @@ fn an_ordinary_user_restores_missing_ancestors_and_raises_counters_in_steps() {
 }
 
 #[test]
-fn history_reports_what_the_clients_did() {
+fn history_command_lists_the_changes_that_clients_made() {
     let rig = Rig::new();
     let other = connect(&rig.server);
     rig.create("/app", "a\nb");
@@ -355,7 +355,7 @@ fn ttl_znodes_are_not_restored_into_a_server_that_would_delete_them() {
 }
 
 #[test]
-fn a_restore_to_an_earlier_zxid_keeps_sequence_numbers_and_can_be_undone() {
+fn restoring_to_an_earlier_zxid_does_not_reuse_sequence_numbers_and_can_be_undone() {
     let mut rig = Rig::new();
     rig.create("/queue", "");
     let zxid = rig.client.last_zxid().to_string();
@@ -379,7 +379,7 @@ fn a_restore_to_an_earlier_zxid_keeps_sequence_numbers_and_can_be_undone() {
 
 #[test]
 #[ignore = "slow: restores 12 MB in a debug build"]
-fn rate_limited_restore_reports_the_reason_even_for_a_large_upload() {
+fn restore_rejected_by_the_rate_limit_reports_that_reason_even_if_the_upload_is_large() {
     let spec = ServerSpec::new(zabra_server()).with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
     let server = spec.start().unwrap();
     let rig = Rig { client: connect(&server), server, dir: TempDir::new().unwrap() };

@@ -51,7 +51,7 @@ fn intact_log_needs_no_repair() {
 }
 
 #[test]
-fn corrupt_log_is_rejected_reported_and_repaired() {
+fn corrupt_log_prevents_startup_and_is_fixed_by_the_repair_command() {
     let dir = zookeeper_data_dir();
     damage(&log(&dir, "log.1a"));
 

@@ -192,7 +192,7 @@ fn five_servers_survive_two_failures_and_a_restart() {
 }
 
 #[test]
-fn local_ensemble_serves_web_console_and_accepts_joining_server() {
+fn local_ensemble_serves_the_web_console_and_lets_a_new_server_join() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("ensemble");
     let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);

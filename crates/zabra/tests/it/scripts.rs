@@ -93,7 +93,7 @@ fn stderr(output: &Output) -> String {
 }
 
 #[test]
-fn start_status_restart_and_stop_work() {
+fn server_script_supports_the_start_status_restart_and_stop_commands() {
     let install = Install::new("");
     let status = install.server(&["status"]);
     assert_eq!(status.status.code(), Some(1));

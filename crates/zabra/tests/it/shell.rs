@@ -50,7 +50,7 @@ fn run_json(server: &Server, words: &[&str]) -> Value {
 }
 
 #[test]
-fn zkcli_reports_results_through_streams_and_exit_codes() {
+fn zkcli_prints_the_expected_stdout_and_stderr_and_returns_the_expected_exit_codes() {
     let server = Server::start().unwrap();
     let hosts = server.connect_string();
     let connected = format!(
@@ -114,7 +114,7 @@ fn commands_are_read_from_standard_input() {
 }
 
 #[test]
-fn zkcli_puts_prompts_around_piped_commands() {
+fn zkcli_prints_prompts_even_when_commands_are_piped_in() {
     let server = Server::start().unwrap();
     let hosts = server.connect_string();
     let done = zkcli(&hosts, &[], "create /a \"two words\"\n\nget /a\nget /b\n");
@@ -235,7 +235,7 @@ fn shell_dry_run_leaves_znodes_and_quotas_unchanged() {
 }
 
 #[test]
-fn session_with_ephemeral_nodes_outlives_the_shell() {
+fn ephemeral_nodes_created_in_the_shell_remain_after_it_exits_without_quit() {
     let server = Server::start().unwrap();
     let hosts = server.connect_string();
     shell(&hosts, &["create", "-e", "/held"], "");

@@ -425,7 +425,7 @@ fn watch_streams_changes(world: &World) {
 }
 
 #[test]
-fn watch_reports_connection_loss_and_session_expiry() {
+fn watch_command_reports_connection_loss_and_session_expiry() {
     let world = World::new();
     let mut following = WatchProcess::start(&world, &["watch", "/app", "--quiet", "--seconds", "60"]);
     world.client.set("/app/config", "1").wait().unwrap();

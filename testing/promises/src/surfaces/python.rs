@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn signature_changes_are_breaks() {
+    fn changing_a_python_method_signature_counts_as_a_breaking_change() {
         for method in [
             "def fetch(self, path, watch=None)",
             "def get(self, node, watch=None)",

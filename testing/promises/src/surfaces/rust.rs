@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn adding_to_exhaustive_enum_struct_or_trait_is_breaking() {
+    fn adding_a_member_to_an_exhaustive_enum_struct_or_trait_is_a_breaking_change() {
         for item in ["pub a::Colour::Blue", "pub a::Size::height: u32", "pub fn a::Paint::wet(&self)"] {
             assert!(breaks(item), "{item}");
         }

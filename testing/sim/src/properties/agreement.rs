@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn diverging_deliveries_violate_agreement() {
+    fn servers_that_deliver_different_transactions_violate_the_agreement_property() {
         let mut property = Agreement::default();
         let seen = [delivered(0, 0, 1), delivered(0, 1, 2), delivered(1, 0, 1), delivered(1, 1, 3)];
         assert_eq!(verdicts(&mut property, &ground_truth(), &seen), [true, true, true, false]);

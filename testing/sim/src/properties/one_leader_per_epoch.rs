@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn second_leader_or_observer_leader_is_a_violation() {
+    fn checker_reports_a_violation_if_an_epoch_has_two_leaders_or_an_observer_leads() {
         let mut property = OneLeaderPerEpoch::default();
         let seen = [leads(0, 1, &[]), leads(1, 2, &[]), leads(1, 1, &[]), leads(3, 3, &[])];
         assert_eq!(verdicts(&mut property, &ground_truth(), &seen), [true, true, false, false]);

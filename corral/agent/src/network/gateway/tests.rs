@@ -203,7 +203,7 @@ fn firewall_drops_what_no_rule_allows() {
 }
 
 #[test]
-fn cluster_ports_and_link_local_addresses_are_dropped_before_egress_rules() {
+fn traffic_to_cluster_ports_and_link_local_addresses_is_dropped_even_if_egress_rules_allow_it() {
     let rules = Records::new([egress(Traffic::All)]).chain("forward");
     let expected = [
         "ip daddr 169.254.0.0/16 drop",
@@ -269,7 +269,7 @@ fn public_address_reports_error_if_uplink_is_missing_or_subnets_overlap() {
 }
 
 #[test]
-fn draining_udp_member_gets_no_new_flows_but_keeps_old_ones_for_a_while() {
+fn udp_load_balancer_sends_no_new_flows_to_a_draining_member_but_keeps_its_existing_flows() {
     let mut records = Records::new([RuleAction::Balance(balancer(BalancerProtocol::Udp, &[2, 3, 4]))]);
     (records.endpoint(2).draining, records.endpoint(3).host) = (true, None);
     let rule = "ip daddr 198.51.100.10 udp dport 80 dnat to numgen inc mod 1 map { 0 : 10.1.0.4 } : 8080";
@@ -281,7 +281,7 @@ fn draining_udp_member_gets_no_new_flows_but_keeps_old_ones_for_a_while() {
 }
 
 #[test]
-fn new_member_waits_for_its_health_check_unless_no_member_is_healthy() {
+fn new_load_balancer_member_must_pass_a_health_check_unless_no_other_member_is_healthy() {
     let commands = balanced(&[2, 3]).commands(&[(2, "UP")]);
     assert!(commands[0].starts_with("add server 3 10.1.0.3:8080 id 4 check"), "{commands:?}");
     let rest = [
@@ -308,7 +308,7 @@ fn load_balancer_member_is_drained_only_while_another_member_is_healthy() {
 }
 
 #[test]
-fn removed_member_keeps_its_connections_unless_it_has_stopped() {
+fn member_removed_from_a_load_balancer_keeps_its_connections_unless_its_vm_has_stopped() {
     let mut records = balanced(&[2]);
     assert_eq!(records.commands(&[(2, "UP"), (3, "UP")]), ["set server 3 state maint", "del server 3"]);
     records.endpoint(3).host = None;
@@ -333,7 +333,7 @@ fn haproxy_reloads_only_if_something_other_than_its_members_changes() {
 }
 
 #[test]
-fn reload_keeps_unhealthy_and_draining_members_disabled() {
+fn unhealthy_and_draining_members_stay_disabled_when_haproxy_is_reloaded() {
     let mut records = balanced(&[2, 3, 4]);
     records.endpoint(4).draining = true;
     let config = records.haproxy(&[(2, "UP"), (3, "DOWN"), (4, "DRAIN")]);

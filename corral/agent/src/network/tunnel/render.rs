@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_and_firewall_cover_the_ports_of_all_hosts_in_both_directions() {
+    fn tunnel_routing_and_firewall_rules_cover_the_ports_of_all_hosts_in_both_directions() {
         let ports = layout().ports(&remotes(&[("10.0.0.2:9001", key(2))]));
         let (rules, firewall) = (layout().rules(&ports), layout().firewall(&ports));
         let selectors = [
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_without_a_handshake_time_are_unreachable() {
+    fn wireguard_peers_that_never_completed_a_handshake_are_reported_as_unreachable() {
         let remotes = remotes(&[("10.0.0.2:1", key(1)), ("10.0.0.3:1", key(2)), ("10.0.0.4:1", key(3))]);
         let shown = format!("{}\t1700000000\n{}\t0\n", key(1), key(2));
         assert_eq!(without_handshake(&remotes, &shown), [remotes[1].id, remotes[2].id].into());

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn serial_log_keeps_tail_of_earlier_output_when_vm_starts() {
+    fn end_of_the_previous_serial_log_is_kept_when_a_vm_starts() {
         let directory = tempfile::tempdir().unwrap();
         let log = directory.path().join("vm.log");
         prepare(&log).unwrap();

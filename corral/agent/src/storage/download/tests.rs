@@ -102,7 +102,7 @@ async fn download_size_limit_applies_without_content_length() {
 }
 
 #[tokio::test]
-async fn http_proxy_receives_absolute_url_for_http_and_connect_for_https() {
+async fn proxied_download_sends_an_absolute_url_for_http_and_sends_a_connect_request_for_https() {
     let (listener, address) = listen();
     let served = serve(&listener, &["200 OK\r\n\r\n", "403 Forbidden\r\n\r\n"]);
     let variable = |name: &str| (name == "all_proxy").then(|| format!("http://user:word@{address}"));

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn every_truncation_of_a_qcow2_file_is_refused() {
+    fn qcow2_file_truncated_at_any_length_is_rejected() {
         let file = small_qcow2();
         assert_eq!(inspect(Cursor::new(&file)).unwrap(), Inspected::Disk { format: "qcow2", bytes: 4096 });
         for length in 4..file.len() {

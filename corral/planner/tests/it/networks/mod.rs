@@ -172,7 +172,7 @@ fn planned_stops_and_migrations_break_no_load_balancer_connections() {
 }
 
 #[test]
-fn address_records_lag_behind_their_vm_if_written_in_a_separate_transaction() {
+fn address_records_become_stale_if_they_are_not_written_in_the_same_transaction_as_their_vm() {
     for atomic_pages in [true, false] {
         let (mut cloud, ..) = balanced_cloud(0, 2, 2);
         cloud.fences.atomic_pages = atomic_pages;
@@ -201,7 +201,7 @@ fn restoring_a_backup_reconnects_a_fenced_vm_unless_agents_remember_epochs() {
 }
 
 #[test]
-fn a_vm_is_restarted_if_hosts_remember_a_failover_that_a_backup_lacks() {
+fn vm_is_restarted_after_restoring_a_backup_that_predates_its_failover() {
     let (mut cloud, ..) = balanced_cloud(0, 2, 2);
     let vm = *cloud.world().vms.keys().find(|&&vm| cloud.hosts_of(vm) == [0]).unwrap();
     cloud.partition_host(0);
@@ -217,7 +217,7 @@ fn a_vm_is_restarted_if_hosts_remember_a_failover_that_a_backup_lacks() {
 }
 
 #[test]
-fn unreachable_gateway_still_holds_a_freed_address_unless_the_controller_waits_for_it() {
+fn disabling_the_wait_for_an_unreachable_gateway_frees_an_address_that_it_still_uses() {
     for awaits_previous in [true, false] {
         let (mut cloud, _, address) = balanced_cloud(0, 2, 0);
         cloud.fences.awaits_previous = awaits_previous;
@@ -229,7 +229,7 @@ fn unreachable_gateway_still_holds_a_freed_address_unless_the_controller_waits_f
 }
 
 #[test]
-fn lagging_gateway_takes_a_freed_address_unless_address_changes_are_counted() {
+fn disabling_the_address_change_counter_lets_a_lagging_gateway_use_a_freed_address() {
     for counts_changes in [true, false] {
         let (mut cloud, network, _) = balanced_cloud(0, 1, 0);
         cloud.fences.counts_changes = counts_changes;
@@ -246,7 +246,7 @@ fn lagging_gateway_takes_a_freed_address_unless_address_changes_are_counted() {
 }
 
 #[test]
-fn lagging_host_builds_a_withdrawn_gateway_unless_reports_identify_the_applied_plan() {
+fn omitting_the_plan_number_from_host_reports_lets_a_lagging_host_start_a_removed_gateway() {
     for reports_serial in [true, false] {
         let mut cloud = overlay_cloud(0, 1);
         cloud.fences.reports_serial = reports_serial;
@@ -263,7 +263,7 @@ fn lagging_host_builds_a_withdrawn_gateway_unless_reports_identify_the_applied_p
 }
 
 #[test]
-fn new_gateway_takes_a_freed_address_unless_the_agent_rejects_outdated_allocations() {
+fn disabling_the_check_for_outdated_allocations_lets_a_new_gateway_use_a_freed_address() {
     for matches_allocation in [true, false] {
         let (mut cloud, _, address) = balanced_cloud(0, 2, 0);
         cloud.fences.matches_allocation = matches_allocation;
@@ -278,7 +278,7 @@ fn new_gateway_takes_a_freed_address_unless_the_agent_rejects_outdated_allocatio
 }
 
 #[test]
-fn connections_break_unless_gateways_wait_for_them_to_drain() {
+fn disabling_connection_draining_breaks_load_balancer_connections() {
     let fails = |seed: u64| {
         let (mut cloud, ..) = balanced_cloud(seed, 3, 3);
         cloud.fences.awaits_connections = false;
@@ -288,7 +288,7 @@ fn connections_break_unless_gateways_wait_for_them_to_drain() {
 }
 
 #[test]
-fn two_controllers_reuse_an_epoch_without_version_checks() {
+fn disabling_version_checks_lets_two_controllers_assign_the_same_gateway_epoch() {
     for checks_versions in [true, false] {
         let (mut cloud, ..) = balanced_cloud(0, 2, 0);
         cloud.ensemble.checks_versions = checks_versions;

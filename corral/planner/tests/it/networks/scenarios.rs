@@ -172,7 +172,7 @@ fn nic_gets_its_requested_address_or_the_job_fails_with_a_reason() {
 }
 
 #[test]
-fn address_records_track_vm_names_and_security_groups_and_the_first_vm_keeps_a_duplicate_name() {
+fn address_records_are_updated_when_a_vm_changes_its_name_or_security_groups() {
     let mut cloud = overlay_cloud(0, 1);
     let [first, second] = [(); 2].map(|()| cloud.deploy_with(Vec::new()).0);
     let group = SecurityGroupId::from_bytes([1; 16]);
@@ -276,7 +276,7 @@ fn network_tables_stay_unchanged_while_the_ensemble_or_the_agent_is_down() {
 }
 
 #[test]
-fn a_lost_gateway_keeps_released_addresses_reserved_but_delays_no_job() {
+fn addresses_released_while_their_gateway_is_unreachable_stay_reserved_without_delaying_jobs() {
     let mut cloud = overlay_cloud(0, 2);
     cloud.add_uplink(1);
     let network = cloud.create_network(ACCOUNT);
@@ -317,7 +317,7 @@ fn a_job_fails_after_a_minute_if_the_gateway_does_not_respond() {
 }
 
 #[test]
-fn expunging_a_vm_removes_its_rules_and_lets_its_network_be_deleted() {
+fn expunging_a_vm_removes_its_network_rules_and_allows_its_network_to_be_deleted() {
     let (mut cloud, network, address) = balanced_cloud(0, 2, 1);
     let (vm, ports) = (cloud.first_vm(), Ports { first: 22, last: 22 });
     let forward = ForwardRule { address, transport: Transport::Tcp, public: ports, private: ports, vm };
@@ -361,7 +361,7 @@ fn a_drain_lasts_at_most_30_seconds_and_a_forced_stop_skips_it() {
 }
 
 #[test]
-fn host_maintenance_drains_load_balancer_members_except_the_last_serving_one() {
+fn host_maintenance_never_drains_all_members_of_a_load_balancer_at_once() {
     for members in [1, 4] {
         let (mut cloud, network, _) = balanced_cloud(0, 2, members);
         let host = cloud.hosts_of(cloud.first_vm())[0];

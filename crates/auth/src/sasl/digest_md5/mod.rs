@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn directives_are_parsed_or_rejected() {
+    fn digest_md5_parser_accepts_valid_directives_and_rejects_malformed_ones() {
         let read = |message: &[u8]| Directives::read(message).map(|directives| directives.0);
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let cases: [(&[u8], _); 8] = [

@@ -73,7 +73,7 @@ fn second_watch_event_of_one_transaction_arrives_after_reconnect() {
 }
 
 #[test]
-fn connection_loss_while_restoring_watches_loses_no_event() {
+fn no_event_is_lost_if_the_connection_breaks_while_watches_are_being_restored() {
     // With a 70-byte packet limit, each watch is restored by a separate `SetWatches` request.
     let mut world = connected(CoreOptions { packet_len_max: 70, ..options() });
     let calls = ["/a", "/b"].map(|path| world.submit(OpCode::GetData, path, Some(WatchKind::Data), false));
@@ -202,7 +202,7 @@ fn requests_are_sent_only_after_sasl_succeeds() {
 }
 
 #[test]
-fn watch_whose_path_exceeds_set_watches_size_limit_is_rejected() {
+fn watch_is_rejected_if_its_path_would_not_fit_in_a_set_watches_request() {
     let mut world = connected(CoreOptions { packet_len_max: 60, ..options() });
     let path = format!("/{}", "n".repeat(20));
     let call = world.submit(OpCode::Exists, &path, Some(WatchKind::Exists), false);

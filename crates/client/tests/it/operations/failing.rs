@@ -26,7 +26,7 @@ async fn setup() -> LossySetup {
 }
 
 #[tokio::test]
-async fn lost_reply_gives_unknown_outcome_only_for_writes() {
+async fn lost_reply_makes_the_outcome_unknown_only_for_writes() {
     let LossySetup { client, other, proxy, server: _server } = setup().await;
     proxy.drop_next_reply();
     let error = client.set("/n", "1").await.unwrap_err();
@@ -96,7 +96,7 @@ async fn protected_create_retries_after_session_expiry_unless_client_is_pinned_t
 }
 
 #[tokio::test]
-async fn dropping_futures_loses_no_write_and_keeps_event_order() {
+async fn dropping_request_futures_does_not_lose_writes_or_reorder_watch_events() {
     let LossySetup { client, proxy, server: _server, .. } = setup().await;
     let mut stream = client.add_watch("/n", zabra_client::AddWatchMode::Persistent).await.unwrap();
     for n in 0..20 {

@@ -196,7 +196,7 @@ async fn second_connection_replaces_the_first() {
 }
 
 #[tokio::test]
-async fn server_connects_back_to_smaller_id_peer_at_advertised_address() {
+async fn server_connects_back_to_a_peer_with_a_smaller_id_at_the_address_that_the_peer_advertised() {
     let ports = ports([1, 2]);
     let mut two = start(options(2, &ports));
     // Use a different address from the configured one.

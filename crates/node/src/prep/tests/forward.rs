@@ -34,7 +34,7 @@ fn rejected_learner_request_becomes_error_transaction() {
 }
 
 #[test]
-fn eager_acl_check_rejects_only_missing_permissions_and_invalid_acls() {
+fn early_acl_check_rejects_a_request_only_if_permission_is_missing_or_its_acl_is_invalid() {
     let mut world = World::new(NodeOptions::default());
     let mine = [Acl { perms: Perms::ALL, scheme: "digest".into(), id: "alice:x".into() }];
     world.set_up(

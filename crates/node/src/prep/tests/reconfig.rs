@@ -156,7 +156,7 @@ fn an_observer_may_have_a_wildcard_address() {
 /// Uses memberships that ZooKeeper accepts but Zabra rejects as invalid. A client without permission must
 /// still get `NoAuth` rather than a validation error, as it does from ZooKeeper.
 #[test]
-fn reconfig_reports_no_auth_error_in_preference_to_zabra_specific_validation_errors() {
+fn unauthorized_reconfig_fails_with_no_auth_even_if_its_membership_is_invalid() {
     for asked in [
         reconfig_request("server.4=0.0.0.0:1:2;3", "", "", -1),
         reconfig_request("server.4=d\u{fc}:1:2;3", "", "", -1),

@@ -13,7 +13,7 @@ use zabra_recipes::blocking::{
 use zabra_recipes::queue;
 
 #[test]
-fn blocking_queues_put_take_and_consume() {
+fn items_can_be_added_and_taken_through_the_blocking_queue_apis() {
     let server = Server::start().unwrap();
     let client = Client::connect(&server.connect_string()).unwrap();
     let options = queue::Queue::builder(&client, "/queue").receipt(receipt(&client, "/receipt").unwrap());

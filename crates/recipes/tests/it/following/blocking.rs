@@ -35,7 +35,7 @@ fn blocking_cache_and_configuration_report_changes() {
 }
 
 #[test]
-fn blocking_persistent_node_membership_and_discovery_support_full_lifecycle() {
+fn persistent_nodes_group_membership_and_service_discovery_work_through_the_blocking_api() {
     let server = Server::start().unwrap();
     let client = Client::connect(&server.connect_string()).unwrap();
     let node =

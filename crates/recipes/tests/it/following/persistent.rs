@@ -255,7 +255,7 @@ pub(crate) async fn random_faults_neither_duplicate_nor_leak_a_node(world: &Worl
 const REPLIES_MAX: u32 = 8;
 
 #[tokio::test]
-async fn persistent_node_state_becomes_in_doubt_on_disconnect_during_request() {
+async fn persistent_node_reports_the_in_doubt_state_if_the_connection_breaks_during_a_request() {
     let server = Server::start().await.unwrap();
     let wire = Wire::healthy();
     let keeper = soon("a session", wire.client(Client::builder(), &server)).await;

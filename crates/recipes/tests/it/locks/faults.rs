@@ -89,7 +89,7 @@ async fn lock_is_lost_after_a_session_timeout_without_connection() {
 }
 
 #[tokio::test]
-async fn holder_can_release_across_a_server_restart() {
+async fn lock_release_started_while_the_server_is_down_completes_after_it_restarts() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = Mutex::new(&client, "/lock").unwrap();
@@ -121,7 +121,7 @@ async fn waiter_fails_when_its_client_is_closed() {
 /// Checks mutual exclusion while client connections are repeatedly broken. The protected test `Resource`
 /// panics on concurrent use or on a stale fencing token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connection_loss_keeps_exclusion_and_leaks_no_nodes() {
+async fn mutex_stays_exclusive_and_leaks_no_znodes_despite_repeated_connection_loss() {
     let server = Server::start().await.unwrap();
     let resource = Arc::new(Resource::default());
     let turns = rounds(8);
@@ -179,7 +179,7 @@ async fn session_expiry_passes_lock_to_next_waiter_with_greater_token() {
 }
 
 #[tokio::test]
-async fn waiter_fails_on_expiry_without_session_renewal() {
+async fn waiting_for_a_lock_fails_when_the_session_expires_and_renewal_is_disabled() {
     let server = Server::start().await.unwrap();
     let non_renewing =
         Client::builder().renew_expired(false).connect(&server.connect_string()).await.unwrap();

@@ -73,7 +73,7 @@ async fn release_wakes_only_one_waiter() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_leaving_wakes_only_one_participant() {
+async fn only_one_latch_participant_is_woken_when_the_leader_leaves() {
     let server = Server::start().await.unwrap();
     let observer = connect(&server).await;
     observer.create("/leader", "").await.unwrap();

@@ -37,7 +37,7 @@ async fn next_participant_leads_after_the_leader_closes() {
 }
 
 #[tokio::test]
-async fn connection_loss_suspends_leadership_and_expiry_ends_it() {
+async fn leadership_is_suspended_on_connection_loss_and_ends_on_session_expiry() {
     let server = Server::start().await.unwrap();
     let (client, other) = (connect(&server).await, connect(&server).await);
     let latch = LeaderLatch::start(&client, "/leader", "one").unwrap();
@@ -63,7 +63,7 @@ async fn connection_loss_suspends_leadership_and_expiry_ends_it() {
 }
 
 #[tokio::test]
-async fn latch_with_keep_in_doubt_option_stays_leader_while_disconnected() {
+async fn leader_latch_can_be_configured_to_keep_leadership_while_disconnected() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let latch = LeaderLatch::options(&client, "/leader").unwrap().keep_in_doubt(true).start();

@@ -13,7 +13,7 @@ use zabra_recipes::{Error, HoldState, Loss};
 use crate::locks::{Resource, connect, in_time, until_children, until_participants};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mutex_excludes_many_tasks_of_many_clients() {
+async fn mutex_is_held_by_one_task_at_a_time_across_many_clients() {
     let server = Server::start().await.unwrap();
     let resource = Arc::new(Resource::default());
     let mut tasks = JoinSet::new();
@@ -63,7 +63,7 @@ async fn contenders_acquire_in_arrival_order() {
 }
 
 #[tokio::test]
-async fn mutex_nodes_match_curator_and_kazoo() {
+async fn mutex_znodes_are_named_as_in_curator_and_kazoo() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = Mutex::new(&client, "/curator").unwrap();
@@ -130,7 +130,7 @@ async fn timed_out_and_cancelled_contenders_leave_no_node() {
 }
 
 #[tokio::test]
-async fn acquiring_lock_with_callback_invokes_the_callback_unless_cancelled() {
+async fn lock_acquisition_callback_is_invoked_unless_the_acquisition_is_cancelled() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = Mutex::new(&client, "/lock").unwrap();
@@ -162,7 +162,7 @@ async fn revoke_notifies_the_holder() {
 }
 
 #[tokio::test]
-async fn deleting_the_node_loses_the_lock() {
+async fn lock_is_lost_when_its_znode_is_deleted() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = Mutex::new(&client, "/lock").unwrap();
@@ -175,7 +175,7 @@ async fn deleting_the_node_loses_the_lock() {
 }
 
 #[tokio::test]
-async fn releasing_lock_signals_loss_but_does_not_signal_revocation() {
+async fn released_lock_is_reported_as_lost_but_not_as_revoked() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let guard = Mutex::new(&client, "/lock").unwrap().acquire().await.unwrap();

@@ -10,7 +10,7 @@ use zabra_recipes::lock::{Lock, NameStyle, RwLock};
 use crate::locks::{connect, in_time, until_children};
 
 #[tokio::test]
-async fn readers_share_and_writers_do_not_starve() {
+async fn rwlock_allows_concurrent_readers_and_does_not_starve_writers() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = RwLock::new(&client, "/lock").unwrap();
@@ -35,7 +35,7 @@ async fn readers_share_and_writers_do_not_starve() {
 }
 
 #[tokio::test]
-async fn rwlock_nodes_match_curator_and_kazoo() {
+async fn rwlock_znodes_are_named_as_in_curator_and_kazoo() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let cases = [
@@ -55,7 +55,7 @@ async fn rwlock_nodes_match_curator_and_kazoo() {
 }
 
 #[tokio::test]
-async fn waiting_writer_stays_blocked_during_write_to_read_downgrade() {
+async fn waiting_writer_stays_blocked_when_the_holder_downgrades_to_a_read_lock() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = RwLock::new(&client, "/lock").unwrap();

@@ -40,7 +40,7 @@ async fn semaphore_never_exceeds_its_lease_count() {
 }
 
 #[tokio::test]
-async fn semaphore_nodes_match_curator() {
+async fn semaphore_znodes_are_named_as_in_curator() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let semaphore = Semaphore::new(&client, "/pool", 2).unwrap().with_data("worker 1");
@@ -79,7 +79,7 @@ async fn kazoo_style_semaphore_stores_lease_count_in_its_znode() {
 }
 
 #[tokio::test]
-async fn acquire_many_works_with_a_changing_lease_count() {
+async fn semaphore_grants_several_leases_at_once_and_respects_changes_to_its_lease_limit() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let (count, counted) = watch::channel(2);

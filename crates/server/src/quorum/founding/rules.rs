@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn server_discards_its_database_for_another_ensemble_only_if_it_never_saw_a_reconfig() {
+    fn server_discards_its_data_to_join_another_ensemble_only_if_it_has_never_seen_a_reconfig() {
         let grown = || members(&[1, 2, 3], CHANGED);
         let foreign = Members::parse(&grown().to_string().replace("zoo", "other")).unwrap();
         for (case, committed, proposed, last_zxid, other, expected) in [

@@ -167,7 +167,7 @@ const LOGBACK: &str = r#"<configuration>
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn zookeeper_writes_same_audit_lines() {
+fn zookeeper_writes_the_same_audit_lines_as_zabra() {
     let zookeeper = ZooKeeperInstall::require();
     let dir = tempfile::tempdir().expect("a directory");
     let logback = dir.path().join("logback.xml");

@@ -126,7 +126,7 @@ fn resuming_a_session_costs_fewer_throttle_tokens_than_creating_one() {
 }
 
 #[test]
-fn connection_throttle_freeze_time_raises_drop_probability() {
+fn drop_probability_rises_when_the_connection_throttle_stays_empty_past_its_freeze_time() {
     // There is a single token and no refill. Once the bucket is found empty, the drop probability rises to 1.
     let server = TestServer::start(&format!(
         "connection_throttle_tokens=1\n{SLOW_REFILL}connection_throttle_freeze_time=1\n\

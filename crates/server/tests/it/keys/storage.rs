@@ -112,7 +112,7 @@ fn flush_delay_batches_writes_up_to_max_batch_size() {
 }
 
 #[test]
-fn data_log_dir_separates_logs_from_snapshots() {
+fn transaction_logs_are_stored_apart_from_snapshots_when_data_log_dir_is_set() {
     let (data_dir, log_dir) = (tempfile::tempdir().expect("one"), tempfile::tempdir().expect("two"));
     let lines = format!("dataLogDir={}\n", log_dir.path().display());
     let server = TestServer::start_in(data_dir.path(), &lines);

@@ -39,7 +39,7 @@ fn monitor(members: &Members, at: usize) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn metrics_active_in_zookeeper_are_nonzero_or_documented() {
+fn metrics_that_are_nonzero_in_zookeeper_are_also_nonzero_in_zabra_unless_documented_otherwise() {
     let members = Members::start(|config| config.four_letter_words = FourLetterWords::All);
     let leader = members.leader();
     run_workload(&members);

@@ -95,7 +95,7 @@ fn read_only_client(addr: SocketAddr) -> Option<(RawClient, Connected)> {
 /// Server ids break ties in an election. The member without a client port has the higher id, so it must
 /// become the leader when both members have the same last zxid.
 #[test]
-fn member_without_client_port_votes_and_leads() {
+fn member_without_a_client_port_can_vote_and_become_leader() {
     let mut members = Members::configured(|config| {
         let Mode::Ensemble(ensemble) = &config.mode else { unreachable!("they are members") };
         if ensemble.id == ServerId::new(3) {

@@ -284,7 +284,7 @@ fn reconfig_can_change_client_port_and_turn_member_into_observer() {
 }
 
 #[test]
-fn reconfig_can_change_leader_address_and_give_leader_majority_weight() {
+fn reconfig_can_change_the_leaders_address_and_give_it_a_majority_of_the_voting_weight() {
     let mut ensemble = Ensemble::start(3);
     let all = [0, 1, 2];
     all.iter().for_each(|at| drop(ensemble.wait_for_members(*at, &all)));

@@ -47,7 +47,7 @@ fn check(members: &Members, session: &Connected, is_restored: bool) {
 }
 
 #[test]
-fn leader_restores_all_members_including_one_that_was_down() {
+fn restore_on_the_leader_reaches_all_members_including_one_that_was_down() {
     let (mut members, snapshot, session) = start();
     let leader = members.leader();
     let (follower, absent) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -76,7 +76,7 @@ fn leader_restores_all_members_including_one_that_was_down() {
 }
 
 #[test]
-fn restoring_leader_wins_the_election_against_higher_ids() {
+fn leader_that_restored_a_snapshot_is_reelected_even_if_other_servers_have_higher_ids() {
     let (mut members, snapshot, session) = start();
     // With equal data, the highest id would win.
     let highest = members.leader();

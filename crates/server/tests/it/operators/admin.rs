@@ -350,7 +350,7 @@ fn check_restored(running: TestServer) -> TestServer {
 }
 
 #[test]
-fn busy_admin_port_is_fatal_only_if_configured() {
+fn admin_port_conflict_prevents_startup_only_if_it_is_configured_to_be_fatal() {
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = Endpoint::loopback(other.local_addr().unwrap().port());
     let running = TestServer::start_with(|config| {

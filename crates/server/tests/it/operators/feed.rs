@@ -77,7 +77,7 @@ fn archive_feed_identifies_the_client_and_reports_lag() {
 }
 
 #[test]
-fn unarchived_transactions_survive_purges_and_a_restart_up_to_the_limit() {
+fn unarchived_logs_within_the_size_limit_are_kept_across_purges_and_a_restart() {
     for (kept_bytes, is_kept) in [(u64::MAX, true), (0, false)] {
         let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
         let mut config = config(dir.path());

@@ -201,7 +201,7 @@ fn telnet_close_sequence_closes_connection() {
 }
 
 #[test]
-fn digests_are_kept_for_every_128th_transaction() {
+fn hash_command_lists_the_digest_of_every_128th_transaction() {
     let (running, mut client, _) = server_with_watches();
     for _ in 0..256 {
         succeed(&mut client, &RawRequest::set_data("/a", Some(b"z"), -1));

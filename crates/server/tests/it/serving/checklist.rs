@@ -100,7 +100,7 @@ fn set_acl_validates_schemes_and_ids() {
 
 /// On a missing znode, `exists` sets a watch and `getData` does not (protocol checklist item 32).
 #[test]
-fn a_missing_node_is_watched_by_exists_and_not_by_get_data() {
+fn exists_sets_a_watch_on_a_missing_znode_but_get_data_does_not() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut watcher = client(server.addr());

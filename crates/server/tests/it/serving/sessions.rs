@@ -101,7 +101,7 @@ fn close_session_deletes_ephemerals_before_replying() {
 }
 
 #[test]
-fn client_with_newer_zxid_than_server_must_start_new_session() {
+fn client_that_has_seen_a_newer_zxid_than_the_server_must_start_a_new_session() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     // Simulate a restore from backup: the server knows the session, but not the client's latest zxid.

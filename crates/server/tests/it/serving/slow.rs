@@ -120,7 +120,7 @@ fn wait_until_connection_accepted(server: &TestServer) {
 }
 
 #[test]
-fn closing_client_that_never_reads_stops_counting_towards_connection_limit() {
+fn half_closed_or_closing_connection_frees_its_slot_even_if_the_client_never_reads_its_replies() {
     type Last = fn(&mut RawClient);
     let ends: [(&str, Last); 4] = [
         ("closes its session", |zk| {
@@ -150,7 +150,7 @@ fn closing_client_that_never_reads_stops_counting_towards_connection_limit() {
 }
 
 #[test]
-fn connection_with_unread_four_letter_response_is_dropped_to_free_its_slot() {
+fn server_drops_a_client_that_never_reads_its_four_letter_word_response() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = single_connection_config(dir.path());
     config.listen.connections_per_host_max = Some(2);
@@ -182,7 +182,7 @@ fn slow_half_closed_client_gets_all_replies() {
 }
 
 #[test]
-fn unread_watch_events_close_connection_but_keep_session() {
+fn client_that_does_not_read_its_watch_events_is_disconnected_but_keeps_its_session() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let (mut deaf, connected) = RawClient::connect(server.addr(), 60_000).expect("connected");

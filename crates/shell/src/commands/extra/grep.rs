@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grep_matches_text_by_line_and_binary_data_as_a_whole() {
+    fn grep_searches_text_line_by_line_and_searches_binary_data_as_a_whole() {
         let pattern = RegexBuilder::new("^h[ei]").multi_line(true).build().unwrap();
         let cases = [
             (&b""[..], &[][..], false),

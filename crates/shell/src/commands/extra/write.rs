@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn create_batches_are_limited_by_byte_size_and_node_count() {
+    fn batches_of_create_requests_are_limited_by_size_in_bytes_and_by_node_count() {
         assert_eq!(batch_len(&[node(BATCH_WEIGHT_MAX * 2), node(1)]), 1);
         assert_eq!(batch_len(&[node(1), node(BATCH_WEIGHT_MAX)]), 1);
         assert_eq!(batch_len(&vec![node(100_000); 4]), 2);

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn crl_stays_valid_15_minutes_after_next_update() {
+    fn crl_is_accepted_for_15_minutes_after_its_next_update_time() {
         let bytes = std::fs::read(fixture("ca.crl")).unwrap();
         let end = x509_parser::parse_x509_crl(&bytes).unwrap().1.next_update().unwrap().timestamp();
         let revocation = checker_with_fetch(|_, _| std::fs::read(fixture("ca.crl")));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn crl_overrides_cached_good_response_when_responder_is_down() {
+    fn revocation_in_a_crl_overrides_a_cached_good_ocsp_response_when_the_responder_is_down() {
         let mut revocation = with_uncached_ocsp(|_, _| read_fixture("good"));
         assert!(is_accepted(&revocation));
         revocation.fetch =

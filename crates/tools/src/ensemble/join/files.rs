@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn members_move_to_dynamic_config_file() {
+    fn joining_moves_the_server_lines_from_zoo_cfg_to_a_dynamic_config_file() {
         let text = b"\xef\xbb\xbfserver.2=b:1:2\ndataDir=/\xe4\nserver.1=a:1:2\n peerType=observer\nreconfigEnabled=false";
         let moved = without_members(text, Path::new("/d/x"));
         let expected =

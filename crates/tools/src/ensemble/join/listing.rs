@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn joining_server_rejoins_only_if_it_requested_its_own_removal() {
+    fn server_removed_while_joining_adds_itself_again_only_if_it_requested_the_removal() {
         let (wait, unlist) = (|| PlanStep::Await(OWN), || PlanStep::Unlist(OWN));
         assert!(allows_last(&[(false, wait()), (false, wait())]), "it was never listed");
         assert!(!allows_last(&[(true, wait()), (false, wait()), (false, wait())]));

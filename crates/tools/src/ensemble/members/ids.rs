@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_id_is_above_the_members_and_was_never_used() {
+    fn new_server_id_is_higher_than_all_current_ids_and_has_never_been_used() {
         for (now, former, expected) in
             [(&[1, 2, 3][..], &[][..], 4), (&[1, 3], &[], 4), (&[1, 2], &[3, 4, 200], 5)]
         {

@@ -89,7 +89,7 @@ mod tests {
     /// If the new server were added while the dead one is still a member, a quorum would need three of four
     /// servers, but only two are up.
     #[test]
-    fn dead_server_is_removed_before_adding_new_one() {
+    fn rolling_restart_plan_removes_a_dead_server_before_it_adds_a_new_one() {
         let line = |id: i64| format!("server.{id}=zoo{id}:2888:3888;2181\n");
         let members = Members::parse(&(1..=3).map(line).collect::<String>()).unwrap();
         let answers = members.servers.clone().into_iter().map(|(id, server)| {

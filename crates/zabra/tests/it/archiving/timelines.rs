@@ -42,7 +42,7 @@ fn restore(ensemble: &mut Ensemble, url: &str, zxid: &str, paths: &[&str]) {
 }
 
 #[test]
-fn ensemble_restore_starts_a_timeline_and_can_be_undone() {
+fn restoring_an_ensemble_starts_a_new_archive_timeline_and_can_be_undone() {
     let dir = TempDir::new().unwrap();
     let url = file_url(dir.path());
     let mut ensemble = create_ensemble(&url);
@@ -67,7 +67,7 @@ fn ensemble_restore_starts_a_timeline_and_can_be_undone() {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn follower_archives_for_a_zookeeper_leader_and_restores_reach_zookeeper() {
+fn archiving_and_restoring_work_when_one_member_runs_zookeeper() {
     let dir = TempDir::new().unwrap();
     let url = file_url(dir.path());
     let mut ensemble = create_ensemble(&url);

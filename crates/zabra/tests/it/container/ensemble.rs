@@ -142,7 +142,7 @@ fn ensemble_forms_when_only_a_majority_of_its_new_containers_has_started() {
 
 #[test]
 #[ignore = "needs root"]
-fn new_pods_form_an_ensemble_in_any_order() {
+fn new_pods_form_an_ensemble_regardless_of_their_start_order() {
     for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0]] {
         let mut pods = stateful_set::<3>(3);
         for pod in order {
@@ -186,7 +186,7 @@ fn wiped_initial_member_syncs_data_from_members_added_later() {
 
 #[test]
 #[ignore = "needs root"]
-fn wiped_initial_member_finds_ensemble_with_existing_leader() {
+fn initial_member_whose_volume_was_wiped_rejoins_an_ensemble_that_already_has_a_leader() {
     let mut pods = stateful_set::<3>(1);
     grow(&mut pods, 1);
     pods.iter_mut().for_each(Container::stop);

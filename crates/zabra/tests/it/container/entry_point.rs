@@ -94,7 +94,7 @@ fn unknown_variables_are_reported_without_values() {
 }
 
 #[test]
-fn config_file_is_selected_by_same_options_as_zkserver_sh() {
+fn container_selects_its_config_file_with_the_same_options_as_zkserver_sh() {
     for way in ["path", "name", "--config", "ZOOCFGDIR", "ZOOCFG"] {
         let mut container = container();
         // The generated configuration would serve on another port.

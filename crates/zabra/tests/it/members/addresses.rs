@@ -14,7 +14,7 @@ fn line(hosts: [&str; 2], member: &zabra_testkit::Member) -> String {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn mixed_ensemble_works_on_two_networks() {
+fn mixed_ensemble_works_when_each_server_has_two_addresses() {
     let zookeeper = ZooKeeperInstall::require();
     let spec = voters(3).with_property("zookeeper.multiAddress.enabled", "true");
     let mut ensemble = spec.with("multiAddress.reachabilityCheckEnabled", "false").create().unwrap();

@@ -51,7 +51,7 @@ fn start_standalone(root: &TempDir, settings: &str) -> Server {
 }
 
 #[test]
-fn archive_records_the_client_and_can_be_restored_across_timelines() {
+fn archive_records_which_client_wrote_and_can_be_restored_to_a_point_in_an_earlier_timeline() {
     let root = TempDir::new().unwrap();
     let (url, mut server) = (archive_url(&root), start_standalone(&root, &archive_settings(&root)));
     let address = server.client_address();
@@ -85,7 +85,7 @@ fn archive_records_the_client_and_can_be_restored_across_timelines() {
 }
 
 #[test]
-fn recover_uses_newer_writes_from_the_archive_and_queries_running_servers() {
+fn recover_command_queries_running_servers_and_prefers_the_archive_if_it_has_newer_writes() {
     let root = TempDir::new().unwrap();
     let [mut one, mut two, mut three] = start_three_with(&root, &archive_settings(&root));
     wait_for_snapshot(&root, &one, "/start");

@@ -69,7 +69,7 @@ fn check_sessions_survive_server_replacement(
 
 #[test]
 #[ignore = "needs ZooKeeper and kazoo"]
-fn clients_keep_sessions_when_ensemble_is_reconfigured_to_new_server() {
+fn clients_keep_their_sessions_when_the_ensemble_replaces_their_server_with_a_new_one() {
     let zookeeper = ZooKeeperInstall::require();
     let python = zookeeper.require_kazoo();
     check_sessions_survive_server_replacement(&zookeeper, &python, |first| first.run_zabra(&first.config()));

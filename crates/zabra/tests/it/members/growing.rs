@@ -177,7 +177,7 @@ fn documented_example_config_accepts_new_voter() {
 }
 
 #[test]
-fn following_instructions_of_recover_command_restores_three_voters() {
+fn instructions_printed_by_the_recover_command_lead_back_to_three_voters() {
     let root = TempDir::new().unwrap();
     let [mut one, mut two] = ["one", "two"].map(|name| Server::new(&root, name));
     start_static_ensemble(&mut [&mut one, &mut two]);
@@ -257,7 +257,7 @@ fn join_without_write_access_to_server_ids_znode_logs_a_warning() {
 }
 
 #[test]
-fn remove_authorized_by_ip_acl_updates_server_ids_znode() {
+fn removing_a_server_updates_the_server_ids_znode_when_the_caller_is_authorized_by_an_ip_acl() {
     let root = TempDir::new().unwrap();
     let one = start_first(&root);
     let admin =
@@ -274,7 +274,7 @@ fn remove_authorized_by_ip_acl_updates_server_ids_znode() {
 }
 
 #[test]
-fn join_validates_config_first_and_needs_no_init_or_sync_limit() {
+fn server_validates_its_config_before_joining_and_does_not_require_init_limit_or_sync_limit() {
     let root = TempDir::new().unwrap();
     let one = start_first(&root);
     let mut two = Server::new(&root, "two");

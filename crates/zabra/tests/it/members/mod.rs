@@ -309,7 +309,7 @@ fn zabra_servers_join_and_replace_a_zookeeper_server() {
 }
 
 #[test]
-fn observer_is_promoted_and_interrupted_add_resumes() {
+fn add_command_promotes_an_observer_and_can_be_rerun_after_an_interruption() {
     let root = TempDir::new().unwrap();
     let mut one = first(&root);
     let known = fs::read_to_string(one.config()).unwrap();
@@ -494,7 +494,7 @@ fn copy_survivor_data_dir(root: &TempDir, name: &str, id: i64) -> PathBuf {
 }
 
 #[test]
-fn recover_picks_intact_data_dir_and_never_modifies_the_original() {
+fn recover_command_chooses_the_intact_data_directory_and_never_modifies_the_original() {
     let root = TempDir::new().unwrap();
     let (whole, damaged) =
         (copy_survivor_data_dir(&root, "whole", 1), copy_survivor_data_dir(&root, "damaged", 2));
@@ -567,13 +567,13 @@ fn recover_picks_intact_data_dir_and_never_modifies_the_original() {
 }
 
 #[test]
-fn lost_servers_cannot_rejoin_a_recovered_ensemble() {
+fn old_servers_cannot_rejoin_the_new_ensemble_after_quorum_loss_recovery() {
     lost_servers_return_after_recovery(None);
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn lost_zookeeper_server_cannot_rejoin_a_recovered_ensemble() {
+fn old_zookeeper_server_cannot_rejoin_the_new_ensemble_after_quorum_loss_recovery() {
     lost_servers_return_after_recovery(Some(&ZooKeeperInstall::require()));
 }
 

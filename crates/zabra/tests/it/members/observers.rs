@@ -134,7 +134,7 @@ fn only_followers_open_observer_master_port_and_only_observers_may_connect() {
 
 /// The observer has the lowest id, so the voters must connect back to its election port.
 #[test]
-fn an_observer_with_a_wildcard_address_is_served() {
+fn observer_with_a_wildcard_address_can_connect_to_the_leader() {
     let mut ensemble = voters(3).create().unwrap();
     let (quorum, election) = (ensemble.member(1).quorum_port(), ensemble.member(1).election_port());
     set_address(&mut ensemble, 1, &format!("0.0.0.0:{quorum}:{election}:observer"));

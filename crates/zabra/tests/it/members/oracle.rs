@@ -24,7 +24,7 @@ fn set_oracle(ensemble: &Ensemble, id: u8, word: &str) {
 /// while the other is down.
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn oracle_failover_and_rejoin_work_in_a_mixed_ensemble() {
+fn mixed_ensemble_of_two_voters_with_a_quorum_oracle_survives_the_loss_of_either_voter() {
     let zookeeper = ZooKeeperInstall::require();
     let mut ensemble = pair();
     ensemble.member_mut(1).set_program(zookeeper.program(&JvmOptions::small()));
@@ -49,7 +49,7 @@ fn oracle_failover_and_rejoin_work_in_a_mixed_ensemble() {
 }
 
 #[test]
-fn one_of_two_voters_serves_only_while_quorum_oracle_allows() {
+fn last_running_voter_of_two_serves_clients_only_while_the_quorum_oracle_permits_it() {
     let mut ensemble = pair();
     // The oracle is not needed while both servers are up.
     start(&mut ensemble, &[1, 2]);

@@ -348,12 +348,12 @@ fn ensemble_recover_expires_all_sessions() {
 
 #[test]
 #[ignore = "needs ZooKeeper and kazoo"]
-fn recover_ends_the_sessions_of_curator_and_kazoo() {
+fn recover_command_ends_the_sessions_of_curator_and_kazoo_clients() {
     recover(Some(&ZooKeeperInstall::require()));
 }
 
 #[test]
-fn recover_keeps_sessions_only_if_no_write_can_be_missing() {
+fn recover_command_keeps_sessions_only_if_it_is_certain_that_no_write_was_lost() {
     let root = TempDir::new().unwrap();
     let mut servers = start_three(&root);
     let (mut client, owner) = RawClient::connect(servers[0].addr(), TIMEOUT_MS).unwrap();

@@ -96,12 +96,12 @@ fn catch_up(during_copy: usize, after_copy: usize) {
 
 #[test]
 #[ignore = "slow: writes 300 MB"]
-fn learner_catches_up_with_writes_during_snapshot_transfer() {
+fn learner_catches_up_on_writes_made_during_its_snapshot_transfer() {
     catch_up(280, 0);
 }
 
 #[test]
 #[ignore = "slow: writes 315 MB"]
-fn learner_catches_up_with_writes_after_snapshot_transfer() {
+fn learner_catches_up_on_writes_made_after_its_snapshot_transfer() {
     catch_up(15, 280);
 }

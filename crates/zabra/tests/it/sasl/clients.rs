@@ -346,7 +346,7 @@ fn bench_authenticates_with_sasl() {
 }
 
 #[test]
-fn server_check_warns_if_required_sasl_lacks_jaas_server_section() {
+fn config_check_warns_if_sasl_is_required_but_the_jaas_file_has_no_server_section() {
     let dir = tempfile::tempdir().unwrap();
     let (config, jaas) = (dir.path().join("zoo.cfg"), dir.path().join("jaas.conf"));
     let section =

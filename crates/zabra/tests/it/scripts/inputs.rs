@@ -117,7 +117,7 @@ fn password_files_may_have_a_byte_order_mark_and_empty_lines() {
 }
 
 #[test]
-fn jaas_files_may_be_utf16_and_named_by_a_url() {
+fn jaas_file_may_be_encoded_in_utf16_and_may_be_specified_as_a_url() {
     let install =
         Install::new("authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n");
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";

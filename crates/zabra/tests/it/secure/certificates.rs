@@ -111,7 +111,7 @@ fn configured_ocsp_responder_is_used_and_later_revocations_are_detected() {
 
 #[test]
 #[ignore = "needs openssl"]
-fn unresponsive_ocsp_responder_falls_back_to_crl() {
+fn server_falls_back_to_the_crl_if_the_ocsp_responder_does_not_answer() {
     let ca = TestCa::new();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let asks = format!("authorityInfoAccess=OCSP;URI:http://{}/\n", silent.local_addr().unwrap());

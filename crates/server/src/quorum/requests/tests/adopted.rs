@@ -12,7 +12,7 @@ use super::world::server;
 use crate::quorum::history::ServerHistory;
 
 #[test]
-fn digest_check_is_skipped_while_leader_snapshot_is_fuzzy() {
+fn digests_are_not_checked_while_the_snapshot_received_from_the_leader_is_still_fuzzy() {
     let core = server(1, |_| {});
     let data = ServerHistory(Arc::downgrade(&core));
     let mut sent = Vec::new();

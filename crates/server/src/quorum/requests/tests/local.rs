@@ -65,7 +65,7 @@ fn local_session_cannot_create_ephemerals() {
 }
 
 #[test]
-fn local_session_upgrades_on_first_ephemeral() {
+fn local_session_becomes_global_when_it_creates_its_first_ephemeral_node() {
     for at in 0..3 {
         let mut world = world(true);
         let client = world.client(at);

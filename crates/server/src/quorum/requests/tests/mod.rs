@@ -101,7 +101,7 @@ fn every_forwarded_request_becomes_a_transaction() {
 
 /// On every server, `sync` is answered in request order and after everything that the leader had proposed.
 #[test]
-fn sync_makes_earlier_proposals_visible() {
+fn read_after_sync_sees_all_writes_that_were_proposed_earlier() {
     for at in 0..3 {
         let mut world = TestEnsemble::new();
         let (writer, reader) = (world.client(0), world.client(at));
@@ -193,7 +193,7 @@ fn transaction_from_another_server_completes_no_local_request() {
 /// A new leader reports the first zxid of its epoch to clients before any transaction is committed. No server
 /// may reject a client for having seen that zxid.
 #[test]
-fn client_that_saw_first_zxid_of_epoch_is_accepted() {
+fn client_is_accepted_if_its_last_seen_zxid_is_the_start_of_the_current_epoch() {
     let mut world = TestEnsemble::new();
     let begun = Zxid::new(EPOCH, 0);
     let client = Client::open(&world.servers[0]);
@@ -210,7 +210,7 @@ fn client_that_saw_first_zxid_of_epoch_is_accepted() {
 }
 
 #[test]
-fn leader_commits_forwarded_writes_when_leader_serves_is_disabled() {
+fn leader_that_serves_no_clients_still_commits_writes_forwarded_by_followers() {
     let mut world = TestEnsemble::with(|config| config.quorum.leader_serves = false);
     assert!(!Client::open(&world.servers[0]).connect(&connect_request(SessionId::NONE, Zxid::ZERO, None)));
     let client = world.client(1);

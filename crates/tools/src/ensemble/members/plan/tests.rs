@@ -59,7 +59,7 @@ fn new_server_joins_as_observer_and_votes_after_catching_up() {
 /// The leader does not count observers, so a server needed for the new quorum must first be a non-voting
 /// follower.
 #[test]
-fn server_needed_for_new_quorum_catches_up_as_non_voting_follower() {
+fn observer_needed_for_the_new_quorum_first_becomes_a_non_voting_follower() {
     assert_eq!(
         plan_lines(&ensemble_state(&[1], &[], &[]), &goal(&[2], &[], &[])),
         ["wait until server 2 has caught up", "server 2 gets a vote"]
