@@ -52,6 +52,11 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
     let path = &arguments.file;
     let unwritable =
         |error: io::Error| Failure::new(Code::Storage, format!("cannot write {}: {error}", path.display()));
+    if path.to_string_lossy().contains("://") {
+        let text = "a backup goes to a file, or to standard output with -, and not to a URL. Upload the file afterwards, or set \
+                    archive.url for continuous archiving";
+        return Err(Failure::new(Code::Invocation, text));
+    }
     let is_stdout = path == Path::new("-");
     if is_stdout && io::stdout().is_terminal() {
         return Err(Failure::new(

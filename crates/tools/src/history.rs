@@ -84,6 +84,9 @@ pub fn run(arguments: &HistoryArguments) -> Result<(), Failure> {
     written?;
     out.finish()?;
     read.map_err(|error| source.failure(&error, false))?;
+    if let Some(warning) = source.history()?.end_warning() {
+        print_stderr(&format!("warning: {warning}"));
+    }
     if is_empty {
         let period = match arguments.since {
             Some(since) => format!("since {}", java_time::sortable(since.millis())),

@@ -150,18 +150,24 @@ impl Remote {
 
     /// Returns the first of the servers that answers and is `wanted`.
     fn find(&self, wanted: impl Fn(&Survey) -> bool) -> Result<Server, Failure> {
-        let mut problems = Vec::new();
+        // Servers with the same problem share a line.
+        let mut problems: Vec<(String, String)> = Vec::new();
         for address in &self.addresses {
-            match self.reach(address, self.is_admin) {
+            let problem = match self.reach(address, self.is_admin) {
                 Ok(server) if wanted(&server.survey) => return Ok(server),
-                Ok(_) => problems.push(format!(
-                    "{address} has no leader. Start the other members; if a majority is permanently lost, use \
-                     `zabra ensemble recover` or `zabra restore --to DIR`"
-                )),
-                Err(problem) => problems.push(format!("{address}: {problem}")),
+                Ok(_) => "the server has no leader. Start the other members; if a majority is permanently lost, use \
+                          `zabra ensemble recover` or `zabra restore --to DIR`"
+                    .to_owned(),
+                Err(problem) => problem,
+            };
+            match problems.iter_mut().find(|(_, known)| *known == problem) {
+                Some((addresses, _)) => *addresses = format!("{addresses}, {address}"),
+                None => problems.push((address.clone(), problem)),
             }
         }
-        Err(Failure::new(Code::Unexpected, problems.join("\n")))
+        let lines: Vec<_> =
+            problems.iter().map(|(addresses, problem)| format!("{addresses}: {problem}")).collect();
+        Err(Failure::new(Code::Unexpected, lines.join("\n")))
     }
 
     /// Returns the first server that answers, even if it has no leader.
@@ -260,6 +266,11 @@ impl Remote {
     fn survey(&self, name: &str, endpoint: Endpoint) -> Result<Server, (String, Value)> {
         let response = endpoint.send(&self.runtime, "survey", None, SURVEY_TIMEOUT).map_err(|error| {
             let advice = match error.kind() {
+                // A TLS port answers plaintext with an alert, which is not valid HTTP.
+                ErrorKind::InvalidData if self.configuration.tls_options().is_none() => {
+                    let text = "this port uses TLS; pass --client-configuration FILE, or --secure true with CLIENT_JVMFLAGS";
+                    return (text.to_owned(), Value::Null);
+                }
                 ErrorKind::ConnectionAborted => {
                     ". If the port uses TLS, pass --secure or --client-configuration. Apache ZooKeeper does not have this command: \
                      back it up with --from and its zoo.cfg, and restore it with --to"
@@ -292,6 +303,15 @@ fn is_same_ensemble(leader: &Survey, member: &Survey) -> bool {
 fn refusal(status: StatusCode, answer: &Value) -> String {
     let text = answer["error"].as_str().map(|text| text.trim_end_matches('.'));
     match (status, text) {
+        // The server's advice about headers is meant for users of curl.
+        (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(text)) if text.contains("needs the super user") => {
+            "this command needs the super user. Set ZABRA_AUTH=digest:super:PASSWORD, or pass the super user's certificate \
+             with --client-configuration"
+                .to_owned()
+        }
+        (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(text)) if text.contains("Authorization header") => {
+            format!("access is denied. {LOGIN_ADVICE}")
+        }
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
             format!("{}. {LOGIN_ADVICE}", text.unwrap_or("access is denied"))
         }

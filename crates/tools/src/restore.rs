@@ -2,6 +2,7 @@
 
 mod apply;
 mod online;
+mod origin;
 mod plan;
 mod subtree;
 
@@ -25,7 +26,7 @@ use crate::source::{PointArguments, Source, State, znode_path};
 #[command(after_help = "\
 By default, replaces all data of a running server or ensemble. All sessions expire, and ephemeral znodes are removed.
 With --path, shows how one subtree differs and writes only the difference, as a client. Sessions stay, and watches fire.
-With --to, creates the directory of a new server, for when the old ones are lost.
+With --to, creates the directory of a new server, for when the old ones are lost. Without --drill, it takes over the archive.
 
 Examples:
   zabra restore zk.backup -s zoo1:2181
@@ -45,7 +46,7 @@ pub struct RestoreArguments {
     #[arg(long = "as", value_name = "PATH", value_parser = znode_path, requires = "path")]
     destination: Option<String>,
     /// Create a new server in this directory, which must be empty or not exist
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["path", "server", "force"])]
+    #[arg(long, value_name = "DIR", conflicts_with = "path")]
     to: Option<PathBuf>,
     /// Make the new server an isolated copy: standalone, on a free loopback port, and without archiving
     #[arg(long, requires = "to", conflicts_with_all = ["address", "id"])]
@@ -64,7 +65,8 @@ pub struct RestoreArguments {
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
-    /// Replace the data even if it belongs to another ensemble than the source
+    /// Replace data that is not known to have the source's origin; with --to, proceed even if an old server is
+    /// running or the archive in the zoo.cfg cannot be read
     #[arg(long, conflicts_with = "path")]
     force: bool,
     #[command(flatten)]
@@ -88,6 +90,9 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
     let mut state = source.rebuild(arguments.point.until())?;
     let nodes = state.tree.node_count();
     print_stderr(&format!("{} has {nodes} znodes at {}", source.name, state.point()));
+    if let Some(provenance) = &source.provenance {
+        print_stderr(provenance);
+    }
     let mut json = json!({
         "source": source.name,
         "zxid": state.tree.last_zxid().to_string(),
@@ -103,14 +108,13 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
     let known_epoch = source.highest_epoch()?.max(Epoch::new(arguments.known_epoch.unwrap_or(0)));
 
     let (key, report) = match (&arguments.to, &arguments.path) {
-        (Some(_), _) if arguments.dry_run => ("server", None),
-        (Some(to), _) => ("server", Some(into_directory(arguments, to, &source, state, known_epoch)?)),
+        (Some(to), _) => ("server", into_directory(arguments, to, &source, state, known_epoch)?),
         (None, path) => {
             let remote = Remote::new(&arguments.remote)?;
             remote.refuse_chroot()?;
             match path {
                 Some(path) => ("subtree", Some(subtree::restore(arguments, &remote, &state.tree, path)?)),
-                None => ("restored", online::restore(arguments, &remote, state, known_epoch)?),
+                None => ("restored", online::restore(arguments, &remote, &source, state, known_epoch)?),
             }
         }
     };
@@ -126,7 +130,7 @@ fn into_directory(
     source: &Source,
     state: State,
     known_epoch: Epoch,
-) -> Result<Report, Failure> {
+) -> Result<Option<Report>, Failure> {
     let options = NewServerOptions {
         to,
         config: arguments.config.as_deref().or(source.config_file.as_deref()),
@@ -135,7 +139,10 @@ fn into_directory(
         known_epoch,
         archive: source.archived(),
         connect: &arguments.remote.connect,
+        server: arguments.remote.server.as_deref(),
+        dry_run: arguments.dry_run,
+        yes: arguments.yes,
+        force: arguments.force,
     };
-    let (text, json) = restore_into_directory(state, &options)?;
-    Ok(Report { text, json })
+    Ok(restore_into_directory(state, &options)?.map(|(text, json)| Report { text, json }))
 }

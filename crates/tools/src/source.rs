@@ -3,6 +3,7 @@
 mod locate;
 
 use std::io::{BufRead, Seek};
+use std::path::Path;
 
 use clap::Args;
 use zabra_archive::backup;
@@ -11,11 +12,11 @@ use zabra_cli::exit::{Code, Failure};
 use zabra_cli::java_time;
 use zabra_cli::stdio::print_stderr;
 use zabra_proto::FieldLimit;
-use zabra_storage::{SnapshotProblem, read_compressed_snapshot};
+use zabra_storage::{Compression, SnapshotProblem, read_compressed_snapshot};
 use zabra_tree::{CONFIG_PATH, Tree, TreeOptions};
 use zabra_types::{Epoch, Members, OwnerRules, WallTime, Zxid};
 
-pub(crate) use self::locate::{USUAL_RULES, default_location};
+pub(crate) use self::locate::{USUAL_RULES, default_location, is_before_restore};
 use crate::{progress, when};
 
 /// The point in history that a command rebuilds.
@@ -46,6 +47,8 @@ pub(crate) struct Source {
     pub(crate) name: String,
     /// The path of the server's configuration file, if the user gave that file as the source.
     pub(crate) config_file: Option<std::path::PathBuf>,
+    /// When and from where a backup file was taken. Known once the file has been read.
+    pub(crate) provenance: Option<String>,
     owner_rules: OwnerRules,
     /// The members in the configuration file.
     members: Option<Members>,
@@ -108,20 +111,27 @@ impl Source {
                 let bar = progress::bytes("reading the backup", 2 * len);
                 let (header, tree) =
                     backup::read(file, &|len| bar.inc(len)).map_err(|error| damaged(error.to_string()))?;
+                let (from, at) = (header.source.escape_debug(), java_time::sortable(header.created_ms));
+                self.provenance = Some(format!("The backup was taken from {from} at {at}."));
                 let members = header.members.as_deref().and_then(parse_members);
                 let last_write = header.last_write_ms.map(WallTime::from_millis);
                 State { tree, last_write, members, owner_rules: header.owner_rules() }
             }
             Kind::Snapshot(file) => {
-                let file = file
+                let mut file = file
                     .take()
                     .ok_or_else(|| damaged("the snapshot file cannot be read a second time".to_owned()))?;
+                let is_gzip =
+                    file.fill_buf().is_ok_and(|head| Compression::of_bytes(head) == Compression::Gzip);
                 let _bar = progress::spinner("reading the snapshot");
                 let options = TreeOptions { owner_rules: self.owner_rules, ..TreeOptions::default() };
                 let loaded = read_compressed_snapshot(file, options, FieldLimit(i32::MAX as usize), u64::MAX);
                 let loaded = loaded.map_err(|(offset, problem)| match problem {
                     SnapshotProblem::NoZxid => damaged(
                         "the snapshot does not record its last zxid; name its data directory instead".into(),
+                    ),
+                    SnapshotProblem::WrongMagic if is_gzip => damaged(
+                        "this is a gzip file; unpack it first, and name the backup or directory in it".into(),
                     ),
                     problem => {
                         damaged(format!("not a valid backup or snapshot, at byte {offset}: {problem}"))
@@ -211,6 +221,9 @@ impl Source {
             }
             ReplayError::Interrupted { last, .. } if has_point => {
                 (Code::Storage, format!(". To use the data up to there, pass --zxid {last}"))
+            }
+            ReplayError::Uncovered { .. } if is_before_restore(Path::new(&self.name)) => {
+                (Code::Storage, format!(". {}", locate::COUNTERPART_ADVICE))
             }
             ReplayError::Uncovered { .. } => (
                 Code::Storage,

@@ -1,12 +1,12 @@
 //! A server's own snapshots and transaction logs as a [`Source`]. The server may be running.
 
 use std::fs;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use zabra_proto::FieldLimit;
 use zabra_storage::{
-    DataDirs, LoadedSnapshot, LogReader, NamedFile, RealDisk, load_snapshot, valid_snapshots,
+    DataDirs, LoadedSnapshot, LogNotice, LogReader, NamedFile, RealDisk, load_snapshot, valid_snapshots,
 };
 use zabra_tree::TreeOptions;
 use zabra_types::{OwnerRules, WallTime, Zxid, chain};
@@ -26,6 +26,7 @@ pub struct LocalFiles {
     owner_rules: OwnerRules,
     snapshots: Vec<NamedFile>,
     bases: Vec<Base>,
+    end_warning: Mutex<Option<String>>,
 }
 
 impl LocalFiles {
@@ -42,7 +43,7 @@ impl LocalFiles {
         let mut snapshots = valid_snapshots(&RealDisk, &dirs.snapshots, usize::MAX).map_err(unreadable)?;
         snapshots.reverse();
         let bases = snapshots.iter().map(|file| Base { zxid: file.zxid, time: modified(file) }).collect();
-        Ok(Self { dirs, owner_rules, snapshots, bases })
+        Ok(Self { dirs, owner_rules, snapshots, bases, end_warning: Mutex::default() })
     }
 
     fn reader(&self, after: Zxid) -> Result<LogReader, ReplayError> {
@@ -80,7 +81,11 @@ impl Source for LocalFiles {
         loop {
             let entry = match reader.next() {
                 Ok(Some(entry)) => entry,
-                Ok(None) => return Ok(()),
+                Ok(None) => {
+                    *self.end_warning.lock().unwrap_or_else(PoisonError::into_inner) =
+                        incomplete_end(&reader);
+                    return Ok(());
+                }
                 // A log that is being appended to looks damaged if the reader sees a later write but missed
                 // an earlier one. Real damage is still there on a second look.
                 Err(error) => match self.reader(last)?.next() {
@@ -98,6 +103,26 @@ impl Source for LocalFiles {
             }
         }
     }
+
+    fn end_warning(&self) -> Option<String> {
+        self.end_warning.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Describes an incomplete record at the end of the log that `reader` has read.
+fn incomplete_end(reader: &LogReader) -> Option<String> {
+    let end = reader.last();
+    let problem = reader.notices().iter().find_map(|notice| match notice {
+        LogNotice::TornTail { file, offset, last } if *last == end => {
+            Some(format!("{} ends inside the record at byte {offset}", file.display()))
+        }
+        LogNotice::EmptyFile { file } => Some(format!("{} is empty", file.display())),
+        _ => None,
+    })?;
+    Some(format!(
+        "{problem}, so the data ends at {end}. This is normal only if the server is running or has crashed. Otherwise the \
+         file was truncated, and later writes are missing"
+    ))
 }
 
 fn modified(file: &NamedFile) -> Option<WallTime> {

@@ -61,6 +61,7 @@ pub fn rebuild(source: &dyn Source, until: Until, progress: &dyn Fn()) -> Result
                     return Err(ReplayError::Interrupted { last, reason });
                 }
                 replayed.warnings.append(&mut warnings);
+                replayed.warnings.extend(source.end_warning());
                 return Ok(replayed);
             }
         }

@@ -61,6 +61,11 @@ pub trait Source {
     fn base_before(&self, _time: WallTime) -> usize {
         0
     }
+
+    /// Returns a warning if the last read that reached the end found an incomplete transaction there.
+    fn end_warning(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The reason why the tree cannot be rebuilt.

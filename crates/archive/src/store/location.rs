@@ -23,6 +23,8 @@ const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 6] = [
     ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
 ];
 
+const FILE_URL_ADVICE: &str = "a file URL needs an absolute path and nothing else; use file:///ABSOLUTE/DIR";
+
 /// Options for reaching a store. All but `timeout` apply only to S3.
 #[derive(Clone, Default)]
 pub struct StoreOptions {
@@ -104,7 +106,10 @@ impl Backend {
         if !location.contains("://") {
             return Self::directory(location.into());
         }
-        let url = Url::parse(location).map_err(invalid)?;
+        let url = Url::parse(location).map_err(|error| match location.starts_with("file://") {
+            true => invalid(FILE_URL_ADVICE),
+            false => invalid(error),
+        })?;
         if !url.username().is_empty() || url.password().is_some() {
             return Err(invalid("credentials do not belong in the URL; set them in the environment"));
         }
@@ -114,9 +119,7 @@ impl Backend {
         match url.scheme() {
             "file" => match url.to_file_path() {
                 Ok(path) if url.query().is_none() => Self::directory(path),
-                _ => Err(invalid(
-                    "a file URL needs an absolute path and nothing else, as in file:///var/backup",
-                )),
+                _ => Err(invalid(FILE_URL_ADVICE)),
             },
             "s3" => Self::bucket(&url, options.clone()),
             other => Err(invalid(format!("{other}:// is not supported; use file:// or s3://"))),

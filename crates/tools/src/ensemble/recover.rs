@@ -5,6 +5,7 @@ mod arguments;
 mod create;
 mod files;
 mod liveness;
+mod origin;
 mod restored;
 mod retire;
 mod running;
@@ -74,6 +75,7 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
             "none of these directories contains a usable database",
         ));
     };
+    origin::check_common(&survivors)?;
     let missing = survey::describe_missing_writes(&survivors, best);
     if !arguments.json {
         print(&survey::table(&survivors))?;
@@ -95,7 +97,7 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
             create_member(arguments, to, &survivors, best, archive.as_ref()).await?;
         json["server"] = member_json(&member, last, &timeline);
         if !arguments.json {
-            print(&format_next_steps(&member, last))?;
+            print(&format_next_steps(&member, last, archive.is_some()))?;
         }
         print_stderr(&timeline.to_string());
         warn(&survivors);
@@ -216,7 +218,7 @@ fn add_super_user(dir: &Path) -> io::Result<()> {
     }
 }
 
-fn format_next_steps(member: &NewMember, last: Zxid) -> String {
+fn format_next_steps(member: &NewMember, last: Zxid, has_archive: bool) -> String {
     let NewMember { dir, server, clients: at, has_settings } = member;
     let place = if server.client.is_some() {
         "--data DIR"
@@ -227,6 +229,12 @@ fn format_next_steps(member: &NewMember, last: Zxid) -> String {
         ""
     } else {
         "\nNo old zoo.cfg was given. Before starting, copy its settings, such as TLS, limits and extendedTypesEnabled, into the new one."
+    };
+    let archive = if has_archive {
+        "\nJoined servers do not inherit the archive.* settings. Add them to each new server's zoo.cfg and restart it.\n\
+         Each new server has its own signing key. Add its archive-signing.key.pub to the keys for `zabra archive verify --key`."
+    } else {
+        ""
     };
     let (login, auth) = match super_user::login_file(dir) {
         Some(file) => (
@@ -243,7 +251,7 @@ fn format_next_steps(member: &NewMember, last: Zxid) -> String {
          super user:            {login}\n\
          start it:              zabra server {}\n\
          then, on new machines: ZABRA_AUTH={auth} zabra server --join {at} {place}\n\
-         clients connect to:    {at}, and to the other servers once they have joined{settings}",
+         clients connect to:    {at}, and to the other servers once they have joined{settings}{archive}",
         server.id,
         dir.display(),
         quoted(&dir.join("zoo.cfg")),

@@ -22,6 +22,12 @@ pub(super) fn load_settings(file: &Path, text: &[u8]) -> Result<Config, config::
     Config::from_bytes(file, &text, &Flags::from_env()).map(|loaded| loaded.config)
 }
 
+/// Loads an old server's settings without looking into its `dataDir`, whose `myid` may be retired.
+pub(super) fn load_old_settings(file: &Path, text: &[u8]) -> Result<Config, config::ConfigError> {
+    let elsewhere = b"\ndataDir=/nonexistent/zabra\n";
+    load_settings(file, &[&without_keys(text, &["dataDir", "dataLogDir"])[..], elsewhere].concat())
+}
+
 /// Returns whether the server accepts digest authentication and has no `superDigest`.
 pub(super) fn lacks_digest(config: &Config) -> bool {
     config.access.digest.enabled && config.access.digest.super_digest.is_none()

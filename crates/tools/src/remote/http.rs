@@ -169,5 +169,6 @@ async fn within<T>(limit: Duration, future: impl Future<Output = io::Result<T>>)
 /// Converts an error on an established connection into an I/O error, whose kind lets callers distinguish it
 /// from a failure to connect.
 fn broken(error: hyper::Error) -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionAborted, zabra_types::chain(&error))
+    let kind = if error.is_parse() { io::ErrorKind::InvalidData } else { io::ErrorKind::ConnectionAborted };
+    io::Error::new(kind, zabra_types::chain(&error))
 }

@@ -29,6 +29,16 @@ const CONFIG_LEN_MAX: u64 = 1 << 20;
 /// 255, whose session ids resemble TTL values.
 pub(crate) const USUAL_RULES: OwnerRules = OwnerRules { extended_types: true, emulate_353_ttl: false };
 
+/// The server's `zoo.cfg` is no help for such a directory, because it names the current data.
+pub(super) const COUNTERPART_ADVICE: &str = "If dataLogDir is separate, dataDir and dataLogDir each have a directory of this \
+    name; copy the log.* files next to the snapshots, and name the directory in dataDir";
+
+/// Returns whether `dir` holds the files that a restore has replaced.
+pub(crate) fn is_before_restore(dir: &Path) -> bool {
+    let dir = dir.canonicalize().unwrap_or_default();
+    dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with("before-restore-"))
+}
+
 /// Returns the files of the server on this machine.
 pub(crate) fn default_location() -> Result<String, Failure> {
     let local = Layout::open(Path::new(ENSEMBLE_DIR)).ok().and_then(|layout| {
@@ -85,7 +95,15 @@ impl Source {
 
     fn new(name: &str, kind: Kind) -> Self {
         let (name, epoch) = (name.to_owned(), Epoch::default());
-        Self { name, config_file: None, owner_rules: USUAL_RULES, members: None, epoch, kind }
+        Self {
+            name,
+            config_file: None,
+            provenance: None,
+            owner_rules: USUAL_RULES,
+            members: None,
+            epoch,
+            kind,
+        }
     }
 
     /// Opens a `dataDir`, or a directory that directly contains snapshots and logs.
@@ -98,6 +116,10 @@ impl Source {
         let problem = match (has_snapshots, has_logs) {
             (true, true) => {
                 return Self::local(location, DataDirs { snapshots: dir.clone(), logs: dir }, USUAL_RULES);
+            }
+            (true, false) | (false, true) if is_before_restore(&dir) => {
+                let lacking = if has_logs { "snapshot" } else { "transaction logs" };
+                return Err(invalid(location, &format!("has no {lacking}. {COUNTERPART_ADVICE}")));
             }
             // The snapshot alone would be mistaken for all of the data.
             (true, false) => {

@@ -16,6 +16,8 @@ use zabra_testkit::{JvmOptions, Program, ServerProcess, ServerSpec, ZooKeeperIns
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/fixtures");
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 const SUPER_AUTH: &str = "digest:super:secret";
+/// The text `not a snapshot`, compressed with gzip.
+const GZIP: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\xcb\xcb\x2f\x51\x48\x54\x28\xce\x4b\x2c\x28\xce\xc8\x2f\x01\x00\xe8\xbe\x15\xeb\x0e\x00\x00\x00";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server, and a working directory for commands that use it as the super user.
@@ -175,6 +177,7 @@ fn bad_sources_are_refused_and_change_nothing() {
         (changed(good.len() / 2), "damaged"),
         (changed(11), "format version 3"),
         (b"SQLite format 3\0".to_vec(), "not a Zabra backup"),
+        (GZIP.to_vec(), "gzip file; unpack it"),
         (b"ZKSN and no more".to_vec(), "not a valid backup or snapshot"),
     ] {
         fs::write(rig.dir.path().join("bad"), bytes).unwrap();
@@ -196,6 +199,8 @@ fn bad_sources_are_refused_and_change_nothing() {
         (&["restore", &rig.config(), "--yes", "--time", "2001-01-01"], "before the oldest data"),
         (&["restore", "missing"], "missing cannot be read"),
         (&["history", "/", "--from", "good"], "no history"),
+        (&["backup", "s3://bucket/zk"], "goes to a file"),
+        (&["restore", "file://my arch"], "file:///ABSOLUTE/DIR"),
         (&["backup", "bad"], "is not a backup"),
         (&["backup", "no/such/dir"], "cannot write no/such/dir"),
         (&["backup", "good", "-s", &format!("127.0.0.1:{}", free_port().unwrap())], "refused"),
@@ -372,7 +377,7 @@ fn restoring_to_an_earlier_zxid_does_not_reuse_sequence_numbers_and_can_be_undon
     let data = Path::new(settings.lines().find_map(|line| line.strip_prefix("dataDir=")).unwrap());
     let mut files = fs::read_dir(data.join("version-2")).unwrap().map(|file| file.unwrap().path());
     let old = files.find(|file| file.is_dir()).unwrap();
-    rig.succeed(&["restore", old.to_str().unwrap(), "--yes", "--force"]);
+    rig.succeed(&["restore", old.to_str().unwrap(), "--yes"]);
     rig.reconnect();
     assert_eq!(rig.children("/"), ["later", "zookeeper"]);
 }
@@ -388,4 +393,44 @@ fn restore_rejected_by_the_rate_limit_reports_that_reason_even_if_the_upload_is_
     rig.succeed(&["backup", "zk.backup"]);
     rig.succeed(&["restore", "zk.backup", "--yes"]);
     rig.fail(&["restore", "zk.backup", "--yes"], "rate limited");
+}
+
+#[test]
+fn a_restore_needs_proof_of_origin_and_names_the_backup() {
+    let old = Rig::new();
+    old.create("/theirs", "");
+    let file = old.dir.path().join("old.backup").display().to_string();
+    old.succeed(&["backup", &file]);
+    // This server's only znode is newer than the backup, by zxid and by time.
+    let rig = Rig::new();
+    (0..10).for_each(|_| drop(rig.client.set("/", "").wait().unwrap()));
+    rig.create("/mine", "");
+    rig.fail(&["restore", &file, "--yes"], "pass --force");
+    rig.fail(&["restore", &old.config(), "--yes"], "pass --force");
+    rig.fail(&["restore", &file, "--force"], &format!("taken from {} at 2", old.server.addr()));
+    assert_eq!(rig.children("/"), ["mine", "zookeeper"]);
+}
+
+#[test]
+fn a_log_that_ends_inside_a_record_gives_a_warning() {
+    let mut rig = Rig::new();
+    rig.create("/kept", "");
+    rig.create("/cut", "the middle of the record");
+    rig.server.kill().unwrap();
+    let backup = ["backup", "zk.backup", "--from", &rig.config()];
+    assert_eq!(String::from_utf8_lossy(&rig.run(&backup).stderr), "");
+
+    let settings = fs::read_to_string(rig.config()).unwrap();
+    let data = Path::new(settings.lines().find_map(|line| line.strip_prefix("dataDir=")).unwrap());
+    let log = data.join("version-2/log.1");
+    let bytes = fs::read(&log).unwrap();
+    fs::write(&log, &bytes[..bytes.windows(6).position(|part| part == b"middle").unwrap()]).unwrap();
+    let output = rig.run(&backup);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && stderr.contains("ends inside the record"), "{stderr}");
+
+    let old = rig.dir.path().join("before-restore-1");
+    fs::create_dir(&old).unwrap();
+    fs::copy(data.join("version-2/snapshot.0"), old.join("snapshot.0")).unwrap();
+    rig.fail(&["restore", "before-restore-1"], "copy the log.* files");
 }

@@ -45,7 +45,7 @@ impl SurvivingArchive {
     /// Opens the archive in a server's settings, with that server's credentials for the store.
     pub(super) fn configured(place: &ServerFiles, identities: Identities) -> Option<Self> {
         let text = place.settings.as_deref()?;
-        let settings = match super_user::load_settings(&place.data_dir.join("zoo.cfg"), text) {
+        let settings = match super_user::load_old_settings(&place.data_dir.join("zoo.cfg"), text) {
             Ok(config) => config.archive,
             Err(error) => {
                 let has_archive = text.windows(b"archive.url".len()).any(|bytes| bytes == b"archive.url");

@@ -154,7 +154,8 @@ pub(super) fn write_tree(
     // Clients that track `/zookeeper/config` must not be sent to the old members.
     tree.set_config(b"", 0, Clock::wall());
     let settings = configured.settings.as_deref();
-    let config = settings.and_then(|text| super_user::load_settings(&staging.dir.join("zoo.cfg"), text).ok());
+    let config =
+        settings.and_then(|text| super_user::load_old_settings(&staging.dir.join("zoo.cfg"), text).ok());
     let options = config.map_or_else(SnapshotOptions::default, |config| SnapshotOptions {
         digest: config.storage.digest,
         last_zxid: config.storage.serialize_last_zxid,

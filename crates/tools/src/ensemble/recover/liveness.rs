@@ -34,6 +34,21 @@ pub(super) async fn check_stopped(
     Ok(())
 }
 
+/// Fails if any of the `host:port` addresses accepts a connection. This works without TLS settings.
+pub(super) async fn check_not_listening(addresses: Vec<String>) -> Result<(), Failure> {
+    let attempt = |address: String| async move {
+        matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await, Ok(Ok(_))).then_some(address)
+    };
+    let attempts: Vec<_> = addresses.into_iter().map(|address| tokio::spawn(attempt(address))).collect();
+    for attempt in attempts {
+        if let Ok(Some(address)) = attempt.await {
+            let text = format!("nothing was changed: an old server is still listening at {address}");
+            return Err(Failure::new(Code::Unexpected, text));
+        }
+    }
+    Ok(())
+}
+
 async fn check_not_serving(members: &Members, client_port: u16) -> Result<(), Failure> {
     let dial: Arc<dyn Dial> = Arc::new(Tcp);
     let addresses: Vec<_> = members

@@ -9,7 +9,7 @@ use zabra_archive::replay::Archived;
 use zabra_cli::client_configuration::ConnectArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
-use zabra_cli::target::listens;
+use zabra_cli::target::{Target, TargetSource, listens};
 use zabra_config::properties::escape;
 use zabra_types::Epoch;
 
@@ -19,6 +19,8 @@ use super::files::ServerFiles;
 use super::staging::Staging;
 use super::survey::{DirContents, Medium, Survivor};
 use super::{create, ensure_super_user, format_next_steps, liveness, member_json, warn};
+use crate::admin::{AdminServer, is_url};
+use crate::confirm::confirm;
 use crate::ensemble::children::quoted;
 use crate::server_files::{MEMBER_KEYS, without_keys};
 use crate::source::State;
@@ -49,14 +51,21 @@ pub(crate) struct NewServerOptions<'a> {
     /// The archive that the data came from.
     pub(crate) archive: Option<&'a Archived>,
     pub(crate) connect: &'a ConnectArguments,
+    /// The value of `-s`.
+    pub(crate) server: Option<&'a str>,
+    pub(crate) dry_run: bool,
+    /// Whether to take over an archive without asking.
+    pub(crate) yes: bool,
+    /// Whether to proceed despite running servers or an unreadable archive.
+    pub(crate) force: bool,
 }
 
 /// Creates a standalone server, or the first member of a new ensemble if the data comes from an ensemble.
-/// Returns the next steps as text and the server's description as JSON.
+/// Returns the next steps as text and the server's description as JSON, or `None` for a dry run.
 pub(crate) fn restore_into_directory(
     state: State,
     options: &NewServerOptions<'_>,
-) -> Result<(String, Value), Failure> {
+) -> Result<Option<(String, Value)>, Failure> {
     let old = old_server(&state, options.config)?;
     let (configured, survivors) = (&old.files, std::slice::from_ref(&old));
     let is_member = !options.drill && (old.members.is_some() || options.placement.address.is_some());
@@ -66,14 +75,17 @@ pub(crate) fn restore_into_directory(
             "--id needs --address, because the data comes from a standalone server, which has no quorum address to reuse",
         ));
     }
-    if !options.drill {
-        check_stopped(&old, options.connect)?;
-    }
-    let line = is_member.then(|| create::line(options.placement, survivors, &old)).transpose()?;
     // The new server will write to the archive in its settings, even if the data comes from elsewhere.
     let in_settings =
         (!options.drill).then(|| SurvivingArchive::configured(configured, Identities::default())).flatten();
     let archive = match (options.archive, in_settings.as_ref().map(SurvivingArchive::get)) {
+        (None, Some(Err(problem))) if !options.force => {
+            let text = format!(
+                "nothing was changed: the archive in the zoo.cfg cannot be read: {problem}. The new server must start above \
+                 the archive's epoch to write there. To do without that archive, pass --force"
+            );
+            return Err(Failure::new(Code::Storage, text));
+        }
         (None, Some(Err(problem))) => {
             print_stderr(&format!(
                 "warning: cannot start a new timeline in the archive that the zoo.cfg names: {problem}"
@@ -83,6 +95,25 @@ pub(crate) fn restore_into_directory(
         (None, Some(Ok(archive))) => archive,
         (archive, _) => archive.filter(|_| !options.drill),
     };
+    if archive.is_some() {
+        print_stderr(
+            "This takes over the archive: a new timeline starts there, and the old servers can no longer write to it. For an \
+             isolated copy, add --drill.",
+        );
+    }
+    if !options.drill && !options.force {
+        let advice = "To restore into the running servers, leave out --to. For an isolated copy, add --drill. To proceed \
+                      anyway, pass --force";
+        check_stopped(&old, &state, options, archive.is_some())
+            .map_err(|failure| Failure::new(Code::Unexpected, format!("{}. {advice}", failure.text())))?;
+    }
+    let line = is_member.then(|| create::line(options.placement, survivors, &old)).transpose()?;
+    if options.dry_run {
+        return Ok(None);
+    }
+    if archive.is_some() && !options.yes {
+        confirm()?;
+    }
 
     let staging = Staging::begin(options.to)?;
     staging.make_private()?;
@@ -107,7 +138,10 @@ pub(crate) fn restore_into_directory(
         commit(staging)?;
         ensure_super_user(&member.dir);
         warn(survivors);
-        return Ok((format_next_steps(&member, last), member_json(&member, last, &timeline)));
+        return Ok(Some((
+            format_next_steps(&member, last, archive.is_some()),
+            member_json(&member, last, &timeline),
+        )));
     }
     let (dir, file) = (staging.dir.clone(), staging.dir.join("zoo.cfg"));
     let (settings, clients) = standalone_settings(configured, options)?;
@@ -132,7 +166,7 @@ pub(crate) fn restore_into_directory(
         "ephemerals_removed": timeline.ephemerals_removed,
         "auth_file": null,
     });
-    Ok((text, json))
+    Ok(Some((text, json)))
 }
 
 /// Collects what is known about the old servers from the restored data and the `zoo.cfg`.
@@ -154,20 +188,44 @@ fn old_server(state: &State, config: Option<&Path>) -> Result<Survivor, Failure>
 }
 
 /// Fails if an old server is still serving, because clients would then see two diverging databases.
-fn check_stopped(old: &Survivor, connect: &ConnectArguments) -> Result<(), Failure> {
-    let advice = "To restore into the running servers, leave out --to. For an isolated copy, add --drill";
+fn check_stopped(
+    old: &Survivor,
+    state: &State,
+    options: &NewServerOptions<'_>,
+    takes_archive: bool,
+) -> Result<(), Failure> {
     let ports = [old.files.client_port, old.files.secure_port].into_iter().flatten();
     let mut addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     if let Some(address) = addresses.find(|address| old.members.is_none() && listens(address)) {
-        let text = format!("nothing was changed: the old server is still listening at {address}. {advice}");
+        let text = format!("nothing was changed: the old server is still listening at {address}");
         return Err(Failure::new(Code::Unexpected, text));
+    }
+    let mut suspects = Vec::new();
+    if takes_archive || options.server.is_some() {
+        suspects = named_servers(options.server)?;
+    }
+    if takes_archive {
+        // A member list need not have the client ports, but it always has the election ports.
+        let servers = old.members.iter().chain(&state.members).flat_map(|members| members.servers.values());
+        let addresses = servers.flat_map(|server| &server.addresses);
+        suspects.extend(addresses.map(|at| format!("{}:{}", at.host, at.election_port)));
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::new(Code::Unexpected, format!("cannot start: {error}")))?;
-    let checked = runtime.block_on(liveness::check_stopped(std::slice::from_ref(old), &old.files, connect));
-    checked.map_err(|failure| Failure::new(Code::Unexpected, format!("{}. {advice}", failure.text())))
+    runtime.block_on(liveness::check_stopped(std::slice::from_ref(old), &old.files, options.connect))?;
+    runtime.block_on(liveness::check_not_listening(suspects))
+}
+
+/// Returns the addresses in `-s` or `ZABRA_SERVER`. A discovered default server may be unrelated.
+fn named_servers(server: Option<&str>) -> Result<Vec<String>, Failure> {
+    if let Some(url) = server.filter(|server| is_url(server)) {
+        return Ok(vec![AdminServer::from_url(url)?.address]);
+    }
+    let target = Target::resolve(server)?;
+    let is_named = matches!(target.origin, TargetSource::Named | TargetSource::Variable);
+    Ok(if is_named { target.hosts() } else { Vec::new() })
 }
 
 /// Returns the settings that enable TTL znodes. Without them, a server would mistake those znodes for

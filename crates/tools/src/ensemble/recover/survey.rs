@@ -297,9 +297,12 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
     let has_files = survivors.iter().any(|survivor| survivor.files.members.is_some());
     let who = match (quorum_among(survivors, |id| !is_here(id)), undecided_change(survivors)) {
         (Some(OldQuorum::Majority(absent)), _) => {
-            let (servers, were) = if absent.len() == 1 { ("Server", "was") } else { ("Servers", "were") };
+            let (servers, were, their, they) = match absent.len() {
+                1 => ("Server", "was", "its", "it"),
+                _ => ("Servers", "were", "their", "they"),
+            };
             format!(
-                "{servers} {} {were} a majority without the servers whose data is here, and",
+                "{servers} {} {were} a majority of the ensemble and {their} data is not here, so {they}",
                 format_ids(absent)
             )
         }

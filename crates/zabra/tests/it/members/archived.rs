@@ -77,7 +77,7 @@ fn archive_records_which_client_wrote_and_can_be_restored_to_a_point_in_an_earli
     // The abandoned timeline can still be restored.
     server.kill();
     let time = second["time"].as_str().unwrap();
-    succeed(&root, &["restore", &url, "--time", time, "--to", "new", "--config", "standalone/zoo.cfg"]);
+    succeed(&root, &["restore", &url, "--time", time, "--to", "new", "--config", "standalone/zoo.cfg", "-y"]);
     server.dir = root.path().join("new");
     server.run_zabra(&server.config());
     assert!(server.has("/second") && !server.has("/third"));
@@ -107,8 +107,58 @@ fn recover_command_queries_running_servers_and_prefers_the_archive_if_it_has_new
 
     let output = succeed(&root, &["ensemble", "recover", "one/zoo.cfg", "--to", "new"]);
     assert!(output.contains(&format!("best: {}", archive_url(&root))), "{output}");
+    assert!(output.contains("archive.* settings") && output.contains("verify --key"), "{output}");
     one.dir = root.path().join("new");
     one.run_zabra(&one.config());
     assert!(one.has("/on-two-and-three"));
     wait_for_snapshot(&root, &one, "/recovered");
+}
+
+#[track_caller]
+fn refuse(root: &TempDir, words: &[&str], expected: &str) {
+    let output = zabra(words).current_dir(root).output().unwrap();
+    assert!(!output.status.success() && output_text(&output).contains(expected), "{}", output_text(&output));
+}
+
+#[test]
+fn taking_over_an_archive_needs_consent_and_can_be_undone() {
+    let root = TempDir::new().unwrap();
+    let (url, mut server) = (archive_url(&root), start_standalone(&root, &archive_settings(&root)));
+    let address = server.client_address();
+    wait_for_snapshot(&root, &server, "/start");
+    let preview = zabra(&["restore", &url, "--to", "new", "-n"]).current_dir(&root).output().unwrap();
+    assert!(output_text(&preview).contains("takes over the archive"), "{}", output_text(&preview));
+    refuse(&root, &["restore", &url, "--to", "new"], "pass --yes");
+    refuse(&root, &["restore", &url, "--to", "new", "-y", "-s", &address], "still listening");
+    assert!(!root.path().join("new").exists());
+
+    let take_over = |words: &[&str]| {
+        let report: Value =
+            serde_json::from_str(&succeed(&root, &[words, &["-y", "--json"]].concat())).unwrap();
+        root.path().join(format!("archive/{:010}", report["server"]["epoch"].as_u64().unwrap()))
+    };
+    let timeline = take_over(&["restore", &url, "--to", "new", "-s", &address, "--force"]);
+    server.write("/during");
+    fs::remove_dir_all(timeline).unwrap();
+    server.write("/after");
+    wait_archived(&root, &server, "/after");
+    wait_archived(&root, &server, "/during");
+
+    // The archive in the settings of a retired server is taken over too.
+    succeed(&root, &["backup", "zk.backup", "-s", &address]);
+    server.kill();
+    succeed(&root, &["ensemble", "retire", "standalone/zoo.cfg"]);
+    assert!(take_over(&["restore", "zk.backup", "--to", "new2", "--config", "standalone/zoo.cfg"]).exists());
+}
+
+#[test]
+fn recover_refuses_the_data_of_unrelated_servers() {
+    let roots = [(); 2].map(|()| TempDir::new().unwrap());
+    let dirs = roots.each_ref().map(|root| {
+        let server = start_standalone(root, "");
+        server.write("/same-path");
+        server.dir.display().to_string()
+    });
+    refuse(&roots[0], &["ensemble", "recover", &dirs[0], &dirs[1], "--to", "new"], "different ensembles");
+    assert!(dirs.iter().all(|dir| !Path::new(dir).join("myid.retired").exists()));
 }

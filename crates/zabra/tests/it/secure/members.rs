@@ -122,9 +122,14 @@ fn a_tls_only_ensemble_is_backed_up_and_restored_by_its_super_user() {
     let (both, file) = (format!("{},{}", one.address, two.address), ca.file("zk.backup"));
     eventually(|| run(&["shell", "-s", &both, "create", "/secret", "old", "x509:CN=owner:cdrwa"]));
 
-    check_contains(&run_as("stranger", &["backup", &file, "-s", &both]).unwrap_err(), "super user").unwrap();
+    check_contains(
+        &run_as("stranger", &["backup", &file, "-s", &both]).unwrap_err(),
+        "needs the super user. Set",
+    )
+    .unwrap();
     let plain = zabra(&["backup", &file, "-s", &both], "");
-    check_contains(text(&plain.stderr), "--secure").unwrap();
+    check_contains(text(&plain.stderr), "this port uses TLS; pass --client-configuration").unwrap();
+    assert_eq!(text(&plain.stderr).matches("TLS;").count(), 1);
     assert!(!fs::exists(&file).unwrap());
     run(&["backup", &file, "-s", &both]).unwrap();
 
