@@ -6,7 +6,8 @@ use std::time::UNIX_EPOCH;
 
 use zabra_proto::FieldLimit;
 use zabra_storage::{
-    DataDirs, LoadedSnapshot, LogNotice, LogReader, NamedFile, RealDisk, load_snapshot, valid_snapshots,
+    DataDirs, LoadedSnapshot, LogNotice, LogReader, NamedFile, RealDisk, list_logs, load_snapshot,
+    valid_snapshots,
 };
 use zabra_tree::TreeOptions;
 use zabra_types::{OwnerRules, WallTime, Zxid, chain};
@@ -18,6 +19,12 @@ const ANY_LEN: FieldLimit = FieldLimit(i32::MAX as usize);
 
 /// The file that exists while a server replaces its data with a leader's.
 const INSTALL_MARKER: &str = "installing";
+
+/// The length of a log file's header.
+const LOG_HEADER_LEN: u64 = 16;
+
+/// The length of the checksum and the length field before a record's payload. One end marker byte follows the payload.
+const RECORD_HEAD_LEN: u64 = 12;
 
 /// The data directories of a Zabra or ZooKeeper server.
 #[derive(Debug)]
@@ -50,6 +57,15 @@ impl LocalFiles {
         LogReader::open(Arc::new(RealDisk), &self.dirs.logs, after, ANY_LEN).map_err(unreadable)
     }
 
+    /// Detects a newest log that was cut within a record's first bytes. Those are zeros, which the reader takes for
+    /// padding. `end` is the offset after the transaction `last`, if that was read.
+    fn cut_head(&self, last: Zxid, end: Option<u64>) -> Option<LogNotice> {
+        let file = list_logs(&RealDisk, &self.dirs.logs).ok()?.pop()?;
+        let offset = if file.zxid > last { LOG_HEADER_LEN } else { end? };
+        let rest = fs::metadata(&file.path).ok()?.len().checked_sub(offset)?;
+        (1..RECORD_HEAD_LEN).contains(&rest).then_some(LogNotice::TornTail { file: file.path, offset, last })
+    }
+
     /// Returns the zxid of a snapshot which shows that transactions are missing between the consecutive log
     /// entries `last` and `next`. A learner that received a leader's whole database has such a gap. If `next`
     /// starts an epoch, the two zxids do not reveal the gap.
@@ -77,13 +93,13 @@ impl Source for LocalFiles {
 
     fn read(&self, after: Zxid, visit: &mut Visit<'_>) -> Result<(), ReplayError> {
         let mut reader = self.reader(after)?;
-        let mut last = after;
+        let (mut last, mut end) = (after, None);
         loop {
             let entry = match reader.next() {
                 Ok(Some(entry)) => entry,
                 Ok(None) => {
                     *self.end_warning.lock().unwrap_or_else(PoisonError::into_inner) =
-                        incomplete_end(&reader);
+                        incomplete_end(&reader, self.cut_head(last, end));
                     return Ok(());
                 }
                 // A log that is being appended to looks damaged if the reader sees a later write but missed
@@ -98,6 +114,7 @@ impl Source for LocalFiles {
                 return Err(ReplayError::Interrupted { last, reason });
             }
             last = entry.zxid;
+            end = Some(entry.offset + RECORD_HEAD_LEN + entry.payload.len() as u64 + 1);
             if visit(Entry { zxid: entry.zxid, payload: entry.payload, actor: None })?.is_break() {
                 return Ok(());
             }
@@ -110,9 +127,9 @@ impl Source for LocalFiles {
 }
 
 /// Describes an incomplete record at the end of the log that `reader` has read.
-fn incomplete_end(reader: &LogReader) -> Option<String> {
+fn incomplete_end(reader: &LogReader, cut_head: Option<LogNotice>) -> Option<String> {
     let end = reader.last();
-    let problem = reader.notices().iter().find_map(|notice| match notice {
+    let problem = reader.notices().iter().chain(&cut_head).find_map(|notice| match notice {
         LogNotice::TornTail { file, offset, last } if *last == end => {
             Some(format!("{} ends inside the record at byte {offset}", file.display()))
         }

@@ -16,8 +16,8 @@ use zabra_testkit::{JvmOptions, Program, ServerProcess, ServerSpec, ZooKeeperIns
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/fixtures");
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 const SUPER_AUTH: &str = "digest:super:secret";
-/// The text `not a snapshot`, compressed with gzip.
-const GZIP: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\xcb\xcb\x2f\x51\x48\x54\x28\xce\x4b\x2c\x28\xce\xc8\x2f\x01\x00\xe8\xbe\x15\xeb\x0e\x00\x00\x00";
+/// The text `this is not a snapshot`, compressed with gzip.
+const GZIP: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\x2b\xc9\xc8\x2c\x56\x00\xa2\xbc\xfc\x12\x85\x44\x85\xe2\xbc\xc4\x82\xe2\x8c\xfc\x12\x00\x35\x17\x85\x5e\x16\x00\x00\x00";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server, and a working directory for commands that use it as the super user.
@@ -403,7 +403,9 @@ fn a_restore_needs_proof_of_origin_and_names_the_backup() {
     old.succeed(&["backup", &file]);
     // This server's only znode is newer than the backup, by zxid and by time.
     let rig = Rig::new();
-    (0..10).for_each(|_| drop(rig.client.set("/", "").wait().unwrap()));
+    for _ in 0..10 {
+        rig.client.set("/", "").wait().unwrap();
+    }
     rig.create("/mine", "");
     rig.fail(&["restore", &file, "--yes"], "pass --force");
     rig.fail(&["restore", &old.config(), "--yes"], "pass --force");
@@ -424,10 +426,15 @@ fn a_log_that_ends_inside_a_record_gives_a_warning() {
     let data = Path::new(settings.lines().find_map(|line| line.strip_prefix("dataDir=")).unwrap());
     let log = data.join("version-2/log.1");
     let bytes = fs::read(&log).unwrap();
-    fs::write(&log, &bytes[..bytes.windows(6).position(|part| part == b"middle").unwrap()]).unwrap();
-    let output = rig.run(&backup);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && stderr.contains("ends inside the record"), "{stderr}");
+    let middle = bytes.windows(6).position(|part| part == b"middle").unwrap();
+    // The second record starts after the file's header and the first record, with four zero bytes.
+    let second = 16 + 13 + u32::from_be_bytes(bytes[24..28].try_into().unwrap()) as usize;
+    for len in [middle, second + 3] {
+        fs::write(&log, &bytes[..len]).unwrap();
+        let output = rig.run(&backup);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && stderr.contains("ends inside the record"), "{len}: {stderr}");
+    }
 
     let old = rig.dir.path().join("before-restore-1");
     fs::create_dir(&old).unwrap();

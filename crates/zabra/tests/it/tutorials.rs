@@ -141,6 +141,7 @@ fn a_standalone_server_is_backed_up_and_restored_as_documented() {
         zabra server zoo.cfg & server=$!
         zabra shell -waitforconnection create /app
         zabra shell create /app/config replicas=3
+        zabra shell create /kept
         {backup}{backup_files}
         before=$(date +%s%3N)
         zabra shell deleteall /app
@@ -159,7 +160,7 @@ fn a_standalone_server_is_backed_up_and_restored_as_documented() {
     ));
     assert!(output.contains("delete  /app/config  v0  by session"), "{output}");
     assert!(output.contains("2 created, 0 changed, 0 deleted\nreplicas=3"), "{output}");
-    assert_eq!(output.matches("[app, zookeeper]\n").count(), 3, "{output}");
+    assert_eq!(output.matches("[app, kept, zookeeper]\n").count(), 3, "{output}");
 }
 
 #[test]
