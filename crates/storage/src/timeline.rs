@@ -147,8 +147,8 @@ impl fmt::Display for Timeline {
             "All sessions have expired (sessions: {sessions_ended}, ephemeral nodes removed: {ephemerals_removed}). "
         )?;
         f.write_str(if self.has_counters {
-            "Node versions go back and can repeat. Sequence numbers continue under parents that also existed before the \
-             restore; under other parents they can repeat."
+            "Node versions go back and can repeat. Under a parent that existed just before the restore, sequence numbers \
+             continue; under other parents, they can repeat."
         } else {
             "If writes were lost, node versions and sequence numbers go back and can repeat."
         })
