@@ -90,7 +90,7 @@ pub(crate) enum Command {
     },
     /// Permanently deletes a VM and its disk
     Rm { machine: String },
-    /// Explains why a VM is or is not running, or why a network is not ready
+    /// Explains why a VM is or is not running, why a network is not ready, or the state of a load balancer
     Why {
         /// The name or ID of a VM or a network
         machine: String,

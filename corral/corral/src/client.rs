@@ -208,10 +208,7 @@ impl Client {
 
     /// Parses a JSON response, and warns if it is marked as stale.
     fn parse_response(&self, sent: Result<Response<Body>, ureq::Error>) -> Result<Value, Failure> {
-        let unreachable = |error: ureq::Error| Failure::Unreachable {
-            endpoint: self.endpoint().to_owned(),
-            reason: error.to_string(),
-        };
+        let unreachable = |error: ureq::Error| Failure::unreachable(self.endpoint(), error.to_string());
         let mut response = sent.map_err(unreachable)?;
         if let Some(reason) =
             response.headers().get(corral_api::STALE).and_then(|reason| reason.to_str().ok())

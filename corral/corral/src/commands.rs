@@ -196,7 +196,14 @@ fn print_row(machine: &Value) {
 fn why(client: &Client, name: &str) -> Result<(), Failure> {
     let id = match find_machine(client, name) {
         Ok(id) => id,
-        Err(error) => return net::explain(client, &net::find_network(client, name).map_err(|_| error)?),
+        Err(error) => {
+            return match net::find_network(client, name) {
+                Ok(network) => net::explain(client, &network),
+                Err(_) => {
+                    balancer::explain(client, &balancer::find_balancer(client, name).map_err(|_| error)?)
+                }
+            };
+        }
     };
     let machine = &client.call("listVirtualMachines", &[("id", &id)])?["virtualmachine"][0];
     let (state, reason) = (machine["state"].as_str().unwrap_or_default(), machine["details"]["why"].as_str());

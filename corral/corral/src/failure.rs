@@ -13,6 +13,11 @@ pub(crate) enum Failure {
     /// The API cannot be reached.
     #[error("cannot reach Corral at {endpoint}: {reason}. Is `corral up` running?")]
     Unreachable { endpoint: String, reason: String },
+    /// The server did not answer an `http://` request in HTTP, which usually means that it expects TLS.
+    #[error(
+        "cannot reach Corral at {0}: the answer is not plain HTTP. If the port uses TLS, use https:// in the endpoint"
+    )]
+    NotHttp(String),
     /// Neither the data directory nor the environment provides an API endpoint.
     #[error("there is no cloud in {}: start one with `corral up`, or set CLOUDSTACK_ENDPOINT, CLOUDSTACK_KEY and CLOUDSTACK_SECRET", .0.display())]
     NoCloud(PathBuf),
@@ -22,6 +27,14 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Describes a request that got no valid HTTP response.
+    pub(crate) fn unreachable(endpoint: &str, reason: String) -> Self {
+        if endpoint.starts_with("http://") && reason.contains("invalid HTTP version") {
+            return Self::NotHttp(endpoint.to_owned());
+        }
+        Self::Unreachable { endpoint: endpoint.to_owned(), reason }
+    }
+
     /// Wraps a local error, including its chain of causes.
     pub(crate) fn local(error: impl Error) -> Self {
         let mut text = error.to_string();
@@ -54,5 +67,17 @@ impl From<corral_agent::Error> for Failure {
 impl From<corral_store::Error> for Failure {
     fn from(error: corral_store::Error) -> Self {
         Self::Local(format!("the cluster state cannot be read or written: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tls_answer_to_plain_http_suggests_https() {
+        let text = |endpoint| Failure::unreachable(endpoint, "invalid HTTP version".into()).to_string();
+        assert!(text("http://localhost:1").contains("use https://"));
+        assert!(text("https://localhost:1").contains("Is `corral up` running?"));
     }
 }

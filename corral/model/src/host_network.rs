@@ -91,6 +91,6 @@ pub struct GatewayReport {
     pub silenced: bool,
     /// The draining VMs that have no open load balancer connections left, with the epoch of each.
     pub drained: BTreeMap<VmId, Epoch>,
-    /// The running members of each load balancer that fail their health check.
+    /// The running members of each load balancer that fail their health check, or have not been checked yet.
     pub unhealthy: BTreeMap<RuleId, BTreeSet<VmId>>,
 }

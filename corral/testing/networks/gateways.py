@@ -2,12 +2,14 @@
 
 import os
 import re
+import shutil
 import signal
 import socket
+import subprocess
 import time
 from pathlib import Path
 
-from node import Node, exchange, until
+from node import Node, exchange, run, until
 from rig import (
     CLIENT,
     CLOSED_EGRESS,
@@ -249,6 +251,41 @@ def balancers(rig: Rig) -> None:
 
 
 @scenario
+def health_survives_reloads(rig: Rig) -> None:
+    """Members that all fail their health check stay down through a reload and through a restart of the gateway."""
+    rig.add_public_range()
+    network = rig.create_network("web")
+    members, address = deploy_servers(rig, network), source_nat_address(rig, network)
+    for member in members:
+        member.is_healthy = False
+    rule = balance(rig, address, 80, members)
+    # With this interval, a member that is wrongly up stays up for long enough to be seen.
+    rig.api("createLBHealthCheckPolicy", lbruleid=rule, pingpath="/health", intervaltime=6, healthythreshold=1)
+
+    def states(balancer: str = rule) -> set[str]:
+        return {row["corralstate"] for row in rig.api("listLoadBalancerRuleInstances", id=balancer)}
+
+    def assert_all_stay_down(event: str) -> None:
+        for _ in range(10):
+            assert states() == {"down"}, f"a member is reported up after {event}"
+            assert not rig.outside.ask(address["ipaddress"], 80, timeout=0.3), f"a member serves after {event}"
+            time.sleep(0.2)
+
+    until(lambda: states() == {"down"} and not rig.outside.ask(address["ipaddress"], 80), "all members are down")
+    plain = balance(rig, address, 81, members)
+    assert_all_stay_down("a reload")
+    until(lambda: states(plain) == {"up"}, "the members pass the TCP check")
+    balance(rig, address, 82, members)
+    assert states(plain) == {"up"}, "a reload should keep healthy members up"
+    rig.api("restartNetwork", id=network)
+    assert_all_stay_down("a restart")
+    for member in members:
+        member.is_healthy = True
+    until(lambda: states() == {"up"}, "the members recover")
+    await_members(rig.outside, address, 80, members)
+
+
+@scenario
 def member_changes_fail_no_request(rig: Rig) -> None:
     """No request fails while members are added, moved, stopped and removed, or while HAProxy reloads."""
     load = change_members_under_load(rig)
@@ -355,6 +392,24 @@ def no_proxy_arp(rig: Rig) -> None:
     assert arp_replies(rig, "10.1.0.99"), "control: with proxy ARP, the gateway should answer"
     host.start()
     until(lambda: not arp_replies(rig, "10.1.0.99"), "the gateway stops answering", timeout=20)
+
+
+@bare_scenario
+def unusable_haproxy(rig: Rig) -> None:
+    """`corral lb create` and `corral up` both say that HAProxy cannot be run."""
+    host, advice = rig.h1, "haproxy is not executable; run"
+    host.start()
+    # The scenario has its own mount namespace and its own /run.
+    Path("/run/plain").touch()
+    run("mount", "--bind", "/run/plain", str(shutil.which("haproxy")))
+    create = ["env", f"CORRAL_DATA={host.data}", os.environ["CORRAL_BIN"], "lb", "create", "web", "80"]
+    with subprocess.Popen(host.command(*create), stderr=subprocess.PIPE, text=True) as waiting:
+        assert waiting.stderr and any(advice in line for line in waiting.stderr)
+        waiting.kill()
+    host.stop()
+    host.start()
+    warning = re.compile(f"cannot run the gateways.*{advice}".encode())
+    until(lambda: warning.search(host.log.read_bytes()[host.log_start :]), "corral up warns", timeout=10)
 
 
 @scenario

@@ -1,5 +1,6 @@
 //! Runs the programs that configure the kernel's networking.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -21,14 +22,24 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the path of an installed program.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
+    files_named(program).find(|file| file.metadata().is_ok_and(|it| it.permissions().mode() & 0o111 != 0))
+}
+
+fn files_named(program: &str) -> impl Iterator<Item = PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let directories = std::env::split_paths(&path).chain(DIRECTORIES.map(PathBuf::from));
-    directories.map(|directory| directory.join(program)).find(|file| file.is_absolute() && file.is_file())
+    let directories: Vec<_> = std::env::split_paths(&path).chain(DIRECTORIES.map(PathBuf::from)).collect();
+    directories
+        .into_iter()
+        .map(move |directory| directory.join(program))
+        .filter(|file| file.is_absolute() && file.is_file())
 }
 
 /// Returns a message that names those of `programs` that are not installed, with the command that installs them.
 pub(super) fn missing(programs: &[&str]) -> Option<String> {
     let absent: Vec<_> = programs.iter().copied().filter(|program| find(program).is_none()).collect();
+    if let Some(file) = absent.iter().find_map(|program| files_named(program).next()) {
+        return Some(format!("{0} is not executable; run `sudo chmod +x {0}`", file.display()));
+    }
     (!absent.is_empty()).then(|| install_advice(&absent, find("dnf").is_some()))
 }
 
@@ -182,6 +193,12 @@ mod tests {
         );
         assert_eq!(install_advice(&["ip"], true), "ip is not installed; run `sudo dnf install iproute`");
         assert_eq!(missing(&["sh"]), None);
+    }
+
+    #[test]
+    fn program_that_is_not_executable_is_reported() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+        assert_eq!(missing(&[file]), Some(format!("{file} is not executable; run `sudo chmod +x {file}`")));
     }
 
     #[tokio::test]

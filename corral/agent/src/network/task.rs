@@ -76,7 +76,14 @@ impl NetworkTask {
     pub(crate) async fn facts(&self, backend: &Backend) -> NetworkFacts {
         let mut slot = self.0.lock().await;
         if slot.facts.is_none() && matches!(backend, Backend::Kernel(_)) {
-            slot.facts = Some(facts::detect_network_facts().await);
+            let facts = facts::detect_network_facts().await;
+            if let (None, Some(problem)) = (&facts.overlay_problem, &facts.gateway_problem) {
+                tracing::warn!(
+                    "this host cannot run the gateways of isolated networks, public addresses and load balancers: \
+                     {problem}. Then restart `corral up`"
+                );
+            }
+            slot.facts = Some(facts);
         }
         slot.facts.clone().unwrap_or_default()
     }

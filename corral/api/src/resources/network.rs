@@ -66,6 +66,8 @@ pub(super) const COMMANDS: &[Command] = &[
             text("displaytext"),
             text("gateway"),
             text("netmask"),
+            text("startip"),
+            text("endip"),
             text("networkdomain"),
             text("sourcenatipaddress"),
         ])
@@ -137,6 +139,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         Some((range, router)) => check_range(request.world, range).map(|()| (range, router))?,
         None => unused_range(request.world, account)?,
     };
+    check_name(request.world, name)?;
+    check_whole_range(request, range, router)?;
     let spec = NetworkSpec {
         name: name.into(),
         display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
@@ -187,6 +191,36 @@ fn check_range(world: &World, range: Cidr) -> Result<(), ApiError> {
     }
 }
 
+/// Rejects the shared network's name, because clients that select a network by name could not tell the two apart.
+fn check_name(world: &World, name: &str) -> Result<(), ApiError> {
+    if NetworkView::shared(world).is_some_and(|shared| shared.name.eq_ignore_ascii_case(name)) {
+        return Err(ApiError::parameter(format_args!(
+            "{name} is the name of the shared network; choose another name"
+        )));
+    }
+    Ok(())
+}
+
+/// Fails if `startip` and `endip` exclude an address that a VM could get, because Corral allocates from the whole range.
+fn check_whole_range(request: &Request<'_>, range: Cidr, router: Ipv4Addr) -> Result<(), ApiError> {
+    let start = addressing::address(request.parameters, "startip")?;
+    // As in CloudStack, `endip` defaults to `startip`.
+    let Some(end) = addressing::address(request.parameters, "endip")?.or(start) else { return Ok(()) };
+    let (lowest, highest) =
+        (range.address().to_bits() + 1, (range.address() | !range.netmask()).to_bits() - 1);
+    let first = Ipv4Addr::from_bits(lowest + u32::from(lowest == router.to_bits()));
+    let last = Ipv4Addr::from_bits(highest - u32::from(highest == router.to_bits()));
+    if start.is_some_and(|start| range.contains(start) && start <= first)
+        && range.contains(end)
+        && end >= last
+    {
+        return Ok(());
+    }
+    Err(ApiError::parameter(format_args!(
+        "startip and endip must cover the whole range {range}; pass startip={first} and endip={last}, or omit both"
+    )))
+}
+
 /// Chooses a range and router that no other network of `account` uses, so that one VM can join all those networks.
 fn unused_range(world: &World, account: AccountId) -> Result<(Cidr, Ipv4Addr), ApiError> {
     let own = NetworkView::all_isolated(world).filter(|network| network.account == Some(account));
@@ -211,6 +245,9 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((network, known), parameters) = (isolated(request)?, request.parameters);
     let mut spec = known.record.clone();
     spec.name = parameters.text("name")?.map_or(spec.name, Into::into);
+    if spec.name != known.name {
+        check_name(request.world, &spec.name)?;
+    }
     spec.display_text = parameters.text("displaytext")?.map_or(spec.display_text, Into::into);
     spec.domain = addressing::dns_suffix(parameters)?.unwrap_or(spec.domain);
     if parameters.is_set("networkofferingid") {
@@ -253,9 +290,16 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (network, known) = isolated(request)?;
     let world = request.world;
     let mut own = world.vms.specs().filter(|(_, vm)| Some(vm.account) == network.account);
-    if let Some((_, vm)) = own.find(|(id, _)| is_attached(world, *id, network.id)) {
+    if let Some((id, vm)) = own.find(|(id, _)| is_attached(world, *id, network.id)) {
+        let is_default =
+            vm.requested_nics(network.zone, id).next().is_some_and(|nic| nic.network == network.id);
+        let (nic, advice) = if is_default {
+            ("its default NIC", "delete and expunge the VM")
+        } else {
+            ("a NIC", "remove the NIC or expunge the VM")
+        };
         return Err(ApiError::internal(format_args!(
-            "the VM {} has a NIC in the network {}; remove the NIC or expunge the VM first",
+            "the VM {} has {nic} in the network {}; {advice} first",
             vm.name, network.name
         )));
     }

@@ -133,8 +133,13 @@ fn check_new_nic(
             )));
         }
         if last_bytes(other.range).overlaps(last_bytes(network.range)) {
+            let reason = if other.range.overlaps(network.range) {
+                "their ranges overlap"
+            } else {
+                "their MAC addresses would overlap; the ranges must differ in more than the first byte"
+            };
             return Err(ApiError::parameter(format_args!(
-                "one VM cannot be in both {} ({}) and {} ({}), because their addresses overlap in the last three bytes, from which MAC addresses are derived",
+                "one VM cannot be in both {} ({}) and {} ({}), because {reason}, from which MAC addresses are derived",
                 other.name, other.range, network.name, network.range
             )));
         }

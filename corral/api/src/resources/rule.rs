@@ -208,10 +208,12 @@ impl<'a> Address<'a> {
             )));
         }
         let Some(ip) = self.target_address(request.world, id, vm) else {
-            return Err(ApiError::parameter(format_args!(
-                "the VM {} is destroyed or has no NIC in the network {}",
-                vm.name, self.network.name
-            )));
+            let problem = match VmState::of(request.world, id) {
+                VmState::Destroyed | VmState::Expunging => "is destroyed".into(),
+                VmState::Error => "is in the Error state".into(),
+                _ => format!("has no NIC in the network {}", self.network.name),
+            };
+            return Err(ApiError::parameter(format_args!("the VM {} {problem}", vm.name)));
         };
         if let Some(other) = guest_ip.filter(|other| *other != ip) {
             return Err(ApiError::parameter(format_args!(

@@ -31,6 +31,9 @@ const SIZES_OFFSET: usize = 0x1b2;
 /// The guest's init script.
 const INIT: &str = include_str!("init");
 
+/// The script with which the guest applies its DHCP lease.
+const DHCP_SCRIPT: &str = include_str!("dhcp");
+
 const SECTOR: usize = 512;
 
 /// The size of the `hello` disk image in bytes. The guest keeps a boot counter in the last sector.
@@ -202,7 +205,7 @@ fn build_initramfs(busybox: &Path, modules: &Path) -> Result<Vec<u8>, String> {
         archive.directory(directory);
     }
     archive.file("init", 0o755, INIT.into());
-    archive.file("etc/dhcp", 0o755, "#!/bin/sh\n[ \"$1\" = bound ] && ip addr add $ip/24 dev eth0\n".into());
+    archive.file("etc/dhcp", 0o755, DHCP_SCRIPT.into());
     archive.file("etc/acpi/PWRF/00000080", 0o755, "#!/bin/sh\npoweroff -f\n".into());
     archive.file("bin/busybox", 0o755, read(busybox)?);
     for library in libraries(busybox) {

@@ -12,7 +12,7 @@ use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find_machine};
-use crate::output::print_table;
+use crate::output::{print_notice, print_table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -92,8 +92,17 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             say!("{address}  not mapped");
         }
         Command::Rm { address } => {
-            release(client, &find_address(client, address)?)?;
+            let found = find_address(client, address)?;
+            let filter = [("publicipid", field(&found, "id"))];
+            let balancers = all(client, "listLoadBalancerRules", "loadbalancerrule", &filter)?;
+            release(client, &found)?;
             say!("{address}  gone");
+            for balancer in &balancers {
+                print_notice(format_args!(
+                    "deleted the load balancer {}, which used {address}",
+                    field(balancer, "name")
+                ));
+            }
         }
         Command::Range { first, last, subnet, router } => {
             let parameters = [

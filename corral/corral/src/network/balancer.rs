@@ -1,17 +1,26 @@
 //! `corral lb`: load balancers.
 
 use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use corral_model::Cidr;
 use serde_json::Value;
 
-use super::address::{acquire, find_address, release};
-use super::net::find_network;
+use super::address::{acquire, cidr_list, find_address, release};
+use super::net::{self, find_network};
 use super::ports::{PortSpec, borrowed};
+use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find, find_machine};
 use crate::output::{print_notice, print_table};
+use crate::terminal::escape_value;
+
+/// How long a gateway may take to start a load balancer before the command says what it is waiting for.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -52,6 +61,9 @@ pub(crate) struct Create {
     /// A public address that you already have (default: a new address)
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<Ipv4Addr>,
+    /// The ranges that may connect (default: all)
+    #[arg(long, value_name = "ADDRESS/BITS", value_parser = exact_range, value_delimiter = ',')]
+    from: Vec<Cidr>,
     /// The method of choosing a VM for each connection
     #[arg(long, default_value = "roundrobin", value_parser = ["roundrobin", "leastconn", "source"])]
     algorithm: String,
@@ -86,7 +98,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     }
 }
 
-fn find_balancer(client: &Client, name: &str) -> Result<String, Failure> {
+pub(crate) fn find_balancer(client: &Client, name: &str) -> Result<String, Failure> {
     find(client, "listLoadBalancerRules", "loadbalancerrule", name, &[])
 }
 
@@ -118,7 +130,7 @@ fn create(client: &Client, options: &Create) -> Result<(), Failure> {
         Some(ip) => find_address(client, ip)?,
         None => acquire(client, &network_for(client, options.net.as_deref(), vms.first())?, None)?,
     };
-    let parameters = [
+    let mut parameters = vec![
         ("name", name.clone()),
         ("publicipid", field(&address, "id").to_owned()),
         ("protocol", protocol.to_owned()),
@@ -126,7 +138,12 @@ fn create(client: &Client, options: &Create) -> Result<(), Failure> {
         ("privateport", options.to_port.unwrap_or(port).to_string()),
         ("algorithm", options.algorithm.clone()),
     ];
-    let created = client.wait("createLoadBalancerRule", &borrowed(&parameters));
+    if !options.from.is_empty() {
+        parameters.push(("cidrlist", cidr_list(&options.from)));
+    }
+    let created = client
+        .call("createLoadBalancerRule", &borrowed(&parameters))
+        .and_then(|job| await_gateway(client, &job, field(&address, "associatednetworkid")));
     let id = created.as_ref().ok().map(|created| field(&created["loadbalancer"], "id").to_owned());
     let configured =
         created.and_then(|_| configure(client, id.as_deref().unwrap_or_default(), options, &vms));
@@ -144,6 +161,45 @@ fn create(client: &Client, options: &Create) -> Result<(), Failure> {
     }
     say!("{name}  {}:{port}", field(&address, "ipaddress"));
     Ok(())
+}
+
+/// Waits for a job that a network's gateway must apply. If that takes long, prints why the network is not ready.
+fn await_gateway(client: &Client, job: &Value, network: &str) -> Result<Value, Failure> {
+    let (mut checked, mut printed) = (Instant::now(), String::new());
+    while client.call("queryAsyncJobResult", &[("jobid", field(job, "jobid"))])?["jobstatus"] == 0 {
+        std::thread::sleep(POLL_INTERVAL);
+        if checked.elapsed() >= PATIENCE {
+            checked = Instant::now();
+            let listed = client.call("listNetworks", &[("id", network)])?;
+            if let Some(reason) = listed["network"][0]["corralreason"].as_str().filter(|it| *it != printed) {
+                print_notice(format_args!("waiting for the network's gateway. {reason}"));
+                printed = reason.to_owned();
+            }
+        }
+    }
+    client.result(job)
+}
+
+/// Prints the state of each member of a load balancer, and whether its network is ready.
+pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
+    let balancer = &client.call("listLoadBalancerRules", &[("id", id)])?["loadbalancerrule"][0];
+    let [name, ip, port, private_port] =
+        ["name", "publicip", "publicport", "privateport"].map(|key| escape_value(field(balancer, key)));
+    let members = members_of(client, id)?;
+    let up = members.iter().filter(|vm| vm["corralstate"] == "up").count();
+    say!("Load balancer {name} on {ip}:{port} has {up} of {} members up.", members.len());
+    if members.is_empty() {
+        say!("  corral lb add {name} VM");
+    }
+    for vm in &members {
+        let (vm, state) = (escape_value(field(vm, "name")), field(vm, "corralstate"));
+        match state {
+            "down" => say!("  {vm} is down: it has not passed its health check on port {private_port}."),
+            "draining" => say!("  {vm} is draining: it is about to stop or migrate."),
+            _ => say!("  {vm} is {}.", escape_value(state)),
+        }
+    }
+    net::explain(client, field(balancer, "networkid"))
 }
 
 fn network_for(client: &Client, name: Option<&str>, first_vm: Option<&String>) -> Result<String, Failure> {

@@ -23,7 +23,7 @@ pub(crate) enum Command {
         /// The network's name
         name: String,
         /// The address range (default: a free /24 in 10.1.0.0/16)
-        #[arg(long, value_name = "ADDRESS/BITS", value_parser = exact_range)]
+        #[arg(long, value_name = "ADDRESS/BITS", value_parser = network_range)]
         range: Option<Cidr>,
         /// Blocks outgoing connections unless an egress rule allows them
         #[arg(long)]
@@ -135,6 +135,20 @@ fn create(client: &Client, name: &str, range: Option<Cidr>, closed: bool) -> Res
     Ok(())
 }
 
+fn network_range(text: &str) -> Result<Cidr, String> {
+    let range = exact_range(text)?;
+    if (16..=29).contains(&range.prefix()) {
+        Ok(range)
+    } else {
+        Err("a network needs a range from /16 to /29, such as 10.0.0.0/16".into())
+    }
+}
+
+/// Escapes a reason from the API, and ends it with exactly one full stop.
+fn sentence(reason: &str) -> String {
+    format!("{}.", escape_value(reason.trim_end_matches('.')))
+}
+
 fn nic_in<'a>(vm: &'a Value, network: &str) -> Option<&'a Value> {
     vm["nic"].as_array()?.iter().find(|nic| nic["networkid"] == network)
 }
@@ -164,7 +178,7 @@ pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
     let network = &client.call("listNetworks", &[("id", id)])?["network"][0];
     let name = escape_value(field(network, "name"));
     match network["corralreason"].as_str() {
-        Some(reason) => say!("Network {name} is not ready.\n  Reason: {}.", escape_value(reason)),
+        Some(reason) => say!("Network {name} is not ready.\n  Reason: {}", sentence(reason)),
         None => say!("Network {name} is ready."),
     }
     if let Some(host) = network["gatewayhostname"].as_str() {
@@ -178,12 +192,18 @@ pub(crate) fn explain_problems_of(client: &Client, vm: &Value) -> Result<(), Fai
     for nic in vm["nic"].as_array().into_iter().flatten() {
         let network = &client.call("listNetworks", &[("id", field(nic, "networkid"))])?["network"][0];
         if let Some(reason) = network["corralreason"].as_str() {
-            say!(
-                "  Network {} is not ready: {}.",
-                escape_value(field(network, "name")),
-                escape_value(reason)
-            );
+            say!("  Network {} is not ready: {}", escape_value(field(network, "name")), sentence(reason));
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reason_ends_with_one_full_stop() {
+        assert_eq!([sentence("It starts."), sentence("It starts")], ["It starts."; 2]);
+    }
 }

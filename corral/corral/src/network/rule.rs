@@ -13,7 +13,7 @@ use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find_machine};
-use crate::output::print_table;
+use crate::output::{print_notice, print_table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -77,9 +77,21 @@ const KINDS: [(&str, &str, &str); 3] = [
 pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     let address_id = |address| Ok::<_, Failure>(field(&find_address(client, address)?, "id").to_owned());
     let [open, forward, egress] = KINDS;
+    let (mut effect, mut notice) = (String::new(), None);
     let ((_, noun, key), parameters) = match command {
         Command::Open { address, ports, from } => {
-            let target = vec![("ipaddressid", address_id(address)?), ("cidrlist", cidr_list(&from))];
+            let id = address_id(address)?;
+            let existing = all(client, "listFirewallRules", "firewallrule", &[("ipaddressid", &id)])?;
+            notice = existing.iter().find(|rule| covers(rule, ports, &from)).map(|wider| {
+                format!(
+                    "the new rule restricts nothing, because another rule opens {} to {}; delete that rule with \
+                     `corral rule rm {}`",
+                    PortSpec::describe(wider, "startport", "endport"),
+                    field(wider, "cidrlist"),
+                    field(wider, "id")
+                )
+            });
+            let target = vec![("ipaddressid", id), ("cidrlist", cidr_list(&from))];
             (open, [target, ports.parameters()].concat())
         }
         Command::Forward { address, ports, vm, to_port, closed } => {
@@ -91,19 +103,45 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             (forward, [target, forwarded_ports(ports, to_port)?].concat())
         }
         Command::Egress { network, ports, to } => {
-            let target =
-                vec![("networkid", find_network(client, &network)?), ("destcidrlist", cidr_list(&to))];
+            let id = find_network(client, &network)?;
+            let action = egress_action(&client.call("listNetworks", &[("id", &id)])?["network"][0]);
+            effect = format!("  {action}s {ports} to {}", cidr_list(&to));
+            let target = vec![("networkid", id), ("destcidrlist", cidr_list(&to))];
             (egress, [target, ports.parameters()].concat())
         }
         Command::Ls { json } => {
-            print_table(&list(client)?, json, &["kind", "on", "ports", "peer", "id"]);
+            print_table(&list(client)?, json, &["kind", "on", "ports", "peer", "action", "id"]);
             return Ok(());
         }
         Command::Rm { id } => return remove(client, &id),
     };
     let created = client.wait(&format!("create{noun}"), &borrowed(&parameters))?;
-    say!("{}  added", field(&created[key], "id"));
+    say!("{}  added{effect}", field(&created[key], "id"));
+    if let Some(notice) = notice {
+        print_notice(format_args!("{notice}"));
+    }
     Ok(())
+}
+
+/// Returns whether a firewall rule already allows all connections from `sources` to `ports`.
+fn covers(rule: &Value, ports: PortSpec, sources: &[Cidr]) -> bool {
+    let Ok(open) = PortSpec::describe(rule, "startport", "endport").parse::<PortSpec>() else { return false };
+    let has_ports = match (open.range, ports.range) {
+        (Some(open), Some(new)) => open.0 <= new.0 && new.1 <= open.1,
+        _ => rule["icmptype"].as_i64().is_none_or(|kind| kind == -1),
+    };
+    let allowed: Vec<Cidr> =
+        field(rule, "cidrlist").split(',').filter_map(|range| range.parse().ok()).collect();
+    let is_allowed = |source: &Cidr| {
+        allowed.iter().any(|range| range.prefix() <= source.prefix() && range.overlaps(*source))
+    };
+    let sources = if sources.is_empty() { &[Cidr::ALL] } else { sources };
+    open.protocol == ports.protocol && has_ports && sources.iter().all(is_allowed)
+}
+
+/// Returns the effect of a network's egress rules, which is the opposite of its default policy.
+fn egress_action(network: &Value) -> &'static str {
+    if network["egressdefaultpolicy"] == true { "block" } else { "allow" }
 }
 
 fn forwarded_ports(ports: PortSpec, to_port: Option<u16>) -> Result<Vec<(&'static str, String)>, Failure> {
@@ -129,6 +167,7 @@ fn list(client: &Client) -> Result<Vec<Value>, Failure> {
     for (kind, noun, key) in KINDS {
         for rule in all(client, &format!("list{noun}s"), key, &[])? {
             let filtered = PortSpec::describe(&rule, "startport", "endport");
+            let mut action = if kind == "forward" { "forward" } else { "allow" };
             let (on, ports, peer) = match kind {
                 "open" => (&rule["ipaddress"], filtered, format!("from {}", field(&rule, "cidrlist"))),
                 "forward" => (
@@ -138,12 +177,13 @@ fn list(client: &Client) -> Result<Vec<Value>, Failure> {
                 ),
                 _ => {
                     let network = networks.iter().find(|network| network["id"] == rule["networkid"]);
+                    action = network.map_or("-", egress_action);
                     let to = rule["destcidrlist"].as_str().filter(|list| !list.is_empty());
                     let name = network.map_or(&rule["networkid"], |network| &network["name"]);
                     (name, filtered, format!("to {}", to.unwrap_or("0.0.0.0/0")))
                 }
             };
-            rows.push(json!({ "kind": kind, "on": on, "ports": ports, "peer": peer, "id": rule["id"] }));
+            rows.push(json!({ "kind": kind, "on": on, "ports": ports, "peer": peer, "action": action, "id": rule["id"] }));
         }
     }
     Ok(rows)

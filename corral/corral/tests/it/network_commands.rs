@@ -90,3 +90,59 @@ fn security_group_rules_are_listed_and_revoked_by_id() {
     run(&cloud, "sg rm db");
     assert!(refusal(&cloud, "run hello --sg db").contains("is named db"));
 }
+
+/// Runs a command that must succeed, and returns its stderr.
+fn notices(cloud: &Cloud, line: &str) -> String {
+    let output = cloud.run(&line.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn load_balancer_is_restricted_explained_and_named_when_deleted() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    run(&cloud, "run hello --name web");
+    run(&cloud, "lb create front 80 web --from 10.0.0.0/8");
+    let rule = &rows(&cloud, "rule")[0];
+    assert_eq!(rule["peer"], "from 10.0.0.0/8");
+    let (address, id) = (rule["on"].as_str().unwrap(), rule["id"].as_str().unwrap());
+    let open = |rest| notices(&cloud, &format!("rule open {address} {rest}"));
+    assert!(open("80 --from 10.1.0.0/16").contains(&format!("corral rule rm {id}")));
+    for wider in ["80 --from 10.0.0.0/7", "80-81 --from 10.2.0.0/16", "80/udp --from 10.3.0.0/16"] {
+        assert_eq!(open(wider), "", "{wider}");
+    }
+    run(&cloud, &format!("rule rm {id}"));
+
+    let why = run(&cloud, "why front");
+    assert!(why.contains("1 of 1 members up.\n  web is up.\nNetwork guests is"), "{why}");
+    assert!(notices(&cloud, &format!("ip rm {address}")).contains("deleted the load balancer front"));
+}
+
+#[test]
+fn egress_rules_say_whether_they_allow_or_block() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    for (name, option, action) in [("open", "", "block"), ("shut", " --closed", "allow")] {
+        run(&cloud, &format!("net create {name}{option}"));
+        assert!(run(&cloud, &format!("rule egress {name} 25")).contains(&format!("{action}s 25/tcp")));
+        assert!(rows(&cloud, "rule").iter().any(|rule| rule["on"] == name && rule["action"] == action));
+    }
+}
+
+#[test]
+fn network_errors_name_their_exact_cause() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    assert!(refusal(&cloud, "net create big --range 10.0.0.0/8").contains("from /16 to /29"));
+    run(&cloud, "net create app --range 10.9.0.0/24");
+    let app = rows(&cloud, "net").pop().unwrap();
+    let [zone, offering] =
+        ["zoneid", "networkofferingid"].map(|key| format!("{key}={}", app[key].as_str().unwrap()));
+    let range = "gateway=10.9.0.1 netmask=255.255.255.0 startip=10.9.0.2 endip=10.9.0.254";
+    run(&cloud, &format!("api createNetwork name=twin {zone} {offering} {range}"));
+    run(&cloud, "run hello --name web --net app");
+    assert!(refusal(&cloud, "net attach twin web").contains("their ranges overlap"));
+    assert!(refusal(&cloud, "net rm app").contains("its default NIC"));
+    assert!(refusal(&cloud, "lb create front 80 web --net twin").contains("VM web has no NIC"));
+}

@@ -116,7 +116,7 @@ fn isolated_network_is_created_used_and_deleted() {
 
     admin.send(&format!("createEgressFirewallRule networkid={network} protocol=all"));
     admin.refused(&format!("updateNetwork id={network} networkofferingid={CLOSED_EGRESS}"), 431, "reverse");
-    admin.refused(&format!("deleteNetwork id={network}"), 530, "the VM web has a NIC");
+    admin.refused(&format!("deleteNetwork id={network}"), 530, "the VM web has its default NIC");
     admin.send(&format!("destroyVirtualMachine id={} expunge=true", id(&vm)));
     assert_eq!(admin.send(&format!("deleteNetwork id={network}")), json!({"success": true}));
     for list in ["listNetworks type=isolated", "listPublicIpAddresses", "listEgressFirewallRules"] {
@@ -507,6 +507,12 @@ fn invalid_input_is_refused_with_a_reason() {
         (format!("{create} networkdomain=a\nb"), "not a DNS name"),
         (format!("{create} vpcid={network}"), "does not support vpcid"),
         (format!("updateNetwork id={network} networkdomain=a/b"), "not a DNS name"),
+        (format!("updateNetwork id={network} name=guests"), "name of the shared network"),
+        (
+            format!("{create} gateway=10.9.0.1 netmask=255.255.255.0 startip=10.9.0.3 endip=10.9.0.254"),
+            "whole range",
+        ),
+        (format!("{create} gateway=10.9.0.1 netmask=255.255.255.0 startip=10.9.0.2"), "whole range"),
         (format!("{open} protocol=gre"), "must be tcp, udp"),
         (format!("{open} protocol=tcp startport=0"), "from 1 to 65535"),
         (format!("{open} protocol=tcp startport=90 endport=80"), "lower than"),

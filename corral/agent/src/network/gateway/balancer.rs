@@ -35,7 +35,7 @@ const PROCESSES_MAX: usize = 16;
 /// The observed state of a gateway's TCP load balancers.
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    /// The members that fail their health check.
+    /// The members that fail their health check, or have not been checked yet.
     pub(super) unhealthy: BTreeMap<RuleId, BTreeSet<VmId>>,
     /// The draining VMs that cannot stop yet, because they have open connections or because no other member
     /// of their load balancer is healthy.
@@ -43,18 +43,24 @@ pub(super) struct Health {
 }
 
 /// Starts, updates, reloads or stops HAProxy, so that it provides the plan's TCP load balancers.
-pub(super) async fn reconcile(home: &Home, plan: &GatewayPlan) -> Result<Health, Error> {
+/// `servers` carries the members' health from one call to the next.
+pub(super) async fn reconcile(
+    home: &Home,
+    plan: &GatewayPlan,
+    servers: &mut Servers,
+) -> Result<Health, Error> {
     if plan.tcp_balancers().next().is_none() {
         if home.read(CONFIG).is_some() {
             stop(home).await?;
             fs::remove_file(home.path(CONFIG)).map_err(Error::file("removing", home.path(CONFIG)))?;
         }
+        *servers = Servers::default();
         return Ok(Health::default());
     }
-    let (mut running, mut servers) = (home.process(PROGRAM, PROGRAM), Servers::default());
+    let mut running = home.process(PROGRAM, PROGRAM);
     if let Some(pid) = running {
         match show_servers(home).await {
-            Ok(shown) => servers = shown,
+            Ok(shown) => servers.update(shown),
             Err(error) => {
                 tracing::warn!(%error, namespace = home.namespace, "HAProxy does not answer; restarting it");
                 home.kill(pid, PROGRAM).await?;
@@ -63,22 +69,26 @@ pub(super) async fn reconcile(home: &Home, plan: &GatewayPlan) -> Result<Health,
         }
     }
     let user = User::for_program(PROGRAM);
-    let config = haproxy::config(plan, &servers, &home.directory, (user.uid, user.gid));
+    let config = haproxy::config(plan, servers, &home.directory, (user.uid, user.gid));
     let loaded = home.read(CONFIG).unwrap_or_default();
     if running.is_none() || haproxy::without_servers(&loaded).ne(haproxy::without_servers(&config)) {
-        servers = start(home, &config, running).await?;
+        servers.update(start(home, &config, running).await?);
     }
-    let servers = match update_members(home, plan, servers).await {
-        Ok(servers) => servers,
+    if let Err(error) = update_members(home, plan, servers).await {
         // HAProxy before 2.6 cannot add servers with health checks at runtime.
-        Err(error) => {
-            tracing::info!(%error, namespace = home.namespace, "reloading HAProxy to change its members");
-            let servers = start(home, &config, home.process(PROGRAM, PROGRAM)).await?;
-            update_members(home, plan, servers).await?
-        }
-    };
+        tracing::info!(%error, namespace = home.namespace, "reloading HAProxy to change its members");
+        servers.update(start(home, &config, home.process(PROGRAM, PROGRAM)).await?);
+        update_members(home, plan, servers).await?;
+    }
     home.write(CONFIG, &config, None)?;
-    observe(home, plan, &servers)
+    observe(home, plan, servers)
+}
+
+/// Returns the members of all TCP load balancers. None of them counts as healthy while HAProxy's view is unknown.
+pub(super) fn all_members(plan: &GatewayPlan) -> BTreeMap<RuleId, BTreeSet<VmId>> {
+    plan.tcp_balancers()
+        .map(|service| (service.id, service.members.iter().map(|member| member.vm).collect()))
+        .collect()
 }
 
 /// Ends all HAProxy processes, including those that still serve connections from before a reload.
@@ -121,7 +131,7 @@ async fn start(home: &Home, config: &str, running: Option<Pid>) -> Result<Server
     show_servers(home).await
 }
 
-async fn update_members(home: &Home, plan: &GatewayPlan, servers: Servers) -> Result<Servers, Error> {
+async fn update_members(home: &Home, plan: &GatewayPlan, servers: &mut Servers) -> Result<(), Error> {
     let commands = servers.commands(plan);
     for command in &commands {
         let answer = send(home, command).await?;
@@ -129,7 +139,10 @@ async fn update_members(home: &Home, plan: &GatewayPlan, servers: Servers) -> Re
             return Err(failure(format!("`{command}` failed: {}", answer.trim())));
         }
     }
-    if commands.is_empty() { Ok(servers) } else { show_servers(home).await }
+    if !commands.is_empty() {
+        servers.update(show_servers(home).await?);
+    }
+    Ok(())
 }
 
 fn observe(home: &Home, plan: &GatewayPlan, servers: &Servers) -> Result<Health, Error> {
@@ -145,10 +158,10 @@ fn observe(home: &Home, plan: &GatewayPlan, servers: &Servers) -> Result<Health,
     for service in plan.tcp_balancers() {
         for member in &service.members {
             let state = servers.state(service, member);
-            if state == Some(State::Down) {
+            if matches!(state, Some(State::Down | State::DownBeforeReload | State::Unchecked)) {
                 health.unhealthy.entry(service.id).or_default().insert(member.vm);
             }
-            let is_needed = state == Some(State::Up) && !service.is_all_draining();
+            let is_needed = matches!(state, Some(State::Up | State::Unchecked)) && !service.is_all_draining();
             if member.is_draining
                 && (is_needed || connected.contains(&SocketAddrV4::new(member.ip, service.private_port)))
             {

@@ -19,13 +19,20 @@ pub(super) const SOCKET: &str = "haproxy.sock";
 /// The name of the empty directory to which HAProxy confines itself.
 pub(super) const JAIL: &str = "empty";
 
+/// The column of [`SHOW_SERVERS`] with the result of the last health check, which is `INI` before the first one.
+const CHECK_STATUS: usize = 36;
+
 /// The state of a server in HAProxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     /// The server receives new connections.
     Up,
+    /// The server receives new connections, but its first health check has not finished.
+    Unchecked,
     /// The server fails its health check.
     Down,
+    /// The server failed its health check before a reload, and is disabled until the new process knows that.
+    DownBeforeReload,
     /// The server is healthy, but receives no new connections.
     Drain,
     /// The server is disabled and is not checked.
@@ -42,6 +49,9 @@ impl Servers {
             let fields: Vec<_> = line.split(',').collect();
             // A status can have a suffix, as in `UP 1/2`.
             let state = match fields.get(17)?.split(' ').next()? {
+                "UP" if fields.get(CHECK_STATUS).is_some_and(|status| status.ends_with("INI")) => {
+                    State::Unchecked
+                }
                 "UP" => State::Up,
                 "DOWN" => State::Down,
                 "DRAIN" => State::Drain,
@@ -50,6 +60,18 @@ impl Servers {
             Some(((fields[0].parse().ok()?, fields[1].parse().ok()?), state))
         };
         Self(csv.lines().filter_map(server).collect())
+    }
+
+    /// Replaces the states with `shown`, but keeps the results of health checks that HAProxy forgot in a reload.
+    pub(super) fn update(&mut self, mut shown: Self) {
+        for (key, state) in &mut shown.0 {
+            *state = match (*state, self.0.get(key)) {
+                (State::Unchecked, Some(State::Up | State::Drain)) => State::Up,
+                (State::Maintenance, Some(State::Down | State::DownBeforeReload)) => State::DownBeforeReload,
+                (state, _) => state,
+            };
+        }
+        *self = shown;
     }
 
     pub(super) fn state(&self, service: &Service, member: &Member) -> Option<State> {
@@ -81,10 +103,13 @@ impl Servers {
                     (None | Some(State::Maintenance), false) if has_healthy => {
                         enabling.extend(["state drain", "health down", "state ready"].map(set));
                     }
+                    (Some(State::DownBeforeReload), false) => {
+                        enabling.extend(["state drain", "health down", "state ready"].map(set));
+                    }
                     (None | Some(State::Maintenance | State::Drain), false) => {
                         enabling.push(set("state ready"))
                     }
-                    (Some(State::Up), true) => disabling.push(set("state drain")),
+                    (Some(State::Up | State::Unchecked), true) => disabling.push(set("state drain")),
                     _ => {}
                 }
             }
@@ -93,7 +118,7 @@ impl Servers {
             if plan.tcp_balancers().any(|it| it.id == id && it.members.iter().any(|member| member.ip == ip)) {
                 continue;
             }
-            if state != State::Maintenance {
+            if !matches!(state, State::Maintenance | State::DownBeforeReload) {
                 disabling.push(format!("set server {id}/{ip} state maint"));
             }
             if !plan.guests.values().any(|guest| guest.lease.0 == ip && guest.is_running) {
@@ -130,6 +155,7 @@ pub(super) fn config(
   nbthread 1
   maxconn 4096
   hard-stop-after 1h
+  max-spread-checks 1ms
 defaults
   mode tcp
   retries 3
@@ -163,9 +189,13 @@ defaults
         text += &format!("  # members: port {private_port} {}\n", check_options(service));
         let has_healthy = previous.has_healthy(service);
         for member in &service.members {
-            let was_up = matches!(previous.state(service, member), Some(State::Up | State::Drain));
+            let is_trusted = match previous.state(service, member) {
+                Some(State::Up | State::Drain) => true,
+                Some(State::Down | State::DownBeforeReload) => false,
+                Some(State::Unchecked | State::Maintenance) | None => !has_healthy,
+            };
             let is_serving = service.serving().any(|serving| serving == member);
-            let disabled = if is_serving && (was_up || !has_healthy) { "" } else { " disabled" };
+            let disabled = if is_serving && is_trusted { "" } else { " disabled" };
             text += &format!("  server {} {}{disabled}\n", member.ip, server_options(service, member));
         }
     }

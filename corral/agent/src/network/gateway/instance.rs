@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::daemon::Home;
+use super::haproxy::Servers;
 use super::links::{self, OUTER, Observed};
 use super::plan::{GatewayPlan, Translation};
 use super::{balancer, dnsmasq, fence, ruleset};
@@ -59,6 +60,8 @@ pub(super) struct Instance {
     /// instead.
     report: GatewayReport,
     has_sysctls: bool,
+    /// HAProxy's servers, as last seen.
+    servers: Servers,
     /// The plan that was last applied without an error, and when.
     applied: Option<(Arc<GatewayPlan>, Instant)>,
     /// The rules that were last loaded.
@@ -81,6 +84,7 @@ impl Instance {
             wiring,
             report: GatewayReport::default(),
             has_sysctls: false,
+            servers: Servers::default(),
             applied: None,
             ruleset: String::new(),
             draining: BTreeMap::new(),
@@ -110,6 +114,7 @@ impl Instance {
             self.remove().await?;
             program::ensure_namespace(&self.home.namespace).await?;
             self.record.epoch = plan.epoch;
+            self.report.unhealthy = balancer::all_members(plan);
         }
         let applied = self.applied.take().filter(|(_, at)| at.elapsed() < REPAIR_INTERVAL);
         let is_changed = applied.as_ref().is_none_or(|(applied, _)| applied != plan);
@@ -133,12 +138,16 @@ impl Instance {
             }
             Ok(())
         };
-        let (served, balanced) = tokio::join!(serve_guests, balancer::reconcile(home, plan));
+        let (served, balanced) =
+            tokio::join!(serve_guests, balancer::reconcile(home, plan, &mut self.servers));
         // Announcing an address before HAProxy listens on it would make clients' connections fail.
         let announced = self.announce(plan);
         let drained = match balanced {
             Ok(health) => self.drain(plan, health).await,
-            Err(error) => Err(error),
+            Err(error) => {
+                self.report.unhealthy = balancer::all_members(plan);
+                Err(error)
+            }
         };
         let fenced = self.check_fence(plan).await;
         linked.and(served).and(drained).and(fenced)?;

@@ -342,6 +342,26 @@ fn unhealthy_and_draining_members_stay_disabled_when_haproxy_is_reloaded() {
 }
 
 #[test]
+fn reload_keeps_members_down_when_none_is_healthy() {
+    let records = balanced(&[2]);
+    assert!(records.haproxy(&[(2, "DOWN")]).ends_with(" disabled\n"));
+    let mut known = servers(&[(2, "DOWN")]);
+    known.update(servers(&[(2, "MAINT")]));
+    assert!(known.commands(&records.plan())[1].ends_with("health down"));
+}
+
+#[test]
+fn unchecked_member_is_up_only_if_it_was_up_before_the_reload() {
+    let unchecked = format!("UP 1/2{}* INI", ",".repeat(19));
+    let mut known = servers(&[(2, "UP")]);
+    known.update(servers(&[(2, &unchecked), (3, &unchecked)]));
+    let plan = balanced(&[2, 3]).plan();
+    let service = plan.tcp_balancers().next().unwrap();
+    let states: Vec<_> = service.members.iter().map(|member| known.state(service, member)).collect();
+    assert_eq!(states, [Some(haproxy::State::Up), Some(haproxy::State::Unchecked)]);
+}
+
+#[test]
 fn closed_sockets_are_not_counted_as_open_connections() {
     let remote = format!("{:08X}", u32::from_ne_bytes([10, 1, 0, 2]));
     let line = |port, inode| format!("0: 00000000:9C40 {remote}:{port} 01 0:0 00:0 0 104 0 {inode} 1\n");
