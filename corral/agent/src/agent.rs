@@ -284,7 +284,9 @@ impl Agent {
             !spec.security_groups.is_empty() || allocation.nics.iter().any(|nic| nic.network != shared);
         if planned.is_empty() && is_restricted {
             // libvirt's network would connect the VM to the wrong network, or without its security groups.
-            return Err(Error::Network("the controller has not assigned the VM's NICs to this host".into()));
+            return Err(Error::Network(
+                "the controller has not assigned the VM's network interfaces (NICs) to this host".into(),
+            ));
         }
         let nics = self.network.prepare_nics(planned, self.compute.has_guests()).await?;
         let guest = GuestSpec { vm, name: spec.name.clone(), epoch, size: spec.size, lease, nics, disk };

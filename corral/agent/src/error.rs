@@ -33,7 +33,7 @@ pub enum Error {
     },
     /// A disk that was created on this host is missing.
     #[error(
-        "the VM's disk {} is missing. Restore the file or mount its file system and start the VM again, or remove the VM",
+        "the VM's disk {} is missing. Restore the file or mount the file system that contains it, and start the VM again, or remove the VM",
         .0.display()
     )]
     Missing(PathBuf),
@@ -52,7 +52,7 @@ pub enum Error {
     },
     /// Another agent process started managing this host while this agent had no session with the ensemble.
     #[error(
-        "another Corral process started managing this host while this process was disconnected from the ensemble"
+        "another Corral process started managing this host while the current process was disconnected from the ensemble"
     )]
     Replaced,
     /// The guest network cannot be used.
@@ -70,7 +70,7 @@ impl Error {
     /// Returns the error for a VM, volume or pool record that was deleted from the cluster state while an
     /// action needed it.
     pub(crate) fn records_gone() -> Self {
-        Self::Image("the action cannot be completed because a record that it needs was deleted from the cluster state".into())
+        Self::Image("the action cannot be completed because it depends on a record that was deleted from the cluster state".into())
     }
 
     /// Returns a function that wraps an I/O error with the operation and the path.

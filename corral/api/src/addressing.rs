@@ -47,7 +47,7 @@ pub(crate) fn subnet(
     }
     if !is_host_address(range, router) {
         return Err(ApiError::parameter(format_args!(
-            "gateway={router} is the first or last address of {range}; choose one in between"
+            "gateway={router} is the first or last address of {range}; choose another address in that range"
         )));
     }
     Ok(Some((range, router)))
@@ -69,7 +69,7 @@ pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Vec<Cidr>, A
         // compare the text would create the rule again on every run.
         if range.to_string() != text {
             return Err(ApiError::parameter(format_args!(
-                "{name}: {shown:?} has host bits set; write it as {range}, or use /32 for a single address"
+                "{name}: {shown:?} has host bits set (bits beyond the prefix length); write it as {range}, or use /32 for a single address"
             )));
         }
         if !ranges.contains(&range) {

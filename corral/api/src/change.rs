@@ -126,7 +126,7 @@ impl Api {
                 Ok(known) => known.map(|()| answer).map_err(ApiError::from),
                 Err(_) if is_written => Ok(answer),
                 Err(_) => Err(ApiError::internal(
-                    "the ensemble does not respond; check whether the change was applied before you retry",
+                    "the ensemble does not respond; before you retry, check whether the change was applied",
                 )),
             };
         }

@@ -96,7 +96,7 @@ impl<'a> NetworkView<'a> {
     pub(crate) fn check_usable_by(&self, account: AccountId) -> Result<(), ApiError> {
         if self.account.is_some_and(|owner| owner != account) {
             return Err(ApiError::denied(format_args!(
-                "the network {} belongs to another account; use a network of the same account",
+                "the network {} belongs to another account; use a network of the same account as the resource that will use it",
                 self.name
             )));
         }
@@ -170,7 +170,7 @@ impl<'a> Request<'a> {
             return Ok(());
         }
         Err(ApiError::parameter(format_args!(
-            "{feature} need networks that span hosts; an administrator enables them with the setting network.overlay=true"
+            "{feature} need networks that span hosts; an administrator enables such networks with the setting network.overlay=true"
         )))
     }
 

@@ -17,11 +17,14 @@ const OTHER_FORMATS: [(&str, &str); 7] = [
         "PRIVATE KEY",
         "it is a private key; use the .pub file beside it, or the output of `ssh-keygen -y -f FILE`",
     ),
-    ("BEGIN SSH2 PUBLIC KEY", "it is in RFC 4716 format; convert it with `ssh-keygen -i -f FILE`"),
+    ("BEGIN SSH2 PUBLIC KEY", "it is in RFC 4716 format; convert the key with `ssh-keygen -i -f FILE`"),
     ("BEGIN RSA PUBLIC KEY", "it is in PKCS#1 format; convert it with `ssh-keygen -i -m PEM -f FILE`"),
     ("BEGIN PUBLIC KEY", "it is in PEM format; convert it with `ssh-keygen -i -m PKCS8 -f FILE`"),
     ("BEGIN CERTIFICATE", "it is an X.509 certificate; convert it with `ssh-keygen -i -m PKCS8 -f FILE`"),
-    ("-cert-v01@openssh.com", "it is an SSH certificate; use the public key that it certifies"),
+    (
+        "-cert-v01@openssh.com",
+        "it is an SSH certificate; use the public key for which the certificate was issued",
+    ),
 ];
 
 /// One entry of an `authorized_keys` file. It is displayed as one line without control characters.

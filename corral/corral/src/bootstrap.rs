@@ -86,7 +86,7 @@ pub(crate) async fn bootstrap(
             Ok(store.ensure_directories(cloud.zone).await?)
         } else {
             Err(Failure::Local(format!(
-                "another version of Corral created this cloud: its cluster state has layout {}, but this version reads {}. \
+                "another version of Corral created this cloud: its cluster state has layout version {}, but this Corral reads only layout {}. \
                  Start another cloud with --data DIR",
                 cloud.layout,
                 Cloud::LAYOUT

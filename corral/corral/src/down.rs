@@ -36,7 +36,7 @@ pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result
     let client = Client::from_data_dir(data)?;
     if named.endpoint() != client.endpoint() {
         return Err(Failure::Refused(format!(
-            "the environment points to the cloud at {}, but {} holds a different one; pass --data to choose which to stop",
+            "the environment points to the cloud at {}, but the data directory {} holds a different cloud; pass --data to choose which to stop",
             named.endpoint(),
             data.display()
         )));
@@ -53,7 +53,9 @@ pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result
     let end = Instant::now() + EXIT_TIMEOUT;
     while client::process(data).is_some() {
         if Instant::now() > end {
-            return Err(Failure::Local(format!("process {process} did not exit; its VMs have stopped")));
+            return Err(Failure::Local(format!(
+                "the Corral process {process} did not exit, although its VMs have stopped"
+            )));
         }
         std::thread::sleep(Duration::from_millis(50));
     }

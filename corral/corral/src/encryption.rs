@@ -79,7 +79,7 @@ impl<'a> Encryption<'a> {
         let wanted = context.wanted_stage()?;
         if wanted > stage(&context.cache.world()) {
             tracing::error!(
-                "this host has encrypted before, but the cluster state says that encryption is off. The host keeps encrypting. \
+                "this host has encrypted its traffic before, but the cluster state says that encryption is off. The host keeps encrypting. \
                  Run `corral set network.encryption true`, or stop Corral and delete {} on each host",
                 data.join(commitment::FILE).display()
             );
@@ -135,7 +135,7 @@ impl<'a> Encryption<'a> {
         }
         if key.is_weak() {
             warn(
-                "the cloud's key is short, so it may be guessed from captured traffic. `corral key` generates strong keys.",
+                "the cloud's key is short, so an attacker may be able to guess it from captured traffic. `corral key` generates strong keys.",
             );
         }
         if ensemble.is_external_plaintext() {

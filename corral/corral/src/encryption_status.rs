@@ -47,7 +47,7 @@ pub(crate) fn await_switch(client: &Client) -> Result<(), Failure> {
             (last, since, is_printed) = (current, Instant::now(), false);
         } else if since.elapsed() > STALL_TIMEOUT {
             return Err(Failure::Refused(format!(
-                "encryption is {last}. The switch continues by itself once that is fixed; `corral hosts` shows its state"
+                "encryption is {last}. The switch to encryption continues by itself once that is fixed; `corral hosts` shows its state"
             )));
         } else if since.elapsed() > NOTICE_DELAY && !std::mem::replace(&mut is_printed, true) {
             print_notice(format_args!("encryption is {last}"));

@@ -43,7 +43,7 @@ const RESTART_LOCK: &str = "/restarting";
 /// How long a host that holds the restart lock waits for its restarted ensemble server to rejoin the quorum.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-const WRONG_KEY: &str = "access to the cluster state was denied because it was created with another key; pass the same --key file as on the other hosts";
+const WRONG_KEY: &str = "access to the cluster state was denied because the state was created with another key; pass the same --key file as on the other hosts";
 
 /// Options for a cloud with several hosts.
 #[derive(Clone, Debug, Default, Args)]
@@ -387,7 +387,7 @@ fn resolve_host(host: &str) -> Result<SocketAddr, Failure> {
     let address = resolve(host)?;
     if address.port().checked_add(LAST_PORT_OFFSET).is_none() {
         return Err(Failure::Local(format!(
-            "the port of {host} is too high: a host also uses the next six ports"
+            "the port of {host} is too high: a host also uses the next six ports, which must not exceed 65535"
         )));
     }
     Ok(address)

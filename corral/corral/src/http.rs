@@ -95,7 +95,8 @@ async fn limit(
     };
     let head_len = head_len(&head);
     if head_len > HEAD_MAX {
-        let text = format!("the URL and the headers are longer than {} KiB; send less", HEAD_MAX / KIB);
+        let text =
+            format!("the URL and the headers are longer than {} KiB; shorten the request", HEAD_MAX / KIB);
         return refuse(&uri, &body, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text);
     }
     // Mark the connection as busy only now, because waiting for the body counts as idle time.
@@ -140,7 +141,7 @@ async fn read_body(head: &Parts, mut body: Body) -> Result<Bytes, (StatusCode, S
             if !(is_announced_too_long && head.headers.contains_key(header::EXPECT)) {
                 let _ = timeout(DRAIN_TIME, drain(&mut body, &mut bytes)).await;
             }
-            let text = format!("the request body is longer than {} KiB; send less", BODY_MAX / KIB);
+            let text = format!("the request body is longer than {} KiB; send a smaller body", BODY_MAX / KIB);
             (StatusCode::PAYLOAD_TOO_LARGE, text)
         }
         Ok(Err(error)) => (StatusCode::BAD_REQUEST, format!("the request body cannot be read: {error}")),

@@ -43,7 +43,7 @@ impl Trust {
         };
         if !file.is_file() {
             return Err(Failure::Local(format!(
-                "cannot verify the API's certificate: {} is not a file. Set CLOUDSTACK_VERIFY to the file with its CA",
+                "cannot verify the API's certificate: {} is not a file. Set CLOUDSTACK_VERIFY to the file that contains the CA certificate",
                 file.display()
             )));
         }

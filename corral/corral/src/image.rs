@@ -54,7 +54,7 @@ fn resolve(client: &Client, name: &str, is_trusted: impl Fn(&Value) -> bool) -> 
     {
         let [account, id] = ["account", "id"].map(|field| escape_value(other[field].as_str().unwrap_or("-")));
         return Err(Failure::Refused(format!(
-            "you have no image named {name}; the account {account} has one. If you mean that, use its ID: {id}"
+            "you have no image named {name}; the account {account} has one. If you mean that image, use its ID: {id}"
         )));
     }
     let id = lookup::id_by_name(&images, "template", name)?;

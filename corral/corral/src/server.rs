@@ -93,7 +93,7 @@ impl Server {
             if let Err(error) = server.run_until(async { drop(stop_signal.await) }).await {
                 tracing::error!(
                     error = zabra_server::chain(&error),
-                    "this host's ensemble server, which stores the cluster state, failed"
+                    "this host's ensemble server failed (the server that stores the cluster state)"
                 );
             }
         });

@@ -369,7 +369,7 @@ impl<'a> ThisHost<'a> {
         loop {
             sleep(BLOCK_INTERVAL).await;
             if let Err(error) = block_guest_access(first..=last).await {
-                tracing::debug!(%error, "failed to restore the rules that keep VMs from the cluster ports");
+                tracing::debug!(%error, "failed to restore the firewall rules that block VMs from reaching the cluster ports");
             }
         }
     }
@@ -383,7 +383,7 @@ impl<'a> ThisHost<'a> {
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
-                tracing::error!(%error, "the task that fetches VM images and shares them with other hosts failed; restarting it");
+                tracing::error!(%error, "the image task (which fetches VM images and shares them with other hosts) failed; restarting it");
                 sleep(RESTART_DELAY).await;
             }
         }

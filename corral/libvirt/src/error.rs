@@ -18,7 +18,7 @@ pub enum Error {
     },
     /// The daemon requires an authentication method that this client does not support.
     #[error(
-        "libvirt requires an unsupported authentication method (method {0}); allow this user to use its socket"
+        "libvirt requires an unsupported authentication method (method {0}); allow this user to use libvirt's socket"
     )]
     Login(i32),
     /// The daemon refused the call.
@@ -28,7 +28,7 @@ pub enum Error {
     #[error("the connection to libvirt is closed: {0}")]
     Closed(String),
     /// The daemon did not reply in time. It may still carry out the call.
-    #[error("libvirt did not respond within {} s; check that its daemon works", .0.as_secs())]
+    #[error("libvirt did not respond within {} s; check that the libvirt daemon is working", .0.as_secs())]
     Timeout(Duration),
     /// The reply was malformed.
     #[error("malformed reply from libvirt: {0}")]

@@ -39,7 +39,7 @@ pub(crate) fn call(procedure: i32, serial: u32, arguments: &[u8]) -> Result<Vec<
 pub(crate) fn rest_len(length: [u8; 4]) -> Result<usize, Error> {
     let len = u32::from_be_bytes(length) as usize;
     if !(HEADER_LEN..=MESSAGE_MAX + 4).contains(&len) {
-        return Err(Error::MalformedReply("the message length is out of range"));
+        return Err(Error::MalformedReply("the length of a libvirt message is out of range"));
     }
     Ok(len - 4)
 }

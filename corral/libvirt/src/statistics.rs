@@ -65,7 +65,7 @@ fn unsigned(from: &mut Decoder<'_>) -> Result<Option<u64>, Error> {
         1 | 6 => from.int().map(|_| None),
         3 | 5 => from.hyper().map(|_| None),
         7 => from.opaque().map(|_| None),
-        _ => Err(Error::MalformedReply("a typed parameter has an unknown type")),
+        _ => Err(Error::MalformedReply("a typed parameter in libvirt's reply has an unknown type")),
     }
 }
 

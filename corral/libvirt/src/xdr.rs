@@ -77,7 +77,9 @@ impl<'a> Decoder<'a> {
     pub(crate) fn opaque(&mut self) -> Result<&'a [u8], Error> {
         let len = self.uint()? as usize;
         let padded = len.checked_next_multiple_of(4).filter(|padded| *padded <= self.0.len());
-        let padded = padded.ok_or(Error::MalformedReply("a string is longer than the remaining input"))?;
+        let padded = padded.ok_or(Error::MalformedReply(
+            "a string in a libvirt message is longer than the remaining input",
+        ))?;
         let (bytes, rest) = self.0.split_at(padded);
         self.0 = rest;
         Ok(&bytes[..len])
@@ -98,7 +100,9 @@ impl<'a> Decoder<'a> {
     ) -> Result<Vec<T>, Error> {
         let count = self.uint()? as usize;
         if count > self.0.len() / 4 {
-            return Err(Error::MalformedReply("a list is longer than the remaining input"));
+            return Err(Error::MalformedReply(
+                "a list in a libvirt message is longer than the remaining input",
+            ));
         }
         (0..count).map(|_| read(self)).collect()
     }

@@ -106,7 +106,7 @@ fn participants(world: &World) -> BTreeMap<HostId, &str> {
 /// Describes the hosts that prevent the cloud from advancing beyond the encryption stage `stage`, or returns
 /// `None` if there are none.
 fn obstacles(world: &World, stage: EncryptionStage) -> Option<String> {
-    const ABSENT: &str = "is offline or runs an earlier release. Start this release on it";
+    const ABSENT: &str = "is offline or runs an earlier release. Start this release on that host";
     let participants = participants(world);
     let mut found = Vec::new();
     for (id, name) in &participants {
@@ -125,7 +125,7 @@ fn obstacles(world: &World, stage: EncryptionStage) -> Option<String> {
         } else if let Some(other) = unreachable.filter(|_| stage == EncryptionStage::Accepting) {
             let port = member.address.map_or(8097, |address| address.port().saturating_add(6));
             found.push(format!(
-                "{name} has no WireGuard handshake with {other} yet, which needs UDP port {port}"
+                "{name} has no WireGuard handshake with {other} yet; the handshake needs UDP port {port}"
             ));
         }
     }

@@ -51,7 +51,7 @@ pub fn change(world: &World, setting: NetworkSetting) -> Result<Transaction, Str
 pub fn overlay_problem(facts: &Facts) -> Option<&str> {
     match &facts.network {
         Some(network) => network.overlay_problem.as_deref(),
-        None => Some("it runs an earlier version of Corral; upgrade it"),
+        None => Some("it runs an earlier version of Corral; upgrade it on that host"),
     }
 }
 
@@ -69,7 +69,7 @@ fn check_transition(world: &World, before: &ZoneNetworking, after: &ZoneNetworki
             "{name:?} is not the name of a network interface; use up to 15 letters, digits, '.', '-' and '_'"
         )),
         Some(_) if !after.overlay => {
-            Err("network.uplink needs network.overlay; set that to true first".into())
+            Err("network.uplink needs network.overlay; set network.overlay to true first".into())
         }
         None if world.public_addresses.statuses().any(|(_, address)| address.range.is_some()) => {
             Err("public addresses on the uplink are in use; release them first".into())

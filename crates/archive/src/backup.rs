@@ -149,7 +149,7 @@ pub fn read(mut file: impl Read + Seek, progress: &dyn Fn(u64)) -> Result<(Heade
     if loaded.zxid.raw() != header.zxid {
         let stated = Zxid::from_raw(header.zxid);
         return Err(BackupError::Invalid(format!(
-            "its snapshot ends at zxid {}, but its header states zxid {stated}",
+            "its snapshot ends at zxid {}, but the backup's header states zxid {stated}",
             loaded.zxid
         )));
     }
@@ -188,20 +188,22 @@ fn verify(file: &mut (impl Read + Seek), progress: &dyn Fn(u64)) -> Result<(Head
     io::copy(&mut summed, &mut Tap { inner: io::sink(), seen })?;
     match (sum.finish().as_ref() == stated, has_end) {
         (true, true) => {}
-        (true, false) => return Err(BackupError::Invalid("its end marker is damaged".to_owned())),
+        (true, false) => return Err(BackupError::Invalid("the backup's end marker is damaged".to_owned())),
         (false, true) => return Err(BackupError::Checksum),
         (false, false) => return Err(BackupError::Truncated(len)),
     }
 
     let body_len = summed_len.checked_sub(PREFIX_LEN + u64::from(header_len));
     let body_len = body_len.filter(|_| header_len <= HEADER_LEN_MAX);
-    let body_len = body_len.ok_or_else(|| BackupError::Invalid("its header is too long".to_owned()))?;
+    let body_len =
+        body_len.ok_or_else(|| BackupError::Invalid("the backup's header is too long".to_owned()))?;
     file.seek(SeekFrom::Start(PREFIX_LEN))?;
     let mut json = vec![0; header_len as usize];
     file.read_exact(&mut json)?;
     let header = serde_json::from_slice(&json);
     Ok((
-        header.map_err(|error| BackupError::Invalid(format!("its header cannot be read: {error}")))?,
+        header
+            .map_err(|error| BackupError::Invalid(format!("the backup's header cannot be read: {error}")))?,
         body_len,
     ))
 }

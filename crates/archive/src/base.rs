@@ -185,7 +185,7 @@ impl<'a> BaseWriter<'a> {
         if !self.place.store.create(&key, packed.into())? {
             return Err(Error::damaged(
                 self.place.store.name(&key),
-                "another server has already stored different data under this name",
+                "another server has already stored different data in the archive under this object name",
             ));
         }
         self.chunks.push(to_base64(&hash));
@@ -263,7 +263,7 @@ impl Iterator for Chunks {
         self.index += 1;
         Some(contents.and_then(|contents| match contents {
             Some(chunk) if to_base64(&sha256(&[&chunk])) == *hash => Ok((chunk, name)),
-            Some(_) => Err(Error::damaged(name, "it does not match its signed hash")),
+            Some(_) => Err(Error::damaged(name, "its content does not match its signed hash")),
             None => Err(Error::damaged(name, "it is missing")),
         }))
     }

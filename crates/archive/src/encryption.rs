@@ -138,7 +138,7 @@ impl Identities {
         let opened = Decryptor::new_buffered(sealed).and_then(|decryptor| decryptor.decrypt(self.iter()));
         let mut reader = opened.map_err(|error| match error {
             DecryptError::NoMatchingKeys => Error::WrongKey,
-            _ => Error::damaged(object, "its age header is invalid"),
+            _ => Error::damaged(object, "its age encryption header is invalid"),
         })?;
         let mut plain = Vec::with_capacity(sealed.len());
         reader.read_to_end(&mut plain).map_err(|_| Error::damaged(object, "it cannot be decrypted"))?;

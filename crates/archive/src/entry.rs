@@ -40,7 +40,7 @@ impl Entry {
     /// Fails if the payload is shorter than a transaction header.
     pub fn new(payload: impl Into<Bytes>, actor: Option<Arc<Actor>>) -> Result<Self> {
         Self::parse(payload.into(), actor)
-            .ok_or_else(|| Error::damaged("a transaction", "it is shorter than a transaction header"))
+            .ok_or_else(|| Error::damaged("a transaction", "the entry is shorter than a transaction header"))
     }
 
     fn parse(payload: Bytes, actor: Option<Arc<Actor>>) -> Option<Self> {

@@ -48,11 +48,11 @@ fn parse_root(store: &Store, contents: &[u8]) -> Result<String> {
     match root["format"].as_u64() {
         Some(FORMAT) => {}
         Some(found) => return Err(Error::Version { location: store.to_string(), found }),
-        None => return Err(damaged(&"it has no format version")),
+        None => return Err(damaged(&"the archive's metadata has no format version")),
     }
     let id =
         root["id"].as_str().filter(|id| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
-    id.map(str::to_owned).ok_or_else(|| damaged(&"it has no valid id"))
+    id.map(str::to_owned).ok_or_else(|| damaged(&"the archive's metadata has no valid id"))
 }
 
 /// Returns the archive's id, or `None` if the store holds no archive.
@@ -64,7 +64,7 @@ pub(crate) fn read_id(store: &Store) -> Result<Option<String>> {
 pub(crate) fn create_archive(store: &Store) -> Result<()> {
     store.prepare()?;
     if !timelines(store)?.is_empty() {
-        return Err(Error::damaged(store, "it has timelines but no archive.json"));
+        return Err(Error::damaged(store, "the location has timelines but no archive.json"));
     }
     let root =
         serde_json::json!({ "format": FORMAT, "id": to_hex(&random::<16>()), "created": now().millis() });
@@ -186,5 +186,5 @@ pub(crate) fn parse_record<T: DeserializeOwned>(
         let is_valid = origin == record_origin(place, key) && note.is_signed_by(&signer);
         is_valid.then_some((serde_json::from_str(json).ok()?, signer))
     };
-    parse().ok_or_else(|| Error::damaged(place.store.name(key), "it does not match its signature"))
+    parse().ok_or_else(|| Error::damaged(place.store.name(key), "its content does not match its signature"))
 }

@@ -54,7 +54,7 @@ pub(crate) fn list_objects(place: &Place, from: u64) -> Result<Vec<LogObject>> {
 /// Checks that a log piece's header has the expected archive, timeline and piece number.
 fn check_position(place: &Place, header: &Header, number: u64, object: &str) -> Result<()> {
     if header.archive != place.archive || header.timeline != place.timeline {
-        return Err(Error::damaged(object, "it belongs to another archive or timeline"));
+        return Err(Error::damaged(object, "this log object belongs to another archive or timeline"));
     }
     if header.number != number {
         return Err(Error::damaged(
@@ -282,7 +282,10 @@ impl Pieces {
             ));
         }
         if self.next == object.last && !object.bytes.is_empty() {
-            return Err(Error::damaged(&object.name, "it has data after its last piece"));
+            return Err(Error::damaged(
+                &object.name,
+                "the log object has unexpected data after its last piece",
+            ));
         }
         self.previous = Some(piece.head.clone());
         self.next += 1;

@@ -145,15 +145,16 @@ impl Head {
     pub(crate) fn parse(bytes: &[u8]) -> Result<(Self, &[u8]), &'static str> {
         let mut cursor =
             Cursor(bytes.strip_prefix(MAGIC).ok_or("it does not start like a piece of the log")?);
-        let (encoded, note) = cursor.sized().zip(cursor.text()).ok_or("its header is incomplete")?;
-        let header = Header::decode(encoded).ok_or("its header is invalid")?;
+        let (encoded, note) =
+            cursor.sized().zip(cursor.text()).ok_or("the log piece's header is incomplete")?;
+        let header = Header::decode(encoded).ok_or("the log piece's header is invalid")?;
         let checkpoint = note.parse().ok().filter(|parsed: &Checkpoint| parsed.to_string() == note);
-        let checkpoint = checkpoint.ok_or("its checkpoint is invalid")?;
+        let checkpoint = checkpoint.ok_or("the log piece's checkpoint is invalid")?;
         if *checkpoint.statement() != header.statement(encoded) {
             return Err("its header does not match its checkpoint");
         }
         if checkpoint.signer(std::slice::from_ref(&header.signer)).is_none() {
-            return Err("the signature of its checkpoint is invalid");
+            return Err("the signature of the log piece's checkpoint is invalid");
         }
         Ok((Self { header, checkpoint }, cursor.0))
     }
@@ -202,7 +203,7 @@ impl Piece {
         if sha256(&[&self.body]) == self.head.header.body_hash {
             return Ok(());
         }
-        Err(Error::damaged(&self.object, "its transactions do not match their signed hash"))
+        Err(Error::damaged(&self.object, "the log piece's transactions do not match their signed hash"))
     }
 
     /// Checks and unpacks the body. Calls `each` for every transaction, with its leaf.
@@ -213,7 +214,8 @@ impl Piece {
             return Ok(());
         }
         let plain = Bytes::from(unpack(&self.body, header.encrypted, keys, &self.object)?);
-        let invalid = || Error::damaged(&self.object, "its transactions do not match its header");
+        let invalid =
+            || Error::damaged(&self.object, "the log piece's transactions do not match the piece's header");
         let (mut cursor, mut decoder, mut last) = (Cursor(&plain), LeafDecoder::default(), header.after);
         for index in 0..header.count {
             let leaf = cursor.sized().ok_or_else(invalid)?;

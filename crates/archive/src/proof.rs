@@ -159,8 +159,11 @@ impl Archive {
     /// # Errors
     /// Fails if the archive lacks the transaction, cannot be read, or contradicts the checkpoint.
     pub fn prove_inclusion(&self, zxid: Zxid, checkpoint: Option<&Checkpoint>) -> Result<Proof> {
-        let absent =
-            || Error::Unavailable(format!("the archive has no transaction {zxid}, or it has expired"));
+        let absent = || {
+            Error::Unavailable(format!(
+                "the archive has no transaction {zxid}, or that transaction has expired"
+            ))
+        };
         let timeline = layout::timelines(&self.store)?.into_iter().rfind(|&epoch| epoch <= zxid.epoch());
         let log = Log::list(&self.place(timeline.ok_or_else(absent)?))?;
         let checkpoint = target(&log, checkpoint)?;
@@ -211,7 +214,7 @@ impl Archive {
         let (start, new) = (log.head(statement.piece)?, checkpoint.statement());
         if new.size < statement.size {
             return Err(Error::Unavailable(format!(
-                "the checkpoint at {} is older than the checkpoint that it should extend; swap the two checkpoints",
+                "the checkpoint at {} is older than the checkpoint that it should extend; pass the two checkpoints in the opposite order",
                 new.zxid
             )));
         }

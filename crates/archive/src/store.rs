@@ -72,7 +72,9 @@ struct Pending<T>(mpsc::Receiver<Result<T>>);
 
 impl<T> Pending<T> {
     fn wait(self) -> Result<T> {
-        self.0.recv().unwrap_or_else(|_| Err(Error::Unavailable("a request to the store was aborted".into())))
+        self.0.recv().unwrap_or_else(|_| {
+            Err(Error::Unavailable("a request to the archive's object store was aborted".into()))
+        })
     }
 }
 
@@ -312,7 +314,7 @@ impl Client {
             #[cfg(feature = "testing")]
             let request = self.faults.apply(request);
             let result = tokio::time::timeout(limit, request).await.unwrap_or_else(|_| {
-                let source = format!("the store sent no answer within {limit:?}").into();
+                let source = format!("the archive's object store sent no answer within {limit:?}").into();
                 Err(object_store::Error::Generic { store: "store", source })
             });
             match result {

@@ -184,7 +184,7 @@ impl Check<'_> {
             self.trust(&header.signer, &piece.object)?;
             if header.number == 0 && claim.as_ref().is_none_or(|claim| claim.hash != header.previous) {
                 let name = place.store.name(&place.key("timeline.json"));
-                self.note(Err(Error::damaged(name, "it does not match its signed hash")), None)?;
+                self.note(Err(Error::damaged(name, "its content does not match its signed hash")), None)?;
             }
             self.suspect = (header.count > 0).then_some(header.first);
             self.check_piece(&piece, &mut replay)?;
@@ -251,7 +251,10 @@ impl Check<'_> {
             entries.push(entry);
         })?;
         if edge.is_some_and(|edge| edge != header.edge) {
-            return Err(Error::damaged(&piece.object, "its transactions do not match its Merkle root"));
+            return Err(Error::damaged(
+                &piece.object,
+                "its transactions do not match its Merkle tree root hash",
+            ));
         }
         for entry in &entries {
             let result = replay.apply(entry).map(|is_checked| self.verified.digests += u64::from(is_checked));

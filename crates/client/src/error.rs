@@ -285,7 +285,9 @@ fn describe_keeper_error(error: &KeeperError, op: &str) -> &'static str {
         KeeperError::EphemeralOnLocalSession => "a local session cannot have ephemeral nodes",
         KeeperError::ReconfigDisabled => "the servers do not allow reconfiguration",
         KeeperError::ReconfigInProgress => "another reconfiguration is in progress",
-        KeeperError::NewConfigNoQuorum => "the new members have no quorum that is connected and in sync",
+        KeeperError::NewConfigNoQuorum => {
+            "the new members have no quorum that is connected and in sync with the leader"
+        }
         KeeperError::RuntimeInconsistency => "an earlier operation of the transaction failed",
     }
 }

@@ -17,7 +17,7 @@ use zabra_proto::{DecodeError, DecodeReason, FieldLimit, OpCode, Reader};
 /// The request is sent whether or not this future is awaited. Dropping the future discards the result but
 /// does not cancel the request. An operation that consists of several requests (a retried, protected or
 /// recursive one) sends the first one immediately, and the others only while this future is being awaited.
-#[must_use = "dropping this discards the result of the request"]
+#[must_use = "dropping this value discards the result of the request"]
 pub struct Pending<T> {
     state: State<T>,
 }

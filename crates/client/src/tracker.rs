@@ -12,7 +12,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A guard that keeps a client's server list in sync with the ensemble's configuration until it is dropped.
 /// See [`Client::track_ensemble`]. Like a clone of the client, it keeps the session open.
 #[derive(Debug)]
-#[must_use = "the client stops tracking the configuration when this is dropped"]
+#[must_use = "the client stops tracking the configuration when this tracker is dropped"]
 pub struct EnsembleTracker {
     task: AbortHandle,
     servers: watch::Receiver<Vec<Host>>,

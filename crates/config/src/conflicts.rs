@@ -138,7 +138,7 @@ pub(super) fn check_own(
     {
         for address in server.addresses.iter().filter(|address| address.host.is_any()) {
             let text = format!(
-                "no server can be reached at {}; a wildcard address is allowed only in a server's own line",
+                "no server can be reached at {}; a wildcard address is allowed only in a server's own line (the server.N line with its own id)",
                 address.host
             );
             report.problem(subject(&format!("server.{}", server.id)), text);

@@ -189,7 +189,8 @@ pub(super) fn purge_interval(draft: &mut Draft, value: &str) -> Result<(), Inval
         })?;
     if has_unit {
         let subject = draft.subject("autopurge.purgeInterval");
-        let text = "ZooKeeper 3.9 accepts only a number of hours here and would not start with a unit";
+        let text =
+            "ZooKeeper 3.9 accepts only a number of hours here and would not start with a unit in the value";
         draft.report.notice(NoticeKind::RefusedByZooKeeper, subject, text);
     }
     let ms = u64::try_from(number).unwrap_or(0).saturating_mul(unit_ms);

@@ -415,7 +415,9 @@ impl Draft {
             None => None,
         };
         if let Some(obstacle) = obstacle {
-            let text = format!("ZooKeeper would not start with {obstacle}; write {id} and nothing else");
+            let text = format!(
+                "ZooKeeper would not start with {obstacle}; write {id} and nothing else in the myid file"
+            );
             self.report.notice(NoticeKind::RefusedByZooKeeper, whole(), text);
         }
         Some(ServerId::new(id))
@@ -503,7 +505,7 @@ impl Draft {
     ) -> Mode {
         for (key, limit, what) in [
             ("initLimit", self.init_limit_ticks, "how long a learner may take to connect and synchronize"),
-            ("syncLimit", self.sync_limit_ticks, "how far a learner may fall behind"),
+            ("syncLimit", self.sync_limit_ticks, "how far a learner may fall behind the leader"),
         ] {
             if limit.unwrap_or(0) == 0 {
                 let subject = self.subject(key);
@@ -557,8 +559,9 @@ impl Draft {
                 }
                 if let Some(said) = self.peer_role.filter(|said| *said != role) {
                     let subject = self.subject("peerType");
-                    let text =
-                        format!("this server's server.N line sets the role {role}, which overrides {said}");
+                    let text = format!(
+                        "this server's server.N line sets the role {role}, which overrides the value {said}"
+                    );
                     self.report.notice(NoticeKind::Adjusted, subject, text);
                 }
             }
@@ -587,7 +590,10 @@ const ID_FILE: &str = "myid";
 fn missing_id(storage: &Storage, membership: &Members) -> String {
     let elsewhere = [storage.data_dir.join(zabra_storage::VERSION_DIR), storage.data_log_dir.clone()];
     match elsewhere.into_iter().map(|dir| dir.join(ID_FILE)).find(|path| path.is_file()) {
-        Some(found) => format!("is missing; move {} here: it must be directly in dataDir", found.display()),
+        Some(found) => format!(
+            "is missing; move {} here: it must be directly in dataDir, not in a subdirectory",
+            found.display()
+        ),
         None => match only_member_here(membership) {
             Some(id) => format!(
                 "is missing; write {id} into it, and nothing else: only server.{id} has an address of this machine"

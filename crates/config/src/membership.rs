@@ -108,7 +108,7 @@ impl MemberLines {
         let mut member_report = Report::default();
         conflicts::check(&servers, &mut member_report, &subject);
         if rules.oracle && !(groups.is_empty() && weights.is_empty()) {
-            let text = "a quorum oracle works only with majority quorums, so the group.N and weight.N lines are ignored";
+            let text = "a quorum oracle (oraclePath) works only with majority quorums, so the group.N and weight.N lines are ignored";
             report.notice(NoticeKind::Adjusted, subject("oraclePath"), text);
             groups.clear();
             weights.clear();

@@ -176,7 +176,7 @@ impl Settings {
                 continue;
             }
             for old in overridden.into_iter().filter(|old| !key_lines.contains(&old.line)) {
-                let text = format!("overridden by line {}, which sets the same key", entry.line);
+                let text = format!("overridden by line {}, which sets the same key again", entry.line);
                 report.notice(NoticeKind::Overridden, file_subject(old, home), text);
             }
             self.add_entry(entry, home, report);
@@ -362,7 +362,7 @@ fn taken_literally(value: &str) -> Option<&'static str> {
     } else if is_quoted('"') || is_quoted('\'') {
         Some("write it without quotation marks")
     } else if value.contains(|c: char| c.is_ascii_control()) {
-        Some("write each backslash twice")
+        Some("write each backslash twice (a single backslash starts an escape sequence)")
     } else {
         None
     }

@@ -16,7 +16,7 @@ impl Config {
         refuse(
             !ensemble && self.listen.client.is_none() && self.listen.secure_client.is_none(),
             "clientPort",
-            "is missing, so no client could connect; set clientPort or secureClientPort",
+            "is missing, so no client could connect to this server; set clientPort or secureClientPort",
         );
         let client_tls = self.listen.secure_client.is_some() || self.listen.port_unification;
         let has_custom_verifier = self.access.providers.iter().any(|provider| {
@@ -31,7 +31,7 @@ impl Config {
             for scheme in &enforced.schemes {
                 if !matches!(scheme.as_str(), "digest" | "ip" | "sasl" | "x509") {
                     let text = format!(
-                        "the scheme {scheme} is not supported, so no client could authenticate with it"
+                        "the scheme {scheme} is not supported, so no client would be able to authenticate with it"
                     );
                     refuse(true, "enforce.auth.schemes", &text);
                 }

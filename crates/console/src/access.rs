@@ -95,7 +95,7 @@ pub(crate) fn admit(
     };
     if reveals == Sensitivity::Data && !is_verified && clients_need_certificates(inspector) {
         return refuse(
-            "This server requires a certificate from every client, so its console shows data only after a verified login.",
+            "This server requires a certificate from every client, so its console shows data only after a verified login (credentials that the server has checked).",
         );
     }
     if !inspector.serves(&identities) {

@@ -220,7 +220,7 @@ fn remote_member(member: KnownMember, answer: Option<ProbeResult>) -> Member {
             Member { silent_because: Some(TLS_ONLY.to_owned()), ..shown }
         }
         Some(answer) => Member { silent_because: Some(answer.to_string()), ..shown },
-        None => Member { silent_because: Some("it was not queried".to_owned()), ..shown },
+        None => Member { silent_because: Some("that server was not queried".to_owned()), ..shown },
     }
 }
 

@@ -88,7 +88,7 @@ impl ProblemList {
             self.add(
                 Severity::Notice,
                 format!("The status of server {} is unknown: {why}.", names.join(", ")),
-                "Check the console of each of these servers.",
+                "Open the web console of each of these servers to check its status.",
             );
         }
         let left = match may_fail {
@@ -106,7 +106,7 @@ impl ProblemList {
                     severity,
                     format!("{name} is not responding: {why}."),
                     format!(
-                        "Check whether it is running and read the end of its log, then restart it.{left}"
+                        "Check whether the server is running and read the end of its log, then restart it.{left}"
                     ),
                 );
             } else if member.role == Some(Role::Looking) && server.serves {
@@ -114,7 +114,7 @@ impl ProblemList {
                     Severity::Warning,
                     format!("{name} is running but has no leader."),
                     format!(
-                        "It may be catching up. If this persists, check that it can reach the leader on the ports in the server.N \
+                        "The server may be catching up with the leader. If this persists, check that it can reach the leader on the ports in the server.N \
                          lines.{left}"
                     ),
                 );
@@ -135,7 +135,7 @@ impl ProblemList {
             self.add(
                 Severity::Notice,
                 format!("The servers run different versions: {}.", short.join(", ")),
-                "Mixed versions work together. Finish the upgrade when you can.",
+                "Servers with different versions can work together. Finish the upgrade when you can.",
             );
         }
     }
@@ -146,7 +146,7 @@ impl ProblemList {
                 self.add(
                     Severity::Warning,
                     format!("{} is {behind} transactions behind the leader.", name(member)),
-                    "Its disk or network cannot keep up with the write rate. Its clients read stale data until it catches up.",
+                    "That server's disk or network cannot keep up with the write rate. Its clients read stale data until the server catches up.",
                 );
             }
         }
@@ -156,10 +156,10 @@ impl ProblemList {
         let counters = &server.counters;
         if counters.digest_mismatches > 0 {
             let advice = if server.role == Role::Standalone {
-                "Back up its data directory and report a bug. This server has the only copy of your data, so remove nothing. If data is \
+                "Back up this server's data directory and report a bug. This server has the only copy of your data, so remove nothing. If data is \
                  missing, restore a backup with zabra restore."
             } else {
-                "Back up its data directory and report a bug. Then, only while all other servers are serving and on one server at a time: stop it, \
+                "Back up this server's data directory and report a bug. Then, only while all other servers are serving and on one server at a time: stop it, \
                  move everything except myid out of its data directory, and start it. It will fetch all data from the leader."
             };
             self.add(
@@ -186,7 +186,7 @@ impl ProblemList {
         } else if archive.state == ArchiveState::Failing || archive.lag_ms > ARCHIVE_LAG_MAX_MS {
             let what = if lag > 0 {
                 format!(
-                    "The archive is {lag} s behind. A restore from the archive would lose the newer writes."
+                    "The archive is {lag} s behind the latest writes. A restore from the archive would lose the newer writes."
                 )
             } else {
                 "This server cannot use the archive.".to_owned()
@@ -214,7 +214,7 @@ impl ProblemList {
             severity,
             format!("The disk of {} has {} MiB left. The server stops when the disk is full.", disk.directory, free >> 20),
             format!(
-                "Snapshots and logs take {} MiB. Free up space, or have the server purge old ones by setting autopurge.snapRetainCount=3 and \
+                "Snapshots and logs take {} MiB. Free up space, or have the server purge old snapshots and logs by setting autopurge.snapRetainCount=3 and \
                  autopurge.purgeInterval=1.",
                 disk.used_bytes >> 20
             ),
@@ -257,7 +257,7 @@ impl ProblemList {
             self.add(
                 Severity::Warning,
                 format!("{refused} connections were refused in the last few minutes because a connection limit was reached."),
-                "The server's log names the limit. Raise it, or use the Sessions page to find the client that opens so many connections.",
+                "The server's log names the limit. Raise that limit, or use the Sessions page to find the client that opens so many connections.",
             );
         }
         let expired = sum(|sample| sample.expired_sessions);
@@ -265,7 +265,7 @@ impl ProblemList {
             self.add(
                 Severity::Warning,
                 format!("{expired} sessions expired in the last few minutes because their clients stopped responding."),
-                "The Sessions page shows which clients. Many expiries at once suggest a network problem; isolated ones suggest client pauses.",
+                "The Sessions page shows which clients were affected. Many expiries at once suggest a network problem; isolated expiries suggest that clients paused.",
             );
         }
     }

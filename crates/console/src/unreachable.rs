@@ -4,9 +4,10 @@ use zabra_admin_api::Member;
 
 /// A reason why the console cannot query an ensemble member: it accepts only TLS. The member may still be
 /// healthy.
-pub(crate) const TLS_ONLY: &str = "it accepts only TLS clients, and the console queries it without TLS";
+pub(crate) const TLS_ONLY: &str =
+    "that server accepts only TLS clients, and the console queries it without TLS";
 pub(crate) const NO_CLIENT_ADDRESS: &str =
-    "this server knows no plaintext client address for it, so it cannot be queried";
+    "this server knows no plaintext client address for that server, so it cannot be queried";
 
 /// Returns whether a member's status is unknown because it cannot be queried.
 pub(crate) fn is_unknown(member: &Member) -> bool {

@@ -15,13 +15,13 @@ use zabra_types::SessionId;
 #[non_exhaustive]
 pub enum Error {
     /// A port could not be reserved.
-    #[error("cannot reserve a port on the loopback address")]
+    #[error("cannot reserve a port on the loopback address for the embedded server")]
     Port(#[source] io::Error),
     /// The data directory could not be created or written.
-    #[error("cannot create the data directory")]
+    #[error("cannot create the data directory for the embedded server")]
     Directory(#[source] io::Error),
     /// The server's thread could not be started.
-    #[error("cannot start a thread for the server")]
+    #[error("cannot start a thread for the embedded server")]
     Thread(#[source] io::Error),
     /// The configuration is invalid.
     #[error("the configuration is invalid")]

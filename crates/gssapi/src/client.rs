@@ -97,8 +97,8 @@ impl Account {
 
     fn cached_credential(&self, cache: Option<&str>) -> Result<Credential, GssError> {
         self.credential(cache.map(|cache| ("ccache", cache)).as_slice(), |who| match cache {
-            Some(cache) => format!("no ticket for {who} in the ticket cache {cache}"),
-            None => format!("no ticket for {who}; run kinit to obtain one"),
+            Some(cache) => format!("no Kerberos ticket for {who} in the ticket cache {cache}"),
+            None => format!("no Kerberos ticket for {who}; run kinit to obtain one"),
         })
     }
 
@@ -108,8 +108,8 @@ impl Account {
         let mut cred_store = vec![("ccache", &*self.own_cache)];
         cred_store.extend(keytab.map(|keytab| ("client_keytab", keytab)));
         self.credential(&cred_store, |who| match keytab {
-            Some(keytab) => format!("cannot obtain a ticket for {who} with the keytab {keytab}"),
-            None => format!("cannot obtain a ticket for {who} with the default client keytab"),
+            Some(keytab) => format!("cannot obtain a Kerberos ticket for {who} with the keytab {keytab}"),
+            None => format!("cannot obtain a Kerberos ticket for {who} with the default client keytab"),
         })
     }
 
@@ -177,7 +177,7 @@ impl ClientLogin {
             context: Context::new()?,
             stage: ClientLoginState::Establishing,
         };
-        let doing = || format!("cannot obtain a ticket for the service {service}");
+        let doing = || format!("cannot obtain a Kerberos ticket for the service {service}");
         let step = login.context.initiate(&login.credential, &login.service, &[], doing)?;
         if step.is_complete {
             login.stage = ClientLoginState::AwaitingOffer;
@@ -205,9 +205,9 @@ impl ClientLogin {
                 Ok(Some(choice))
             }
             ClientLoginState::Done if challenge.is_empty() => Ok(None),
-            ClientLoginState::Done => {
-                Err(GssError::Protocol("the server sent an unexpected token after authentication completed"))
-            }
+            ClientLoginState::Done => Err(GssError::Protocol(
+                "the server sent an unexpected GSSAPI token after authentication completed",
+            )),
         }
     }
 

@@ -22,7 +22,7 @@ pub(crate) fn choose(context: &mut Context, offer: &[u8]) -> Result<Vec<u8>, Gss
         [_, _, _, _] => Err(GssError::Protocol(
             "the server requires SASL integrity or encryption; only qop=auth is supported",
         )),
-        _ => Err(GssError::Protocol("the server's SASL security layer offer is malformed")),
+        _ => Err(GssError::Protocol("the SASL security layer offer from the server is malformed")),
     }
 }
 
@@ -36,6 +36,6 @@ pub(crate) fn verify_choice(context: &mut Context, choice: &[u8]) -> Result<Opti
         [_, _, _, _, ..] => Err(GssError::Protocol(
             "the client requested SASL integrity or encryption; only qop=auth is supported",
         )),
-        _ => Err(GssError::Protocol("the client's SASL security layer choice is malformed")),
+        _ => Err(GssError::Protocol("the SASL security layer choice from the client is malformed")),
     }
 }

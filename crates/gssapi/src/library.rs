@@ -279,7 +279,7 @@ impl Name {
         // SAFETY: `bytes` outlives the call, and `name` takes ownership of the new handle.
         let status =
             unsafe { (library.functions.gss_import_name)(&mut minor, &bytes, kind, &mut name.handle) };
-        library.check_status(|| format!("cannot parse the principal {text}"), status, minor)?;
+        library.check_status(|| format!("cannot parse the Kerberos principal {text}"), status, minor)?;
         Ok(name)
     }
 
@@ -297,7 +297,7 @@ impl Name {
             )
         };
         self.library.check_status(
-            || "cannot determine the realm of a principal".to_owned(),
+            || "cannot determine the realm of a Kerberos principal".to_owned(),
             status,
             minor,
         )?;
@@ -311,7 +311,11 @@ impl Name {
         let status = unsafe {
             (self.library.functions.gss_display_name)(&mut minor, self.handle, &mut text, ptr::null_mut())
         };
-        self.library.check_status(|| "cannot convert a principal name to text".to_owned(), status, minor)?;
+        self.library.check_status(
+            || "cannot convert a Kerberos principal name to text".to_owned(),
+            status,
+            minor,
+        )?;
         Ok(String::from_utf8_lossy(&self.library.copy_and_release(text)).into_owned())
     }
 }

@@ -20,8 +20,8 @@ impl Service {
         let name = Name::new(principal)?;
         let cred_store = keytab.map(|keytab| ("keytab", keytab));
         let doing = || match keytab {
-            Some(keytab) => format!("cannot load the key for {principal} from the keytab {keytab}"),
-            None => format!("cannot load the key for {principal} from the system keytab"),
+            Some(keytab) => format!("cannot load the Kerberos key for {principal} from the keytab {keytab}"),
+            None => format!("cannot load the Kerberos key for {principal} from the system keytab"),
         };
         Credential::acquire(Some(&name), CredentialUsage::Accept, cred_store.as_slice(), doing)
             .map(|credential| Self(Arc::new(credential)))

@@ -401,7 +401,7 @@ fn record_frame(
     let Some(sent) = in_flight.pop_front() else {
         return Err(io::Error::new(
             ErrorKind::InvalidData,
-            format!("received a reply (xid {xid}) with no request in flight"),
+            format!("received a reply (xid {xid}) although no request was in flight"),
         ));
     };
     if xid != sent.xid && xid != PING {

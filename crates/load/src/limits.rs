@@ -30,7 +30,7 @@ pub fn require_connections(count: usize) -> io::Result<()> {
     }
     let files = count as u64 + OTHER_FILES;
     Err(io::Error::other(format!(
-        "{count} connections need {files} open files, but the limit allows only {most} connections: raise `ulimit -Hn` to {files}"
+        "{count} connections need {files} open files, but the open file limit allows only {most} connections: raise `ulimit -Hn` to {files}"
     )))
 }
 

@@ -156,7 +156,10 @@ pub fn fill_as(addr: SocketAddr, layout: Layout, count: usize, data_len: usize) 
     });
     let sample = engine.run(&mut Queue { requests: multis }, StopCondition::Done, || ())?;
     if sample.errors > 0 {
-        return Err(io::Error::other(format!("{} requests failed while filling the tree", sample.errors)));
+        return Err(io::Error::other(format!(
+            "{} requests failed while filling the tree with the benchmark's znodes",
+            sample.errors
+        )));
     }
     Ok(())
 }

@@ -27,7 +27,7 @@ pub type Reservation = OwnedSemaphorePermit;
 
 /// The error returned when an HTTP request times out waiting for memory that other requests are using.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error("Other large requests are using all of the memory for HTTP requests. Try again later.")]
+#[error("Other large requests are using all of the memory reserved for HTTP requests. Try again later.")]
 pub struct Exhausted;
 
 /// A budget of bytes that requests share, first come first served.

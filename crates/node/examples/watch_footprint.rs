@@ -30,7 +30,7 @@ const CASES: &[Case] = &[
     },
     Case { title: "1 connection x 1,000,000 paths", conns: 1, each: 1_000_000, path: |_, n| n },
     Case {
-        title: "100,000 connections x 10 paths of their own",
+        title: "100,000 connections, each watching 10 paths of its own",
         conns: 100_000,
         each: 10,
         path: |conn, n| conn * 10 + n,
@@ -87,10 +87,16 @@ fn measure(case: &Case) {
 
     println!("{title}");
     println!("  {:6.1} bytes per watch ({count} watches, {} KiB)", bytes as f64 / count as f64, bytes / 1024);
-    println!("  {:6.0} ns to add one", added.as_nanos() as f64 / count as f64);
-    println!("  {:6.0} ns to fire one ({notified} fired)", fired.as_nanos() as f64 / notified.max(1) as f64);
+    println!("  {:6.0} ns to add one watch", added.as_nanos() as f64 / count as f64);
+    println!(
+        "  {:6.0} ns to fire one watch ({notified} fired)",
+        fired.as_nanos() as f64 / notified.max(1) as f64
+    );
     if left > 0 {
-        println!("  {:6.0} ns to remove one with its connection", removed.as_nanos() as f64 / left as f64);
+        println!(
+            "  {:6.0} ns to remove one watch when its connection closes",
+            removed.as_nanos() as f64 / left as f64
+        );
     }
 }
 

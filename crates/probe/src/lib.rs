@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The error message for a plaintext query to a port that accepts only TLS.
-pub const NEEDS_TLS: &str = "the server speaks TLS on this port; add --secure";
+pub const NEEDS_TLS: &str = "the server uses TLS on this port; add --secure";
 
 /// The error message for a connection attempt that times out.
 const CONNECT_TIMED_OUT: &str = "timed out";

@@ -56,7 +56,10 @@ impl fmt::Display for DecodeError {
         write!(f, "{}: ", self.field)?;
         match self.reason {
             DecodeReason::Ended { needed, left } => {
-                write!(f, "the field needs {needed} bytes, but only {left} are left in the input")
+                write!(
+                    f,
+                    "the field being decoded needs {needed} bytes, but only {left} are left in the input"
+                )
             }
             DecodeReason::UnreasonableLength(len) => write!(f, "unreasonable length {len}"),
             DecodeReason::Null => f.write_str("is null"),
@@ -65,7 +68,7 @@ impl fmt::Display for DecodeError {
                 f.write_str("the multi request mixes reads and writes, which is not allowed")
             }
             DecodeReason::Malformed => f.write_str("is malformed"),
-            DecodeReason::Trailing(len) => write!(f, "{len} bytes follow the last field"),
+            DecodeReason::Trailing(len) => write!(f, "{len} unexpected bytes follow the last field"),
         }
     }
 }

@@ -31,7 +31,7 @@ async fn main() -> Result<(), Failure> {
     // real crash, the others would wait for the session timeout.
     let crashing = Client::builder().session_timeout(Duration::from_secs(4)).connect(&hosts).await?;
     let guard = Mutex::new(&crashing, format!("{path}-lock"))?.with_data("crashing worker").acquire().await?;
-    println!("the crashing worker holds the lock with fencing token {}", guard.fence());
+    println!("the worker that will crash holds the lock with fencing token {}", guard.fence());
 
     let started = Instant::now();
     let mut workers = JoinSet::new();
@@ -50,7 +50,10 @@ async fn main() -> Result<(), Failure> {
         done??;
     }
     let (balance, _) = read(&client, &path).await?;
-    println!("{WORKERS} workers deposited {DEPOSITS} each in {:?}: {balance}", started.elapsed());
+    println!(
+        "{WORKERS} workers made {DEPOSITS} deposits each in {:?}; balance: {balance}",
+        started.elapsed()
+    );
     assert_eq!(balance, WORKERS * DEPOSITS);
     client.close().await?;
     Ok(())
@@ -84,6 +87,6 @@ async fn deposit(client: &Client, path: &str, fence: Fence) -> Result<(), Failur
 async fn read(client: &Client, path: &str) -> Result<(u64, i64), Failure> {
     let (data, _) = client.get(path).await?;
     let text = String::from_utf8(data.to_vec())?;
-    let (balance, highest) = text.split_once(' ').ok_or("the account must contain two numbers")?;
+    let (balance, highest) = text.split_once(' ').ok_or("the account's data must contain two numbers")?;
     Ok((balance.parse()?, highest.parse()?))
 }

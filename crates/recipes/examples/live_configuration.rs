@@ -84,7 +84,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (more_threads, louder) = tokio::join!(more_threads, louder);
     println!("administrators: versions {} and {}", more_threads?.version, louder?.version);
 
-    println!("writing an invalid value directly");
+    println!("writing an invalid value directly to the configuration znode");
     client.set(&path, r#"{"threads":0,"greeting":"oops"}"#).await?;
     admin.set(&Checked(Settings { threads: 1, greeting: "goodbye".to_owned() })).await?;
     for worker in workers {

@@ -66,7 +66,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         if left == 0 {
             break;
         }
-        let next = nodes.iter().flatten().next().ok_or("no node is left")?;
+        let next = nodes.iter().flatten().next().ok_or("no node is left in the election")?;
         while next.candidate.election().leader().await?.is_none_or(|leader| leader.fence <= fence) {
             tokio::task::yield_now().await;
         }

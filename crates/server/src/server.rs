@@ -235,8 +235,8 @@ impl Server {
         has_archiver: bool,
     ) -> Result<Self, StartError> {
         if config.archive.url.is_some() && !has_archiver {
-            let text =
-                "an embedded server cannot archive; remove the setting, or run zabra server".to_owned();
+            let text = "an embedded server cannot archive its data; remove the setting, or run zabra server"
+                .to_owned();
             return Err(StartError::Refused(vec![Refusal { key: "archive.url", text }]));
         }
         let audited = config.audit.enabled;
@@ -607,7 +607,7 @@ fn log_recovery(report: &RecoveryReport) {
     for mismatch in &report.first_mismatches {
         error!(
             zxid = %mismatch.zxid, expected = mismatch.expected, actual = mismatch.actual,
-            "digest mismatch: the tree differs from its state when this transaction was logged"
+            "digest mismatch: the tree differs from the state that was recorded when this transaction was logged"
         );
     }
     if let Some(zxid) = report.uncovered {

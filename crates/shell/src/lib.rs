@@ -198,7 +198,7 @@ fn unreachable_error(call: &Call, server: &str, obstacle: &str) -> Fault {
     let fault = Fault::new(format!("cannot reach {server}: {obstacle}"));
     if obstacle.contains("refused") {
         return fault.hint(
-            "start a server with `zabra server`, or choose another one with -s HOST:PORT or ZABRA_SERVER",
+            "start a server with `zabra server`, or choose another server with -s HOST:PORT or ZABRA_SERVER",
         );
     }
     fault.hint(format!("`zabra status {}` shows the status of each server", hosts(server).join(",")))
@@ -327,7 +327,7 @@ impl Shell {
             if !line.is_utf8 {
                 let number = line.number;
                 self.out().note(format!(
-                    "line {number} is not UTF-8, so some characters are replaced; save the commands as UTF-8"
+                    "line {number} is not UTF-8, so some characters are replaced; save the command file as UTF-8"
                 ));
             }
             let heard = runtime.block_on(self.run_typed(&line.text));

@@ -179,7 +179,7 @@ fn warn_once(dir: &Path, error: &io::Error) {
     if is_first {
         warn!(
             dir = %dir.display(), %error,
-            "this directory cannot be synced: after a power failure the newest files in it may be missing, and \
+            "this directory cannot be synced to disk: after a power failure the newest files in it may be missing, and \
              acknowledged writes with them; use a local file system to avoid this"
         );
     }

@@ -115,7 +115,7 @@ pub(crate) fn finish(disk: &dyn Disk, dirs: &DataDirs, limit: FieldLimit) -> Res
     if !exists(disk, &new_path(dirs))? && !exists(disk, &snapshot)? {
         return Err(InstallError::NoSnapshot { marker, snapshot });
     }
-    warn!("finishing the installation of a leader's database, {name}, that a crash interrupted");
+    warn!("finishing the installation of a leader's database, {name}, which was interrupted by a crash");
     Ok(switch_to_snapshot(disk, dirs, &name, zxid, limit)?)
 }
 
@@ -164,7 +164,7 @@ fn remove_all(disk: &dyn Disk, dir: &Path, files: Vec<PathBuf>) -> Result<(), St
     }
     for path in files {
         disk.remove(&path).io_context(DiskOperation::Remove, &path)?;
-        info!("removed {}, which the leader's database replaces", path.display());
+        info!("removed {}, because the database received from the leader replaces it", path.display());
     }
     disk.sync_dir(dir).io_context(DiskOperation::SyncDir, dir)
 }

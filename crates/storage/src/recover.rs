@@ -161,7 +161,7 @@ pub enum RecoverError {
     },
     /// A damaged snapshot is newer than everything that could be recovered without it.
     #[error(
-        "the snapshot {} is damaged, and the older snapshots and the logs only restore the data up to {reached}, which is older than that snapshot",
+        "the snapshot {} is damaged, and the older snapshots and the logs only restore the data up to {reached}, which is older than the damaged snapshot",
         rejected.file.display()
     )]
     Behind {
@@ -193,13 +193,15 @@ impl RecoverError {
                  of the service."
             }
             Self::Dirs(_) => {
-                "Move the files to where the configuration says, or correct dataDir and dataLogDir."
+                "Move the files to where the configuration says they should be, or correct dataDir and dataLogDir."
             }
             Self::Disk(_) | Self::Install(InstallError::Disk(_)) => "Check the disk; nothing was changed.",
             Self::Install(_) => {
                 or_resync!("Files were removed or changed by hand.")
             }
-            Self::Unfinished { .. } => "Start the server once: it finishes the installation.",
+            Self::Unfinished { .. } => {
+                "Start the server once: it finishes the installation of the leader's database at startup."
+            }
             Self::Log(damage) => damage.advice(),
             Self::NoSnapshot { .. } => {
                 or_resync!(
@@ -212,7 +214,7 @@ impl RecoverError {
             }
             Self::Behind { .. } => {
                 or_resync!(
-                    "Starting would lose data that exists only in that snapshot. Restore it from a backup. To \
+                    "Starting would lose data that exists only in that snapshot. Restore the snapshot from a backup. To \
                      start without it, move the file away."
                 )
             }
@@ -362,7 +364,7 @@ fn restore_range(
         recovered.note_snapshot_digest(snapshot_end.unwrap_or(reached));
     }
     if let Some(end) = snapshot_end.filter(|&end| end > reached) {
-        warn!("the logs end at {reached}, but the snapshot contains changes up to {end}");
+        warn!("the logs end at zxid {reached}, but the snapshot contains changes up to {end}");
         recovered.report.uncovered = Some(end);
     }
     refuse_if_behind(&recovered.report.rejected, reached)?;
@@ -416,7 +418,7 @@ fn load_newest(
                 Err(error) => (error.to_string(), is_cut_short(&error)),
             }
         } else {
-            ("it has no valid snapshot header or trailer".to_owned(), true)
+            ("the file has no valid snapshot header or trailer".to_owned(), true)
         };
         warn!("cannot use the snapshot {}: {reason}", file.path.display());
         rejected.push(RejectedSnapshot { zxid: file.zxid, file: file.path, reason, unfinished });

@@ -150,7 +150,7 @@ impl fmt::Display for Timeline {
             "Node versions go back and can repeat. Under a parent that existed just before the restore, sequence numbers \
              continue; under other parents, they can repeat."
         } else {
-            "If writes were lost, node versions and sequence numbers go back and can repeat."
+            "If writes were lost, node versions and sequence numbers go back to earlier values and can repeat."
         })
     }
 }

@@ -32,19 +32,21 @@ pub enum TruncateError {
     #[error(transparent)]
     Disk(#[from] StorageError),
     /// No snapshot is old enough, so the remaining history could not be loaded.
-    #[error("there is no snapshot at or before {zxid}")]
+    #[error("there is no snapshot at or before zxid {zxid}")]
     NoSnapshot {
         /// The last transaction to keep.
         zxid: Zxid,
     },
     /// The log contains neither the transaction to truncate to nor the one directly after it.
-    #[error("the log does not contain transaction {zxid}, so the history before it may be incomplete")]
+    #[error(
+        "the log does not contain transaction {zxid}, so the history before that transaction may be incomplete"
+    )]
     NotHere {
         /// The last transaction to keep.
         zxid: Zxid,
     },
     /// The remaining history cannot be loaded.
-    #[error("the history up to {zxid} cannot be loaded")]
+    #[error("the transaction history up to {zxid} cannot be loaded")]
     Unrestorable {
         /// The last transaction to keep.
         zxid: Zxid,

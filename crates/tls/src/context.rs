@@ -293,7 +293,7 @@ impl TlsContext {
                         state.current = configs;
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "cannot reload a changed key store or trust store; keeping the previous one")
+                        tracing::warn!(%error, "cannot reload a changed key store or trust store; keeping the previous store")
                     }
                 }
                 state.stamps = stamps;
@@ -403,7 +403,7 @@ fn prepare_for_clients(verifier: &mut CertificateVerifier) -> Vec<String> {
         verifier.authorities = names.into();
     } else if verifier.client_auth != ClientAuth::None {
         notices.push(
-            "has too many CAs to list in the handshake, so a client with several keys may choose the wrong one"
+            "has too many CAs to list in the handshake, so a client with several keys may choose the wrong key"
                 .to_owned(),
         );
     }

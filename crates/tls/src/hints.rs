@@ -26,12 +26,12 @@ fn explain_tls(error: &Error) -> String {
             "the peer does not use TLS on this port".to_owned()
         }
         Error::NoCertificatesPresented => {
-            "the peer sent no certificate, but clientAuth requires one; it has none, or none from a CA in our trust \
+            "the peer sent no certificate, but clientAuth requires one; the peer has no certificate at all, or none from a CA in our trust \
              store"
                 .to_owned()
         }
         Error::PeerIncompatible(reason) => {
-            format!("no TLS version or cipher suite in common with the peer ({reason:?})")
+            format!("there is no TLS version or cipher suite in common with the peer ({reason:?})")
         }
         Error::AlertReceived(alert) => format!("the peer rejected the connection: {}", explain_alert(*alert)),
         other => other.to_string(),
@@ -41,14 +41,14 @@ fn explain_tls(error: &Error) -> String {
 fn explain_alert(alert: AlertDescription) -> String {
     let meaning = match alert {
         AlertDescription::CertificateRequired => {
-            "it requires a client certificate and received none; we have none, or none from a CA in its trust store"
+            "it requires a client certificate and received none; we have no certificate at all, or none from a CA in its trust store"
         }
         // Java sends this alert when the client presents no certificate.
         AlertDescription::BadCertificate => {
             "it requires a client certificate and received none, or cannot parse ours; we may have none from a CA in its trust store"
         }
         AlertDescription::CertificateUnknown | AlertDescription::UnsupportedCertificate => {
-            "it does not trust our certificate; see its log, and check that its trust store has our CA"
+            "the peer does not trust our certificate; see its log, and check that its trust store has our CA"
         }
         AlertDescription::CertificateExpired => "our certificate has expired",
         AlertDescription::CertificateRevoked => "our certificate is revoked",
@@ -56,9 +56,9 @@ fn explain_alert(alert: AlertDescription) -> String {
         AlertDescription::HandshakeFailure => {
             "no cipher suite in common, or it requires a client certificate and received no acceptable one"
         }
-        AlertDescription::ProtocolVersion => "no TLS version in common",
+        AlertDescription::ProtocolVersion => "no TLS version in common with the peer",
         AlertDescription::DecryptError => {
-            "it could not verify a signature; our certificate may not match our private key"
+            "the peer could not verify a signature; our certificate may not match our private key"
         }
         _ => return format!("{alert:?}"),
     };

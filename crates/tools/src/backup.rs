@@ -112,7 +112,7 @@ fn read(arguments: &BackupArguments) -> Result<(State, String), Failure> {
         return Ok((source.rebuild(arguments.point.until())?, source.name));
     }
     if arguments.point.zxid.is_some() || arguments.point.time.is_some() {
-        let text = "a running server has only its current data; for --zxid or --time, pass --from with its zoo.cfg or its archive";
+        let text = "a running server has only its current data; for --zxid or --time, pass --from with the server's zoo.cfg or archive";
         return Err(Failure::new(Code::Invocation, text));
     }
     let remote = Remote::new(&arguments.remote)?;
@@ -123,9 +123,9 @@ fn read(arguments: &BackupArguments) -> Result<(State, String), Failure> {
 /// Creates a private temporary file in the directory of `path`. The file is removed on drop.
 fn create_beside(path: &Path) -> io::Result<NamedTempFile> {
     match fs::metadata(path) {
-        Ok(old) if !old.is_file() => return Err(io::Error::other("it is not a regular file")),
+        Ok(old) if !old.is_file() => return Err(io::Error::other("the path is not a regular file")),
         Ok(old) if old.len() > 0 && !is_backup(path)? => {
-            return Err(io::Error::other("the file exists and is not a backup; choose another name"));
+            return Err(io::Error::other("the file exists and is not a backup; choose another file name"));
         }
         _ => {}
     }

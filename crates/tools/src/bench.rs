@@ -253,7 +253,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     text.parse()
         .ok()
         .filter(|rate: &f64| rate.is_finite() && *rate > 0.0)
-        .ok_or_else(|| "the rate must be greater than 0".to_owned())
+        .ok_or_else(|| "the request rate must be greater than 0".to_owned())
 }
 
 fn parse_seconds(text: &str) -> Result<Duration, String> {

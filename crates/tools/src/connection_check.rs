@@ -105,7 +105,7 @@ fn quorum_options(config: &std::path::Path) -> Result<TlsOptions, Failure> {
     let Config { quorum, quorum_tls, .. } = loaded.config;
     if !quorum.tls && quorum_tls.key_store.location.is_none() {
         let text = format!(
-            "{} does not configure TLS between servers, which is what --as-server checks. To diagnose SASL between servers, see the logs of both",
+            "{} does not configure TLS between servers, which is what --as-server checks. To diagnose SASL between servers, see the logs of both servers",
             config.display()
         );
         return Err(Failure::new(Code::Invocation, text));
@@ -311,7 +311,8 @@ fn describe_negotiated(stream: &TlsStream<TcpStream>) -> String {
 fn explain_tls_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-            "the server closed the connection; it does not use TLS on this port, or is not ready".to_owned()
+            "the server closed the connection; either it does not use TLS on this port, or it is not ready"
+                .to_owned()
         }
         _ => explain(error),
     }
@@ -341,7 +342,9 @@ async fn check_response(
     };
     match timeout(STEP_TIMEOUT, asked).await {
         Ok(Err(error)) if text.is_empty() => return Err(explain_tls_error(&error)),
-        Err(_) if text.is_empty() => return Err("the server did not respond to srvr".to_owned()),
+        Err(_) if text.is_empty() => {
+            return Err("the server did not respond to the four-letter word srvr".to_owned());
+        }
         _ => {}
     }
     if text.starts_with(&TLS_ALERT) {

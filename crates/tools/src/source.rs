@@ -128,7 +128,8 @@ impl Source {
                 let loaded = read_compressed_snapshot(file, options, FieldLimit(i32::MAX as usize), u64::MAX);
                 let loaded = loaded.map_err(|(offset, problem)| match problem {
                     SnapshotProblem::NoZxid => damaged(
-                        "the snapshot does not record its last zxid; name its data directory instead".into(),
+                        "the snapshot does not record its last zxid; specify its data directory instead"
+                            .into(),
                     ),
                     SnapshotProblem::WrongMagic if is_gzip => damaged(
                         "this is a gzip file; unpack it first, and name the backup or directory in it".into(),
@@ -137,7 +138,7 @@ impl Source {
                         damaged(format!("not a valid backup or snapshot, at byte {offset}: {problem}"))
                     }
                 })?;
-                let fuzzy = "a snapshot is exact only if no client wrote while it was taken; `zabra backup` is always exact";
+                let fuzzy = "a snapshot is exact only if no client wrote while it was taken; `zabra backup` is always exact (one point in time)";
                 let replayed =
                     Replayed { tree: loaded.tree, last_write: None, warnings: vec![fuzzy.to_owned()] };
                 State::new(replayed, None, self.owner_rules)
@@ -168,7 +169,7 @@ impl Source {
 
     /// Returns the sequence counters that the znodes of `tree` reached later, if the source knows them.
     pub(crate) fn later_counters(&self, tree: &Tree) -> Option<Tree> {
-        let bar = progress::counter("reading later transactions for their sequence numbers");
+        let bar = progress::counter("reading later transactions to find which sequence numbers they used");
         let (counters, error) = replay::later_counters(self.history().ok()?, tree, &|| bar.inc(1));
         drop(bar);
         if let Some(error) = error {
@@ -227,7 +228,7 @@ impl Source {
             }
             ReplayError::Uncovered { .. } => (
                 Code::Storage,
-                ". If the logs are in a separate dataLogDir, name the server's zoo.cfg".to_owned(),
+                ". If the logs are in a separate dataLogDir, pass the server's zoo.cfg".to_owned(),
             ),
             _ => (Code::Storage, String::new()),
         };

@@ -58,7 +58,7 @@ pub fn time_at(text: &str, now: &Zoned) -> Result<Timestamp, String> {
     let today = now.with_time_zone(zone.clone()).date();
     let civil = civil(&rest, today).ok_or(EXAMPLES)?;
     zone.to_ambiguous_timestamp(civil).unambiguous().map_err(|_| {
-        format!("{civil} is skipped or repeated by a change of daylight saving time; add an offset, such as +01:00")
+        format!("{civil} is skipped or repeated by a change of daylight saving time; add a UTC offset, such as +01:00")
     })
 }
 

@@ -46,7 +46,7 @@ impl fmt::Display for BrokenInvariant {
             Self::UnreachableChild { path } => {
                 write!(f, "{path} is in its parent's list of children, but cannot be found by its path")
             }
-            Self::Digest { path } => write!(f, "the digest of {path} is stale"),
+            Self::Digest { path } => write!(f, "the cached digest of {path} is stale"),
             Self::Owner { path } => {
                 write!(f, "{path} is missing from the index of znodes by ephemeral owner")
             }

@@ -43,7 +43,7 @@ pub struct NotText {
 
 impl fmt::Display for NotText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the file is binary or corrupt: byte {} is zero", self.offset)
+        write!(f, "the file is binary or corrupt: byte {} is zero (NUL)", self.offset)
     }
 }
 

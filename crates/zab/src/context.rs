@@ -197,7 +197,7 @@ impl State {
         match self.stores.pop_front() {
             Some(store) if store.ticket == ticket => store,
             oldest => panic!(
-                "durable write {ticket:?} completed out of order; the oldest pending one is {oldest:?}"
+                "durable write {ticket:?} completed out of order; the oldest pending write is {oldest:?}"
             ),
         }
     }

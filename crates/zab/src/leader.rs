@@ -309,7 +309,7 @@ impl Leader {
         for learner in self.learners.values() {
             assert!(
                 learner.server.is_none_or(|server| servers.insert(server)),
-                "each server must have only one link"
+                "each server must have only one connection to the leader"
             );
             learner.check(committed, last);
         }

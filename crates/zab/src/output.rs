@@ -261,7 +261,7 @@ impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotLeading => f.write_str("this server is not the leader"),
-            Self::NotFollowing => f.write_str("this server is no longer following"),
+            Self::NotFollowing => f.write_str("this server is no longer following the leader"),
             Self::Silent => f.write_str("read timed out (initLimit during sync, then syncLimit)"),
             Self::AckOverdue(zxid) => write!(f, "proposal {zxid} was not acknowledged in time (syncLimit)"),
             Self::TooSlow => f.write_str("synchronization timed out (initLimit)"),
@@ -270,7 +270,10 @@ impl fmt::Display for CloseReason {
             }
             Self::ConfigAhead => f.write_str("the learner has a newer membership than this leader"),
             Self::PromisedLater(epoch) => {
-                write!(f, "the learner has already accepted epoch {epoch}, which is later than this leader's")
+                write!(
+                    f,
+                    "the learner has already accepted epoch {epoch}, which is later than this leader's epoch"
+                )
             }
             Self::OldEpoch(epoch) => {
                 write!(f, "the leader offers epoch {epoch}, but this server has already accepted a later one")
@@ -289,7 +292,7 @@ impl fmt::Display for CloseReason {
             Self::NotTruncatable => f.write_str(
                 "the log cannot be truncated to the zxid that the leader requested; a snapshot is needed",
             ),
-            Self::Throttled => f.write_str("too many observers are synchronizing"),
+            Self::Throttled => f.write_str("too many observers are synchronizing at the same time"),
             Self::MembersChanged => f.write_str("a reconfiguration changed the leader or this server's role"),
         }
     }

@@ -54,7 +54,7 @@ impl Archiving {
     /// Describes the settings, for `--check`.
     pub(crate) fn summary(&self) -> String {
         let encryption = if self.recipients.is_empty() { "unencrypted" } else { "encrypted" };
-        format!("archive.url: {}, {encryption}; the store was not contacted", self.store)
+        format!("archive.url: {}, {encryption}; the archive's store was not contacted", self.store)
     }
 
     /// Starts archiving a running server, whose data directory therefore exists.

@@ -92,7 +92,7 @@ pub(crate) fn run(arguments: &ContainerArguments) -> Result<(), Failure> {
 fn start(variables: &Variables, mut directories: Directories, log_format: LogFormat) -> Result<(), Failure> {
     if directories.is_custom_file && !directories.file.exists() {
         let text = format!(
-            "{} does not exist. Mount it, or omit the file name to generate a configuration from the ZOO_ variables",
+            "{} does not exist. Mount the file, or omit the file name to generate a configuration from the ZOO_ variables",
             directories.file.display()
         );
         return Err(Failure::new(Code::Invocation, text));
@@ -155,7 +155,7 @@ fn check(variables: &Variables, directories: &Directories) -> Result<(), Failure
     let ignored = other_images::ignored(variables);
     if !ignored.is_empty() {
         print_stderr(&format!(
-            "these variables have no effect in this image: {}. Put zoo.cfg settings in ZOO_CFG_EXTRA, and -D flags in \
+            "these environment variables have no effect in this image: {}. Put zoo.cfg settings in ZOO_CFG_EXTRA, and -D flags in \
              SERVER_JVMFLAGS",
             ignored.join(", ")
         ));
@@ -214,7 +214,7 @@ fn write_configuration(
         let members = configuration::members_in(variables, &text);
         if members.is_empty() && joins.is_none() {
             let text = format!(
-                "{} lists no members; remove it to start with the members in ZOO_SERVERS",
+                "{} lists no members; remove the file to start with the members in ZOO_SERVERS",
                 file.display()
             );
             return Err(Failure::new(Code::Invocation, text));

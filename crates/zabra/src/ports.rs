@@ -87,7 +87,9 @@ fn ports_between_servers(config: &Config) -> Vec<OpenPort> {
         (true, true) => "ensemble peers, certificate and SASL required",
         (true, false) => "ensemble peers, certificate required",
         (false, true) => "ensemble peers, SASL required",
-        (false, false) => "ensemble peers, no authentication; set sslQuorum or quorum.auth.* to require it",
+        (false, false) => {
+            "ensemble peers, no authentication; set sslQuorum or quorum.auth.* to require authentication"
+        }
     };
     let own = ensemble.members.servers.get(&ensemble.id).map_or(&[][..], |own| &own.addresses);
     let endpoint = |host: &Host, port| {

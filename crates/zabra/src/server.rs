@@ -141,7 +141,7 @@ fn run_with(
         let is_rejected_by_zookeeper =
             notices.iter().any(|notice| notice.kind == NoticeKind::RefusedByZooKeeper);
         voice.info(if is_rejected_by_zookeeper {
-            "the configuration is valid for Zabra, but ZooKeeper would not start with it (see above)"
+            "the configuration is valid for Zabra, but ZooKeeper would not start with this configuration (see above)"
         } else {
             "the configuration is valid"
         });
@@ -158,8 +158,8 @@ fn run_with(
         .build()
         .map_err(|error| Failure::new(Code::Unexpected, format!("cannot start threads: {error}")))?;
     // Only scripts depend on the jps entry, so a failure is not fatal.
-    let _listing =
-        JpsEntry::publish(&words).inspect_err(|error| debug!(%error, "jps will not show this server"));
+    let _listing = JpsEntry::publish(&words)
+        .inspect_err(|error| debug!(%error, "jps (Java's process listing tool) will not show this server"));
     let served = runtime.block_on(serve(config, voice, joining, supervisor));
     // All data is already on disk. Only a request to an unresponsive service, such as a KDC, can still be
     // pending.

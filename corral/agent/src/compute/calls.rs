@@ -76,7 +76,7 @@ impl Calls {
         self.pending.iter().filter(move |(_, began)| now - **began >= CALL_OVERDUE_AFTER).map(|(&(vm, call), _)| {
             let remedy = match call {
                 Call::PowerOff => "Check the host's storage.",
-                _ => "`corral stop --force` kills it.",
+                _ => "`corral stop --force` kills the VM.",
             };
             let text = format!(
                 "libvirt has not answered the request to {call} for over {} seconds. The VM's QEMU process is probably hung, for \

@@ -261,7 +261,7 @@ impl ComputeReconciler {
                 }
                 None => Box::pin(async {
                     Err(Error::Migration(
-                        "the host has no migration address; start Corral on it with --address".into(),
+                        "the host has no migration address; start Corral on that host with --address".into(),
                     ))
                 }),
             }
@@ -297,9 +297,13 @@ impl ComputeReconciler {
         let now = Instant::now();
         for (&vm, _) in self.seen.iter().filter(|(_, guest)| guest.has_disk_error) {
             let cause = match plan.guests.get(&vm).and_then(|guest| guest.pool) {
-                None if is_disk_full() => "the disk of its host is full. It resumes when space is freed",
-                None => "its disk cannot be written. Check the file system and the quota on its host",
-                Some(_) => "its storage pool is full or unreachable. It resumes when that is fixed",
+                None if is_disk_full() => "the disk of its host is full. The VM resumes when space is freed",
+                None => {
+                    "its disk cannot be written. Check the file system and the disk quota on the VM's host"
+                }
+                Some(_) => {
+                    "its storage pool is full or unreachable. The VM resumes when the pool is usable again"
+                }
             };
             self.troubles.insert(vm, (format!("The VM is paused because {cause}."), now));
         }

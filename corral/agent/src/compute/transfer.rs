@@ -206,7 +206,7 @@ impl Transfer {
         let mut wanted = self.cancellation.clone();
         tokio::select! {
             biased;
-            _ = wanted.changed() => Err(Error::Migration("the transfer was aborted".into())),
+            _ = wanted.changed() => Err(Error::Migration("the transfer of the VM between hosts was aborted".into())),
             done = timeout(limit, work) => {
                 done.map_err(|_| Error::Migration(format!("timed out after {} s waiting for {what}", limit.as_secs())))
             }

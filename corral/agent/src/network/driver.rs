@@ -104,13 +104,13 @@ impl NetworkDriver {
                 Ok(()) => return Ok(true),
                 Err(reason) => reason,
             },
-            Ok(()) => "libvirt uses no packet filter for the network".to_owned(),
+            Ok(()) => "libvirt uses no packet filter for the network's guests".to_owned(),
             Err(corral_libvirt::Error::Refused(refusal)) => refusal.message,
             Err(error) => return Err(error.into()),
         };
         tracing::warn!(
             reason,
-            "guests run unfiltered and can forge each other's addresses; install libvirt's nwfilter driver, iptables and \
+            "guest traffic is not filtered, so guests can forge each other's addresses; install libvirt's nwfilter driver, iptables and \
              ebtables, then restart Corral"
         );
         Ok(false)

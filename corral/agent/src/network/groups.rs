@@ -239,7 +239,7 @@ pub(super) async fn relax_tracking(namespace: &str) -> Result<(), Error> {
 pub(super) async fn forget_connections(namespace: &str, lease: Lease) {
     if let Some(advice) = program::missing(&["conntrack"]) {
         let address = lease.0;
-        return tracing::warn!(%address, "UDP traffic for the VM that last had this address may bypass the new VM's security groups: {advice}");
+        return tracing::warn!(%address, "UDP traffic meant for the VM that previously had this IP address may bypass the new VM's security groups: {advice}");
     }
     for side in ["--orig-src", "--orig-dst"] {
         // The program also fails if there is nothing to delete.

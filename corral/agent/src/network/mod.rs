@@ -104,7 +104,7 @@ impl NetworkReconciler {
         if driver.has_dns()
             && let Err(error) = dns::publish((driver, &network), guest, &self.store, self.zone, plan).await
         {
-            tracing::warn!(vm = %guest.vm, %error, "failed to publish a VM's DNS name; other guests cannot resolve it");
+            tracing::warn!(vm = %guest.vm, %error, "failed to publish a VM's DNS name; other guests cannot resolve the name");
         }
         Ok(())
     }

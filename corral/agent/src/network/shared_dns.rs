@@ -37,7 +37,7 @@ pub(super) async fn run(options: LibvirtOptions, network: Network, mut views: wa
                 Err(error) => {
                     driver = None;
                     if last_error.replace(error.to_string()) != last_error {
-                        tracing::warn!(%error, "failed to publish the DNS names of VMs; guests may not resolve them");
+                        tracing::warn!(%error, "failed to publish the DNS names of VMs; guests may not be able to resolve these names");
                     }
                 }
             }

@@ -17,7 +17,7 @@ pub(crate) fn is_external(
     is_public(address)
         && !hosts.contains(&address)
         && !is_own(address).unwrap_or_else(|error| {
-            tracing::warn!(%address, %error, "cannot tell whether an address belongs to this host; not fetching from it");
+            tracing::warn!(%address, %error, "cannot tell whether an address belongs to this host; as a precaution, not downloading from that address");
             true
         })
 }

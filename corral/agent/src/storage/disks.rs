@@ -145,7 +145,7 @@ impl Disks {
             return std::fs::write(&disk, []).map_err(Error::file("creating", disk));
         }
         if !image.exists() {
-            return Err(Error::Image("this host does not have the template's image".into()));
+            return Err(Error::Image("this host does not have the template's disk image".into()));
         }
         // Ignore errors: this fails once libvirt has taken ownership of the image, but then the permissions
         // were already restricted when an earlier disk was created.

@@ -180,7 +180,7 @@ impl Images {
                     // Log the error and retry, because returning it would cancel the other imports in
                     // progress.
                     Err(error) => {
-                        tracing::warn!(%error, template = %id, "cannot record the state of an image; retrying");
+                        tracing::warn!(%error, template = %id, "cannot record the state of a VM image in the cluster state; retrying");
                         is_settled = false;
                         break;
                     }

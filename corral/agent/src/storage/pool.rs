@@ -194,7 +194,7 @@ impl PoolAgent {
                 acted = true;
                 continue;
             };
-            tracing::warn!(%volume_id, %error, "a volume action failed: {act:?}");
+            tracing::warn!(%volume_id, %error, "an operation on a storage pool volume failed: {act:?}");
             skipped.insert(volume_id);
             // Only a failure to create or export a volume is reported as final. Other actions are retried
             // until they succeed.
@@ -208,7 +208,7 @@ impl PoolAgent {
             return acted;
         }
         if let Err(error) = self.save_grants(new_grants) {
-            tracing::warn!(%error, "failed to save which VM instances may write to the storage pool's volumes; the affected volumes are unchanged");
+            tracing::warn!(%error, "failed to save the record of which VM instances may write to the storage pool's volumes; the affected volumes are unchanged");
             return acted;
         }
         Box::pin(self.carry_out(plan, afterwards)).await;

@@ -67,10 +67,14 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("id"), text("account"), id("domainid"), flag("lock").required()])
     .only_for(Role::DomainAdmin)
     .asynchronous(),
-    Command::change("deleteAccount", "Deletes an account that owns no resources, and its users", delete)
-        .takes(&[id("id").required()])
-        .only_for(Role::DomainAdmin)
-        .asynchronous(),
+    Command::change(
+        "deleteAccount",
+        "Deletes an account together with its users; the account must own no resources",
+        delete,
+    )
+    .takes(&[id("id").required()])
+    .only_for(Role::DomainAdmin)
+    .asynchronous(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -157,7 +161,7 @@ fn target_account<'a>(request: &Request<'a>) -> Result<(AccountId, &'a Versioned
         return Err(ApiError::parameter("you cannot enable, lock, disable or delete your own account"));
     }
     if account.role > request.caller.role {
-        return Err(ApiError::denied("the account has a higher role than yours"));
+        return Err(ApiError::denied("the account has a higher role than your own account has"));
     }
     Ok((id, account))
 }

@@ -160,7 +160,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (address, parameters) = (Address::requested(request, "publicipid")?, request.parameters);
     if parameters.is_set("account") && request.owner()? != address.spec.account {
         return Err(ApiError::denied(format_args!(
-            "the address {} belongs to another account; use an address of the account that you passed",
+            "the address {} belongs to another account; use an address of the account that you passed in the account parameter",
             address.ip
         )));
     }
@@ -247,12 +247,14 @@ fn requested_members(parameters: &Parameters) -> Result<BTreeMap<VmId, Option<Ip
         members.insert(id, None);
     }
     for row in parameters.rows("vmidipmap")? {
-        let id = row.get("vmid").ok_or_else(|| ApiError::parameter("each row of vmidipmap needs a vmid"))?;
+        let id = row
+            .get("vmid")
+            .ok_or_else(|| ApiError::parameter("each row of the vmidipmap parameter needs a vmid"))?;
         let id = id.parse().map_err(|_| ApiError::no_such("vmidipmap", id))?;
         let ip = row.get("vmip").map(|ip| addressing::parse_address("vmip", ip)).transpose()?;
         if members.insert(id, ip).flatten().is_some_and(|earlier| Some(earlier) != ip) {
             return Err(ApiError::parameter(
-                "a VM has only one address in a network; list it once in vmidipmap",
+                "a VM has only one address in a network; list each VM only once in vmidipmap",
             ));
         }
     }

@@ -115,7 +115,7 @@ fn parent_of(domain: &Domain) -> Result<DomainId, ApiError> {
 fn check_name(request: &Request<'_>, parent: DomainId, name: &str) -> Result<(), ApiError> {
     if name.contains('/') {
         return Err(ApiError::parameter(
-            "a domain name must not contain a slash, which separates the parts of a domain path",
+            "a domain name must not contain a slash, because slashes separate the parts of a domain path",
         ));
     }
     let mut domains = request.world.domains.values();

@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[OWNERS, PAGE]),
     Command::change(
         "createEgressFirewallRule",
-        "Creates an egress rule, which allows or blocks outgoing connections as an exception to the network's default",
+        "Creates an egress rule: an exception to the network's default policy that allows or blocks outgoing connections",
         create_egress,
     )
     .takes(&[id("networkid").required(), text("protocol").required(), list("destcidrlist")])
@@ -167,7 +167,7 @@ fn create_egress(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     if let Some(outside) = action.sources.iter().find(|source| !source.overlaps(network.range)) {
         return Err(ApiError::parameter(format_args!(
-            "cidrlist selects the VMs that open the connections, but {outside} is outside the network {}; pass destinations as destcidrlist",
+            "cidrlist lists the sources of outgoing connections, which must be inside the network, but {outside} is outside the network {}; pass destinations as destcidrlist",
             network.range
         )));
     }

@@ -21,10 +21,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[text("name").required(), text("type").required(), text("description")])
         .shares(&[OWNER])
         .asynchronous(),
-    Command::change("deleteAffinityGroup", "Deletes an affinity group; its VMs stay on their hosts", delete)
-        .takes(&[id("id"), text("name")])
-        .shares(&[OWNER])
-        .asynchronous(),
+    Command::change(
+        "deleteAffinityGroup",
+        "Deletes an affinity group; the group's VMs stay on their current hosts",
+        delete,
+    )
+    .takes(&[id("id"), text("name")])
+    .shares(&[OWNER])
+    .asynchronous(),
 ];
 
 /// The affinity group types: API name, affinity, and whether it is strict.

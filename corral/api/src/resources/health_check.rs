@@ -100,7 +100,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         (Found::requested(request, "lbruleid", balancer)?, requested_check(request.parameters)?);
     if found.action.health_check.is_some() {
         return Err(ApiError::parameter(format_args!(
-            "the load balancer {} already has a health check policy; delete it first",
+            "the load balancer {} already has a health check policy; delete that policy first",
             found.action.name
         )));
     }

@@ -52,10 +52,14 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("id").required()])
     .asynchronous()
     .only_for(Role::Admin),
-    Command::change("cancelHostMaintenance", "Ends maintenance so that the host accepts VMs again", cancel)
-        .takes(&[id("id").required()])
-        .asynchronous()
-        .only_for(Role::Admin),
+    Command::change(
+        "cancelHostMaintenance",
+        "Ends a host's maintenance mode so that the host accepts VMs again",
+        cancel,
+    )
+    .takes(&[id("id").required()])
+    .asynchronous()
+    .only_for(Role::Admin),
     Command::change("deleteHost", "Removes a host that is permanently gone", delete)
         .takes(&[id("id").required(), flag("forced")])
         .only_for(Role::Admin),
@@ -124,7 +128,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         let is_needed = guest.pool.is_none() || matches!(guest.wish, DesiredState::Run { .. });
         if is_needed && !request.parameters.flag("forced", false) {
             return Err(ApiError::internal(
-                "the host still has VMs or their disks. If it is permanently gone, abandon them with forced=true (--force)",
+                "the host still has VMs or their disks. If the host is permanently gone, abandon the VMs and disks with forced=true (--force)",
             ));
         }
     }

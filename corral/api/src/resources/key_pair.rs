@@ -29,9 +29,13 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("registerSSHKeyPair", "Registers a public key", register)
         .takes(&[text("name").required(), text("publickey").required()])
         .shares(&[OWNER]),
-    Command::change("deleteSSHKeyPair", "Deletes a key pair; VMs that have the key keep it", delete)
-        .takes(&[text("name").required()])
-        .shares(&[OWNER]),
+    Command::change(
+        "deleteSSHKeyPair",
+        "Deletes an SSH key pair; the key is not removed from VMs that already have it",
+        delete,
+    )
+    .takes(&[text("name").required()])
+    .shares(&[OWNER]),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -17,14 +17,14 @@ const FILTERS: &[Parameter] = &[id("id"), text("name"), text("version"), flag("p
 pub(super) const COMMANDS: &[Command] = &[
     Command::read(
         "listManagementServers",
-        "Lists one management server, which represents the whole cloud",
+        "Lists a single management server entry, which represents the whole cloud",
         list,
     )
     .takes(FILTERS)
     .shares(&[PAGE]),
     Command::read(
         "listManagementServersMetrics",
-        "Lists one management server, which represents the whole cloud",
+        "Lists a single management server entry, which represents the whole cloud",
         list,
     )
     .takes(FILTERS)

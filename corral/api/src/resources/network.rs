@@ -83,13 +83,21 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .serialized()
         .asynchronous(),
-    Command::change("restartNetwork", "Replaces a network's gateway; its open connections break", restart)
-        .takes(&[id("id").required()])
-        .asynchronous(),
-    Command::change("deleteNetwork", "Deletes a network without VMs, and its addresses and rules", delete)
-        .takes(&[id("id").required()])
-        .serialized()
-        .asynchronous(),
+    Command::change(
+        "restartNetwork",
+        "Replaces a network's gateway, which breaks the connections that pass through it",
+        restart,
+    )
+    .takes(&[id("id").required()])
+    .asynchronous(),
+    Command::change(
+        "deleteNetwork",
+        "Deletes a network without VMs, together with the network's addresses and rules",
+        delete,
+    )
+    .takes(&[id("id").required()])
+    .serialized()
+    .asynchronous(),
 ];
 
 fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -257,7 +265,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         && network.rules().any(|(_, rule)| matches!(rule.action, RuleAction::Egress(_)))
     {
         return Err(ApiError::parameter(
-            "the new offering would reverse the meaning of the network's egress rules; delete them first",
+            "the new offering has the opposite default egress policy, which would reverse the meaning of the network's egress rules; delete them first",
         ));
     }
     let transaction = Transaction::default().set(NetworkSpec::path(network.zone, network.id), known, &spec);

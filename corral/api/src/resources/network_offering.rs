@@ -60,7 +60,7 @@ static SHARED: NetworkOffering = NetworkOffering {
 static CLOSED_EGRESS: NetworkOffering = NetworkOffering {
     id: "00000000-0000-4000-8000-000000000101",
     name: "DefaultIsolatedNetworkOfferingWithSourceNatService",
-    display_text: "An isolated network whose outgoing connections need an egress rule",
+    display_text: "An isolated network that blocks outgoing connections unless an egress rule allows them",
     is_isolated: true,
     egress_allowed: false,
     is_default: true,

@@ -73,9 +73,9 @@ fn requested_networks<'a>(
                 "Corral does not support {field} in iptonetworklist; omit it"
             )));
         }
-        let id = row
-            .get("networkid")
-            .ok_or_else(|| ApiError::parameter("each row of iptonetworklist needs a networkid"))?;
+        let id = row.get("networkid").ok_or_else(|| {
+            ApiError::parameter("each row of the iptonetworklist parameter needs a networkid")
+        })?;
         let id = id.parse().map_err(|_| ApiError::no_such("networkid", id))?;
         let address = row.get("ip").map(|ip| addressing::parse_address("ip", ip)).transpose()?;
         networks.push((request.network_by_id("networkid", id)?, address));

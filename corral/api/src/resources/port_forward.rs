@@ -52,16 +52,20 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .serialized()
         .asynchronous(),
-    Command::change("updatePortForwardingRule", "Changes the VM or private ports of a rule", update)
-        .takes(&[
-            id("id").required(),
-            number("privateport"),
-            number("privateendport"),
-            id("virtualmachineid"),
-            text("vmguestip"),
-        ])
-        .serialized()
-        .asynchronous(),
+    Command::change(
+        "updatePortForwardingRule",
+        "Changes the target VM or the private ports of a port forwarding rule",
+        update,
+    )
+    .takes(&[
+        id("id").required(),
+        number("privateport"),
+        number("privateendport"),
+        id("virtualmachineid"),
+        text("vmguestip"),
+    ])
+    .serialized()
+    .asynchronous(),
     Command::change("deletePortForwardingRule", "Deletes a port forwarding rule", delete)
         .takes(&[id("id").required()])
         .serialized()

@@ -68,7 +68,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .asynchronous(),
     Command::change(
         "enableStaticNat",
-        "Enables static NAT, which maps all open ports of a public address to one VM",
+        "Enables static NAT, which forwards traffic on all open ports of a public address to one VM",
         enable_nat,
     )
     .takes(&[
@@ -80,7 +80,7 @@ pub(super) const COMMANDS: &[Command] = &[
     .serialized(),
     Command::change(
         "disableStaticNat",
-        "Ends static NAT and deletes the address's firewall rules",
+        "Disables static NAT on a public address and deletes the address's firewall rules",
         disable_nat,
     )
     .takes(&[id("ipaddressid").required()])
@@ -281,7 +281,7 @@ fn disassociate(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     if address.spec.source_nat {
         return Err(ApiError::parameter(format_args!(
-            "{} is the source NAT address of the network {}; delete the network to release it",
+            "{} is the source NAT address of the network {}; delete the network to release the address",
             address.ip, address.network.name
         )));
     }

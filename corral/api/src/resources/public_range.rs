@@ -40,10 +40,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[text("gateway"), text("netmask"), text("startip"), text("endip"), id("zoneid")])
         .only_for(Role::Admin)
         .serialized(),
-    Command::change("deleteVlanIpRange", "Deletes a range whose addresses are all free", delete)
-        .takes(&[id("id").required()])
-        .only_for(Role::Admin)
-        .serialized(),
+    Command::change(
+        "deleteVlanIpRange",
+        "Deletes a public address range; none of its addresses may be allocated",
+        delete,
+    )
+    .takes(&[id("id").required()])
+    .only_for(Role::Admin)
+    .serialized(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -79,7 +83,7 @@ fn requested_range(request: &Request<'_>) -> Result<PublicRange, ApiError> {
     let last = addressing::address(parameters, "endip")?.unwrap_or(first);
     if matches!(router.octets()[0], 0 | 127 | 224..) || router.is_link_local() {
         return Err(ApiError::parameter(format_args!(
-            "{subnet} is reserved and cannot hold public addresses"
+            "{subnet} is reserved and cannot be used for public addresses"
         )));
     }
     if first > last || ![first, last].iter().all(|&end| addressing::is_host_address(subnet, end)) {
@@ -127,7 +131,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let range = world.public_ranges.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
     if let Some((_, used)) = world.public_addresses.statuses().find(|(_, used)| used.range == Some(id)) {
         return Err(ApiError::in_use(format_args!(
-            "the address {} of this range is allocated; release it first",
+            "the address {} of this range is allocated; release the address first",
             used.address
         )));
     }

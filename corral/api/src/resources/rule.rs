@@ -168,7 +168,7 @@ impl<'a> Address<'a> {
         let Some((transport, ports)) = public_ports(action) else { return Ok(transaction) };
         if self.spec.static_nat.is_some() {
             return Err(ApiError::conflict(format_args!(
-                "static NAT uses all ports of {}; disable it or use another address",
+                "static NAT uses all ports of {}; disable static NAT or use another address",
                 self.ip
             )));
         }
@@ -217,7 +217,7 @@ impl<'a> Address<'a> {
         };
         if let Some(other) = guest_ip.filter(|other| *other != ip) {
             return Err(ApiError::parameter(format_args!(
-                "the VM {} has the address {ip} in the network {}, not {other}",
+                "the VM {} has the address {ip} in the network {}, not {other} as requested",
                 vm.name, self.network.name
             )));
         }

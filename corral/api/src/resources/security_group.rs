@@ -253,7 +253,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, group), world) = (requested(request, ["id", "name"])?, request.world);
     if let Some((_, vm)) = members(world, id).next() {
         return Err(ApiError::in_use(format_args!(
-            "the VM {} is in the security group {}; change its groups or expunge it first",
+            "the VM {} is in the security group {}; change the VM's security groups or expunge the VM first",
             vm.name, group.name
         )));
     }
@@ -286,9 +286,9 @@ fn requested_remotes(request: &Request<'_>, owner: AccountId) -> Result<Vec<Remo
     let mut remotes: Vec<_> =
         addressing::ranges(request.parameters, "cidrlist")?.into_iter().map(Remote::Range).collect();
     for row in request.parameters.rows("usersecuritygrouplist")? {
-        let name = row
-            .get("group")
-            .ok_or_else(|| ApiError::parameter("each row of usersecuritygrouplist needs a group"))?;
+        let name = row.get("group").ok_or_else(|| {
+            ApiError::parameter("each row of the usersecuritygrouplist parameter needs a group")
+        })?;
         let account = match row.get("account").zip(world.accounts.get(&owner)) {
             Some((account, owner)) => request.account(account, owner.domain)?,
             None => owner,

@@ -51,7 +51,7 @@ const SETTINGS: &[Setting] = &[
     Setting {
         name: "cpu.overprovisioning.factor",
         kind: "Decimal",
-        description: "CPU a host may allocate to VMs, as a multiple of its physical CPU",
+        description: "The amount of CPU that a host may allocate to VMs, as a multiple of its physical CPU",
         accepted_values: ACCEPTED_FACTORS,
         get: |zone, _| factor(zone.placement.cpu_percent),
         set: |placement, value| {
@@ -97,7 +97,7 @@ const SETTINGS: &[Setting] = &[
     Setting {
         name: "network.encryption",
         kind: "Boolean",
-        description: "Whether hosts encrypt all traffic between them; cannot be turned off",
+        description: "Whether all traffic between hosts is encrypted; cannot be turned off once it is on",
         accepted_values: "true or false",
         get: |zone, _| zone.networking.encrypted.to_string(),
         set: |_, value| Some(Update::Encryption(value.to_lowercase().parse().ok()?)),
@@ -106,14 +106,14 @@ const SETTINGS: &[Setting] = &[
         name: "network.encryption.status",
         kind: "String",
         description: "The progress of the hosts in applying network.encryption; read-only",
-        accepted_values: "no value, because it is read-only",
+        accepted_values: "no value, because this setting is read-only",
         get: |zone, world| if zone.networking.encrypted { encryption::status(world) } else { "off".into() },
         set: |_, _| None,
     },
     Setting {
         name: "network.overlay",
         kind: "Boolean",
-        description: "Whether networks span hosts. Isolated networks and load balancers need this; cannot be turned off",
+        description: "Whether networks span hosts. Isolated networks and load balancers need this setting. It cannot be turned off once it is on",
         accepted_values: "true or false",
         get: |zone, _| zone.networking.overlay.to_string(),
         set: |_, value| Some(Update::Network(NetworkSetting::Overlay(value.to_lowercase().parse().ok()?))),

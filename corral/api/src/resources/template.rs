@@ -275,7 +275,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut machines = request.world.vms.values().filter_map(|entry| entry.spec.as_ref());
     if !request.parameters.flag("forced", true) && machines.any(|vm| vm.template == id) {
         return Err(ApiError::parameter(format_args!(
-            "template {} is in use by VMs; expunge them first or pass forced=true",
+            "template {} is in use by VMs; expunge those VMs first or pass forced=true",
             known.name
         )));
     }

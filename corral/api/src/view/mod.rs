@@ -94,7 +94,10 @@ async fn machines(State(view): State<View>, headers: HeaderMap, RawQuery(query):
 
 async fn machine(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
     view.respond_authenticated(&headers, |view, caller| {
-        let none = || ApiError { code: 404, text: "The VM does not exist, or you may not see it.".into() };
+        let none = || ApiError {
+            code: 404,
+            text: "The VM does not exist, or you do not have permission to see it.".into(),
+        };
         let id: VmId = query_parameter(query, "id").parse().map_err(|_| none())?;
         responses::details(&view.api.cache.world(), caller, id, &view.journal).ok_or_else(none)
     })
@@ -128,8 +131,9 @@ async fn ticket(State(view): State<View>, headers: HeaderMap) -> Response {
 async fn enter(State(view): State<View>, body: Bytes) -> Response {
     let shown = parse(&body).unwrap_or(Ticket { ticket: String::new() });
     let Some(user) = view.tickets.redeem(&shown.ticket, Instant::now()) else {
-        warn!("a ticket for the console was refused");
-        let text = "This ticket was already used or has expired. Run `corral console` to get a new one.";
+        warn!("a login ticket for the web console was refused");
+        let text =
+            "This login ticket was already used or has expired. Run `corral console` to get a new one.";
         return respond::<CommandAnswer>(Err(ApiError { code: 401, text: text.into() }));
     };
     match view.api.open_session(user, |_| true).await {

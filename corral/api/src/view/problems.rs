@@ -57,7 +57,7 @@ fn storage(world: &World, found: &mut Vec<Problem>) {
                 pool.name,
                 count_with_noun(waiting, "VM")
             ),
-            "Restart Corral on the storage host. Its VMs resume automatically.",
+            "Restart Corral on the storage host. The stalled VMs then resume automatically.",
         ));
     }
 }
@@ -99,7 +99,7 @@ fn host_down(world: &World, id: HostId, entry: &HostEntry) -> Problem {
         return problem(
             Severity::Notice,
             format!("Corral was stopped on {name}, leaving {machines} running."),
-            "Restart it within five minutes. After that, VMs whose disks are in a storage pool restart on other hosts.",
+            "Restart Corral on that host within five minutes. After that, VMs whose disks are in a storage pool restart on other hosts.",
         );
     }
     let mut advice = "Check that the host is running, and restart Corral on it.".to_owned();
@@ -110,8 +110,10 @@ fn host_down(world: &World, id: HostId, entry: &HostEntry) -> Problem {
         );
     }
     if !bound.is_empty() {
-        advice +=
-            &format!(" {} with local storage must wait for this host.", count_with_noun(bound.len(), "VM"));
+        advice += &format!(
+            " {} with local storage cannot run until this host is back.",
+            count_with_noun(bound.len(), "VM")
+        );
     }
     problem(Severity::Error, format!("The host {name} is not responding."), advice)
 }
@@ -126,7 +128,7 @@ fn machines(world: &World, caller: Caller, found: &mut Vec<Problem>) {
         found.push(problem(
             Severity::Warning,
             format!("{} stopped unexpectedly.", count_with_noun(fallen.len(), "VM")),
-            "The VM list shows the reason for each.",
+            "The VM list shows the reason for each affected VM.",
         ));
         return;
     }
@@ -135,7 +137,7 @@ fn machines(world: &World, caller: Caller, found: &mut Vec<Problem>) {
             Severity::Warning,
             format!("{name} is not running: {}.", remark.trim_end_matches('.')),
             format!(
-                "Run corral log {name} to see its last console output, and corral start {name} to restart it."
+                "Run corral log {name} to see the VM's last console output, and corral start {name} to restart it."
             ),
         ));
     }
@@ -156,14 +158,14 @@ fn failed_images(failed: &[(&String, &String)], found: &mut Vec<Problem>) {
         found.push(problem(
             Severity::Notice,
             format!("The image {name} could not be downloaded: {}.", reason.trim_end_matches('.')),
-            format!("Remove it with corral image rm {name}, then add it again."),
+            format!("Remove the image with corral image rm {name}, then add it again."),
         ));
     }
     if failed.len() > NAMED_MAX {
         found.push(problem(
             Severity::Notice,
             format!("{} could not be downloaded.", count_with_noun(failed.len() - NAMED_MAX, "more image")),
-            "Run corral image ls to see the reason for each.",
+            "Run corral image ls to see the reason for each failed download.",
         ));
     }
 }

@@ -234,12 +234,12 @@ fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) 
                 String::new()
             };
             return Some(format!(
-                "The storage pool{name} holds the VM's disk and is not responding. The VM resumes when the pool is back."
+                "The storage pool{name}, which holds the VM's disk, is not responding. The VM resumes when the pool is back."
             ));
         }
         if is_host_silent && place.pool.is_none() {
             return Some(
-                "The VM's host holds its disk and is not responding. The VM resumes when the host is back."
+                "The VM's host, which holds the VM's disk, is not responding. The VM resumes when the host is back."
                     .to_owned(),
             );
         }
@@ -255,7 +255,7 @@ fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) 
         VmState::Starting => failed.or(remark).map(|reason| format!("Restarting after a failure: {reason}.")),
         VmState::Migrating => Some("Live-migrating to another host.".to_owned()),
         VmState::Stopping => {
-            Some("Shutting down. The VM is powered off if this takes more than a minute.".to_owned())
+            Some("Shutting down. The VM is powered off if the shutdown takes more than a minute.".to_owned())
         }
         VmState::Stopped => Some(remark.map_or_else(
             || "Stopped by a user, or never started.".to_owned(),

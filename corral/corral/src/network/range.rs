@@ -11,7 +11,7 @@ pub(super) fn exact_range(text: &str) -> Result<Cidr, String> {
         Ok(range)
     } else {
         Err(format!(
-            "the range has host bits set; write {range} for the whole range, or {address} for a single address"
+            "the range has host bits set (bits beyond the prefix length); write {range} for the whole range, or {address} for a single address"
         ))
     }
 }

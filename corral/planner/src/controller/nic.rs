@@ -37,8 +37,7 @@ pub(super) fn allocate(
     for request in spec.requested_nics(round.zone, vm) {
         let refusal = |guard, kind, text| Refusal { nic: request.id, failure: Failure { kind, text }, guard };
         if !round.has_overlay && !spec.nics.is_empty() {
-            let text =
-                "choosing a VM's networks or addresses needs the setting network.overlay to be true".into();
+            let text = "choosing a VM's networks or addresses needs the setting network.overlay=true".into();
             return Err(refusal(Transaction::default(), FailureKind::Refused, text));
         }
         if nics.iter().any(|nic| nic.network == request.network || nic.id == request.id) {

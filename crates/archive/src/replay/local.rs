@@ -44,7 +44,7 @@ impl LocalFiles {
     pub fn open(dirs: DataDirs, owner_rules: OwnerRules) -> Result<Self, ReplayError> {
         if dirs.snapshots.join(INSTALL_MARKER).exists() {
             return Err(ReplayError::Unreadable(
-                "the server has not finished installing a leader's data; start it if it is stopped, and try again".to_owned(),
+                "the server has not finished installing the data that it received from a leader; start the server if it is stopped, and try again".to_owned(),
             ));
         }
         let mut snapshots = valid_snapshots(&RealDisk, &dirs.snapshots, usize::MAX).map_err(unreadable)?;

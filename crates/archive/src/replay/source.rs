@@ -75,7 +75,7 @@ pub enum ReplayError {
     #[error("{0}")]
     Unreadable(String),
     /// The source has no snapshot.
-    #[error("there is no snapshot to start from")]
+    #[error("there is no snapshot to start from when replaying the transactions")]
     NoBase,
     /// Transactions are missing or damaged.
     #[error("the transactions after {last} cannot be read: {reason}")]

@@ -101,7 +101,9 @@ fn invalid(problem: impl fmt::Display) -> Error {
 impl Backend {
     pub(super) fn open(location: &str, options: &StoreOptions) -> Result<Self> {
         if location.is_empty() {
-            return Err(invalid("it is empty; use a directory, file:///DIR or s3://BUCKET/PREFIX"));
+            return Err(invalid(
+                "the archive location is empty; use a directory, file:///DIR or s3://BUCKET/PREFIX",
+            ));
         }
         if !location.contains("://") {
             return Self::directory(location.into());

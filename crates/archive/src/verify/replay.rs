@@ -67,7 +67,7 @@ impl<'a> Replay<'a> {
                 let sessions = |tree: &Tree| tree.sessions().collect::<BTreeSet<_>>();
                 let differs = |old: &Tree| old.digest() != tree.digest() || sessions(old) != sessions(&tree);
                 if self.exact.as_ref().is_some_and(differs) {
-                    let problem = "it differs from the tree that results from replaying the log on the previous base snapshot";
+                    let problem = "this base snapshot differs from the tree that results from replaying the log on the previous base snapshot";
                     return Err(Error::damaged(self.name(base), problem));
                 }
                 self.exact = Some(tree);

@@ -150,7 +150,7 @@ impl Appender {
             self.examine(role, applied)?;
             self.measure_lag(applied)?;
             if is_taking_over && self.is_stalled() {
-                info!("the leader is not archiving, so this server takes over");
+                info!("the leader is not archiving, so this server takes over archiving");
                 self.is_standing_in = true;
             }
         }
@@ -454,7 +454,10 @@ impl Appender {
             // Readers would take new pieces with low numbers for expired ones.
             None if !expiry_records(&view.place)?.is_empty() => {
                 let name = view.place.store.name(&view.place.key("log"));
-                return Err(Error::damaged(name, "it has been deleted; archive to an empty location"));
+                return Err(Error::damaged(
+                    name,
+                    "it has been deleted; configure an empty location for the archive",
+                ));
             }
             None => Predecessor::Claim { archive, timeline: *timeline, hash: view.claim.hash },
         };

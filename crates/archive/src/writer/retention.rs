@@ -84,7 +84,7 @@ fn join_run(place: &Place, run: &[&LogObject]) -> Result<()> {
     if !place.store.create(&key, joined.into())? {
         return Err(Error::damaged(
             place.store.name(&key),
-            "its contents differ from the log pieces that it should combine",
+            "this combined log object differs from the log pieces that it should contain",
         ));
     }
     place.store.delete(&keys(run.iter().copied()))
@@ -175,7 +175,7 @@ fn remove_log(log: &Log, start: u64, signer: &Signer) -> Result<()> {
     let place = &log.place;
     if start > log.start {
         mark_expired(place, start, signer)?;
-        info!("the pieces before {start} of timeline {} have expired", place.timeline);
+        info!("the archived log pieces before {start} of timeline {} have expired", place.timeline);
     }
     place
         .store

@@ -218,7 +218,9 @@ impl Rule {
                     // `$number` is just past the last component, and uses the whole principal as the name if
                     // it is higher.
                     None if *number == parts + 1 => {
-                        return Err(format!("uses ${number}, which this principal lacks"));
+                        return Err(format!(
+                            "uses ${number}, but this principal has no component with that number"
+                        ));
                     }
                     None => return Ok(Some(principal.to_string())),
                 },

@@ -8,7 +8,7 @@ use crate::{Acl, Client, Error, Pending, Stat};
 use zabra_proto::{AclEntry, GetAclResponse, PathOnly, Request};
 
 /// A request that reads a node's ACL. See [`Client::acl`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct GetAcl {
     client: Client,
@@ -16,7 +16,7 @@ pub struct GetAcl {
 }
 
 /// A request that sets a node's ACL. See [`Client::set_acl`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct SetAcl {
     client: Client,

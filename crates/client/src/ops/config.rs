@@ -10,7 +10,7 @@ use zabra_proto::Request;
 const CONFIG_NODE: &str = "/zookeeper/config";
 
 /// A request that changes the ensemble's membership. See [`Client::reconfig`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct Reconfig {
     client: Client,

@@ -24,7 +24,7 @@ pub struct Created {
 }
 
 /// A request that creates a node. See [`Client::create`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Debug)]
 pub struct Create(CreateParams);
 

@@ -8,7 +8,7 @@ use zabra_proto::Request;
 use zabra_types::KeeperError;
 
 /// A request that deletes a node. See [`Client::delete`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct Delete {
     client: Client,

@@ -7,14 +7,14 @@ use crate::{Client, Error, Pending};
 use zabra_proto::{PathOnly, Request, read_client_infos};
 
 /// A request that lists the connection's authenticated identities. See [`Client::whoami`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct WhoAmI {
     client: Client,
 }
 
 /// A request that lists the session's ephemeral nodes. See [`Client::ephemerals`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct Ephemerals {
     client: Client,
@@ -22,7 +22,7 @@ pub struct Ephemerals {
 }
 
 /// A request that counts a node's descendants. See [`Client::all_children_number`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct AllChildrenNumber {
     client: Client,

@@ -10,32 +10,32 @@ use zabra_proto::{PathWatch, Reader, Request};
 use zabra_types::KeeperError;
 
 /// A request that reads a node's data and `Stat`. See [`Client::get`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct Get(ReadOf);
 
 /// A request that reads a node's data and `Stat`, distinguishing null from empty data. See [`Get::or_null`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct GetOrNull(ReadOf);
 
 /// A request that checks whether a node exists. See [`Client::exists`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct Exists(ReadOf);
 
 /// A request that lists the names of a node's children. See [`Client::children`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct ChildNames(ReadOf);
 
 /// A request that lists the names of a node's children and returns its `Stat`. See [`Client::children_stat`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct ChildrenStat(ReadOf);
 
 /// A read request that also sets a one-shot watch. Returns the read's result together with the watch.
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct Watched<R>(R);
 

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use zabra_proto::{MultiRead, OpCode, PathWatch, Request, read_multi_read_results};
 
 /// A batch of reads that is sent as one request. See [`Client::read_many`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct ReadMany {
     client: Client,

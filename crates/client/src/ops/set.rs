@@ -8,7 +8,7 @@ use bytes::Bytes;
 use zabra_proto::{Request, SetData, get_stat};
 
 /// A request that sets a node's data. See [`Client::set`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct Set {
     client: Client,

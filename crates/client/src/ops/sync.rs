@@ -6,7 +6,7 @@ use crate::{Client, Error, Pending};
 use zabra_proto::Request;
 
 /// A request that waits until the server has caught up with the leader. See [`Client::sync`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct SyncRequest {
     client: Client,

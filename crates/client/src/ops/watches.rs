@@ -10,7 +10,7 @@ use zabra_proto::{Request, WatchQuery};
 use zabra_types::KeeperError;
 
 /// A request that sets a persistent watch. See [`Client::add_watch`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct AddWatch {
     client: Client,
@@ -19,12 +19,12 @@ pub struct AddWatch {
 }
 
 /// A request that checks whether a watch is set. See [`Client::check_watches`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct CheckWatches(Query);
 
 /// A request that removes watches. See [`Client::remove_watches`].
-#[must_use = "nothing is sent before .send() or .await"]
+#[must_use = "the request is not sent until you call .send() or .await it"]
 #[derive(Clone, Debug)]
 pub struct RemoveWatches(Query);
 

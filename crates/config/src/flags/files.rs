@@ -31,7 +31,7 @@ fn expand_options_file(word: String) -> Result<Vec<String>, String> {
 }
 
 const OPTIONS_FILE: &str = "-XX:VMOptionsFile=";
-const NESTED: &str = "this file of JVM flags includes another one, which Java does not allow; list both files in the environment variable instead";
+const NESTED: &str = "this file of JVM flags includes another flag file, which Java does not allow; list both files in the environment variable instead";
 
 fn read(path: &str, parse: impl Fn(&str) -> Result<Vec<String>, String>) -> Result<Vec<String>, String> {
     let words = || {

@@ -35,7 +35,8 @@ pub(super) struct RequestBody {
 
 pub(super) async fn read(body: Body, pool: &Pool) -> Result<RequestBody, ApiError> {
     timeout(TIME_MAX, collect(body, pool)).await.map_err(|_| {
-        let text = format!("The request body did not arrive within {TIME_MAX:?}. Send less in one request.");
+        let text =
+            format!("The request body did not arrive within {TIME_MAX:?}. Send less data in one request.");
         ApiError::new(StatusCode::REQUEST_TIMEOUT, text)
     })?
 }
@@ -89,7 +90,7 @@ pub(super) fn cost(json: &[u8], packet_max: usize) -> Result<usize, ApiError> {
 fn too_large(problem: &str) -> ApiError {
     ApiError::new(
         StatusCode::PAYLOAD_TOO_LARGE,
-        format!("The request body {problem}. Send less in one request."),
+        format!("The request body {problem}. Send less data in one request."),
     )
 }
 

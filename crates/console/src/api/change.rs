@@ -123,7 +123,7 @@ pub(super) async fn delete(console: &Console, call: &ApiRequest) -> ApiResult {
     }
     if nodes.len() > DELETED_MAX {
         let text = format!(
-            "There are more than {DELETED_MAX} nodes at {path}: delete them with zabra shell deleteall."
+            "There are more than {DELETED_MAX} nodes at and below {path}: delete them with zabra shell deleteall."
         );
         return Err(ApiError::bad_request(text));
     }
@@ -191,7 +191,7 @@ pub(super) async fn import(console: &Console, call: &ApiRequest) -> ApiResult {
                 new_len += bytes.as_ref().map_or(0, Vec::len);
                 if new_len > packet_max {
                     return Err(ApiError::bad_request(format!(
-                        "The new nodes have more data than jute.maxbuffer allows in one transaction ({packet_max} bytes). \
+                        "The new nodes together have more data than jute.maxbuffer allows in one transaction ({packet_max} bytes). \
                          Import fewer nodes in one request."
                     )));
                 }

@@ -150,7 +150,7 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
         access::admit(&console.inspector, &head.headers, peer, route.reveals()).inspect_err(|refusal| {
             if head.headers.contains_key(header::AUTHORIZATION) {
                 let why = refusal.failure.error.as_str();
-                warn!(client = %peer.address(), path, why, "the console refused a login");
+                warn!(client = %peer.address(), path, why, "the web console refused a login");
             }
         })?;
     if matches!(route.run, Handler::Change(_))
@@ -182,7 +182,7 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
                 call.caller.identities.iter().map(|identity| console.inspector.name_of(identity)).collect();
             let result = response.as_ref().map_or_else(|refusal| refusal.failure.error.as_str(), |_| "done");
             let node = call.subject();
-            info!(client = %peer.address(), who = who.join(" "), method = %head.method, path, node, result, "change requested through the console");
+            info!(client = %peer.address(), who = who.join(" "), method = %head.method, path, node, result, "a change was requested through the web console");
             // Send the response without reserving memory for it: the change has been made and must be
             // reported, and the response holds at most one path.
             response
@@ -195,7 +195,7 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
             // even if the client disconnects.
             let joined = tokio::task::spawn_blocking(move || (run(&console, &call), work)).await;
             let (answer, _work) = joined.map_err(|failure| {
-                error!(%failure, "a console request handler failed");
+                error!(%failure, "a request handler of the web console failed");
                 ApiError::new(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     "Internal error. See the server's log for details.",
@@ -224,7 +224,7 @@ fn parameters(query: &str) -> Result<Vec<(String, String)>, ApiError> {
         form_urlencoded::parse(query.as_bytes()).into_owned().take(PARAMETERS_MAX + 1).collect();
     if parameters.len() > PARAMETERS_MAX {
         return Err(ApiError::bad_request(format!(
-            "The query has more than {PARAMETERS_MAX} parameters. Remove the unused ones."
+            "The URL query has more than {PARAMETERS_MAX} parameters. Remove the unused ones."
         )));
     }
     Ok(parameters)
@@ -233,7 +233,10 @@ fn parameters(query: &str) -> Result<Vec<(String, String)>, ApiError> {
 fn to_json(value: &impl Serialize) -> ApiResult {
     // Release the buffer's spare capacity, because the memory budget counts only the response's length.
     serde_json::to_vec(value).map(|json| json.into_boxed_slice().into()).map_err(|error| {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("Cannot serialize the response: {error}."))
+        ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("Cannot serialize the API response: {error}."),
+        )
     })
 }
 

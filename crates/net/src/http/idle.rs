@@ -128,7 +128,7 @@ impl IdleTimeoutStream {
             let mut state = self.activity.0.lock();
             if state.is_closed {
                 return Poll::Ready(Err(io::Error::other(
-                    "the connection was closed to make room for another client",
+                    "the connection was closed to make room for another client's connection",
                 )));
             }
             state.waker = Some(context.waker().clone());
@@ -141,7 +141,10 @@ impl IdleTimeoutStream {
             let now = Instant::now();
             let idle = self.activity.idle_time(now);
             if idle >= Some(self.timeout) {
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the connection was idle")));
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "the connection was idle for too long",
+                )));
             }
             let left = self.timeout - idle.unwrap_or_default();
             self.timer.as_mut().reset(now + left.max(Duration::from_millis(1)));

@@ -88,7 +88,7 @@ pub(super) async fn run(
         }
         while let Some((stream, address)) = slots.reject(Instant::now()) {
             let reason = format!(
-                "All {CONNECTIONS_MAX} connections to this port are in use. Close unused ones, or try again later."
+                "All {CONNECTIONS_MAX} connections to this port are in use. Close unused connections, or try again later."
             );
             turn_away(stream, address, reason);
         }
@@ -103,7 +103,7 @@ pub(super) async fn run(
                         && let Some((stream, address)) = slots.reject_excess(host, max.get())
                     {
                         let reason =
-                            format!("{host} already has {max} connections to this port. Close unused ones, or raise {setting}.");
+                            format!("{host} already has {max} connections to this port. Close unused connections, or raise {setting}.");
                         turn_away(stream, address, reason);
                     }
                 }

@@ -108,13 +108,15 @@ impl Drop for ElectionPort {
 /// The reason an election connection ended.
 #[derive(Debug, thiserror::Error)]
 enum DisconnectReason {
-    #[error("closed by the other server")]
+    #[error("the connection was closed by the other server")]
     Closed,
     #[error("{0}")]
     Socket(#[from] io::Error),
     #[error("received a malformed election message: {0}")]
     Malformed(#[from] DecodeError),
-    #[error("replaced by a newer connection to the same server, or this server is shutting down")]
+    #[error(
+        "this connection was replaced by a newer connection to the same server, or this server is shutting down"
+    )]
     Replaced,
 }
 
@@ -273,14 +275,14 @@ impl Inner {
 
     async fn accept(self: Arc<Self>, mut stream: Stream, remote: SocketAddr) {
         let Ok(permit) = self.pending_hellos.try_acquire() else {
-            warn!(%remote, "too many connections to the election port have not sent an initial message; closing one");
+            warn!(%remote, "too many connections to the election port have not sent an initial message; closing one of them");
             return;
         };
         let mut rest = BytesMut::new();
         let hello = match timeout(self.options.hello_timeout, read_hello(&mut stream, &mut rest)).await {
             Ok(Ok(hello)) => hello,
             Ok(Err(DisconnectReason::Closed)) => {
-                debug!(%remote, "a connection to the election port ended before its initial message");
+                debug!(%remote, "a connection to the election port ended before the peer sent its initial message");
                 return;
             }
             Ok(Err(error)) => {
@@ -290,7 +292,7 @@ impl Inner {
             Err(_) => {
                 warn!(
                     %remote, within = ?self.options.hello_timeout,
-                    "closing a connection to the election port: timed out waiting for its initial message"
+                    "closing a connection to the election port: timed out waiting for the peer's initial message"
                 );
                 return;
             }
@@ -309,7 +311,7 @@ impl Inner {
         if from == self.options.id {
             warn!(
                 %remote, id = %from,
-                "closing a connection to the election port: another server has the id of this one; check its myid file"
+                "closing a connection to the election port: another server has the id of this one; check the myid file of both servers"
             );
         } else if from > self.options.id {
             self.serve_connection(from, stream, rest, false).await;
@@ -336,7 +338,7 @@ impl Inner {
             }
         }
         if endpoints.is_empty() {
-            warn!(server = %to, %remote, "a server that is not a member of the ensemble asked this server to connect back to it, but sent no usable address");
+            warn!(server = %to, %remote, "a server that is not a member of the ensemble asked this server to connect back, but its request contained no usable address");
             return;
         }
         if self.slots.lock().begin_call_back(to, &endpoints) {
@@ -429,7 +431,7 @@ impl Inner {
                             // Skip undecodable notifications, as ZooKeeper does.
                             Err(error) if !warned => {
                                 warned = true;
-                                warn!(server = %from, %error, "cannot decode an election notification; ignoring it and any further invalid ones");
+                                warn!(server = %from, %error, "cannot decode an election notification; ignoring it and any further invalid notifications");
                             }
                             Err(_) => {}
                         }

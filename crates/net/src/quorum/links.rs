@@ -196,7 +196,7 @@ impl Drop for Link {
 /// The reason a quorum connection ended, when the local Zab state machine did not close it.
 #[derive(Debug, thiserror::Error)]
 enum LinkError {
-    #[error("closed by the other server")]
+    #[error("the connection was closed by the other server")]
     Closed,
     #[error("{0}")]
     Socket(#[from] io::Error),
@@ -208,7 +208,7 @@ enum LinkError {
     Snapshot(String),
     #[error("cannot sync the learner: {0}")]
     History(String),
-    #[error("the other server is not keeping up: {0} bytes are queued")]
+    #[error("the other server is not keeping up: {0} bytes are queued for sending to it")]
     Full(usize),
     #[error("the other server has not read any data for {0:?}")]
     Stalled(Duration),
@@ -454,7 +454,7 @@ impl Inner {
                 return;
             }
             if links.len() >= self.options.links_max {
-                warn!(%remote, max = self.options.links_max, "too many connections to the quorum port; closing the new one");
+                warn!(%remote, max = self.options.links_max, "too many connections to the quorum port; closing the new one instead of accepting it");
                 return;
             }
             links.insert(link, Link::new(remote.to_string(), self.options.queue_bytes_max, Vec::new()));

@@ -183,7 +183,7 @@ impl Listener {
                     accept(stream, remote);
                 }
                 Err(error) => {
-                    warn!(%error, "cannot accept a server on the {name}");
+                    warn!(%error, "cannot accept a server's connection on the {name}");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -205,7 +205,7 @@ impl Listener {
             if !mem::replace(&mut warned, true) {
                 warn!(
                     address = %self.endpoint, %error,
-                    "waiting for this server's own name to resolve before listening on the {}; \
+                    "waiting for this server's own host name to resolve before listening on the {}; \
                      set quorumListenOnAllIPs=true to listen without resolving it",
                     self.options.name
                 );

@@ -33,6 +33,6 @@ fn set_options(socket: &TcpStream) {
     let options = SockRef::from(socket);
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY);
     if let Err(error) = options.set_tcp_nodelay(true).and_then(|()| options.set_tcp_keepalive(&keepalive)) {
-        debug!(%error, "cannot set the options of a connection between servers");
+        debug!(%error, "cannot set the socket options of a connection between servers");
     }
 }

@@ -70,7 +70,7 @@ impl AcceptedCredentials {
         {
             warn!(
                 user,
-                "a password in the JAAS file begins with a typographic quote, which becomes part of the password; use a plain \""
+                "a password in the JAAS file begins with a typographic quote, which becomes part of the password; use a plain \" instead"
             );
         }
         Ok(Self::Password(Users(users)))

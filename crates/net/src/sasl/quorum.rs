@@ -246,7 +246,7 @@ impl QuorumLogin {
                 let remote = stream.socket().peer_addr().ok();
                 warn!(
                     ?remote, %error,
-                    "a server failed to log in, but is accepted because quorum.auth.serverRequireSasl is not true"
+                    "a server failed to log in with SASL, but is accepted because quorum.auth.serverRequireSasl is not true"
                 );
                 Ok(())
             }
@@ -301,7 +301,7 @@ impl QuorumLogin {
                     LoginStep::Authenticated { who, reply } => {
                         check_member(&who, &self.hosts_of(members, &proof).await)?;
                         send(stream, LoginStatus::Success, reply).await?;
-                        debug!(remote = ?stream.socket().peer_addr().ok(), ?who, "a server has logged in");
+                        debug!(remote = ?stream.socket().peer_addr().ok(), ?who, "a server has logged in with SASL");
                         return Ok(());
                     }
                 }
@@ -322,11 +322,11 @@ fn check_member(who: &SaslIdentity, hosts: &[String]) -> Result<(), LoginFailure
     let SaslIdentity::Principal { principal, authorization_id: wants } = who else { return Ok(()) };
     let refused = |why: &str| Err(LoginFailure { who: Some(principal.clone()), why: why.to_owned() });
     if wants.as_ref().is_some_and(|wants| wants != principal) {
-        return refused("the requested authorization id differs from the ticket's principal");
+        return refused("the requested SASL authorization id differs from the Kerberos ticket's principal");
     }
     match Principal::parse(principal).and_then(|principal| principal.host) {
         Some(host) if hosts.iter().any(|member| member.eq_ignore_ascii_case(host)) => Ok(()),
-        Some(_) => refused("the principal's host is not a member of the ensemble"),
+        Some(_) => refused("the host in the Kerberos principal is not a member of the ensemble"),
         None => refused("the principal has no host part, which a server principal needs"),
     }
 }

@@ -100,7 +100,7 @@ impl Acceptor {
         };
         let Handshake { remote, task } = self.handshakes.remove(place);
         task.abort();
-        debug!(%remote, port = self.name, "aborting a TLS handshake because too many are in progress");
+        debug!(%remote, port = self.name, "aborting a TLS handshake because too many handshakes are in progress");
     }
 }
 

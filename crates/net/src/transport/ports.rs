@@ -148,7 +148,7 @@ fn context(options: TlsOptions) -> Result<Arc<TlsContext>, TlsError> {
     // Only warn, because the server's other ports still work and this port recovers once its key store is
     // replaced.
     if let Err(error) = context.server_config() {
-        warn!("{error}. Until then, every TLS handshake with these settings fails");
+        warn!("{error}. Until this is fixed, every TLS handshake with these settings fails");
     }
     for notice in context.notices().iter().chain(context.server_notices().iter()) {
         warn!("{notice}");

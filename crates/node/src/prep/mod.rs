@@ -91,7 +91,7 @@ pub struct EpochExhausted(pub Epoch);
 
 impl fmt::Display for EpochExhausted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "epoch {} has no transaction numbers left", self.0)
+        write!(f, "epoch {} has no transaction numbers left: its zxid counter is exhausted", self.0)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{Error, Result};
 
 /// The result of an atomic update. Equivalent to Curator's `AtomicValue`.
 #[derive(Clone, Debug, PartialEq)]
-#[must_use = "check `succeeded`: the update may not have been applied"]
+#[must_use = "check the `succeeded` field of this result: the update may not have been applied"]
 pub struct Change<T> {
     /// Whether the value was changed.
     pub succeeded: bool,

@@ -364,7 +364,7 @@ impl Drop for Member {
         // If the runtime has shut down, the session and its znode will soon be gone anyway.
         self.runtime.spawn(async move {
             if let Err(error) = delete_guaranteed(&session, &path).await {
-                tracing::debug!(path, %error, "cannot delete the barrier member's znode; it remains until its session ends");
+                tracing::debug!(path, %error, "cannot delete the barrier member's znode; the znode remains until its session ends");
             }
         });
     }

@@ -298,7 +298,7 @@ fn delete_in_background(session: Client, path: String) {
         if let Err(error) = delete_guaranteed(&session, &path).await
             && !error.is_session_over()
         {
-            tracing::warn!(%path, %error, "cannot delete a contender node; it remains until its session ends");
+            tracing::warn!(%path, %error, "cannot delete a contender node (a lock or election entry); it remains until its session ends");
         }
     });
 }

@@ -70,12 +70,12 @@ pub enum Error {
     #[error("the queue is full")]
     Full,
     /// Some items that were enqueued in the background failed or have an unknown outcome.
-    #[error("{} items were not enqueued or have an unknown outcome", .0.len())]
+    #[error("{} items were not enqueued, or it is unknown whether they were", .0.len())]
     NotPut(Vec<NotPut>),
     /// Another process is using this process's receipt, which is the znode that records whether each write
     /// was applied. It is therefore unknown whether this write was applied.
     #[error(
-        "another process is using the receipt znode {path}, which records completed changes, so it is unknown whether this change was applied"
+        "it is unknown whether this change was applied, because another process is using the receipt znode {path}, which records completed changes"
     )]
     ReceiptTaken {
         /// The path of the receipt.

@@ -63,7 +63,7 @@ pub(crate) struct UniqueCreate<'a> {
 }
 
 /// A create whose first request is in flight.
-#[must_use = "call finish() to complete the create"]
+#[must_use = "call finish() to complete the creation of the node"]
 pub(crate) struct PendingUniqueCreate<'a> {
     creation: UniqueCreate<'a>,
     path: String,

@@ -37,7 +37,7 @@ pub struct Chosen {
 }
 
 /// A builder for a [`ServiceProvider`]. Created by [`Discovery::provider`].
-#[must_use = "call load() to create the provider"]
+#[must_use = "call load() to create the provider from this builder"]
 pub struct ServiceProviderBuilder {
     discovery: Discovery,
     name: String,

@@ -14,7 +14,7 @@ use crate::persistent::{NodeState, NodeStates, PersistentNode};
 /// `ServiceDiscovery`, and dropping the handle does the same in the background. Use [`leave`](Self::leave) to
 /// keep a static or permanent instance registered.
 #[derive(Debug)]
-#[must_use = "the instance is unregistered when this is dropped"]
+#[must_use = "the instance is unregistered when this registration is dropped"]
 pub struct Registration {
     node: PersistentNode,
     instance: RwLock<ServiceInstance>,

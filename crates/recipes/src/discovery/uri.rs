@@ -35,7 +35,7 @@ pub struct UriPart {
 #[non_exhaustive]
 pub enum UriSpecError {
     /// A `{` appears inside a field.
-    #[error("'{{' at byte {at} opens a field inside a field")]
+    #[error("'{{' at byte {at} opens a URI template field inside another field")]
     Nested {
         /// The byte offset of the brace.
         at: usize,
@@ -47,7 +47,7 @@ pub enum UriSpecError {
         at: usize,
     },
     /// The last field is not closed.
-    #[error("the field that opens at byte {at} is not closed")]
+    #[error("the URI template field that opens at byte {at} is not closed")]
     NotClosed {
         /// The byte offset of the opening brace.
         at: usize,

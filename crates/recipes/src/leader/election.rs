@@ -269,7 +269,7 @@ impl Candidacy {
                     Ok(guard) => guard,
                     Err(error) => {
                         let path = self.election.lock.path();
-                        tracing::warn!(path, %error, "the candidate is leaving the election after a permanent error");
+                        tracing::warn!(path, %error, "the candidate is leaving the leader election after a permanent error");
                         return;
                     }
                 },

@@ -274,7 +274,7 @@ impl Participation {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(path = self.lock.path(), %error, "the participant is leaving the election after a permanent error");
+                    tracing::warn!(path = self.lock.path(), %error, "the participant is leaving the leader election after a permanent error");
                     self.publish_status(LatchStatus::Closed);
                     return;
                 }

@@ -30,7 +30,7 @@ async fn acquire_leadership(lock: &Mutex) -> Result<Guard> {
     loop {
         match lock.acquire().await {
             Err(error) if !error.is_final() => {
-                tracing::warn!(path = lock.path(), %error, "cannot join the election; retrying");
+                tracing::warn!(path = lock.path(), %error, "cannot join the leader election; retrying");
                 backoff.pause().await;
             }
             won => return won,

@@ -145,7 +145,9 @@ impl RwLock {
             zabra_types::parent_of(write.path()) == Some(self.config.path.as_str()) && !name::is_shared(name);
         match name::sequence(name) {
             Some(sequence) if ours => Ok(sequence),
-            _ => Err(Error::BadArgument("the guard is not a write guard of this lock")),
+            _ => Err(Error::BadArgument(
+                "the given guard is not a write guard that was acquired from this lock",
+            )),
         }
     }
 

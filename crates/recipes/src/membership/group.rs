@@ -56,7 +56,7 @@ impl Members {
 ///
 /// Call [`leave`](Self::leave) to leave the group. Dropping this value leaves it in the background.
 #[derive(Debug)]
-#[must_use = "dropping this leaves the group"]
+#[must_use = "dropping this handle leaves the group"]
 pub struct GroupMember {
     id: String,
     node: PersistentNode,

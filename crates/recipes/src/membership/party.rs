@@ -51,7 +51,7 @@ impl Party {
             PartyStyle::Data => (format!("{uuid}{MARK}"), identifier.to_owned()),
             PartyStyle::Shallow if identifier.contains('/') => {
                 return Err(Error::BadArgument(
-                    "the identifier of a shallow party member must not contain '/'",
+                    "the identifier of a shallow party member must not contain '/', because it becomes part of a znode name",
                 ));
             }
             // kazoo stores the identifier in both the name and the data.
@@ -112,7 +112,7 @@ impl Party {
 /// This process's membership in a kazoo-compatible group (a "party"). Call [`leave`](Self::leave) to leave
 /// the group. Dropping this value leaves it in the background.
 #[derive(Debug)]
-#[must_use = "dropping this leaves the party"]
+#[must_use = "dropping this handle removes the member from the party"]
 pub struct PartyMember {
     node: PersistentNode,
 }

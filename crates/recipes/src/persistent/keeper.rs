@@ -314,7 +314,7 @@ impl Keeper {
                 Err(error) if session::is_outage(&error) => {}
                 Err(error) if error.is_no_node() || error.is_bad_version() => {}
                 Err(error) => {
-                    tracing::warn!(path, %error, "cannot take over the persistent node from another session");
+                    tracing::warn!(path, %error, "cannot take over the persistent node from another session that still owns it");
                     self.spec.take_over = false;
                 }
                 Ok(()) => {}

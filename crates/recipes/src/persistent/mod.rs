@@ -55,7 +55,7 @@ const COMMANDS_MAX: usize = 16;
 /// [`close`](Self::close) deletes the node and waits for the result. Dropping this value deletes it in the
 /// background.
 #[derive(Debug)]
-#[must_use = "the node is deleted when this is dropped"]
+#[must_use = "the node is deleted when this handle is dropped"]
 pub struct PersistentNode {
     commands: mpsc::Sender<Command>,
     state: watch::Receiver<NodeState>,

@@ -27,7 +27,7 @@ const TOUCH_NAME: &str = "touch";
 /// Neither deletes the node. If the client is disconnected for the whole TTL, the server deletes the node,
 /// and it is recreated after reconnecting.
 #[derive(Debug)]
-#[must_use = "dropping this stops refreshing the node"]
+#[must_use = "dropping this handle stops refreshing the node"]
 pub struct PersistentTtlNode {
     node: PersistentNode,
     touching: AbortHandle,
@@ -175,7 +175,7 @@ async fn keep_touching(client: Client, child: String, ttl: Duration, every: Dura
             }
             Err(error) if session::is_outage(&error) => backoff.pause().await,
             Err(error) => {
-                tracing::debug!(child, %error, "cannot refresh the TTL node");
+                tracing::debug!(child, %error, "cannot refresh the TTL node to keep it from expiring");
                 tokio::time::sleep(every).await;
             }
         }

@@ -72,7 +72,7 @@ impl<L: Layout> Queue<L> {
                     Ok(None) => return Ok(()),
                     Err(error) if error.is_final() => return Err(error),
                     Err(error) => {
-                        tracing::error!(queue = queue.path(), %error, "cannot take an item from the queue");
+                        tracing::error!(queue = queue.path(), %error, "cannot take an item from the queue for processing");
                         backoff.pause().await;
                     }
                 }
@@ -92,7 +92,7 @@ impl<L: Layout> Queue<L> {
             self.shared.taking.lock_path().is_some() && self.shared.on_failure == OnFailure::Requeue;
         for (index, item) in taken.items().iter().enumerate() {
             let Err(error) = handler(item.clone()).await else { continue };
-            tracing::error!(queue = self.path(), item = name, %error, "the handler failed for a queue item");
+            tracing::error!(queue = self.path(), item = name, %error, "the consumer's handler failed for a queue item");
             if puts_back {
                 log_finish_error(self.path(), &name, taken.requeue_from(index).await);
                 return;
@@ -104,6 +104,6 @@ impl<L: Layout> Queue<L> {
 
 fn log_finish_error(queue: &str, item: &str, ended: Result<()>) {
     if let Err(error) = ended {
-        tracing::warn!(queue, item, %error, "cannot update the queue after handling an item; another consumer may handle it again");
+        tracing::warn!(queue, item, %error, "cannot update the queue after handling an item; another consumer may handle the item again");
     }
 }

@@ -231,7 +231,9 @@ impl DelayQueue {
     pub async fn put_after(&self, item: impl Into<Bytes>, delay: Duration) -> Result<()> {
         self.put(
             item,
-            SystemTime::now().checked_add(delay).ok_or(Error::BadArgument("the delay is too large"))?,
+            SystemTime::now()
+                .checked_add(delay)
+                .ok_or(Error::BadArgument("the delay of the queue item is too large"))?,
         )
         .await
     }
@@ -269,7 +271,7 @@ impl IdQueue {
     /// See [`put`](Self::put).
     pub async fn put_message(&self, items: impl IntoIterator<Item = Bytes>, id: &str) -> Result<()> {
         if id.is_empty() {
-            return Err(Error::BadArgument("an item's id is empty"));
+            return Err(Error::BadArgument("a queue item's id is empty"));
         }
         self.put_named(layout::identified_name(id), items).await
     }

@@ -100,7 +100,7 @@ impl Taken {
         let claim = self
             .claim
             .take()
-            .ok_or(Error::BadArgument("returning an item requires a queue with a lock path"))?;
+            .ok_or(Error::BadArgument("returning an item to the queue requires a queue with a lock path"))?;
         let rest = self.items.get(done..).unwrap_or_default();
         if rest.is_empty() && !self.items.is_empty() {
             return claim.finish(None).await;
@@ -116,7 +116,9 @@ impl Taken {
     pub async fn release(mut self) -> Result<()> {
         match self.claim.take() {
             Some(claim) => claim.release().await,
-            None => Err(Error::BadArgument("returning an item requires a queue with a lock path")),
+            None => {
+                Err(Error::BadArgument("returning an item to the queue requires a queue with a lock path"))
+            }
         }
     }
 
@@ -239,7 +241,7 @@ impl Drop for Claim {
         // If the runtime has shut down, the session and its lock node will soon be gone anyway.
         self.runtime.spawn(async move {
             if let Err(error) = delete_guaranteed(&session, &lock).await {
-                tracing::debug!(lock = name_of(&lock), %error, "cannot delete the item's lock node; it remains until its session ends");
+                tracing::debug!(lock = name_of(&lock), %error, "cannot delete the item's lock node; the lock node remains until its session ends");
             }
         });
     }
@@ -283,7 +285,7 @@ impl Drop for Stash {
             let names: Vec<&str> = taken.iter().map(Taken::name).collect();
             tracing::error!(
                 ?names,
-                "queue items are lost: they were removed from the queue by calls that were then cancelled, and no later call received them"
+                "queue items are lost: the calls that removed them from the queue were cancelled, and no later call received them"
             );
         }
     }

@@ -82,7 +82,7 @@ impl SharedValue {
         let follow = watch_value(client.clone(), path.clone(), Arc::clone(&current));
         let task = tokio::spawn(async move {
             if let Err(error) = follow.await {
-                tracing::warn!(%error, "stopped watching a shared value");
+                tracing::warn!(%error, "stopped watching a shared value for changes");
             }
             drop(following);
         });

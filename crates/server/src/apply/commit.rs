@@ -157,7 +157,7 @@ impl Commit<'_> {
         };
         if let DigestCheck::Mismatch { expected, actual } = self.tree.check_digest(zxid, digest) {
             core.stats.digest_mismatches_count.increment();
-            error!(%zxid, expected, actual, "digest mismatch: the tree differs from its state when this transaction was prepared");
+            error!(%zxid, expected, actual, "digest mismatch: the tree differs from the state that was expected when this transaction was prepared");
         }
         if let (Some(feed), Some(queue)) = (&core.feed, &mut self.feed) {
             queue.push(state::AppliedTxn { header, payload: payload.clone() });

@@ -15,7 +15,7 @@ const TARGET: &str = "zabra_server::conn::handshake";
 /// Closes the session's previous connection.
 pub(crate) fn close_previous_connection(conns: &Connections, conn: &Conn, former: Option<ConnId>) {
     if let Some(old) = former.and_then(|old| conns.get(old)) {
-        debug!(target: TARGET, old = %old.remote(), new = %conn.remote(), "session moved to a new connection");
+        debug!(target: TARGET, old = %old.remote(), new = %conn.remote(), "session moved to a new client connection");
         old.abort();
     }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn accept(core: Arc<Core>, mut port: ClientPort, mut stop: watc
 fn move_to(config: &Config, endpoints: &Endpoints, endpoint: &Endpoint, port: &mut ListeningPort) {
     match bind(endpoint, config.listen.backlog) {
         Ok(listener) => {
-            info!(address = %endpoint, "client port moved to a new address");
+            info!(address = %endpoint, "the client port moved to a new address");
             *endpoints.client_address.lock() = listener.local_addr().ok();
             *port = listener;
         }
@@ -97,7 +97,7 @@ fn admit(core: &Arc<Core>, port: ClientPortKind, socket: TcpStream, remote: Sock
         .set_tcp_nodelay(true)
         .and_then(|()| if listen.tcp_keep_alive { options.set_keepalive(true) } else { Ok(()) })
     {
-        debug!(client = %remote, %error, "cannot set socket options");
+        debug!(client = %remote, %error, "cannot set socket options on a client connection");
     }
     if !has_tls {
         let client = Incoming::new(remote, port);

@@ -66,7 +66,7 @@ impl Batch<'_> {
             let why = "the connection has too many authenticated identities".to_owned();
             return Err(LoginFailure { who: Some(user), why });
         }
-        info!(client = %conn.remote(), session = %conn.session(), user, "logged in by SASL");
+        info!(client = %conn.remote(), session = %conn.session(), user, "a client logged in by SASL");
         if core.config.audit.enabled {
             self.lines.push(audit::login(Some(conn.session()), &user, conn.remote().ip()));
         }

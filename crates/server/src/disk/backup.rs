@@ -33,7 +33,7 @@ pub(crate) enum BackupError {
     #[error("cannot read the transaction log")]
     Log(#[from] ReadError),
     #[error(
-        "cannot complete the backup, because the transaction log on disk does not reach zxid {0} yet; try again, or use another server"
+        "cannot complete the backup, because the transaction log on disk does not contain zxid {0} yet; try again, or use another server"
     )]
     LogBehind(Zxid),
 }

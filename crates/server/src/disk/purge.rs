@@ -76,7 +76,7 @@ pub(crate) fn purge_now(core: &Core) {
     }
     if purged.hold_exceeded {
         warn!(
-            "purged logs that are not known to be archived, because they exceed archive.keepLogBytes or the disk is nearly \
+            "purged logs that are not known to be archived, because their size exceeds archive.keepLogBytes or the disk is nearly \
              full; the archive will have a gap unless another server still has them"
         );
     }

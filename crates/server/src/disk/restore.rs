@@ -47,7 +47,7 @@ pub(crate) enum RestoreError {
     },
     /// The snapshot exceeds the size limit `admin.restore.maxBytes`. Contains the limit in bytes.
     #[error(
-        "the snapshot is larger than {0} bytes, as uploaded or after decompression; if the server has the memory for it, raise \
+        "the snapshot is larger than {0} bytes, as uploaded or after decompression; if the server has enough memory for it, raise \
          admin.restore.maxBytes"
     )]
     TooLong(u64),
@@ -62,7 +62,7 @@ pub(crate) enum RestoreError {
     Stopping,
     /// The server is an ensemble member, and the request did not ask to restore the whole ensemble.
     #[error(
-        "this server is a member of an ensemble, whose other servers would keep their data; to restore the whole \
+        "this server is a member of an ensemble, and the other servers would keep their old data; to restore the whole \
          ensemble, use zabra restore, or send this request to the leader with ?ensemble=true"
     )]
     InEnsemble,
@@ -79,7 +79,7 @@ pub(crate) enum RestoreError {
     Interrupted,
     /// The other servers elected a leader that has the old data.
     #[error(
-        "another server won the election that completes the restore; the data is unchanged, so try again"
+        "another server won the leader election that was meant to complete the restore; the data is unchanged, so try again"
     )]
     Outvoted,
     /// No leader was established in time after this server switched to the restored data.
@@ -146,7 +146,7 @@ pub(super) fn load(core: &Core, input: impl Read + 'static) -> Result<Tree, Rest
         SnapshotProblem::TooLong => RestoreError::TooLong(len_max),
         problem => RestoreError::Damaged { offset, problem },
     })?;
-    info!(zxid = %loaded.zxid, nodes = loaded.nodes, "loaded the snapshot to restore");
+    info!(zxid = %loaded.zxid, nodes = loaded.nodes, "loaded the snapshot that will be restored");
     Ok(loaded.tree)
 }
 
@@ -206,7 +206,7 @@ fn replace(
         return Err(failure.into());
     }
     if let Err(failure) = access.log.roll() {
-        state::fail(core, format!("cannot roll the transaction log: {}", chain(&failure)));
+        state::fail(core, format!("cannot roll the transaction log over to a new file: {}", chain(&failure)));
         return Err(RestoreError::Stopping);
     }
 

@@ -82,7 +82,7 @@ pub(crate) fn restore(
     if let Err(error) = forget_restore_epoch(&*storage.disk, &storage.dirs.snapshots) {
         warn!(
             error = chain(&error),
-            "cannot remove the restoreEpoch file, which the restore no longer needs"
+            "cannot remove the restoreEpoch file, which is left over from the restore"
         );
     }
     judge(base == restored_zxid(epoch), zxid, above)?;

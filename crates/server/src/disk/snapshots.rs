@@ -162,7 +162,7 @@ impl SnapshotScheduler {
         if let Err(error) = spawned {
             core.storage.snapshotting.finish();
             count_failure(&core.stats, &core.storage);
-            error!(%error, "cannot start a thread for a snapshot");
+            error!(%error, "cannot start a thread to write a snapshot");
         }
         Ok(())
     }
@@ -197,7 +197,7 @@ fn write(core: &Core, tree: &impl SharedTree) -> Result<SnapshotInfo, StorageErr
             count_failure(&core.stats, &core.storage);
             error!(
                 error = chain(error),
-                "a snapshot could not be written; nothing is lost, but the logs grow until one succeeds"
+                "a snapshot could not be written; nothing is lost, but the logs grow until a snapshot succeeds"
             );
         }
     }

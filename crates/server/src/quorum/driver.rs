@@ -464,7 +464,9 @@ fn log_role_change(before: Role, role: Role) {
             }
             Role::Looking | Role::PreparingToLead | Role::Synchronizing(_) => info!("LOOKING for a leader"),
         },
-        Role::PreparingToLead => info!("elected; waiting for followers to establish a new epoch"),
+        Role::PreparingToLead => {
+            info!("this server was elected; waiting for followers to establish a new epoch")
+        }
         Role::Leading(epoch) => info!(%epoch, "LEADING"),
         Role::Synchronizing(leader) => info!(%leader, "leader elected; synchronizing with it"),
         Role::Following { leader, epoch, .. } => info!(%leader, %epoch, "FOLLOWING"),

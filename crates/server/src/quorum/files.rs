@@ -55,7 +55,7 @@ pub(super) fn discard_pending_change(config: &Config) {
     let Source::File { path, .. } = &config.source else { return };
     let next = with_suffix(path, NEXT);
     if let Err(error) = fs::remove_file(&next).and_then(|()| sync_dir_of(&next)) {
-        warn!(file = %next.display(), %error, "cannot remove the file of an abandoned reconfig; remove it manually");
+        warn!(file = %next.display(), %error, "cannot remove the configuration file left by an abandoned reconfig; remove it manually");
     }
 }
 
@@ -144,7 +144,7 @@ fn check_id(
         .find(|there| !is_same_server_address(there, &line))
     {
         Some(there) => Err(format!(
-            "another server took the id {own} while this one was joining: server.{own}={there}. Restart this server to join with another id"
+            "another server took the id {own} while this one was joining the ensemble: server.{own}={there}. Restart this server to join with another id"
         )),
         None => Ok(()),
     }

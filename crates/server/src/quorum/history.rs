@@ -38,7 +38,7 @@ impl LogSearch for ServerHistory {
             let floor = find(&core, at, before).unwrap_or_else(|error| {
                 warn!(
                     error = chain(&error),
-                    "cannot search the transaction log for a learner; sending a full snapshot instead"
+                    "cannot search the transaction log for the transactions that a learner lacks; sending a full snapshot instead"
                 );
                 None
             });

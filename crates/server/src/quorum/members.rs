@@ -39,7 +39,7 @@ pub(super) fn apply_membership_change(core: &Core, ensemble: &Ensemble, membersh
     core.admission.outstanding_max.store(outstanding_max(&core.config, members.voters().count()), Relaxed);
     ensemble.update_config_znode(&mut core.db.tree.write());
     let Some(own) = members.servers.get(&ensemble.id()) else {
-        info!("this server is no longer a member; it follows without a vote until it is stopped");
+        info!("this server is no longer a member; it follows the leader without a vote until it is stopped");
         return;
     };
     let was = ensemble.own.lock().replace(own.clone());

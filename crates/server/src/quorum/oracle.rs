@@ -29,12 +29,14 @@ pub(super) async fn answer_queries(core: &Core) {
         if logged.replace(outcome) != Some(outcome) {
             let file = path.display();
             match &answer {
-                Ok(true) => info!(%file, "the oracle allows this server to continue without the other voter"),
+                Ok(true) => {
+                    info!(%file, "the quorum oracle allows this server to continue without the other voter")
+                }
                 Ok(false) => {
-                    info!(%file, "the oracle does not allow this server to continue without the other voter")
+                    info!(%file, "the quorum oracle does not allow this server to continue without the other voter")
                 }
                 Err(error) => {
-                    warn!(%file, %error, "cannot read oraclePath, so this server may not continue without the other voter; write 1 or 0 into the file")
+                    warn!(%file, %error, "cannot read oraclePath, so this server is not allowed to continue without the other voter; write 1 or 0 into the file")
                 }
             }
         }

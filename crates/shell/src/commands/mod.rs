@@ -240,7 +240,7 @@ impl Call {
         if nodes > 0 {
             let nodes = format::counted(nodes, "node");
             self.out.note(format!(
-                "(skipped {nodes} and everything below: no read permission; use addauth to log in)"
+                "(skipped {nodes} and everything below them: no read permission; use addauth to log in)"
             ));
         }
     }

@@ -85,7 +85,7 @@ fn editor(runtime: &Runtime, shell: &Shell, interrupted: &Arc<AtomicBool>) -> Re
     match history_file::open() {
         Ok(history) => editor.with_history(history),
         Err(why) => {
-            shell.out().note(format!("the history will not be saved: {why}"));
+            shell.out().note(format!("the command history will not be saved: {why}"));
             editor
         }
     }

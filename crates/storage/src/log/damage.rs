@@ -69,7 +69,9 @@ impl Damage {
                 )
             }
             DamageKind::Gap { .. } => {
-                or_resync!("A log file is missing or was replaced. Put it back or restore it from a backup.")
+                or_resync!(
+                    "A log file is missing or was replaced. Put the original file back, or restore it from a backup."
+                )
             }
             DamageKind::Stop { .. } if self.torn => {
                 "It looks like a write that a power failure cut short, so it was never acknowledged to a client. \
@@ -77,7 +79,7 @@ impl Damage {
             }
             DamageKind::Stop { .. } | DamageKind::BadRecord(_) => {
                 or_resync!(
-                    "Restore the file from a backup. `zabra data repair` cuts the log here; it keeps a copy of \
+                    "Restore the file from a backup. `zabra data repair` truncates the log at this point; it keeps a copy of \
                      what it removes, and acknowledged writes after this point are lost."
                 )
             }

@@ -62,7 +62,9 @@ pub fn find_in_log(
     let files = list_logs(&**disk, dir)?.into_iter().filter(|file| file.zxid > floor && file.zxid < before);
     let size: u64 = files.map(|file| file.len).sum();
     if size_limit.is_some_and(|limit| size > limit) {
-        debug!("the logs after {floor} have {size} bytes, over the limit for syncing a learner from the log");
+        debug!(
+            "the logs after {floor} have {size} bytes, which exceeds the limit for syncing a learner from the log"
+        );
         return Ok(None);
     }
     let mut reader = LogReader::open_range(Arc::clone(disk), dir, floor, before, limit)?;
@@ -80,14 +82,14 @@ pub fn find_in_log(
             Ok(None) => break,
             Err(ReadError::Disk(error)) => return Err(error),
             Err(ReadError::Damage(damage)) => {
-                debug!("the log is incomplete after {floor}: {damage}");
+                debug!("the log is incomplete after zxid {floor}: {damage}");
                 return Ok(None);
             }
         }
     }
     let complete = passed_base && leads_to(reader.last(), before);
     if oldest_snapshot(&**disk, dirs)? != oldest {
-        debug!("a purge ran while the log was being searched");
+        debug!("a purge of old logs ran while the log was being searched");
         return Ok(None);
     }
     Ok(complete.then_some(floor))

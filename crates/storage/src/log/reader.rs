@@ -78,7 +78,7 @@ impl fmt::Display for LogNotice {
             Self::EmptyFile { file } => {
                 write!(
                     f,
-                    "{}: removed this empty log file, which was left by a crash before anything was written",
+                    "{}: removed this empty log file, which was left by a crash before anything was written to it",
                     file.display()
                 )
             }

@@ -61,7 +61,7 @@ pub enum LogError {
     #[error(transparent)]
     Disk(#[from] StorageError),
     /// An earlier failure closed the log.
-    #[error("the transaction log was closed by an earlier failure")]
+    #[error("the transaction log was closed because of an earlier failure")]
     Closed,
     /// The zxid is not greater than the last one. The log is unchanged.
     #[error("cannot append transaction {zxid} to the log: its zxid must be higher than the last one, {last}")]
@@ -229,7 +229,7 @@ impl TxnLog {
         }
         assert_eq!(
             self.batch_entries, 0,
-            "the history was replaced while transactions were waiting for a flush"
+            "the transaction history was replaced while transactions were waiting for a flush to disk"
         );
         self.file = None;
         (self.appended, self.flushed, self.batch_first) = (last, last, last);

@@ -108,10 +108,10 @@ pub enum SnapshotProblem {
         actual: u64,
     },
     /// Unknown data follows the snapshot's optional digest and last-zxid sections.
-    #[error("unknown data follows the nodes")]
+    #[error("unknown data follows the nodes in the snapshot")]
     Sections,
     /// The snapshot does not record its last zxid, and no zxid was supplied.
-    #[error("it does not record its last zxid")]
+    #[error("the snapshot does not record its last zxid")]
     NoZxid,
     /// A snapshot sent by a leader does not end with the expected signature.
     #[error("it does not end with BenWasHere, the signature that a leader sends after a snapshot")]

@@ -231,19 +231,21 @@ impl<R: Read> SnappyReader<R> {
         }
         let len = usize::try_from(u32::from_be_bytes(len)).unwrap_or(usize::MAX);
         if len > SNAPPY_CHUNK_LEN_MAX {
-            return Err(bad("a snappy chunk is too long"));
+            return Err(bad("a chunk of the snappy-compressed snapshot is too long"));
         }
         // Grow the buffer as data arrives, so that a corrupt length cannot cause a large allocation.
         let mut block = Vec::new();
         if (&mut self.input).take(len as u64).read_to_end(&mut block)? < len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let plain_len = snap::raw::decompress_len(&block).map_err(|_| bad("a snappy chunk is damaged"))?;
+        let plain_len = snap::raw::decompress_len(&block)
+            .map_err(|_| bad("a chunk of the snappy-compressed snapshot is damaged"))?;
         if plain_len > SNAPPY_CHUNK_LEN_MAX {
-            return Err(bad("a snappy chunk is too long"));
+            return Err(bad("a chunk of the snappy-compressed snapshot is too long"));
         }
-        self.plain =
-            snap::raw::Decoder::new().decompress_vec(&block).map_err(|_| bad("a snappy chunk is damaged"))?;
+        self.plain = snap::raw::Decoder::new()
+            .decompress_vec(&block)
+            .map_err(|_| bad("a chunk of the snappy-compressed snapshot is damaged"))?;
         self.at = 0;
         Ok(true)
     }

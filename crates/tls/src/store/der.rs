@@ -58,11 +58,13 @@ impl<'a> Der<'a> {
     pub(super) fn header(&mut self) -> Result<(u8, Length), StoreFault> {
         let (rest, header) = Header::from_ber(self.0).map_err(|error| match error {
             Err::Incomplete(_) => truncated_element_error(),
-            Err::Error(_) | Err::Failure(_) => StoreFault::damaged("an element has an invalid tag or length"),
+            Err::Error(_) | Err::Failure(_) => {
+                StoreFault::damaged("an ASN.1 element has an invalid tag or length")
+            }
         })?;
         // Reject multi-byte tags, which Java does not support either.
         let Some(&[tag]) = header.raw_tag() else {
-            return Err(StoreFault::damaged("an element has a tag number above 30"));
+            return Err(StoreFault::damaged("an ASN.1 element has a tag number above 30"));
         };
         self.0 = rest;
         Ok((tag, header.length()))
@@ -103,7 +105,7 @@ impl<'a> Der<'a> {
             return Err(truncated_element_error());
         }
         // Avoid `to_id_string`, which accepts OID components of any size and takes quadratic time on them.
-        let arcs = oid.iter().ok_or_else(|| StoreFault::damaged("an object identifier is too long"))?;
+        let arcs = oid.iter().ok_or_else(|| StoreFault::damaged("an ASN.1 object identifier is too long"))?;
         Ok(arcs.map(|arc| arc.to_string()).collect::<Vec<_>>().join("."))
     }
 }

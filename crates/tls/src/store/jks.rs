@@ -104,7 +104,7 @@ fn utf16(password: &str) -> Vec<u8> {
 }
 
 fn truncated() -> StoreFault {
-    StoreFault::damaged("unexpected end of data")
+    StoreFault::damaged("unexpected end of data in the JKS store")
 }
 
 /// A reader for data written by Java's `DataOutputStream`.

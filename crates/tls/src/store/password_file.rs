@@ -21,7 +21,7 @@ pub(super) fn candidates(contents: &[u8]) -> io::Result<Vec<String>> {
     if candidates.is_empty() {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "it is neither UTF-8 nor UTF-16; save it as UTF-8",
+            "it is neither UTF-8 nor UTF-16; save the password file as UTF-8",
         ));
     }
     Ok(candidates)

@@ -32,7 +32,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, role: StoreRole) -> Res
     let mut safe = pfx.enter(SEQUENCE)?;
     if safe.oid()? != DATA {
         return Err(StoreFault::Unsupported(
-            "signed PKCS#12 stores are not supported; use a password-protected one".to_owned(),
+            "signed PKCS#12 stores are not supported; use a password-protected store".to_owned(),
         ));
     }
     let safe = safe.enter(CONTEXT_0)?.expect(OCTET_STRING)?;

@@ -228,7 +228,7 @@ impl Anchors {
             let subject = java_name(certificate.subject());
             if let Some(key) = anchor.key.unsupported() {
                 return Some(format!(
-                    "{subject} has {key}, whose signatures cannot be verified, so peers that rely on it are rejected; use a \
+                    "{subject} has {key}, whose signatures cannot be verified, so peers whose certificates rely on it are rejected; use a \
                      CA with RSA, P-256, P-384, P-521 or Ed25519"
                 ));
             }

@@ -124,7 +124,7 @@ pub(super) fn check_handshake(
             BadSignature::Mismatch => Error::InvalidCertificate(CertificateError::BadSignature),
             BadSignature::Unsupported(what) => {
                 let subject = java_name(certificate.subject());
-                let text = format!("{subject} signed the handshake with {what}, which is not supported");
+                let text = format!("{subject} signed the TLS handshake with {what}, which is not supported");
                 let cause: Box<dyn std::error::Error + Send + Sync> = text.into();
                 Error::InvalidCertificate(CertificateError::Other(OtherError(cause.into())))
             }

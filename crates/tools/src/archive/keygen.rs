@@ -18,7 +18,7 @@ fn unwritable(path: &Path, error: &io::Error) -> Failure {
         return Failure::new(
             Code::Invocation,
             format!(
-                "cannot write the new key: {path} exists and may hold another key; choose a different file name"
+                "cannot write the new key: {path} exists and may contain another key; choose a different file name"
             ),
         );
     }
@@ -32,7 +32,7 @@ pub(super) fn run(arguments: &KeygenArguments) -> Result<(), Failure> {
         signer.save(file).map_err(|error| unwritable(file, &error))?;
         (
             signer.verifier().to_string(),
-            "Set archive.signingKeyFile to that file, and verify with the public key.",
+            "Set archive.signingKeyFile to that file, and use the public key to verify the archive.",
         )
     } else {
         let (private, public) = generate_identity();

@@ -41,7 +41,7 @@ pub(super) fn prove(arguments: &ProveArguments) -> Result<(), Failure> {
         (None, None) => {
             return Err(Failure::new(
                 Code::Invocation,
-                "nothing to prove; pass --zxid to prove a transaction, or --since to prove that the archive extends a checkpoint",
+                "nothing to prove; pass --zxid to prove that the archive contains a transaction, or --since to prove that the archive extends a checkpoint",
             ));
         }
     };
@@ -89,7 +89,7 @@ pub(super) fn check(arguments: &CheckProofArguments) -> Result<(), Failure> {
 
 fn transaction_json(entry: &Entry) -> Result<Value, Failure> {
     let (header, txn, _) = decode_txn(&entry.payload).map_err(|error| {
-        Failure::new(Code::Unexpected, format!("cannot decode the proved transaction: {error}"))
+        Failure::new(Code::Unexpected, format!("cannot decode the transaction in the proof: {error}"))
     })?;
     let actor = entry.actor.as_deref();
     Ok(json!({

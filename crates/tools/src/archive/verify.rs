@@ -46,7 +46,10 @@ fn verdict(report: &Report) -> Option<String> {
     if !report.findings.is_empty() {
         return Some("verification failed".into());
     }
-    report.restorable.is_none().then(|| "the archive has no complete base, so nothing can be restored".into())
+    report
+        .restorable
+        .is_none()
+        .then(|| "the archive has no complete base snapshot, so nothing can be restored".into())
 }
 
 fn describe(report: &Report, options: &VerifyOptions) -> Vec<String> {
@@ -59,9 +62,9 @@ fn describe(report: &Report, options: &VerifyOptions) -> Vec<String> {
             ),
             None => format!("Timeline {timeline}: no log was verified"),
         });
-        lines.extend(
-            gaps.iter().map(|(after, last)| format!("  A server recorded a gap after {after} up to {last}.")),
-        );
+        lines.extend(gaps.iter().map(|(after, last)| {
+            format!("  A server recorded a gap in the archive after {after} up to {last}.")
+        }));
         for Finding { first_bad_zxid, problem, .. } in
             report.findings.iter().filter(|found| found.timeline == *timeline)
         {
@@ -79,10 +82,10 @@ fn describe(report: &Report, options: &VerifyOptions) -> Vec<String> {
 
     let last = report.timelines.iter().rev().find_map(|verified| verified.range).map(|(_, last)| last);
     if report.restorable.is_some() && report.restorable < last {
-        lines.push("Warning: the end of the verified log cannot be restored, because there is no intact base snapshot to replay it from.".into());
+        lines.push("Warning: the end of the verified log cannot be restored, because there is no intact base snapshot to replay that part of the log on.".into());
     }
     if report.skipped_encrypted {
-        lines.push("Encrypted data was checked against its signed hashes. Pass --identity to also restore it in memory.".into());
+        lines.push("Encrypted data was checked against its signed hashes. Pass --identity to also decrypt it and run a trial restore in memory.".into());
     }
     if options.trusted.is_empty() {
         lines.push(
@@ -92,7 +95,7 @@ fn describe(report: &Report, options: &VerifyOptions) -> Vec<String> {
         lines.extend(report.signers.iter().map(|key| format!("  {key}")));
     }
     if options.since.is_empty() {
-        lines.push("This check cannot detect whether the newest transactions were removed from the archive. Pass an earlier checkpoint with --since.".into());
+        lines.push("This check cannot detect whether the newest transactions were removed from the archive. To detect that, pass an earlier checkpoint with --since.".into());
     }
     lines
 }

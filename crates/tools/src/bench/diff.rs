@@ -28,7 +28,7 @@ pub(crate) fn run(before: &Path, after: &Path, as_json: bool) -> Result<(), Fail
     }
     for (label, old) in &before {
         let Some((_, new)) = after.iter().find(|(other, _)| other == label) else {
-            print_stderr(&format!("{label} appears in only one of the results"));
+            print_stderr(&format!("{label} appears in only one of the two benchmark results"));
             continue;
         };
         let figures = METRICS.map(|(name, at, more_is_better)| {
@@ -67,8 +67,9 @@ fn rows(path: &Path) -> Result<Vec<(String, Value)>, Failure> {
     let bytes = fs::read(path).map_err(|error| bad(error.to_string()))?;
     let file = TextFile::new(&bytes).map_err(|error| bad(error.to_string()))?;
     let all: Value = serde_json::from_slice(&file.bytes).map_err(|error| bad(error.to_string()))?;
-    let rows =
-        all["rows"].as_array().ok_or_else(|| bad("not the output of zabra bench run --json".to_owned()))?;
+    let rows = all["rows"]
+        .as_array()
+        .ok_or_else(|| bad("the file is not the output of zabra bench run --json".to_owned()))?;
     Ok(rows.iter().filter_map(|row| Some((row["row"].as_str()?.to_owned(), row["result"].clone()))).collect())
 }
 

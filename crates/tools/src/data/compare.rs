@@ -165,7 +165,7 @@ impl Comparison<'_> {
             self.page.flush()?;
             let Some(input) = lines.next() else { return Ok(()) };
             let input = input.map_err(|error| {
-                Failure::new(Code::Unexpected, format!("cannot read the answer: {error}"))
+                Failure::new(Code::Unexpected, format!("cannot read the answer from standard input: {error}"))
             })?;
             self.thresholds()?;
             let last = self.depth() - 1;

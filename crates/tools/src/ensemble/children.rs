@@ -126,7 +126,7 @@ fn spawn(program: &Path, member: &Member) -> io::Result<(Child, u32)> {
         .process_group(0)
         .kill_on_drop(true)
         .spawn()?;
-    let pid = child.id().ok_or_else(|| io::Error::other("the process exited immediately"))?;
+    let pid = child.id().ok_or_else(|| io::Error::other("the server process exited immediately"))?;
     Ok((child, pid))
 }
 

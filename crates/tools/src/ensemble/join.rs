@@ -252,7 +252,7 @@ impl Joining {
             match members.servers.get(&own.id) {
                 Some(there) if !is_same_server_address(there, own) => {
                     let text = format!(
-                        "another server took the id {0} while this one was joining: server.{0}={there}. Restart this server to pick another id",
+                        "another server took the id {0} while this one was joining the ensemble: server.{0}={there}. Restart this server to pick another id",
                         own.id
                     );
                     return Some(Err(Failure::new(Code::Unexpected, text)));
@@ -289,7 +289,7 @@ impl Joining {
             }
             if progress.listing == Listing::Removed && before != Listing::Removed {
                 say(&format!(
-                    "server {} was removed while joining, and will not rejoin until it is restarted. To add it again, run as the \
+                    "server {} was removed while joining the ensemble, and will not rejoin until it is restarted. To add it again, run as the \
                      super user: {}",
                     own.id,
                     self.command()

@@ -65,7 +65,7 @@ fn check_matches(layout: &Layout, wanted: LayoutOptions) -> Result<(), Failure> 
         format!("an ensemble at {}", layout.connect_string())
     };
     let text = format!(
-        "{} already holds {what}: omit --servers, --observers and --port-base to reuse it, choose another \
+        "{} already holds {what}: omit --servers, --observers and --port-base to reuse that ensemble, choose another \
              --dir, or remove it",
         layout.dir.display()
     );

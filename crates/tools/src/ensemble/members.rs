@@ -97,7 +97,7 @@ async fn record_change(ensemble: &EnsembleSession, goal: &Goal, members: &Member
     };
     let known = record.await.unwrap_or_else(|error| {
         print_stderr(&format!(
-            "warning: cannot update {}: {error}. Stop removed servers, and give new ones an unused id with --id",
+            "warning: cannot update {}: {error}. Stop removed servers, and give new servers an unused id with --id",
             ids::ROOT
         ));
         UsedIds::default()

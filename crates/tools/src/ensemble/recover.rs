@@ -89,7 +89,7 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
         if arguments.keep_sessions && !is_proved {
             return Err(Failure::new(
                 Code::Invocation,
-                "cannot keep sessions because acknowledged writes may be missing, so two clients could hold the same lock; \
+                "cannot keep sessions: acknowledged writes may be missing, so two clients could hold the same lock; \
                  pass the zoo.cfg of more servers, or omit --keep-sessions",
             ));
         }
@@ -189,7 +189,7 @@ fn retire_all(survivors: &[Survivor], reason: &str) -> Result<(), Failure> {
     for dir in disks.map(|survivor| &survivor.files.data_dir) {
         match retire::retire(dir, reason) {
             Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => print_stderr(&format!(
-                "{} is read-only, so the old server cannot be retired: never start it again",
+                "{} is read-only, so the old server cannot be retired (marked as permanently stopped): never start it again",
                 dir.display()
             )),
             done => done.map_err(|error| retire::unusable(dir, &error))?,
@@ -202,7 +202,7 @@ fn retire_all(survivors: &[Survivor], reason: &str) -> Result<(), Failure> {
 fn ensure_super_user(dir: &Path) {
     if let Err(error) = add_super_user(dir) {
         print_stderr(&format!(
-            "warning: cannot create a super user for the new server: {error}. Other servers cannot become voters until its zoo.cfg has \
+            "warning: cannot create a super user for the new server: {error}. Other servers cannot become voters until the new server's zoo.cfg has \
              DigestAuthenticationProvider.superDigest"
         ));
     }
@@ -278,7 +278,7 @@ fn warn(survivors: &[Survivor]) {
             )
         }
         Some(OldQuorum::WithOracle(server)) => {
-            format!("With an oracle, server {server} and its observers can keep serving on their own")
+            format!("With a quorum oracle, server {server} and its observers can keep serving on their own")
         }
         None => return,
     };

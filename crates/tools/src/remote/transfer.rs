@@ -68,7 +68,7 @@ impl Remote {
         bar.finish_and_clear();
         let response = response.map_err(|error| {
             failed(format!(
-                "{error}. The server has either all of the old data or all of the restored data; its log says which, and why"
+                "{error}. The server has either all of the old data or all of the restored data; its log says which of the two, and why"
             ))
         })?;
         let (status, answer) = (response.status, response.json());

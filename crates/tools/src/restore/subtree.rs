@@ -38,7 +38,9 @@ pub(super) fn restore(
             ));
         }
         Some(node) if is_ephemeral(old, node) => {
-            return invalid(format!("{from} was ephemeral, so only its own client can create it again"));
+            return invalid(format!(
+                "{from} was ephemeral, so only the client that owned it can create it again"
+            ));
         }
         Some(_) => {}
     }

@@ -123,10 +123,10 @@ impl Source {
             }
             // The snapshot alone would be mistaken for all of the data.
             (true, false) => {
-                "has snapshots but no transaction logs; name the server's zoo.cfg, which has its dataLogDir"
+                "has snapshots but no transaction logs; pass the server's zoo.cfg, which specifies its dataLogDir"
             }
             (false, true) => {
-                "has transaction logs but no snapshot; name the server's zoo.cfg, which has its dataDir"
+                "has transaction logs but no snapshot; pass the server's zoo.cfg, which specifies its dataDir"
             }
             (false, false) => "is neither a data directory nor an archive",
         };

@@ -105,7 +105,7 @@ fn parse_client(text: &str) -> Result<Endpoint, MemberError> {
 fn split_host(text: &str) -> Result<(&str, Vec<&str>), MemberError> {
     if let Some(bracketed) = text.strip_prefix('[') {
         let Some((host, rest)) = bracketed.split_once(']') else {
-            return Err(MemberError::new(format!("{text} begins with [ but has no ]")));
+            return Err(MemberError::new(format!("{text} begins with [ but has no closing ]")));
         };
         return match rest.strip_prefix(':') {
             Some("") => Err(MemberError::new(format!("{text} has no port after the colon"))),

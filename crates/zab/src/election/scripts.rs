@@ -154,7 +154,7 @@ impl Ensemble {
         let mut lines = Vec::new();
         if let Some(pair) = command.values().first() {
             let pair = parse_pair(pair)?;
-            lines.extend(self.deliver_one(pair).ok_or("no message is in flight")?);
+            lines.extend(self.deliver_one(pair).ok_or("no election message is in flight")?);
             return Ok(lines);
         }
         while !self.in_flight.is_empty() {
@@ -193,13 +193,15 @@ impl Ensemble {
 
     /// Delivers a notification given by the script's `say` command, as if the named server had sent it.
     fn say(&mut self, command: &Command<'_>) -> Result<Vec<String>, String> {
-        let (from, to) = parse_pair(command.values().first().ok_or("say: missing from>to argument")?)?;
+        let (from, to) = parse_pair(
+            command.values().first().ok_or("the script command `say` is missing its from>to argument")?,
+        )?;
         let state = match command.values().get(1) {
             Some(&"looking") => ServerState::Looking,
             Some(&"following") => ServerState::Following,
             Some(&"leading") => ServerState::Leading,
             Some(&"observing") => ServerState::Observing,
-            other => return Err(format!("say: unknown state {other:?}")),
+            other => return Err(format!("the script command `say` has the unknown state {other:?}")),
         };
         let leader = match command.values().get(2) {
             Some(&"nobody") => Notification::NO_CANDIDATE,
@@ -237,7 +239,9 @@ impl Ensemble {
     /// Runs the script's `establish` command: sets the current epoch of the listed servers, as if they had
     /// completed synchronization in that epoch.
     fn establish(&mut self, command: &Command<'_>) -> Result<Vec<String>, String> {
-        let epoch = Epoch::new(command.option("epoch")?.ok_or("establish: missing epoch option")?);
+        let epoch = Epoch::new(
+            command.option("epoch")?.ok_or("the script command `establish` is missing its epoch option")?,
+        );
         for number in command.all::<i64>()? {
             let server = self.server(number)?;
             server.state.current_epoch = epoch;

@@ -525,7 +525,7 @@ impl Sim {
             }
             self.run_until(self.now + Duration::from_millis(10));
         }
-        Err(format!("not converged after {most:?}: {:?}", self.roles()))
+        Err(format!("the election has not converged after {most:?}: {:?}", self.roles()))
     }
 
     fn roles(&self) -> Vec<(ServerId, SimRole)> {

@@ -171,7 +171,7 @@ impl LearnerModel {
                 assert_ne!(
                     self.outbox.front(),
                     Some(&ToLeader::NewLeader),
-                    "UPTODATE before NEWLEADER was acknowledged"
+                    "the leader sent UPTODATE before NEWLEADER was acknowledged"
                 );
                 self.stage = Stage::Serving;
             }

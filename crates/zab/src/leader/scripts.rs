@@ -97,7 +97,8 @@ impl World for LeaderWorld {
             }
             "found" => {
                 let floor = command.value::<ScriptZxid>(0)?.0;
-                let ticket = self.searches.pop_front().ok_or("no log search is pending")?;
+                let ticket =
+                    self.searches.pop_front().ok_or("no search of the transaction log is pending")?;
                 self.call(|leader, ctx| {
                     leader.handle_found(ctx, ticket, Some(floor).filter(|floor| *floor != Zxid::NONE));
                     Verdict::Stay

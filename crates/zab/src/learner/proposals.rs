@@ -94,7 +94,7 @@ impl ProposalTracker {
         assert_eq!(
             self.pending.back().copied().unwrap_or(self.committed),
             last,
-            "every received transaction must be committed or pending"
+            "every received transaction must be either committed or pending"
         );
         assert!(self.unacknowledged.iter().all(|zxid| *zxid <= last || zxid.counter() == 0));
     }

@@ -263,6 +263,6 @@ fn payload(zxid: Zxid) -> Bytes {
 fn parse_zxid(text: &str) -> Result<Zxid, String> {
     let parts =
         text.split_once(':').and_then(|(epoch, counter)| Some((epoch.parse().ok()?, counter.parse().ok()?)));
-    let (epoch, counter) = parts.ok_or_else(|| format!("{text} is not epoch:counter"))?;
+    let (epoch, counter) = parts.ok_or_else(|| format!("{text} is not a zxid of the form epoch:counter"))?;
     Ok(Zxid::new(Epoch::new(epoch), counter))
 }

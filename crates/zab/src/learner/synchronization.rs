@@ -280,7 +280,7 @@ impl Synchronization {
     ) -> Result<(), CloseReason> {
         if packet.zxid != Zxid::new(self.epoch(), 0) {
             return Err(CloseReason::Malformed(
-                "the leader's NEWLEADER packet has a different epoch than its LEADERINFO",
+                "the leader's NEWLEADER packet has a different epoch than its LEADERINFO packet",
             ));
         }
         if ctx.options.reconfig {
@@ -379,7 +379,7 @@ impl Synchronization {
         );
         assert!(
             self.base != SyncBase::History || self.collected.is_empty(),
-            "transactions that can be appended must not be buffered"
+            "transactions must not stay buffered once they can be appended to the log"
         );
         assert!(self.base != SyncBase::History || self.last == state.history.last());
     }

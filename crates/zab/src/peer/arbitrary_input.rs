@@ -154,7 +154,7 @@ impl PeerHarness {
                 Output::Apply { zxid, payload } => {
                     assert!(
                         self.tree.last().is_none_or(|(last, _)| *last < zxid),
-                        "{zxid} is applied out of order"
+                        "transaction {zxid} is applied out of order"
                     );
                     self.tree.push((zxid, payload));
                 }

@@ -127,7 +127,7 @@ pub(super) fn check(variables: &Variables) -> Result<(), String> {
     for (name, is_lost) in [("ZOO_PORT", is_standalone), ("ZOO_PORT_NUMBER", !has_ports)] {
         if let Some(port) = variables.port(name).filter(|&port| is_lost && port != 2181) {
             return Err(format!(
-                "{name} has no effect here: put the client port at the end of the server's line, as in \
+                "{name} has no effect here: put the client port at the end of the server's server.N line, as in \
                  ZOO_SERVERS=server.1=localhost:2888:3888;{port}"
             ));
         }

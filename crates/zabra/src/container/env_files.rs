@@ -26,16 +26,16 @@ pub(super) fn check(conf: &Path) -> Result<(), Failure> {
             Ok(bytes) => plain(&bytes),
             // Docker mounts an empty directory in place of a missing file, and zkEnv.sh skips that too.
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => continue,
-            Err(error) => return refuse(format!("cannot check it for server settings ({error})")),
+            Err(error) => return refuse(format!("cannot check the file for server settings ({error})")),
         };
         let variable = |name: &str| env::var_os(name).map(|value| value.to_string_lossy().into_owned());
         if let Some(index) =
             String::from_utf8_lossy(&bytes).lines().position(|line| may_configure(line, variable))
         {
-            return refuse(format!("line {} may configure the server", index + 1));
+            return refuse(format!("line {} may contain server settings", index + 1));
         }
         print_stderr(&format!(
-            "{} is ignored: this image has no shell to run it, and it sets no -D flags",
+            "{} is ignored: this image has no shell to run the file, and the file sets no -D flags",
             file.display()
         ));
     }

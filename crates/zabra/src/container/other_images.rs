@@ -46,7 +46,7 @@ pub(super) fn check(variables: &Variables, is_generated: bool) -> Result<(), Str
             |advice: &&str| *advice == NO_ADMIN && variables.get("ZOO_ADMINSERVER_ENABLED") == Some("false");
         if let Some(advice) = restriction(name, value).filter(|advice| !(is_generated && is_done(advice))) {
             return Err(format!(
-                "{name} is a security setting of another image, and has no effect here. Instead, {advice}. Then remove {name}"
+                "{name} is a security setting of another ZooKeeper container image, and has no effect here. Instead, {advice}. Then remove {name}"
             ));
         }
     }

@@ -76,7 +76,7 @@ pub(super) async fn reconcile(
     }
     if let Err(error) = update_members(home, plan, servers).await {
         // HAProxy before 2.6 cannot add servers with health checks at runtime.
-        tracing::info!(%error, namespace = home.namespace, "reloading HAProxy to change its members");
+        tracing::info!(%error, namespace = home.namespace, "reloading HAProxy to change the members (backend VMs) of its load balancers");
         servers.update(start(home, &config, home.process(PROGRAM, PROGRAM)).await?);
         update_members(home, plan, servers).await?;
     }
@@ -184,7 +184,8 @@ async fn send(home: &Home, command: &str) -> Result<String, Error> {
         socket.read_to_string(&mut answer).await.map(|_| answer)
     };
     let answer = timeout(ANSWER_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    answer.map_err(|error| failure(format!("cannot send `{command}` to its runtime socket: {error}")))
+    answer
+        .map_err(|error| failure(format!("cannot send `{command}` to HAProxy's runtime API socket: {error}")))
 }
 
 const fn failure(reason: String) -> Error {

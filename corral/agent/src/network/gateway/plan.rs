@@ -138,7 +138,7 @@ impl GatewayPlan {
         }
         if u32::try_from(gateway.epoch.0).is_err() {
             return Err(format!(
-                "the gateway's epoch {} is too large to be encoded in its MAC address",
+                "the gateway's epoch {} is too large to be encoded in the gateway's MAC address",
                 gateway.epoch
             ));
         }
@@ -309,7 +309,7 @@ impl GatewayPlan {
     fn add_forward(&mut self, rule: &ForwardRule) -> Result<(), &'static str> {
         let length = |ports: Ports| ports.last.checked_sub(ports.first).filter(|_| ports.first > 0);
         if length(rule.public).is_none() || length(rule.public) != length(rule.private) {
-            return Err("its public and private port ranges are invalid or differ in length");
+            return Err("the rule's public and private port ranges are invalid or differ in length");
         }
         if let Some((private, address)) = self.private_address(rule.vm).zip(self.address(rule.address)) {
             address.forwards.push((rule.clone(), private));
@@ -322,7 +322,7 @@ impl GatewayPlan {
             return Err("its port is 0");
         }
         if rule.health_check.as_ref().is_some_and(|check| !is_url_path(&check.path)) {
-            return Err("the path of its health check contains unsupported characters");
+            return Err("the path of the load balancer's health check contains unsupported characters");
         }
         let Some(ip) = self.address(rule.address).map(|address| address.ip) else { return Ok(()) };
         let member = |&vm: &VmId| {
@@ -377,7 +377,7 @@ fn guests(entry: &NetworkEntry) -> BTreeMap<VmId, Guest> {
 fn check_traffic(traffic: Traffic) -> Result<(), &'static str> {
     match traffic {
         Traffic::Ports { ports: Some(ports), .. } if ports.first > ports.last => {
-            Err("its port range ends before it starts")
+            Err("the rule's port range ends before it starts")
         }
         _ => Ok(()),
     }

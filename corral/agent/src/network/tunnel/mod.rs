@@ -78,7 +78,7 @@ impl Tunnel {
         }
         if let Err(error) = run("ip", &["rule", "show"], "").await {
             return Some(format!(
-                "the kernel has no policy routing ({error}). Enable CONFIG_IP_MULTIPLE_TABLES"
+                "the kernel has no policy routing support ({error}). Enable CONFIG_IP_MULTIPLE_TABLES"
             ));
         }
         let no_daemon = program::missing(&[WIREGUARD_GO]).or_else(|| {
@@ -86,7 +86,7 @@ impl Tunnel {
         })?;
         let probe = format!("cwgp{}", std::process::id());
         if run("ip", &["link", "add", &probe, "type", "wireguard"], "").await.is_err() {
-            return Some(format!("the kernel has no WireGuard, and {no_daemon}"));
+            return Some(format!("the kernel has no WireGuard support, and {no_daemon}"));
         }
         run("ip", &["link", "delete", &probe], "").await.err().map(|error| error.to_string())
     }

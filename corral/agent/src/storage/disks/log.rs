@@ -21,7 +21,7 @@ pub(super) fn prepare(log: &Path) -> io::Result<()> {
             Ok(tail) => text.extend(tail),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                text.extend(b"\n[corral: output is missing here, because only root could read it]\n");
+                text.extend(b"\n[corral: some console output is missing here, because only root could read that output]\n");
             }
             Err(error) => return Err(error),
         }

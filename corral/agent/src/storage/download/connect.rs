@@ -180,7 +180,10 @@ fn verifier(provider: Arc<CryptoProvider>) -> Result<PinnedVerifier, Cause> {
     if roots.is_empty() {
         // Only the log gets the details, because they contain paths of the host.
         tracing::warn!(errors = ?loaded.errors, "no CA certificates could be loaded");
-        return Err("the host has no CA certificates; ask an administrator to install ca-certificates".into());
+        return Err(
+            "the host has no CA certificates; ask an administrator to install the package ca-certificates"
+                .into(),
+        );
     }
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
     Ok(PinnedVerifier::new(loaded.certs, webpki))

@@ -27,7 +27,10 @@ pub(super) fn route(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Res
     // Reject an invalid proxy URL here. hyper's matcher would silently ignore it, and the download would
     // bypass the proxy.
     if intercept("").is_none() {
-        return Err(format!("the host's variable {name} is not the URL of an HTTP or SOCKS proxy").into());
+        return Err(format!(
+            "the host's environment variable {name} is not the URL of an HTTP or SOCKS proxy"
+        )
+        .into());
     }
     Ok(intercept(&exceptions).map_or(Route::Direct, Route::Proxy))
 }

@@ -11,7 +11,7 @@ pub(crate) enum ImportError {
     #[error("the image is a {0} disk; convert it first: qemu-img convert -O qcow2 FILE disk.qcow2")]
     OtherFormat(&'static str),
     #[error(
-        "the image is truncated: its own tables point past the end of the file; download or upload it again"
+        "the image is truncated: its internal tables point past the end of the file; download or upload it again"
     )]
     Truncated,
     #[error("the image is damaged: {0}; check it with qemu-img check")]
@@ -24,9 +24,11 @@ pub(crate) enum ImportError {
     Encrypted,
     #[error("the image is larger than {} MiB, the limit for an account that is not an administrator", .0 >> 20)]
     TooLarge(u64),
-    #[error("the image does not fit into the {} MiB that the host has free for it", .0 >> 20)]
+    #[error("the image does not fit into the {} MiB of free disk space that the host has available for images", .0 >> 20)]
     NoSpace(u64),
-    #[error("the archive does not hold exactly one file; pack only the disk image")]
+    #[error(
+        "the archive does not hold exactly one file; create an archive that contains only the disk image"
+    )]
     NotOneFile,
     #[error("the image is inside more than two layers of compression or archiving; unpack it first")]
     Nested,
@@ -38,9 +40,11 @@ pub(crate) enum ImportError {
         "qemu-img could not convert the image; check it with qemu-img check. The host's log has the details"
     )]
     Convert,
-    #[error("the host needs the program {0} for this image; ask an administrator to install it")]
+    #[error(
+        "the host needs the program {0} to import this image; ask an administrator to install the program"
+    )]
     MissingProgram(&'static str),
-    #[error("the checksum of the image is {actual}, but {expected} was registered")]
+    #[error("the checksum of the image is {actual}, but {expected} was registered as the expected checksum")]
     Checksum { expected: String, actual: String },
     #[error("cannot verify the checksum {0}: this host does not support its algorithm")]
     ChecksumAlgorithm(String),

@@ -48,7 +48,7 @@ fn gpt_end<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, ImportError> {
     }
     let (count, entry_bytes) = (little_endian(&header[80..84]), little_endian(&header[84..88]));
     if entry_bytes < 128 || count * entry_bytes > GPT_BYTES_MAX {
-        return Err(ImportError::Damaged("its GPT is not valid"));
+        return Err(ImportError::Damaged("its GPT partition table is not valid"));
     }
     let table = source.read(little_endian(&header[72..80]).saturating_mul(SECTOR), count * entry_bytes)?;
     let used = table.chunks_exact(entry_bytes as usize).filter(|entry| entry[..16] != [0; 16]);

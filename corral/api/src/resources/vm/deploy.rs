@@ -151,7 +151,7 @@ pub(super) fn disk_mib(
     let asked_mib = asked_gib.map(|gib| u64::from(gib) * 1024);
     if asked_mib.is_some_and(|asked| asked < image_mib) {
         return Err(ApiError::parameter(format_args!(
-            "rootdisksize is less than the template's {image_mib} MiB"
+            "rootdisksize is less than the template's {image_mib} MiB; the root disk must be at least as large as the template"
         )));
     }
     Ok(asked_mib.unwrap_or_else(|| usual_mib.max(image_mib)))

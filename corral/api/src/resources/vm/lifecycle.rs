@@ -64,11 +64,19 @@ pub(crate) const COMMANDS: &[Command] = &[
         flag("expunge"),
     ])
     .asynchronous(),
-    Command::change("destroyVirtualMachine", "Destroys a VM; with expunge it cannot be recovered", destroy)
-        .takes(&[id("id").required(), flag("expunge")])
-        .asynchronous(),
-    Command::wait("recoverVirtualMachine", "Recovers a destroyed VM to the Stopped state", recover)
-        .takes(&[id("id").required()]),
+    Command::change(
+        "destroyVirtualMachine",
+        "Destroys a VM; if the expunge parameter is true, the VM cannot be recovered",
+        destroy,
+    )
+    .takes(&[id("id").required(), flag("expunge")])
+    .asynchronous(),
+    Command::wait(
+        "recoverVirtualMachine",
+        "Recovers a destroyed VM and leaves it in the Stopped state",
+        recover,
+    )
+    .takes(&[id("id").required()]),
     Command::change("expungeVirtualMachine", "Permanently deletes a destroyed VM", expunge)
         .takes(&[id("id").required()])
         .asynchronous(),
@@ -110,7 +118,9 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
     let asked_gib = deploy::root_disk_gib(parameters)?;
     let template = parameters.id("templateid")?.unwrap_or(vm.template);
     if template == vm.template && !request.world.templates.contains_key(&template) {
-        return Err(ApiError::parameter("the VM's template was removed; pass another one as templateid"));
+        return Err(ApiError::parameter(
+            "the VM's template was removed; pass another template as templateid",
+        ));
     }
     let disk_mib = deploy::disk_mib(request, template, asked_gib, vm.size.disk_mib)?;
     if template != vm.template

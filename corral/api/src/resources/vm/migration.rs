@@ -21,7 +21,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         .only_for(Role::Admin),
     Command::read(
         "findHostsForMigration",
-        "Lists the other hosts, and whether a VM can migrate to each",
+        "Lists the hosts other than a VM's current one, and whether the VM can migrate to each",
         hosts,
     )
     .takes(&[id("virtualmachineid").required()])

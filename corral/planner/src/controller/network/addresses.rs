@@ -119,11 +119,14 @@ impl NetworkPlanner<'_, '_> {
         }
         let has_uplink = world.zone().is_some_and(|(_, zone)| zone.networking.uplink.is_some());
         let (found, remedy) = if has_uplink {
-            (self.find_on_uplink(network, spec), "release one, or add a range with createVlanIpRange")
+            (
+                self.find_on_uplink(network, spec),
+                "release a public address, or add a range with createVlanIpRange",
+            )
         } else {
             (
                 self.find_in_shared(spec),
-                "release one, or set network.uplink and add a range with createVlanIpRange",
+                "release a public address, or set network.uplink and add a range with createVlanIpRange",
             )
         };
         found.ok_or_else(|| match spec.requested {

@@ -62,7 +62,7 @@ fn gateway_obstacle(world: &World, network: NetworkId) -> Option<String> {
     trouble(world, network, gateway.host).or(match gateway_report(world, network) {
         None => Some(format!("The gateway is starting on host {name}.")),
         Some(report) if report.silenced => Some(format!(
-            "The gateway on host {name} detected another gateway that uses its public address, and is being replaced."
+            "The gateway on host {name} is being replaced, because it detected another gateway using the same public address."
         )),
         Some(_) => remark,
     })
@@ -80,7 +80,7 @@ fn advice(world: &World) -> String {
         Some((name, problem)) => {
             format!("Host {name} cannot run gateways: {}.", problem.trim_end_matches('.'))
         }
-        None => "Start a host, or take one out of maintenance.".into(),
+        None => "Start a host, or take a host out of maintenance.".into(),
     }
 }
 

@@ -16,7 +16,7 @@ use crate::controller::nic;
 const AWAY_GRACE_MS: i64 = 20_000;
 
 const NO_HOST: &str = "no host can run the network's gateway";
-const NO_ADDRESS: &str = "the shared network has no free address for its gateway";
+const NO_ADDRESS: &str = "the shared network has no free address for this network's gateway";
 
 /// Returns the reason why a host's installed software cannot run gateways, if there is one.
 pub(super) fn software_problem(host: &HostEntry) -> Option<&str> {

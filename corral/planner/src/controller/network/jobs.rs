@@ -101,7 +101,7 @@ impl NetworkPlanner<'_, '_> {
     fn explain_delay(&self, network: NetworkId, command: NetworkCommand) -> String {
         let outcome = match command {
             NetworkCommand::Associate(_) => {
-                "the public address could not be activated on the gateway, and was released"
+                "the public address could not be activated on the gateway, so the address was released"
             }
             _ => "the change is stored, but has not taken effect yet",
         };

@@ -28,7 +28,7 @@ pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
             world.vms.status(vm).filter(|allocation| allocation.wanted == TargetState::Running)?;
         if allocation.active_drain().is_some_and(|drain| drain.epoch == allocation.epoch) {
             return Some(
-                "The VM is waiting up to 30 seconds for its load balancer connections to end.".into(),
+                "The VM is waiting up to 30 seconds for its load balancer connections to drain.".into(),
             );
         }
         world.nics_of(vm).find_map(|nic| network::obstacle_of_nic(world, nic.network, allocation.host?))
@@ -61,7 +61,7 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     let name = host::name(world, host);
     if let Err(reason) = planner.check_volume(deployed) {
         return Some(format!(
-            "The VM is stalled: {reason}. Corral cannot start it elsewhere, because only the pool can fence the old instance. Restart Corral on the storage host."
+            "The VM is stalled: {reason}. Corral cannot start it elsewhere, because only the pool can fence off the VM's old instance from its disk. Restart Corral on the storage host."
         ));
     }
     if let Some(to) = allocation.destination() {
@@ -130,5 +130,5 @@ fn obstacle_while_off(world: &World, vm: VmId) -> Option<String> {
         }
     }
     let is_asked = world.jobs.values().any(|job| job.target.id() == Some(vm) && job.outcome.is_none());
-    is_asked.then(|| "A command for this VM is still pending. After an outage of the ensemble, commands wait for two session timeouts.".into())
+    is_asked.then(|| "A command for this VM is still pending. After an outage of the ensemble, commands are delayed by twice the session timeout.".into())
 }

@@ -143,8 +143,9 @@ impl VmPlanner<'_, '_> {
         if is_overruled(job.command, vm.allocation.wanted) {
             let remark =
                 vm.allocation.remark.clone().filter(|_| vm.allocation.wanted == TargetState::Stopped);
-            let text = remark
-                .unwrap_or_else(|| "another command changed the VM's state before this one finished".into());
+            let text = remark.unwrap_or_else(|| {
+                "another command changed the VM's state before this command finished".into()
+            });
             return self.fail(job, vm, FailureKind::Host, text);
         }
         let reported = self.world.guest_report(vm.id).filter(|guest| guest.epoch == vm.allocation.epoch);
@@ -184,7 +185,7 @@ impl VmPlanner<'_, '_> {
                     job,
                     vm,
                     FailureKind::Refused,
-                    format!("the VM can start only on host {host}, which holds its disk"),
+                    format!("the VM can start only on host {host}, which holds its disk locally"),
                 );
             }
             (None, None) if vm.allocation.epoch != NEVER_STARTED => {
@@ -285,7 +286,7 @@ impl VmPlanner<'_, '_> {
         if reported == Some(&GuestState::Running) && has_new_epoch {
             self.succeed(job, vm);
         } else if is_power_off_queued(job) && self.is_stalled(vm) {
-            let text = "the host made no progress on this command, so it was abandoned in favor of a later command to power off the VM";
+            let text = "the host made no progress on this command, so the command was abandoned in favor of a later command to power off the VM";
             self.fail(job, vm, FailureKind::Host, text.into());
         } else if let Some(text) = (!job.queued.is_empty()).then(|| self.start_obstacle(vm)).flatten() {
             // Fail the job so that it does not block the VM's later jobs. The VM still starts once there is
@@ -440,13 +441,13 @@ const fn is_overruled(command: VmCommand, wanted: TargetState) -> bool {
 /// Returns the advice shown when the VM's current state does not allow `command`.
 const fn remedy(command: VmCommand) -> &'static str {
     match command {
-        VmCommand::Deploy { .. } => "it is already deployed",
+        VmCommand::Deploy { .. } => "the VM is already deployed",
         VmCommand::Start { .. } => "only a stopped VM can be started",
         VmCommand::Stop { .. } => "only a running VM can be stopped",
         VmCommand::Reboot { .. } => "only a running VM can be rebooted",
         VmCommand::Restore { .. } => "only a running or stopped VM can be restored",
         VmCommand::Migrate { .. } => "only a running VM can be migrated",
-        VmCommand::Destroy { .. } => "it is already being deleted",
+        VmCommand::Destroy { .. } => "the VM is already being deleted",
         VmCommand::Recover => "only a destroyed VM can be recovered",
         VmCommand::UpdateNics => "try again later",
         VmCommand::Expunge => "destroy it first",

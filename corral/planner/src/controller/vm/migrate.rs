@@ -209,7 +209,7 @@ impl VmPlanner<'_, '_> {
             MigrationState::HandedOver if !has_job() => self.history_with(
                 vm,
                 EventKind::Migrated,
-                "its host was in maintenance or more loaded than others",
+                "its host was in maintenance or had a higher load than other hosts",
             ),
             MigrationState::CalledOff(reason) if !has_job() => {
                 self.history_with(vm, EventKind::MigrationFailed, reason)

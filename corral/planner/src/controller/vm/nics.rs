@@ -51,8 +51,7 @@ impl VmPlanner<'_, '_> {
         } else if is_in_time {
             self.supervise(vm);
         } else {
-            let text =
-                "the host has not attached the NIC to the running VM; the VM gets it at its next start";
+            let text = "the host has not attached the NIC to the running VM; the NIC will be attached when the VM next starts";
             self.fail(job, vm, FailureKind::Host, text.into());
         }
     }

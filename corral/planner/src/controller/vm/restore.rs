@@ -39,7 +39,7 @@ impl VmPlanner<'_, '_> {
                 job,
                 vm,
                 FailureKind::Refused,
-                "another command changed the VM's state before this one finished".into(),
+                "another command changed the VM's state before this command finished".into(),
             );
         }
         let order = Restoration { job: job.id, template, disk_mib };

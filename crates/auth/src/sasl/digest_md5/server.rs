@@ -98,7 +98,7 @@ impl ServerLogin {
     ) -> Result<ServerStep, LoginRefused> {
         let reject_anonymous = |why| LoginRefused { user: None, why };
         if message.len() > MESSAGE_LEN_MAX {
-            return Err(reject_anonymous("the response is too long"));
+            return Err(reject_anonymous("the client's DIGEST-MD5 response is too long"));
         }
         let response = Directives::read(message).ok_or(reject_anonymous("the response is malformed"))?;
         let user = response.get("username").ok_or(reject_anonymous("the response has no username"))?;

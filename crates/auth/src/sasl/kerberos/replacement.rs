@@ -71,7 +71,9 @@ impl Replacement {
                         result.push_str(groups.get(*number).map_or("", |group| group.as_str()))
                     }
                     ReplacementPart::Missing(group) => {
-                        return Err(format!("uses the group {group}, which its pattern lacks"));
+                        return Err(format!(
+                            "uses the group {group}, but its pattern has no such capture group"
+                        ));
                     }
                 }
             }

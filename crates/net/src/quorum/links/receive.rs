@@ -95,7 +95,9 @@ fn decode_packets(
                 }
             }
             // Skip unknown packets, as ZooKeeper does.
-            Ok(ReceivedPacket::Unknown { code }) => debug!(code, "ignoring a packet of unknown type"),
+            Ok(ReceivedPacket::Unknown { code }) => {
+                debug!(code, "ignoring a packet of unknown type from another server")
+            }
             Err(error) => return (inputs, Err(error.into())),
         }
     }

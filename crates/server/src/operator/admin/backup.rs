@@ -23,7 +23,7 @@ use crate::state::Core;
 /// The warning that sequence numbers can repeat after an ensemble restore. The leader copies the sequence
 /// counters first, and keeps serving clients while it writes the restored snapshot.
 const LATE_SEQUENCE_NUMBERS: &str =
-    " Sequence numbers that were assigned during the restore can repeat below any parent.";
+    " Sequence numbers that were assigned during the restore can be assigned again below any parent znode.";
 
 const NO_LAST_ZXID: &str =
     "serializeLastProcessedZxid.enabled=false: a snapshot does not record its zxid and cannot be restored";

@@ -24,7 +24,7 @@ const REQUEST_STARTS: [&[u8]; 2] = [b"GET /commands/", b"POST /commands/"];
 
 const OFFERED: [&str; 3] = ["backup", "restore", "survey"];
 
-const NOT_SUPER_USER: &str = "on the client port, this command needs the super user: send the header Authorization: digest \
+const NOT_SUPER_USER: &str = "on the client port, this command needs the super user's credentials: send the header Authorization: digest \
      super:PASSWORD, or Authorization: x509 with the super user's certificate, or use the admin port";
 const NOT_ENFORCED_SCHEME: &str = "this server requires clients to authenticate with another scheme \
      (enforce.auth.schemes or sessionRequireClientSASLAuth); use the admin port";
@@ -51,7 +51,7 @@ async fn handle(
     let core = &admin.core;
     let name = request.uri().path().strip_prefix("/commands/").unwrap_or_default();
     let Some(command) = commands::find(name).filter(|_| OFFERED.contains(&name)) else {
-        let why = format!("the client port offers only these commands: {}", OFFERED.join(", "));
+        let why = format!("the client port offers only these admin commands: {}", OFFERED.join(", "));
         return CommandResponse::failure(name, StatusCode::NOT_FOUND, why).into_response();
     };
     let authorized = authorize(core, request.headers(), &peer, &identities);

@@ -105,9 +105,9 @@ pub(crate) fn from_learner(
         Ok(Some(Revalidated { session, valid, former })) => {
             core.stats.revalidate_count.increment();
             core.stats.connection_revalidate_count.increment();
-            debug!(%session, ?link, valid, "revalidated a session for a learner");
+            debug!(%session, ?link, valid, "revalidated a session at the request of a learner");
             if let Some(conn) = former.and_then(|conn| core.conns.get(conn)) {
-                debug!(%session, old = %conn.remote(), "session moved to another server");
+                debug!(%session, old = %conn.remote(), "a client's session moved to another server");
                 conn.abort();
             }
         }

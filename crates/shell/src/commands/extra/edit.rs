@@ -47,7 +47,7 @@ fn edit<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
             return Err(Fault::new(format!("{editor} failed with {status}; nothing was changed")));
         }
         let edited = std::fs::read(&draft.0)
-            .map_err(|error| Fault::new(format!("cannot read the edited file: {error}")))?;
+            .map_err(|error| Fault::new(format!("cannot read the edited temporary file: {error}")))?;
         let edited = match form.decode(&data, edited) {
             Ok(edited) => edited,
             Err(why) => return Err(draft.keep(&why)),

@@ -60,7 +60,7 @@ impl Document {
         }
         if document.version > VERSION {
             return Err(format!(
-                "it has format version {}, but this release supports up to {VERSION}",
+                "it has format version {}, but this release supports only versions up to {VERSION}",
                 document.version
             ));
         }
@@ -72,7 +72,7 @@ impl ExportedNode {
     /// Returns the node's data, decoding base64 if needed.
     pub(super) fn bytes(&self) -> Result<Option<Vec<u8>>, String> {
         match (&self.data, &self.data_base64) {
-            (Some(_), Some(_)) => Err("it has both data and dataBase64".to_owned()),
+            (Some(_), Some(_)) => Err("the node has both data and dataBase64".to_owned()),
             (Some(text), None) => Ok(Some(text.clone().into_bytes())),
             (None, Some(text)) => {
                 format::from_base64(text).map(Some).map_err(|error| format!("dataBase64: {error}"))
@@ -90,7 +90,7 @@ impl ExportedNode {
     /// Returns the node type.
     pub(super) fn kind(&self) -> Result<NodeKind, String> {
         match (self.container, self.ttl_ms) {
-            (true, Some(_)) => Err("a container cannot have a ttlMs".to_owned()),
+            (true, Some(_)) => Err("a container node cannot have a ttlMs field".to_owned()),
             (true, None) => Ok(NodeKind::Container),
             (false, Some(ttl_ms)) => Ok(NodeKind::Ttl(Duration::from_millis(ttl_ms))),
             (false, None) => Ok(NodeKind::Persistent),

@@ -50,9 +50,10 @@ fn import<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
             return Err(Fault::misuse("--skip and --overwrite cannot be used together"));
         }
         if file == "-" && shell.reads_commands() {
-            return Err(
-                Fault::misuse("Cannot import from standard input while commands are read from it").at(1)
-            );
+            return Err(Fault::misuse(
+                "Cannot import from standard input while shell commands are also read from it",
+            )
+            .at(1));
         }
         let document = read(file)?;
         let target = call.optional(2).unwrap_or(&document.path).to_owned();
@@ -72,7 +73,7 @@ fn import<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         }
         if ephemerals > 0 {
             call.out.note(format!(
-                "{} left out: ephemeral nodes belong to their session",
+                "{} left out: ephemeral nodes belong to their session and cannot be imported",
                 counted(ephemerals, "ephemeral node")
             ));
         }

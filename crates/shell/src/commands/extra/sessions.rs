@@ -76,7 +76,7 @@ fn sessions<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
             print(call, *session, known, *session == own)?;
         }
         for line in &silent {
-            call.out.note(format!("({line}; sessions without ephemeral nodes are missing)"));
+            call.out.note(format!("({line}; sessions without ephemeral nodes are missing from this list)"));
         }
         call.note_skipped(subtree.refused());
         Ok(())

@@ -59,7 +59,7 @@ fn watch<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
                 biased;
                 state = states.next() => match state {
                     Some(SessionState::Disconnected) => {
-                        call.out.note("connection lost; changes will be missed until it is restored");
+                        call.out.note("connection lost; changes will be missed until the connection is restored");
                     }
                     Some(SessionState::Connected) => {
                         // Watches are restored before any other request, so this response confirms that the

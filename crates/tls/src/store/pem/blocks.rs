@@ -79,14 +79,14 @@ pub(super) fn blocks(bytes: &[u8], role: StoreRole) -> Result<Vec<Block>, StoreF
             // `openssl ecparam -genkey` writes the parameters before the key. The key repeats them, so no
             // warning is needed.
             if body.is_some() && marker.label != "ECPARAMETERS" {
-                skip("its block is neither a certificate nor a private key");
+                skip("the block that it starts is neither a certificate nor a private key");
             }
             continue;
         };
         if marker.is_commented
             && body.is_none_or(|body| body.contains('#') || body.contains("\n//") || !body.contains('\n'))
         {
-            skip("its block is commented out");
+            skip("the block that it starts is commented out");
             continue;
         }
         match decode(kind, body, line) {
@@ -94,7 +94,7 @@ pub(super) fn blocks(bytes: &[u8], role: StoreRole) -> Result<Vec<Block>, StoreF
             // The marker is only mentioned in a sentence, or its block is commented out with a prefix such as
             // `;` on every line.
             Err(_) if marker.follows_text => {
-                skip("its marker follows other text and does not start a valid block")
+                skip("the PEM marker on this line follows other text and does not start a valid block")
             }
             Err(fault) => return Err(fault),
         }

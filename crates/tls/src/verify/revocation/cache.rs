@@ -90,10 +90,13 @@ impl<K: Clone + Eq + Hash + Send + 'static, V: Send + Sync + 'static> FetchCache
                     self.arrived.wait_until(&mut entries, at + WAIT_MAX);
                 }
                 Attempt::Begun(_) | Attempt::Never => {
-                    return known.ok_or_else(|| "timed out waiting for a response".to_owned());
+                    return known.ok_or_else(|| {
+                        "timed out waiting for a response to the revocation status request".to_owned()
+                    });
                 }
                 Attempt::Ended(_) => {
-                    let outdated = "the response has expired or is not yet valid; check the system clocks";
+                    let outdated =
+                        "the CRL or OCSP response has expired or is not yet valid; check the system clocks";
                     return known.ok_or_else(|| entry.last_error.as_deref().unwrap_or(outdated).to_owned());
                 }
             }

@@ -84,7 +84,7 @@ pub(super) fn serial(bytes: &[u8]) -> &[u8] {
 pub(crate) fn read(bytes: &[u8], issuer: &PublicKey) -> Result<Crl, String> {
     let of_pem = CertificateRevocationListDer::from_pem_slice(bytes).ok();
     let (_, list) = CertificateRevocationList::from_der(of_pem.as_deref().unwrap_or(bytes))
-        .map_err(|_| "the response is not a valid CRL")?;
+        .map_err(|_| "the downloaded response is not a valid CRL")?;
     let signature = issuer.verify_signature(
         &list.signature_algorithm,
         list.tbs_cert_list.as_ref(),

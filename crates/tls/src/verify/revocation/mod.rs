@@ -160,7 +160,7 @@ impl RevocationChecker {
             let answer = asked.parse_response(&bytes, now).map_err(|bad| bad.to_string())?;
             if latest.is_some_and(|latest| latest.refutes(&answer)) {
                 return Err(
-                    "the OCSP response is older than a previously received one with the status \"revoked\""
+                    "the OCSP response is older than a previously received response with the status \"revoked\""
                         .to_owned(),
                 );
             }

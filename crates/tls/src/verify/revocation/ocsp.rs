@@ -60,7 +60,7 @@ pub(crate) enum OcspError {
     #[error("the OCSP responder returned an error ({0})")]
     Declined(&'static str),
     #[error(
-        "the OCSP response is not signed by the certificate's issuer or by a responder that it authorized"
+        "the OCSP response is not signed by the certificate's issuer or by a responder that the issuer authorized"
     )]
     WrongSigner,
     #[error("the OCSP response is for a different certificate")]

@@ -153,7 +153,10 @@ fn ask(page: &mut BufferedStdout) -> Result<Answer, Failure> {
             Ok(0) => return Ok(Answer::Abort),
             Ok(_) => {}
             Err(error) => {
-                return Err(Failure::new(Code::Unexpected, format!("cannot read the answer: {error}")));
+                return Err(Failure::new(
+                    Code::Unexpected,
+                    format!("cannot read the answer from standard input: {error}"),
+                ));
             }
         }
         match line.trim_start().chars().next().map(|c| c.to_ascii_uppercase()) {

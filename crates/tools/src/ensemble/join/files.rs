@@ -180,7 +180,7 @@ impl JoinFiles {
         let wrong = |text: String| Err(Failure::new(Code::Invocation, text));
         if self.lists_members() {
             return wrong(format!(
-                "{} already lists members, but this server did not join them with --join. To join, remove the server.N lines and \
+                "{} already lists members, but this server did not join that ensemble with --join. To join, remove the server.N lines and \
                  dynamicConfigFile from it; otherwise start without --join",
                 self.file.display()
             ));
@@ -191,7 +191,7 @@ impl JoinFiles {
         };
         match [&self.data_dir, &self.log_dir].into_iter().find(|dir| has_data(dir)) {
             Some(dir) => wrong(format!(
-                "{} contains data that may belong to another server or ensemble and would leak into this one: move it \
+                "{} contains data that may belong to another server or ensemble and that would leak into this ensemble: move it \
                  away, or use another directory",
                 dir.join(VERSION_DIR).display()
             )),

@@ -89,7 +89,7 @@ pub(crate) async fn apply_change(
             }
             Ok(Some(PlanStep::Await(id))) => {
                 if awaited.is_none_or(|(before, _)| before != id) {
-                    say(&format!("waiting until server {id} has caught up"));
+                    say(&format!("waiting until server {id} has caught up with the leader"));
                     awaited = Some((id, Instant::now()));
                 }
                 if awaited.is_some_and(|(_, since)| since.elapsed() > catch_up_timeout) {
@@ -196,7 +196,8 @@ const SUPER_DIGEST: &str =
 
 /// Explains why this session may not change the members.
 pub(super) fn not_authorized_message(ensemble: &EnsembleSession) -> String {
-    let rule = "changing members needs the super user, or write permission on /zookeeper/config";
+    let rule =
+        "changing members needs the super user's credentials, or write permission on /zookeeper/config";
     if ensemble.has_credentials {
         format!(
             "{rule}, and {} did not accept the credentials as the super user's. Either the password is wrong, or that server \

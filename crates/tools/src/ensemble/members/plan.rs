@@ -277,7 +277,7 @@ impl fmt::Display for PlanError {
                 there.id, there.id
             ),
             Self::AlreadyVoter(id) => {
-                write!(f, "server {id} is a voter; to make it an observer, remove it and add it as one")
+                write!(f, "server {id} is a voter; to make it an observer, remove it and add it again as an observer")
             }
         }
     }
@@ -293,7 +293,7 @@ impl fmt::Display for PlanStep {
                     "server {id} switches from observer to non-voting follower, so that the leader counts it towards the new quorum"
                 )
             }
-            Self::Await(id) => write!(f, "wait until server {id} has caught up"),
+            Self::Await(id) => write!(f, "wait until server {id} has caught up with the leader"),
         }
     }
 }

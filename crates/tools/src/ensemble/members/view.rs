@@ -496,7 +496,7 @@ impl EnsembleView {
             (with(SyncStatus::InSync).len(), with(SyncStatus::Down), with(SyncStatus::Unknown));
         let spare = match there.checked_sub(majority) {
             None if unknown.is_empty() => "too few voters are in sync to serve clients".to_owned(),
-            None => "the quorum depends on servers that cannot be queried".to_owned(),
+            None => "the quorum depends on servers that cannot be queried for their status".to_owned(),
             Some(0) => "one more failure stops the ensemble".to_owned(),
             Some(spare) => format!("{spare} can fail without losing the quorum"),
         };

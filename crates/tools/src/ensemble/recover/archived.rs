@@ -72,7 +72,7 @@ impl SurvivingArchive {
     pub(super) fn opened(&self) -> Result<Option<&Archived>, Failure> {
         self.get().map_err(|problem| {
             let text = format!(
-                "nothing was changed: the archive may have later writes, but cannot be read: {problem}. Pass --archive URL, or \
+                "nothing was changed: the archive may have later writes, but it cannot be read: {problem}. Pass --archive URL, or \
                  --no-archive to recover without it"
             );
             Failure::new(Code::Storage, text)

@@ -95,7 +95,7 @@ pub(super) fn line(
     };
     let id = arguments.id.map_or_else(|| free_id(&known), ServerId::new);
     if known.contains(id) {
-        return Err(wrong(format!("--id {id}: an old server has this id. Choose an unused one")));
+        return Err(wrong(format!("--id {id}: an old server has this id. Choose an unused id")));
     }
     let server =
         ServerSpec::parse(id, &address).map_err(|error| wrong(format!("--address {address}: {error}")))?;
@@ -103,7 +103,7 @@ pub(super) fn line(
     let new = server.addresses.iter().flat_map(|at| [at.quorum_port, at.election_port]);
     if let Some(port) = new.into_iter().find(|port| taken.contains(port)) {
         return Err(wrong(format!(
-            "--address {address}: old servers use port {port}; choose other ports, so that they never find the new ensemble"
+            "--address {address}: old servers use port {port}; choose other ports, so that the old servers never connect to the new ensemble"
         )));
     }
     let client = own.and_then(|own| own.client.clone());

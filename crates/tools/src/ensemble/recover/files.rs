@@ -42,7 +42,7 @@ impl ServerFiles {
         let wrong = |text: String| Failure::new(Code::Invocation, format!("{}: {text}", named.display()));
         if named.is_dir() {
             if !named.join(VERSION_DIR).is_dir() {
-                return Err(wrong(format!("not a dataDir: it has no {VERSION_DIR} subdirectory")));
+                return Err(wrong(format!("not a dataDir: the directory has no {VERSION_DIR} subdirectory")));
             }
             return Ok(Self::from_dirs(named.to_owned(), named));
         }

@@ -117,7 +117,7 @@ pub(super) fn check_related(survivors: &[Survivor]) -> Result<(), Failure> {
             newest.servers.get(id).is_some_and(|other| other.addresses == server.addresses)
         }) {
             let text = format!(
-                "{} has no member in common with the other directories: it belongs to another ensemble, or is too old to be useful; leave it out",
+                "{} has no ensemble member in common with the other directories: it belongs to another ensemble, or is too old to be useful; leave it out",
                 survivor.files.data_dir.display()
             );
             return Err(Failure::new(Code::Invocation, text));

@@ -128,7 +128,9 @@ pub(crate) fn restore_into_directory(
         if let Some(archive) = archive {
             archived::claim(archive, &timeline, last, "zabra restore")?;
             if in_settings.is_none() {
-                print_stderr("warning: the new zoo.cfg has no archive.url; add it to continue archiving");
+                print_stderr(
+                    "warning: the new zoo.cfg has no archive.url; add that setting to continue archiving",
+                );
             }
         }
         staging.commit().map(|()| print_stderr(&timeline.to_string()))
@@ -276,5 +278,10 @@ fn standalone_settings(
 /// Returns a port that is free now. It is not one of the usual ports, which production clients may try.
 fn free_port() -> Result<u16, Failure> {
     let port = (12181..13181).find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
-    port.ok_or_else(|| Failure::new(Code::Unexpected, "found no free port for the drill; pass --port"))
+    port.ok_or_else(|| {
+        Failure::new(
+            Code::Unexpected,
+            "found no free port for the drill (the isolated test copy); pass --port",
+        )
+    })
 }

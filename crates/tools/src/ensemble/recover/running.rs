@@ -68,12 +68,12 @@ pub(super) fn check_usable(survivors: &[Survivor], best: &Survivor) -> Result<()
         |survivor: &&Survivor| survivor.medium == Medium::Running && survivor.contents.database().is_none();
     let text = if let Some(silent) = survivors.iter().find(is_silent) {
         format!(
-            "{} did not report its last zxid, so it may have newer data; make that server reachable, or remove it from the arguments",
+            "{} did not report its last zxid, so it is unknown whether it has newer data; make that server reachable, or remove it from the arguments",
             silent.files.data_dir.display()
         )
     } else if best.medium == Medium::Running {
         format!(
-            "the best data is on the server at {}. Stop that server, and run this command on its machine with its zoo.cfg",
+            "the most recent data is on the server at {}. Stop that server, and run this command on its machine with its zoo.cfg",
             best.files.data_dir.display()
         )
     } else {

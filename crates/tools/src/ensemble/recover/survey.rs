@@ -175,7 +175,9 @@ fn damaged(disk: &Arc<dyn Disk>, place: &ServerFiles, written: Option<i64>) -> D
             let last = plan.last_kept.max(snapshot);
             DirContents::Damaged(Database { last, written, snapshot, nodes: None }, Box::new(plan))
         }
-        Ok(None) => DirContents::Unusable("its log and its snapshots do not match".to_owned()),
+        Ok(None) => {
+            DirContents::Unusable("the server's transaction log and its snapshots do not match".to_owned())
+        }
         Err(error) => DirContents::Unusable(chain(&error)),
     }
 }
@@ -287,7 +289,8 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
     }
     let when = database.written.map_or_else(String::new, |at| format!(" ({})", java_time::sortable(at)));
     if members(survivors).is_none() {
-        return text + "The old members are unknown, so writes after the last one found may be missing";
+        return text
+            + "The old members are unknown, so writes after the last write that was found may be missing";
     }
     let is_here = |id: ServerId| {
         survivors.iter().any(|survivor| {
@@ -321,7 +324,7 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
     };
     let _ = write!(
         text,
-        "May be missing: writes after {}{when}. {who} may have acknowledged more",
+        "May be missing: writes after {}{when}. {who} may have acknowledged more writes",
         database.last
     );
     text

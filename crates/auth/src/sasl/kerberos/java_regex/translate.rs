@@ -347,7 +347,7 @@ impl Translator<'_> {
         let flag = match self.flags {
             Flags { ignore_case: false, .. } => "",
             Flags { unicode_case: false, .. } => "i",
-            _ => return Err(unsupported("a backreference with the flags i and u")),
+            _ => return Err(unsupported("a backreference combined with the flags i and u")),
         };
         Ok(Fragment::consuming(format!(r"(?{flag}:\{number})")))
     }
@@ -398,7 +398,7 @@ impl Translator<'_> {
                 // set.
                 '&' if !is_first => return Err(unsupported("an unescaped & after &&")),
                 '&' if self.flags.comments => {
-                    return Err(unsupported("an unescaped & in a class with the flag x"));
+                    return Err(unsupported("an unescaped & in a character class while the flag x is set"));
                 }
                 '[' => {
                     self.next_char();
