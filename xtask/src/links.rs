@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_files_and_headings_are_reported() {
+    fn links_to_missing_files_and_headings_are_reported() {
         let page = "[a](docs/gone.md) <img src=\"gone.png\"> [b](../README.md)\n[c](docs/tls.md#limits-2) [d](docs#gone)";
         assert_eq!(
             broken_links(page),

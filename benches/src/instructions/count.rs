@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn cost_regression_is_detected_beyond_instruction_or_allocation_tolerance() {
+    fn regression_is_reported_when_instruction_or_allocation_count_exceeds_its_tolerance() {
         let known = Cost { instructions: 1000, allocations: 2.0 };
         for (instructions, allocations, exceeds) in
             [(1000, 2.0, false), (1030, 2.04, false), (1031, 2.0, true), (1000, 2.06, true), (10, 0.0, false)]

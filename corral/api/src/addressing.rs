@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn rule_rejects_parameters_that_belong_to_another_protocol() {
+    fn network_rule_rejects_parameters_that_do_not_apply_to_its_protocol() {
         let any_icmp = [("protocol", "ICMP"), ("icmptype", "-1"), ("icmpcode", "-1")];
         assert_eq!(traffic(&parameters(&any_icmp), 1), Ok(Traffic::Icmp { kind: None, code: None }));
         for wrong in [

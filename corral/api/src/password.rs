@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_correct_password_verifies() {
+    async fn password_verification_succeeds_only_for_the_correct_password() {
         let hash = hash("pässword").await;
         assert!(verify("pässword", &hash).await);
         assert!(!verify("password", &hash).await);

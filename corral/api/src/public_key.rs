@@ -161,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_accepted_key_is_one_printable_line(
+        fn accepted_ssh_public_key_is_a_single_line_of_printable_text(
             before in r#"[a-z"\\ \t#\x1b=]{0,6}"#,
             after in r"[a-z \t\n\r#\x1b\x7f\x{85}\x{2028}\x{ffff}é]{0,6}",
         ) {
@@ -174,7 +174,7 @@ mod tests {
         }
 
         #[test]
-        fn a_truncated_key_is_refused(len in 0..KEY.len()) {
+        fn truncated_ssh_public_key_is_rejected(len in 0..KEY.len()) {
             prop_assert!(KEY[..len].parse::<PublicKey>().is_err());
         }
     }

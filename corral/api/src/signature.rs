@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_every_client_signature_variant() {
+    fn request_signatures_are_accepted_in_every_variant_that_clients_produce() {
         let sent = pairs(&[
             ("command", "deployVirtualMachine"),
             ("apiKey", "key"),

@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_timestamp_formats_of_all_clients() {
+    fn timestamps_are_parsed_in_every_format_that_clients_send() {
         let expected = "2026-12-19T02:00:00Z".parse().unwrap();
         for text in [
             "2026-12-19T02:00:00+0000",

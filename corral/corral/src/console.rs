@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_page_files_are_embedded_and_imports_resolve() {
+    fn all_web_console_files_are_embedded_and_their_imports_resolve() {
         files::check(concat!(env!("CARGO_MANIFEST_DIR"), "/page"), &[FILES], &[FILES, files::SHARED]);
     }
 

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_and_files_are_private() {
+    fn created_directories_and_files_are_accessible_only_to_their_owner() {
         let data = tempfile::tempdir().unwrap();
         let (directory, file) = (data.path().join("records"), data.path().join("key"));
         make_private(&directory).unwrap();

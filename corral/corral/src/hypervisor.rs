@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_qemu_falls_back_to_simulated_vms_only_in_a_new_cloud() {
+    fn vms_are_simulated_when_qemu_is_missing_only_if_the_cloud_is_new() {
         let new = decide(&default_options(), None, Some(MissingDependency::Qemu)).unwrap();
         assert!(matches!(new, HypervisorChoice::Simulated(Some(MissingDependency::Qemu))));
         let used =
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn install_command_matches_the_distribution() {
+    fn suggested_install_command_matches_the_linux_distribution() {
         assert!(install_line("NAME=x\nID=debian\n").contains("apt install"));
         assert!(install_line("ID=linuxmint\nID_LIKE=\"ubuntu debian\"\n").contains("apt install"));
         assert!(install_line("ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\n").contains("dnf install"));

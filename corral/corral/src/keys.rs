@@ -158,7 +158,7 @@ mod tests {
 
     /// Checks that key derivation gives fixed results. The expected values come from Python's `hmac` module.
     #[test]
-    fn derived_keys_never_change() {
+    fn key_derivation_produces_the_same_keys_as_before() {
         let key = CloudKey::new("key".into());
         assert_eq!(STANDARD.encode(key.preshared_key()), "xFppBtfpF04ozYmzk9aq5R3gB7oyRD17n2XyeOJ/Iyk=");
         let ca = key.key_pair("ensemble").unwrap().serialize_der();

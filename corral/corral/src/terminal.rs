@@ -75,7 +75,7 @@ mod tests {
     const HOSTILE: &str = r#"[a0;\[\]P\\"\x00\x07\x08\t\n\r\x1b\x7f\x{9b}\x{202e}é]{0,16}"#;
 
     #[test]
-    fn plain_log_strips_control_sequences_and_keeps_text() {
+    fn converting_a_log_to_plain_text_removes_terminal_control_sequences() {
         let log = "\x1bc\x1b[2J[\x1b[0;32m OK \x1b[0m]\r\r\n\x1b]0;title\x07a\x1b(Bb\x1bP+q\x1b\\\n1%\r2%\x1b]open\nend";
         assert_eq!(plain_log(log), "[ OK ]\nab\n1%\n2%\nend");
     }

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encodes_call_and_decodes_reply() {
+    fn libvirt_calls_are_encoded_and_replies_are_decoded() {
         let sent = call(4, 7, &[]).unwrap();
         assert_eq!(
             sent,

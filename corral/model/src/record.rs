@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn list_elements_keep_their_unknown_fields_when_they_move() {
+    fn list_elements_keep_their_unknown_json_fields_when_the_list_is_reordered() {
         let stored = json!({"list": [{"size": 1, "new": "a"}, {"size": 2, "new": "b"}]});
         let changed = rewrite(&stored, |sample| sample.list = [Part { size: 2 }, Part { size: 3 }].into());
         assert_eq!(changed, json!({"list": [{"size": 2, "new": "b"}, {"size": 3}]}));

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn enabling_encryption_is_refused_while_a_host_cannot_take_part() {
+    fn encryption_cannot_be_enabled_while_any_host_is_unable_to_use_it() {
         let refusal = |change: &dyn Fn(&mut World)| {
             let mut world = cloud();
             change(&mut world);

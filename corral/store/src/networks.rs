@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn cache_loads_the_networks_listed_in_the_host_plan_and_exposes_only_fully_loaded_ones() {
+    async fn network_cache_loads_the_networks_that_this_host_needs_and_hides_partly_loaded_ones() {
         let server = zabra_embedded::Server::start().await.unwrap();
         let connect = async || {
             Store::connect(&server.connect_string(), "/corral", "key", Duration::from_secs(10)).await

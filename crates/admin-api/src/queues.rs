@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn queue_order_determines_who_holds_a_lock_or_lease() {
+    fn holders_of_a_lock_or_lease_are_determined_by_their_position_in_the_queue() {
         use ClaimKind::{Exclusive, Leader, Lease, Read, Write};
         let cases: [(&[ClaimKind], &[bool]); 6] = [
             (&[Exclusive, Exclusive], &[true, false]),

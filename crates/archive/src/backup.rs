@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn every_changed_byte_is_detected() {
+    fn changing_any_byte_of_a_backup_is_detected() {
         let (_, bytes) = sample();
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();

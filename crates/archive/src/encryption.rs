@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_recipients_keys_can_decrypt() {
+    fn encrypted_data_can_be_decrypted_only_with_the_key_of_a_recipient() {
         let [first, second, third] = [(); 3].map(|()| generate_identity());
         let plain = vec![0; 200_000];
         let packed = pack(&plain, &[first.1, second.1]).unwrap();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn classic_keys_work_but_do_not_mix_with_hybrid_keys() {
+    fn classic_encryption_keys_work_but_cannot_be_combined_with_post_quantum_hybrid_keys() {
         let classic = x25519::Identity::generate();
         let recipient: Recipient = classic.to_public().to_string().parse().unwrap();
         let sealed = seal(std::slice::from_ref(&recipient), b"data").unwrap();

@@ -234,7 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn root_computed_from_the_right_edge_matches_rfc_6962(size in 0..200u64) {
+        fn merkle_root_computed_incrementally_matches_rfc_6962(size in 0..200u64) {
             prop_assert_eq!(edge_of(size).root(), reference_root(0..size));
         }
 

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_verifies_only_with_its_key_and_text() {
+    fn signed_note_fails_verification_with_a_different_key_or_altered_text() {
         let (signer, other) = (Signer::generate("a").unwrap(), Signer::generate("a").unwrap());
         let note = signer.sign("text\n");
         assert!(Note::parse(&note).unwrap().is_signed_by(&signer.verifier()));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_is_private_and_created_once() {
+    fn signing_key_file_is_created_only_once_and_only_its_owner_can_read_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");
         let verifier = Signer::read_or_create(&path, "server-1").unwrap().verifier();

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn algorithms_are_parsed_by_java_name() {
+    fn digest_algorithms_are_parsed_from_their_java_names() {
         let sha256: DigestAlgorithm = "sha-256".parse().unwrap();
         // echo -n u:p | sha256sum | xxd -r -p | base64
         assert_eq!(sha256.identity("u:p"), "u:/Y8xRBngpX5duYn15uUqIRaIaCviy5TEwSk419hCwuA=");

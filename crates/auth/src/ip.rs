@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn identities_are_formatted_like_java() {
+    fn ip_identities_are_formatted_as_in_java() {
         let cases = [
             ("127.0.0.1", "127.0.0.1"),
             ("::1", "0:0:0:0:0:0:0:1"),

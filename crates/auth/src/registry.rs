@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn auth_packets_yield_expected_identities_or_errors() {
+    fn each_auth_packet_produces_the_expected_identity_or_error() {
         let user = Identity::new("digest", "u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=");
         let (defaults, super_user, off, blue) = (
             AuthOptions::default(),

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn supported_settings_are_applied() {
+    fn supported_client_settings_are_applied() {
         let text = "jute.maxbuffer=4194304\nzookeeper.request.timeout=0\nzookeeper.client.secure=false";
         let configuration = load(text, "").unwrap();
         assert_eq!((configuration.packet_len_max, configuration.request_timeout), (Some(4 << 20), None));
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_settings_are_rejected() {
+    fn invalid_client_settings_are_rejected() {
         let secure = "zookeeper.client.secure=true\n";
         for (text, expected) in [
             ("jute.maxbuffer=much", "line 1: jute.maxbuffer must be a number, not much"),

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn summary_reports_health_and_failure_tolerance() {
+    fn quorum_summary_reports_health_and_the_number_of_tolerated_failures() {
         for (states, expected) in [
             (
                 &["leader", "follower", "follower", "gone", "gone"][..],

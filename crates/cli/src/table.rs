@@ -27,13 +27,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wide_characters_take_two_columns() {
+    fn wide_characters_occupy_two_terminal_columns_in_a_table() {
         let rows = [["名前", "a"], ["x", "b"]].map(|row| row.map(str::to_owned));
         assert_eq!(aligned(&rows), "名前  a\nx     b\n");
     }
 
     #[test]
-    fn a_very_long_cell_loses_no_text() {
+    fn very_long_table_cell_is_not_truncated() {
         let rows = [["a".to_owned(), "x".repeat(100_000)]];
         assert_eq!(aligned(&rows).matches('x').count(), 100_000);
     }

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_ports_default_to_2181() {
+    fn server_address_without_a_port_defaults_to_port_2181() {
         for (connect, found) in [
             ("a:1,b, c:3/app", &["a:1", "b:2181", "c:3"][..]),
             ("[::1]:4,::1,[::1]", &["[::1]:4", "[::1]:2181", "[::1]:2181"]),

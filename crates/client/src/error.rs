@@ -349,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_errors_name_the_operation_and_path() {
+    fn server_error_messages_include_the_operation_and_the_path() {
         let error = error_from_code(-101, OpCode::GetData, "/a".to_owned());
         assert_eq!(error.to_string(), "get /a: the node does not exist (NoNode)");
         assert!(error.is_no_node());

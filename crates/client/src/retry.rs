@@ -83,7 +83,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn exponential_delays_double_up_to_the_maximum_with_jitter() {
+    fn retry_delay_doubles_up_to_the_maximum_and_includes_jitter() {
         let policy = RetryPolicy::exponential(10 * MS, 50 * MS);
         let pauses = |random| (1..6).map(move |n| RetryPolicy::pause(&policy_of(), n, MS, random));
         fn policy_of() -> RetryPolicy {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn retries_stop_at_the_count_and_time_limits() {
+    fn retries_stop_when_the_attempt_limit_or_the_time_limit_is_reached() {
         let long = Duration::from_secs(3600);
         let cases = [
             (RetryPolicy::none(), [false, false, false]),

@@ -85,7 +85,7 @@ mod tests {
     use super::servers_in;
 
     #[test]
-    fn extracts_client_addresses_from_the_configuration() {
+    fn client_addresses_are_extracted_from_the_membership_configuration() {
         let text = "server.1=a:1:2:participant;0.0.0.0:7\nserver.2=b:1:2:observer;front:8\nserver.3=c:1:2:participant\n\
                     server.4=[::1]:1:2:participant;[::]:9\nversion=100000000";
         let found: Vec<_> = servers_in(text.as_bytes()).iter().map(ToString::to_string).collect();

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chroot_is_prepended_and_stripped() {
+    fn chroot_is_added_to_outgoing_paths_and_removed_from_returned_paths() {
         let root = View::default();
         let app = root.below("/app").unwrap();
         let inner = app.below("/x").unwrap();

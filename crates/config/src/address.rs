@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcard_resolves_to_dual_stack_address_first() {
+    fn wildcard_address_resolves_to_the_dual_stack_address_first() {
         let addresses = resolve_endpoint(&Endpoint::any(1)).unwrap();
         assert_eq!(addresses, ["[::]:1".parse().unwrap(), "0.0.0.0:1".parse().unwrap()]);
     }

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn jvm_only_features_are_reported_with_advice() {
+    fn flags_for_jvm_only_features_produce_a_message_with_advice() {
         let flags = Flags::from_variables(|name| match name {
             "JMXPORT" => Some("9999".into()),
             "JAVA_TOOL_OPTIONS" => Some("-Xmx1g -javaagent:/opt/exporter.jar=7070:/opt/exporter.yaml".into()),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn quoted_booleans_keep_their_value() {
+    fn boolean_jvm_flags_are_parsed_correctly_when_quoted() {
         let expected = [("a".to_owned(), "true".to_owned()), ("b".to_owned(), "false".to_owned())];
         assert_eq!(flags(&[("JVMFLAGS", "-Da=\"true\" -Db='false'")]), expected);
     }

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_parse_and_decode_like_java() {
+    fn integers_are_parsed_and_decoded_as_in_java() {
         for (text, parsed, decoded) in [
             ("2000", Some(2000), Some(2000)),
             ("+5", Some(5), Some(5)),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn split_drops_trailing_empty_pieces() {
+    fn splitting_a_string_drops_trailing_empty_pieces_as_in_java() {
         assert_eq!(split("a:b::", ':'), ["a", "b"]);
         assert_eq!(split("", ':'), [""]);
         assert_eq!(split("::", ':'), [""]);

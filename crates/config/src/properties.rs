@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_are_decoded() {
+    fn escape_sequences_in_a_properties_file_are_decoded() {
         assert_eq!(one("a=\\u0041\\u00e9\\uD83D\\uDE00"), ("a".into(), "Aé😀".into()));
         assert_eq!(one("a=x\\ty\\qz\\n\\\\"), ("a".into(), "x\tyqz\n\\".into()));
         assert_eq!(one("\\u0061=1").0, "a");
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_escapes_are_all_reported() {
+    fn every_malformed_escape_sequence_in_a_properties_file_is_reported() {
         assert_eq!(
             Properties::parse(b"a=1\nb=\\u12\n\nc=\\uZZZZ\n\\u=1"),
             Err(vec![MalformedEscape { line: 2 }, MalformedEscape { line: 4 }, MalformedEscape { line: 5 }])

@@ -61,7 +61,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pasted_private_key_is_hidden_and_other_lines_are_kept(
+        fn private_key_pasted_into_a_config_file_is_redacted_and_other_lines_are_kept(
             body in prop::collection::vec("[A-Za-z0-9+/]{64}", 1..5),
             padding in "={0,2}",
             start in prop::sample::select(vec!["", "# ", "ssl.keyStore.location=", "ssl.keyStore.key "]),

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distance_counts_edits_and_ignores_case() {
+    fn edit_distance_between_key_names_ignores_letter_case() {
         for (word, candidate, slips) in [
             ("tickTime", "ticktime", 0),
             ("tikcTime", "tickTime", 1),

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn only_direct_loopback_requests_are_local() {
+    fn request_counts_as_local_only_if_it_arrives_on_loopback_without_a_proxy() {
         let here = IpAddr::from([127, 0, 0, 1]);
         for (list, address, expected) in [
             (&[("host", "localhost:8080")][..], here, true),

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn lag_is_computed_against_leader_in_same_epoch() {
+    fn member_lag_is_measured_against_the_leader_only_within_the_same_epoch() {
         let mut members = [
             member(1, "follower", "0x200000005"),
             member(2, "leader", "0x20000000a"),

@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn down_server_report_says_how_many_more_failures_are_tolerated() {
+    fn report_of_a_failed_server_says_how_many_more_failures_can_be_tolerated() {
         let members = [member(1, Some(Role::Leader)), member(2, None), member(3, Some(Role::Follower))];
         let found = problems(&server(Role::Leader), &members, Some(0), &[]);
         assert_eq!(found.len(), 1, "{}", describe(&found));

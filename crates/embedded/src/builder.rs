@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn builder_settings_reach_the_server_config() {
+    fn builder_settings_are_applied_to_the_server_config() {
         let dir = Path::new("/tmp/Zähler \\ 雪");
         let builder = Builder::default().tick_time(Duration::from_millis(50)).set("snapCount", "77");
         let config = builder.config(dir, "clientPort=1\n").unwrap();

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn rendered_response_holds_its_memory_reservation_until_dropped() {
+    async fn memory_reserved_for_a_response_is_released_only_when_the_response_is_dropped() {
         let renderer = Renderer { turns: Pool::new(1), responses: Pool::new(MIB) };
         let render = || renderer.render(|| "x".repeat(MIB));
         let unsent = render().await.unwrap();

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn default_backlog_holds_burst_of_connections() {
+    async fn default_listen_backlog_is_large_enough_for_a_burst_of_connections() {
         let many = 200;
         let most = |backlog| {
             let listener = bind_address((Ipv4Addr::LOCALHOST, 0).into(), backlog).unwrap();

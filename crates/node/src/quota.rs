@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hard_quota_limits_reject_writes_but_soft_limits_do_not() {
+    fn writes_are_rejected_when_they_exceed_a_hard_quota_but_not_a_soft_quota() {
         let none = QuotaLimits { count: -1, bytes: -1, count_hard: -1, bytes_hard: -1 };
         let count = QuotaLimits { count_hard: 3, ..none };
         let bytes = QuotaLimits { bytes_hard: 10, ..none };

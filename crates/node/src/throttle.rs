@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_tokens_disables_throttling() {
+    fn connection_throttling_is_disabled_when_the_token_count_is_set_to_zero() {
         let mut throttle = ConnectionThrottle::new(ThrottleOptions::default(), at(0));
         assert!((0..10_000).all(|_| throttle.admit(Admission::Global, at(0), 0.0)));
     }

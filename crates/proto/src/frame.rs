@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn field_limit_is_maxbuffer_plus_extra_size() {
+    fn field_size_limit_is_the_sum_of_jute_maxbuffer_and_its_extra_size_setting() {
         assert_eq!(FrameLimits::default().field_len_max, 2_097_150);
         assert_eq!(FrameLimits::new(100, Some(5)).field_len_max, 1124);
         assert_eq!(FrameLimits::new(i32::MAX as usize, None).field_len_max, i32::MAX as usize);

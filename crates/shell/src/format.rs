@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hex_dump_matches_netty() {
+    fn hex_dump_has_the_same_format_as_in_netty() {
         let long: Vec<u8> = (0x3e..0x50).chain([0x7f]).collect();
         assert_eq!(
             hex_dump(&long),

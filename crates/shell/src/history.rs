@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_numbers_commands_and_redo_repeats_them() {
+    fn shell_history_assigns_numbers_to_commands_and_the_redo_command_repeats_them() {
         let mut history = History::default();
         for number in 0..12 {
             history.begin(&format!("ls /{number}"));

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_accepted_in_any_position() {
+    fn command_options_are_accepted_in_any_position() {
         for (line, options, words) in [
             ("get /a", "", "get /a"),
             ("get -s /a", "s", "get /a"),
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn option_errors_match_commons_cli() {
+    fn error_messages_for_invalid_options_match_apache_commons_cli() {
         for (grammar, line, text) in [
             (&GET, "get -z /a", "UnrecognizedOptionException: Unrecognized option: -z"),
             (&GET, "get -zs /a", "UnrecognizedOptionException: Unrecognized option: -zs"),
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_point_at_offending_word() {
+    fn command_parse_errors_point_to_the_offending_word() {
         let words: Vec<_> = ["get", "/a", "-q"].map(str::to_owned).into();
         assert_eq!(parse(&GET, &words).unwrap_err().place, FaultLocation::At(2));
         let words: Vec<_> = ["get", "-v", "-s", "/a"].map(str::to_owned).into();

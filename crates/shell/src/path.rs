@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn path_errors_match_java_client() {
+    fn error_messages_for_invalid_paths_match_the_java_client() {
         for (path, text) in [
             ("", "Path length must be > 0"),
             ("a", "Path must start with / character"),

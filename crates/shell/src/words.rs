@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_split_like_zkcli() {
+    fn command_lines_are_split_into_words_as_in_zkcli() {
         for (line, words) in [
             ("", &[][..]),
             ("  ", &[]),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn word_spans_are_byte_ranges() {
+    fn word_positions_in_a_command_line_are_given_as_byte_ranges() {
         let spans: Vec<_> = split(" ls 'a b' é x").unwrap().into_iter().map(|word| word.span).collect();
         assert_eq!(spans, [1..3, 4..9, 10..12, 13..14]);
     }
@@ -115,7 +115,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn quoted_words_round_trip(words in prop::collection::vec(any::<String>(), 0..5)) {
+        fn words_are_unchanged_after_quoting_and_splitting(words in prop::collection::vec(any::<String>(), 0..5)) {
             let line: Vec<_> = words.iter().map(|word| quoted(word)).collect();
             let split: Vec<_> = split(&line.join(" ")).unwrap().into_iter().map(|word| word.text).collect();
             prop_assert_eq!(split, words);

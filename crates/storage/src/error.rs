@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn error_message_names_operation_file_and_offset() {
+    fn storage_error_message_includes_the_operation_and_the_file_and_the_offset() {
         let failed: io::Result<()> = Err(io::Error::other("no"));
         let error = failed.io_context_at(DiskOperation::Write, Path::new("/d/log.1"), 16).unwrap_err();
         assert_eq!(error.to_string(), "cannot write /d/log.1 at offset 16");

@@ -601,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn scattered_loss_leaves_zeroed_sectors_inside_a_write() {
+    fn simulated_power_loss_can_leave_zeroed_sectors_in_the_middle_of_a_write() {
         let holes = (0..100).filter(|&seed| {
             let (disk, mut file, path) = disk_with_file();
             disk.sync_dir(Path::new(DIR)).unwrap();
@@ -614,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn injected_faults_fail_the_chosen_calls() {
+    fn fault_injection_makes_the_selected_disk_calls_fail() {
         let (disk, mut file, path) = disk_with_file();
         disk.fail_at(2, Fault::ShortWrite);
         disk.fail_at(3, Fault::Io);

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_lock_file_is_taken_over() {
+    fn directory_can_be_locked_despite_a_stale_lock_file() {
         let temp = tempfile::tempdir().unwrap();
         let dirs = DataDirs::new(temp.path(), temp.path());
         fs::create_dir(&dirs.logs).unwrap();

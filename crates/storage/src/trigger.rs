@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn large_replay_triggers_a_snapshot_at_startup() {
+    fn replaying_a_large_log_triggers_a_snapshot_at_startup() {
         let mut trigger = SnapshotTrigger::new(100, None, [0, 0]);
         trigger.logged(1, REPLAY_MIN - 1);
         assert!(!trigger.is_long_to_replay(0));

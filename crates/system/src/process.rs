@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn stat_is_parsed_despite_parentheses_in_program_name() {
+    fn proc_stat_file_is_parsed_even_if_the_program_name_contains_parentheses() {
         let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 9 0 1234 4096 77 0";
         let expected = Usage { cpu_seconds: 2.0, start_seconds: 1012.34, virtual_bytes: 4096.0 };
         assert_eq!(usage_of(stat, 1000.0), Some(expected));
@@ -124,7 +124,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn own_memory_and_descriptor_figures_are_plausible() {
+    fn memory_usage_and_file_descriptor_counts_of_the_current_process_are_plausible() {
         let descriptors = file_descriptors();
         assert!(descriptors.open.unwrap() > 0 && descriptors.max.unwrap() >= descriptors.open.unwrap());
         let memory = memory();

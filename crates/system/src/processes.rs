@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_are_recognized_by_command_line() {
+    fn server_processes_are_recognized_by_their_command_line() {
         let found = |is_zookeeper, words: &[&str]| {
             Some((is_zookeeper, words.iter().map(PathBuf::from).collect::<Vec<_>>()))
         };

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcard_matches_only_within_the_first_label() {
+    fn wildcard_in_a_certificate_name_matches_only_within_the_first_dns_label() {
         for (host, pattern, expected) in [
             ("zk1.example.com", "zk1.example.com", true),
             ("ZK1.example.com.", "zk1.Example.com", true),

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_select_versions_and_cipher_suites() {
+    fn tls_settings_determine_the_protocol_versions_and_cipher_suites() {
         let both = "TLSv1.3 TLSv1.2";
         let cbc = "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA";
         let gcm = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";

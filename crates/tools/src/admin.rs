@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn admin_server_request_errors_name_their_cause() {
+    async fn error_for_a_failed_admin_server_request_states_the_cause() {
         for (response, expected) in [
             (&b"HTTP/1.1 401 Unauthorized\r\n\r\n{\"error\":\"log in\"}"[..], ": log in"),
             (b"HTTP/1.1 404 Not Found\r\n\r\n<html>", "admin.console"),

@@ -57,14 +57,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_compared_by_lines_and_binary_data_by_length() {
+    fn diff_compares_text_line_by_line_and_binary_data_by_length() {
         assert_eq!(data(b"a\nb\nc\nd\ne", b"a\nb\nc\nd\nE"), ["  c", "  d", "- e", "+ E"]);
         assert_eq!(data(b"", b"\xff\0"), ["+ (2 bytes, compared as binary)"]);
         assert!(data(b"\xff", b"\xff").is_empty());
     }
 
     #[test]
-    fn password_hashes_are_hidden() {
+    fn diff_output_hides_password_hashes() {
         assert_eq!(acl(&[Acl::new(Perms::READ, "digest", "ann:hash")]), "digest:ann:r");
     }
 }

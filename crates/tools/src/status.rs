@@ -143,7 +143,7 @@ mod tests {
     use zabra_probe::SrvrFields;
 
     #[test]
-    fn status_has_one_row_per_server() {
+    fn status_table_has_one_row_per_server() {
         let facts = SrvrFields {
             mode: "leader".to_owned(),
             version: "3.9.5".to_owned(),

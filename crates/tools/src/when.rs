@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_times_are_refused() {
+    fn ambiguous_time_arguments_are_rejected() {
         for text in ["", "10", "01/02/2026", "26-12-24", "soon", "+5m", "25:00", "14:30 PST"] {
             assert_eq!(time_at(text, &now()), Err(EXAMPLES.to_owned()), "{text}");
         }
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn zxids_are_hexadecimal_or_decimal() {
+    fn zxid_arguments_can_be_hexadecimal_or_decimal() {
         assert_eq!([zxid("0x10"), zxid("16")], [Ok(Zxid::from_raw(16)), Ok(Zxid::from_raw(16))]);
         assert!(zxid("-1").is_err() && zxid("10000000a").is_err());
     }

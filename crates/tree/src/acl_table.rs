@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_acls_share_an_entry_until_last_release() {
+    fn equal_acls_share_one_table_entry_until_the_last_reference_is_released() {
         let mut table = table();
         let (a, b) = (list("a"), list("b"));
         let [a, b] = [&a, &b].map(|bytes| AclList::from_encoded(bytes).unwrap());

@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quota_text_parses_and_formats_like_zookeeper() {
+    fn quota_text_is_parsed_and_formatted_as_in_zookeeper() {
         let cases: &[(&str, Option<&str>)] = &[
             ("", Some("count=-1,bytes=-1")),
             ("count=3,bytes=100", Some("count=3,bytes=100")),

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn session_ids_are_shown_unsigned() {
+    fn session_ids_are_displayed_as_unsigned_numbers() {
         assert_eq!(SessionId::from_raw(-1).to_string(), "0xffffffffffffffff");
     }
 

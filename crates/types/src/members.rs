@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn maximum_weights_do_not_overflow() {
+    fn quorum_calculation_does_not_overflow_with_maximum_weights() {
         let weight = i64::MAX;
         let groups = alloc::format!("group.1=1:2:3\nweight.1={weight}\nweight.2={weight}\nweight.3={weight}");
         let members = members(3, &groups);

@@ -49,7 +49,7 @@ mod tests {
     use alloc::string::String;
 
     #[test]
-    fn passwords_match_zookeeper_test_vectors() {
+    fn session_passwords_match_zookeeper_test_vectors() {
         let cases = [
             (0x1_i64, "054cc74a37327db215e702e20c73f005"),
             (0x0100_001b_2ebd_0000, "19f85a36324a43111f4f6838cbd2b523"),

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn all_encodings_decode_to_the_same_text() {
+    fn text_file_decodes_to_the_same_text_in_every_supported_encoding() {
         let text = "tickTime=2000\r\ndataDir=/é😀\r\n";
         for (contents, form) in [
             (text.as_bytes().to_vec(), None),
@@ -145,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn zero_bytes_are_rejected() {
+    fn text_file_containing_a_zero_byte_is_rejected() {
         assert_eq!(TextFile::new(b"a=b\n\0\0\0"), Err(NotText { offset: 4 }));
         assert_eq!(TextFile::new(&[0; 64]), Err(NotText { offset: 0 }));
     }
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
+        fn decoding_arbitrary_bytes_as_text_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
             if let Ok(file) = TextFile::new(&bytes) {
                 let _ = (file.text(), file.latin_1());
             }

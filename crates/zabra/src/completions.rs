@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn completions_include_shell_commands() {
+    fn tab_completion_scripts_include_the_commands_of_the_zabra_shell() {
         // Also checks that no command has duplicate options.
         full_command().debug_assert();
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {

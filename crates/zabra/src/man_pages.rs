@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn each_visible_command_has_a_page() {
+    fn each_visible_command_has_a_man_page() {
         let dir = tempfile::tempdir().unwrap();
         assert!(run(dir.path()).is_ok());
         let page = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap_or_default();

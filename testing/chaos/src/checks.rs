@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn ephemeral_check_flags_missing_and_leftover_znodes() {
+    fn ephemeral_checker_reports_missing_and_leftover_znodes() {
         for (life, listing, faults) in [
             (life(Some(50), 40), seen(60, 61, true), 1),
             (life(Some(50), 40), seen(60, 61, false), 0),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn version_check_flags_conflicting_values() {
+    fn version_checker_reports_conflicting_values() {
         let op = |value, version| Op {
             client: 0,
             key: 0,

@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn sort_events_reorders_only_within_a_transaction() {
+    fn sorting_watch_events_reorders_them_only_within_a_transaction() {
         let mut heard = Responses {
             messages: vec![event(1, "/b"), event(1, "/a"), event(2, "/0")],
             end: ReceiveEnd::Complete,

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn report_lines_are_parsed() {
+    fn report_lines_of_the_load_generator_are_parsed() {
         for (line, want) in [
             ("ready", Some(Report::Ready)),
             ("gap 1 20 30", Some(Report::Gap { client: 1, from: 20, to: 30 })),

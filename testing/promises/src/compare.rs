@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn an_input_may_become_optional_but_not_mandatory() {
+    fn making_an_input_optional_is_compatible_but_making_it_mandatory_is_not() {
         assert!(passes("run\nrun requires name", "run"));
         assert!(!passes("run", "run\nrun requires name"));
         assert!(!passes("body $: object", "body $: object\nbody $ requires name"));

@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_keep_their_order() {
+    fn simulated_network_delivers_packets_in_order() {
         let (mut network, mut schedule, id) = connected();
         for number in 1..=9 {
             network.send(&mut schedule, id, Side::Dialler, packet(number));
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn dialling_fails_without_a_listener() {
+    fn simulated_connection_attempt_fails_if_nothing_is_listening() {
         for reach in [Reachability::Refusing, Reachability::Off] {
             let (mut network, mut schedule) = world();
             network.set_reach(B, reach);

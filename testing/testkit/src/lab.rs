@@ -207,7 +207,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn a_failed_command_is_named_in_the_error() {
+    fn error_for_a_failed_command_includes_the_command() {
         let failed = checked("sh", &["-c", "echo no >&2; exit 1"]).unwrap_err();
         assert_eq!(failed.to_string(), "`sh -c echo no >&2; exit 1` failed: no");
         assert!(matches!(checked("/nonexistent/ip", &[]), Err(LabError::Missing { .. })));

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seed_determines_the_sequence() {
+    fn same_seed_produces_the_same_random_sequence() {
         let (mut a, mut b) = (Rng::new(7), Rng::new(7));
         assert!((0..100).all(|_| a.next_u64() == b.next_u64()));
         assert_ne!(Rng::new(8).next_u64(), Rng::new(7).next_u64());

@@ -24,7 +24,7 @@ fn imports_b(root: &str, code: &str) -> bool {
 }
 
 #[test]
-fn a_cycle_is_reported_with_a_file_and_line_for_each_edge() {
+fn dependency_cycle_is_reported_with_the_file_and_line_of_each_import() {
     let files = [
         (
             "src/lib.rs",
@@ -43,7 +43,7 @@ fn a_cycle_is_reported_with_a_file_and_line_for_each_edge() {
 }
 
 #[test]
-fn separate_cycles_are_reported_separately() {
+fn independent_dependency_cycles_are_reported_separately() {
     let root = "mod a { use crate::{b, c}; } mod b { use crate::a; } mod c { use crate::d; } mod d { use crate::c; }";
     let report = report(&[("lib.rs", root)]).unwrap();
     let titles = Vec::from_iter(report.lines().filter(|line| !line.starts_with(' ')));
@@ -51,7 +51,7 @@ fn separate_cycles_are_reported_separately() {
 }
 
 #[test]
-fn imports_are_found_in_every_form() {
+fn import_scan_finds_every_form_of_import() {
     for code in [
         "use crate::b;",
         "use crate::{a::A, b::{self as other}};",

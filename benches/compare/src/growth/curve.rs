@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn costs_are_relative_to_the_smallest_measured_size() {
+    fn benchmark_costs_are_reported_relative_to_the_cost_at_the_smallest_size() {
         let costs = curve(MetricKind::Cost, &[(1, None), (10, Some(2.0)), (100, Some(5.0))]);
         assert_eq!([1, 10, 100].map(|size| costs.relative(0, size)), [None, Some(1.0), Some(2.5)]);
         let rates = curve(MetricKind::Rate, &[(1, Some(10.0)), (10, Some(40.0))]);

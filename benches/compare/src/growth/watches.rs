@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn excess_watches_are_spread_over_several_znodes() {
+    fn watches_that_exceed_the_limit_for_one_znode_are_spread_over_several_znodes() {
         for (watches, most, expected) in [
             (1, 20_000, (1, 1)),
             (10_000, 20_000, (10_000, 1)),

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratio_above_one_means_zabra_is_better() {
+    fn benchmark_ratio_above_one_means_that_zabra_performed_better() {
         let more = Case::more(1, "get", "op/s", Target::Times(2.5));
         let less = Case::less(3, "p99", "us", Target::Times(5.0));
         assert_eq!(more.ratio(Some(10.0), Some(25.0)), Some(2.5));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_formatted_for_the_table() {
+    fn benchmark_targets_are_formatted_as_text_for_the_results_table() {
         let texts = [Target::Times(2.5), Target::Times(20.0), Target::AtMost(0.5), Target::Shown];
         assert_eq!(texts.map(Target::text), ["2.5x", "20x", "<= 0.5", "shown"]);
     }

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn table_line_shows_values_ratio_target_and_cpu_columns() {
+    fn benchmark_table_row_shows_the_measured_values_their_ratio_the_target_and_cpu_usage() {
         let none =
             Medians { value: None, cpu_us_per_op: None, foreign_cpus: None, discarded: 0, noisy: false };
         let mut result = CaseResult {

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn row_selection_parses_lists_and_ranges() {
+    fn benchmark_rows_can_be_selected_with_lists_and_ranges() {
         let rows = |text: &str| Selection::from_str(text).map(|rows| rows.0.into_iter().collect::<Vec<_>>());
         assert_eq!(rows("9,1,2").unwrap(), [1, 2, 9]);
         assert_eq!(rows("1-3,14").unwrap(), [1, 2, 3, 14]);

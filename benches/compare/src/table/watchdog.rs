@@ -62,7 +62,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn timeout_kills_child_processes() {
+    fn benchmark_watchdog_kills_child_processes_on_timeout() {
         let late = AtomicBool::new(false);
         let status = within(Duration::from_millis(10), &late, || {
             Command::new("sleep").arg("600").spawn().unwrap().wait().unwrap()
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_parent_pid_from_stat() {
+    fn parent_pid_is_parsed_from_a_proc_stat_file() {
         assert_eq!(parent("7 (a b) c) S 42 1 1 0 -1"), Some(42));
         assert_eq!(parent("7"), None);
     }

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hung_vm_starts_do_not_count_towards_concurrent_start_limit() {
+    async fn vms_that_hang_while_starting_do_not_count_towards_the_limit_on_concurrent_starts() {
         let (mut calls, before) = (Calls::default(), Instant::now());
         for number in 0..STARTS_MAX as u8 {
             calls.begin(vm(number), EPOCH, Call::Start, hangs());

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn learned_vxlan_entry_is_made_permanent() {
+    fn dynamically_learned_vxlan_forwarding_entry_is_replaced_by_a_permanent_one() {
         let learned = Forwarding::parse(&ENTRIES.replace("0 self permanent", "0 self"), NEIGHBORS);
         let commands = Forwarding::parse(ENTRIES, NEIGHBORS).commands(&learned);
         assert_eq!(commands.0, "fdb replace 52:54:00:00:00:01 dev vx self permanent dst 10.0.0.2\n");

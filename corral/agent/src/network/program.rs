@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_programs_are_named_with_their_install_command() {
+    fn error_for_a_missing_program_includes_the_command_to_install_it() {
         assert_eq!(
             install_advice(&["ip", "bridge", "nft"], false),
             "ip, bridge, nft are not installed; run `sudo apt install iproute2 nftables`"

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_vm_keeps_a_duplicate_dns_name_and_names_of_local_vms_are_published_first() {
+    fn duplicate_dns_name_stays_with_the_vm_that_had_it_first_and_local_vms_are_published_first() {
         let lease = |number| Lease([10, 77, 0, number].into());
         let wanted = [(2, "web", true), (3, "far", false), (4, "near", true), (5, "web", false)];
         let wanted = wanted.map(|(number, name, is_local)| (lease(number), (name.to_owned(), is_local)));

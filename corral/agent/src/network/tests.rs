@@ -162,7 +162,7 @@ fn adding_a_group_member_or_migrating_a_vm_does_not_reload_security_groups() {
 }
 
 #[test]
-fn unknown_security_group_allows_nothing() {
+fn unknown_security_group_allows_no_traffic() {
     let mut view = empty_view();
     place(&mut view, 2, 1, &[SecurityGroupId::from_bytes([8; 16])]);
     assign(&mut view, 2);

@@ -342,7 +342,7 @@ mod tests {
     use crate::storage::import::Import;
 
     #[tokio::test]
-    async fn slow_copy_succeeds_but_stalled_copy_times_out() {
+    async fn disk_copy_times_out_if_it_stalls_but_not_if_it_is_merely_slow() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("image.next");
         let silence = Duration::from_millis(200);

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn seed_disk_has_cloud_init_label_user_data_and_meta_data() {
+    fn cloud_init_seed_disk_has_the_expected_label_and_contains_user_data_and_meta_data() {
         let key = SshKey { name: "laptop".into(), public_key: "ssh-ed25519 AAAA me".into() };
         let seed = Seed { keys: vec![key], user_data: Some("I2Nsb3VkLWNvbmZpZwo=".into()) };
         let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed).unwrap());

@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn range_with_host_bits_is_rejected_instead_of_widened() {
+    fn cidr_range_with_host_bits_set_is_rejected() {
         assert_eq!(exact_range("10.0.0.5").unwrap().to_string(), "10.0.0.5/32");
         assert_eq!(exact_range(" 10.0.0.0/24").unwrap().to_string(), "10.0.0.0/24");
         assert!(exact_range("10.0.0.5/24").unwrap_err().contains("10.0.0.0/24"));

@@ -158,7 +158,7 @@ impl JoinedCloud {
 }
 
 #[test]
-fn affinity_group_moves_together_off_drained_and_lost_hosts() {
+fn vms_in_an_affinity_group_move_together_when_their_host_is_drained_or_lost() {
     let hosts = JoinedCloud::new();
     let (cloud, first) = (hosts.start("records", "api,controller,storage"), hosts.start("a", "agent"));
     cloud.api(&["createAffinityGroup", "name=pair", "type=host affinity"]);

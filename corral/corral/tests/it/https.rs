@@ -40,7 +40,7 @@ fn post(cloud: &Cloud, authority: &Path, form: &str) -> std::io::Result<String> 
 }
 
 #[test]
-fn certificate_from_the_clouds_ca_works_with_the_printed_environment() {
+fn https_api_with_a_certificate_from_the_clouds_ca_is_reachable_using_the_printed_environment_variables() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start_with(data.path(), |up| up.args(["--pretend", "--tls-name", "127.0.0.1"]));
     assert!(cloud.run_ok(&["run", "hello"]).ends_with("Running\n"));

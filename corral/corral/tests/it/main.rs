@@ -62,7 +62,7 @@ fn cli_can_run_stop_start_reboot_and_remove_a_vm() {
 }
 
 #[test]
-fn a_vm_keeps_the_names_of_its_removed_template_and_offering() {
+fn vm_still_shows_its_template_and_offering_names_after_both_are_removed() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     cloud.add_image("debian");
@@ -153,7 +153,7 @@ fn missing_qemu_is_reported_and_vms_are_simulated() {
 }
 
 #[test]
-fn host_in_maintenance_gets_no_vms() {
+fn no_vms_are_placed_on_a_host_in_maintenance_mode() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let hosts: Value = serde_json::from_str(&cloud.run_ok(&["hosts", "--json"])).unwrap();

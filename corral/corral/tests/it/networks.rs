@@ -365,7 +365,7 @@ fn security_group_rules_and_member_vms_are_managed_through_the_api() {
 }
 
 #[test]
-fn account_cannot_see_or_use_the_resources_of_another() {
+fn account_cannot_see_or_use_the_network_resources_of_another_account() {
     let (_cloud, admin, _data) = start();
     let (ada, bob) = (admin.create_account("ada"), admin.create_account("bob"));
     let (network, shared) = (ada.create_network("name=app"), id(&bob.send("listNetworks")["network"][0]));

@@ -209,7 +209,7 @@ fn every_cloudstack_setting_is_supported_or_rejected() {
 }
 
 #[test]
-fn filters_keep_the_rows_that_match() {
+fn list_commands_return_only_the_rows_that_match_their_filters() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let admin = User::admin(&cloud);

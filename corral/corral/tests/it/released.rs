@@ -27,7 +27,7 @@ const CORRECTED: [(&str, &str, &str); 6] = [
 ];
 
 #[test]
-fn corral_opens_released_data_directories() {
+fn corral_opens_data_directories_written_by_earlier_releases() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/promises/data");
     let mut releases: Vec<_> = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path()).collect();
     // No Corral data was recorded for this release.

@@ -231,13 +231,13 @@ fn life_cycle_in_a_mixed_cloud(controller: Version, storage: Version) {
 
 #[test]
 #[ignore = "needs the binary of an earlier release"]
-fn old_version_controller_manages_both_old_and_new_version_hosts() {
+fn controller_running_the_old_version_manages_hosts_of_both_versions() {
     life_cycle_in_a_mixed_cloud(Old, New);
 }
 
 #[test]
 #[ignore = "needs the binary of an earlier release"]
-fn new_version_controller_manages_both_old_and_new_version_hosts() {
+fn controller_running_the_new_version_manages_hosts_of_both_versions() {
     life_cycle_in_a_mixed_cloud(New, Old);
 }
 

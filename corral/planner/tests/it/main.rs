@@ -231,7 +231,7 @@ fn job_results_are_kept_for_a_day() {
 }
 
 #[test]
-fn crashed_vm_restarts_unless_it_crashes_repeatedly() {
+fn crashed_vm_is_restarted_unless_it_keeps_crashing() {
     let start = |seed| {
         let mut cloud = Cloud::new(seed, 1);
         cloud.deploy();

@@ -131,7 +131,7 @@ fn request_to_stop_a_migrating_vm_waits_until_the_vm_is_running_again() {
 }
 
 #[test]
-fn hosts_are_balanced_only_if_zone_enables_it() {
+fn vms_are_rebalanced_across_hosts_only_if_the_zone_enables_balancing() {
     let mut cloud = settled(2, 3);
     cloud.put_into_maintenance(&[0]);
     cloud.settle();

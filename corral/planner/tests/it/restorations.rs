@@ -60,7 +60,7 @@ fn restoring_cluster_backup_does_not_repeat_a_completed_disk_restore() {
 }
 
 #[test]
-fn disk_restore_leaves_stopped_vm_stopped_and_rejects_oversized_disk() {
+fn restoring_a_disk_does_not_start_a_stopped_vm_and_fails_if_the_disk_is_too_large() {
     for pools in 0..2 {
         let (mut cloud, vm) = cloud_with_one_vm(pools);
         for (command, refusal, state, restorations) in [

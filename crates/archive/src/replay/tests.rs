@@ -143,7 +143,7 @@ impl SharedTree for Busy {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
     #[test]
-    fn every_zxid_is_rebuilt_exactly(choices in prop::collection::vec(any::<u8>(), 20..40)) {
+    fn replay_rebuilds_the_exact_data_tree_at_every_zxid(choices in prop::collection::vec(any::<u8>(), 20..40)) {
         let mut server = Server::new();
         for choice in choices {
             server.step(choice);

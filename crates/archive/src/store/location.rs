@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn locations_are_parsed() {
+    fn archive_store_locations_are_parsed() {
         for (location, name, root) in [
             ("/no/such dir/", "/no/such dir", "no/such dir"),
             ("file:///no/such%20dir", "/no/such dir", "no/such dir"),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_locations_are_refused_without_repeating_secrets() {
+    fn error_for_an_invalid_archive_location_does_not_reveal_secrets() {
         for (location, expected) in [
             ("", "empty"),
             ("gs://bucket", "not supported"),
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_take_precedence_over_the_environment() {
+    fn archive_store_settings_take_precedence_over_environment_variables() {
         let merged = options().or_from(|name| Some(name.to_owned()));
         assert_eq!((merged.access_key_id.as_deref(), merged.session_token), (Some("id"), None));
         assert_eq!(merged.region.as_deref(), Some("AWS_REGION"));

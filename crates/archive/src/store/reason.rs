@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_in_an_error_document_are_dropped() {
+    fn credentials_are_removed_from_s3_error_responses() {
         for (text, expected) in [
             ("no space\nleft", "no space left"),
             (

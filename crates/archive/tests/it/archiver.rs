@@ -84,7 +84,7 @@ fn archiver_writes_all_pending_transactions_before_it_stops() {
 }
 
 #[test]
-fn an_encrypted_archive_needs_its_key() {
+fn encrypted_archive_cannot_be_read_without_its_key() {
     let (site, _) = five_pieces(encrypt);
     assert_eq!(site.entries(0, Zxid::ZERO).len(), 15);
     assert_eq!(site.assert_intact().timelines[0].digests, 15);
@@ -106,7 +106,7 @@ fn an_encrypted_archive_needs_its_key() {
 }
 
 #[test]
-fn a_new_leader_continues_the_log() {
+fn new_leader_continues_archiving_where_the_previous_leader_stopped() {
     let site = Site::new();
     let (mut first, mut second) = (site.server("one"), follower(&site, "two"));
     first.begin();
@@ -257,7 +257,7 @@ fn purging_unarchived_logs_causes_a_gap_and_a_new_base_snapshot() {
 }
 
 #[test]
-fn a_follower_supplies_the_log_that_a_new_leader_lacks() {
+fn follower_archives_the_transactions_that_are_missing_from_the_log_of_a_new_leader() {
     let site = Site::new();
     let (mut leader, mut second) = (site.server("one"), follower(&site, "two"));
     leader.source.set_role(Role::Leader);
@@ -277,7 +277,7 @@ fn a_follower_supplies_the_log_that_a_new_leader_lacks() {
 }
 
 #[test]
-fn a_leader_records_a_gap_that_no_follower_fills() {
+fn leader_records_a_gap_in_the_archive_if_no_follower_supplies_the_missing_transactions() {
     let (_site, mut leader) = five_pieces(|_, server| server.source.set_role(Role::Leader));
     leader.options.takeover = Duration::from_millis(100);
     leader.write(1);
@@ -288,7 +288,7 @@ fn a_leader_records_a_gap_that_no_follower_fills() {
 }
 
 #[test]
-fn another_ensembles_archive_is_refused() {
+fn archiver_refuses_to_write_to_the_archive_of_another_ensemble() {
     let (site, _) = five_pieces(|_, _| {});
     let before = site.open().checkpoint().unwrap();
     type Prepare = fn(&Server);

@@ -146,7 +146,7 @@ fn self_signed(dir: &Path, certificate: &str, key: &str) {
 
 #[test]
 #[ignore = "needs MinIO and openssl"]
-fn tls_needs_a_trusted_certificate() {
+fn tls_connection_to_s3_requires_a_trusted_certificate() {
     let mut minio = Minio::new();
     let dir = minio.dir.path().to_owned();
     self_signed(&dir, "certs/public.crt", "certs/private.key");

@@ -26,7 +26,7 @@ pub(crate) fn growing_pieces() -> (Site, Server, Vec<Checkpoint>) {
 }
 
 #[test]
-fn every_transaction_and_checkpoint_has_a_proof() {
+fn proof_can_be_produced_for_every_archived_transaction_and_checkpoint() {
     let (site, mut server, checkpoints) = growing_pieces();
     let (archive, keys) = (site.open(), [server.key()]);
     for is_joined in [false, true] {
@@ -68,7 +68,7 @@ fn altered_and_untrusted_proofs_are_refused() {
 }
 
 #[test]
-fn absent_and_expired_transactions_have_no_proof() {
+fn no_proof_is_produced_for_a_transaction_that_is_missing_or_has_expired_from_the_archive() {
     let (site, _) = expired();
     for absent in [Zxid::NONE, Zxid::ZERO, zxid(0, 3), zxid(0, 19), zxid(9, 1)] {
         let error = site.open().prove_inclusion(absent, None).unwrap_err();
@@ -77,7 +77,7 @@ fn absent_and_expired_transactions_have_no_proof() {
 }
 
 #[test]
-fn parsers_survive_mutated_input() {
+fn proof_parsers_do_not_panic_on_mutated_input() {
     let (site, server) = five_pieces(|_, _| {});
     let (archive, piece) = (site.open(), fs::read(site.piece(2)).unwrap());
     let checkpoint = archive.checkpoint().unwrap();

@@ -40,7 +40,7 @@ pub(crate) fn expired() -> (Site, Server) {
 }
 
 #[test]
-fn combining_log_pieces_preserves_their_contents_and_needs_no_private_key() {
+fn merging_archived_log_files_preserves_their_contents_and_needs_no_private_key() {
     let (site, mut server) = five_pieces(encrypt);
     let (entries, checkpoint) = (site.entries(0, Zxid::ZERO), site.open().checkpoint().unwrap());
     let second = fs::read(site.piece(2)).unwrap();
@@ -57,7 +57,7 @@ fn combining_log_pieces_preserves_their_contents_and_needs_no_private_key() {
 }
 
 #[test]
-fn reader_continues_when_log_pieces_are_combined_during_the_read() {
+fn archive_reader_continues_when_log_files_are_merged_during_the_read() {
     let (site, mut server) = five_pieces(|_, _| {});
     let entries = site.open().entries(Epoch::new(0), zxid(0, 4), None).unwrap();
     join(&site, &mut server);
@@ -93,7 +93,7 @@ fn retention_keeps_the_last_snapshot_before_the_cutoff_and_the_log_after_it() {
 }
 
 #[test]
-fn retention_does_not_rely_on_a_damaged_base() {
+fn archive_retention_does_not_rely_on_a_damaged_base_snapshot() {
     let (site, mut server) = five_pieces(|_, _| {});
     send_base(&mut server);
     fs::write(&site.files("0000000000/base")[2], "damage").unwrap();

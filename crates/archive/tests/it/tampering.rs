@@ -100,7 +100,7 @@ fn verification_locates_damage_inside_a_combined_log_object() {
 }
 
 #[test]
-fn log_after_a_damaged_piece_can_still_be_read() {
+fn archived_transactions_after_a_damaged_log_file_can_still_be_read() {
     let (site, _) = five_pieces(|_, _| {});
     edit(&site.piece(3), Vec::clear);
     assert_eq!(site.entries(0, zxid(0, 9)).len(), 6);
@@ -137,7 +137,7 @@ fn deleted_start_of_the_log_is_not_mistaken_for_expired_data() {
 }
 
 #[test]
-fn earlier_checkpoint_reveals_a_truncated_log() {
+fn truncation_of_the_archived_log_is_detected_using_an_earlier_checkpoint() {
     let (site, server) = five_pieces(|_, _| {});
     let since = [site.open().checkpoint().unwrap()];
     assert_eq!(site.verify(&trusting(&server, &since)).findings, []);

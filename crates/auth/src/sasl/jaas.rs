@@ -257,7 +257,7 @@ Server { c.D required; };
     }
 
     #[test]
-    fn a_comment_ends_an_unquoted_word() {
+    fn comment_terminates_an_unquoted_word_in_a_jaas_file() {
         for options in [
             "/* users */user_ann=pw",
             " user_ann=pw// note\n",
@@ -322,7 +322,7 @@ Server { c.D required; };
     }
 
     #[test]
-    fn syntax_errors_report_line_and_expected_token() {
+    fn jaas_syntax_error_includes_the_line_number_and_the_expected_token() {
         for (file, line, expected) in [
             ("\n{", 2, "the name of a section"),
             ("Server", 1, "{ after the section name"),

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_map_principals_to_names() {
+    fn auth_to_local_rules_map_kerberos_principals_to_user_names() {
         for (rules, principal, expected) in [
             ("DEFAULT", "ann@HOME", Some("ann")),
             ("DEFAULT", "app/host@HOME", Some("app")),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_use_javas_regular_expressions() {
+    fn auth_to_local_rules_use_java_regular_expression_syntax() {
         for (rules, principal, expected) in [
             (r"RULE:[2:$1@$0](.*@\QA.B\E$)s/@\QA.B\E$//DEFAULT", "app/host@A.B", Some("app")),
             (r"RULE:[2:$1@$0](.*@\QA.B\E$)s/@\QA.B\E$//DEFAULT", "app/host@AxB", Some("app/host@AxB")),
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_rules_are_rejected_with_the_reason() {
+    fn invalid_auth_to_local_rules_are_rejected_with_a_reason() {
         for (rules, why) in [
             ("DEFAULT default", "is neither DEFAULT nor RULE:[...]"),
             ("RULE:[1:$1", "is missing its closing ]"),

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn single_server_is_tried_immediately_then_with_delays() {
+    fn client_with_one_server_connects_immediately_and_delays_later_attempts() {
         let mut random = Rng::with_seed(1);
         let mut list = Hosts::new(hosts(1..2), true, &mut random);
         assert_eq!(ports(&mut list, &mut random, 2), [(1, false), (1, true)]);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn server_list_update_spreads_clients_evenly() {
+    fn clients_are_spread_evenly_across_servers_after_the_server_list_is_updated() {
         let clients = 9000;
         let cases = [(0..3, 0..5), (0..5, 0..3), (0..3, 2..5), (0..4, 3..5), (0..1, 0..2), (0..2, 2..4)];
         for (before, after) in cases {

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn remove_watches_ends_only_watches_of_the_given_type() {
+    fn remove_watches_request_removes_only_watches_of_the_given_type() {
         let cases = [
             (WatcherType::Children, vec![3]),
             (WatcherType::Data, vec![1, 2]),

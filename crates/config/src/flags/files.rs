@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn argument_file_parser_handles_comments_quotes_and_escapes() {
+    fn java_argument_file_parser_supports_comments_and_quoting_and_escape_sequences() {
         for (text, expected) in [
             ("# it's a note\r\n-Da=b # more\n-Dc=d\\e", &["-Da=b", "-Dc=d\\e"][..]),
             ("-Da=\"b #'c\\t\\\"\" '-Dd=e'f", &["-Da=b #'c\t\"", "-Dd=ef"]),

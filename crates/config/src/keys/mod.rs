@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_documented_and_well_formed() {
+    fn every_config_key_is_documented_and_well_formed() {
         for key in all() {
             assert!(key.about.ends_with('.') || matches!(key.class, KeySupport::JavaOnly(_)), "{}", key.name);
             assert!(!key.name.starts_with("zookeeper."), "{}", key.name);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn key_lookup_matches_exact_names_aliases_and_prefixes() {
+    fn config_keys_can_be_looked_up_by_exact_name_or_alias_or_prefix() {
         for (name, row, spelt) in [
             ("tickTime", "tickTime", NameMatch::Canonical),
             ("requestThrottleLimit", "request_throttle_max_requests", NameMatch::Alias),

@@ -32,12 +32,12 @@ fn assert_valid_or_rejected(bytes: &[u8], flags: &Flags) {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_load_or_fail_without_panicking(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn loading_arbitrary_bytes_as_a_config_file_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         assert_valid_or_rejected(&bytes, &Flags::default());
     }
 
     #[test]
-    fn arbitrary_values_of_known_keys_load_or_fail_without_panicking(
+    fn loading_arbitrary_values_for_known_config_keys_never_panics(
         lines in proptest::collection::vec(
             (proptest::sample::select(names()), "(-?[0-9]{1,20}|true|no|[ -~]{0,20}|\\PC{0,8})"),
             0..12,
@@ -56,13 +56,13 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_jvm_flags_load_or_fail_without_panicking(text in "(-Dzookeeper\\.[a-zA-Z.]{0,12}=?[ -~]{0,12} ?){0,4}") {
+    fn loading_arbitrary_jvm_flags_never_panics(text in "(-Dzookeeper\\.[a-zA-Z.]{0,12}=?[ -~]{0,12} ?){0,4}") {
         assert_valid_or_rejected(b"dataDir=/nowhere/zabra", &flags(&text));
     }
 }
 
 #[test]
-fn very_long_config_lines_load_or_fail_without_panicking() {
+fn loading_very_long_config_lines_never_panics() {
     let long = "x".repeat(1 << 20);
     assert_valid_or_rejected(format!("dataDir=/nowhere/zabra\n{long}={long}").as_bytes(), &Flags::default());
     assert_valid_or_rejected("\\\n".repeat(1 << 16).as_bytes(), &Flags::default());

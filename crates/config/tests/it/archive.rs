@@ -8,7 +8,7 @@ use zabra_config::{Flags, is_secret};
 use crate::{BASE, config, problems, read_with};
 
 #[test]
-fn one_setting_or_variable_enables_archiving() {
+fn archiving_can_be_enabled_with_a_single_setting_or_environment_variable() {
     assert_eq!(config("").archive.url, None);
     let flags = Flags::from_variables(|name| (name == "ZABRA_ARCHIVE").then(|| OsString::from("s3://b/p")));
     let url = |lines: &str| read_with(&format!("{BASE}{lines}"), &flags).unwrap().config.archive.url;
@@ -18,7 +18,7 @@ fn one_setting_or_variable_enables_archiving() {
 }
 
 #[test]
-fn retention_needs_a_unit() {
+fn archive_retention_period_must_include_a_time_unit() {
     assert_eq!(config("archive.retention=36h").archive.retention, Some(Duration::from_secs(36 * 3600)));
     assert_eq!(config("archive.retention=forever").archive.retention, None);
     for value in ["7", "0d", "-1d", "1w", "99999999999999999d"] {
@@ -27,14 +27,14 @@ fn retention_needs_a_unit() {
 }
 
 #[test]
-fn mistakes_that_would_disable_encryption_are_errors() {
+fn config_mistakes_that_would_disable_archive_encryption_are_reported_as_errors() {
     assert!(problems("archive.recipient=age1abc").contains("archive.recipients"));
     assert!(problems("archive.recipients=").contains("age1"));
     assert_eq!(config("archive.recipients=age1a, age1b").archive.recipients, ["age1a", "age1b"]);
 }
 
 #[test]
-fn credentials_are_never_shown() {
+fn archive_credentials_never_appear_in_output() {
     for key in ["archive.s3.accessKeyId", "archive.s3.secretAccessKey", "archive.s3.sessionToken"] {
         let config = config(&format!("{key}=hunter2"));
         let shown = format!("{:?} {:?}", config.archive, config.system_properties);

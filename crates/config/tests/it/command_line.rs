@@ -13,7 +13,7 @@ fn run(arguments: &[&str]) -> Result<Loaded, ConfigError> {
 }
 
 #[test]
-fn no_arguments_give_default_configuration() {
+fn default_configuration_is_used_when_there_are_no_arguments() {
     let Loaded { config, notices } = run(&[]).unwrap();
     assert_eq!(notices, []);
     assert_eq!(config, Config::default());
@@ -28,7 +28,7 @@ fn no_arguments_give_default_configuration() {
 }
 
 #[test]
-fn flags_override_default_configuration() {
+fn command_line_flags_override_the_default_configuration() {
     let given = flags("-Dzookeeper.snapCount=7 -Dzookeeper.admin.enableServer=false -Djute.maxbuffer=5000");
     let config = Config::from_command_line(&[], &given).unwrap().config;
     assert_eq!(config.storage.snap_count, 7);
@@ -68,7 +68,7 @@ fn invalid_arguments_are_reported() {
 }
 
 #[test]
-fn single_argument_is_configuration_file() {
+fn single_command_line_argument_is_treated_as_the_config_file_path() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("zoo.cfg");
     let text = "# mine\ndataDir=./data\nclientPort=2181\n";
@@ -83,7 +83,7 @@ fn single_argument_is_configuration_file() {
 }
 
 #[test]
-fn missing_file_error_lists_nearby_files() {
+fn error_for_a_missing_config_file_lists_nearby_files() {
     let dir = tempfile::tempdir().unwrap();
     let error_for = |name: &str| {
         let error = run(&[dir.path().join(name).to_str().unwrap()]).unwrap_err().to_string();

@@ -154,7 +154,7 @@ fn missing_member_settings_are_reported() {
 /// The remote members in this test use addresses in 192.0.2.0/24. That range is reserved for documentation,
 /// so they cannot belong to the test machine.
 #[test]
-fn missing_myid_error_suggests_the_only_local_member() {
+fn error_for_a_missing_myid_file_suggests_the_id_of_the_only_member_on_this_host() {
     let home = ConfigDir::new(None);
     let lines = |third: &str| {
         format!("{LIMITS}server.1=192.0.2.1:1:2\nserver.2=127.0.0.1:1:2\nserver.3={third}:1:2\n")
@@ -168,7 +168,7 @@ fn missing_myid_error_suggests_the_only_local_member() {
 }
 
 #[test]
-fn missing_myid_error_names_a_myid_file_in_wrong_directory() {
+fn error_for_a_missing_myid_file_mentions_one_found_in_the_wrong_directory() {
     let home = ConfigDir::new(None);
     fs::create_dir(home.path("data/version-2")).unwrap();
     fs::write(home.path("data/version-2/myid"), "1").unwrap();
@@ -249,7 +249,7 @@ fn warning_is_given_if_own_host_name_resolves_to_loopback() {
 }
 
 #[test]
-fn client_port_must_differ_from_own_server_ports() {
+fn client_port_must_differ_from_the_quorum_and_election_ports_of_the_same_server() {
     for (port, what) in [(2888, "quorum"), (3888, "election")] {
         let lines = format!("clientPort={port}\ninitLimit=10\nsyncLimit=5\n{THREE}");
         assert_eq!(
@@ -322,7 +322,7 @@ fn ensemble_of_two_or_four_voters_produces_a_warning() {
 }
 
 #[test]
-fn client_address_is_taken_from_own_server_line() {
+fn client_address_is_read_from_the_server_line_that_describes_this_server() {
     let line = |value: &str| format!("initLimit=1\nsyncLimit=1\nserver.1=zoo1:2888:3888;{value}\n");
     let home = ConfigDir::new(Some("1"));
     let loaded = home.load(&line("10.0.0.1:2181")).unwrap();
@@ -349,7 +349,7 @@ fn client_address_is_taken_from_own_server_line() {
 }
 
 #[test]
-fn own_server_line_overrides_peer_type() {
+fn role_in_the_server_line_overrides_the_peer_type_setting() {
     let home = ConfigDir::new(Some("4"));
     let lines = format!("{LIMITS}{THREE}server.4=zoo4:1:2:observer\n");
     let loaded = home.load(&format!("{lines}peerType=observer\n")).unwrap();

@@ -306,7 +306,7 @@ fn suspicious_settings_are_accepted_with_notice() {
 
 /// The error for a missing setting points to a line that was probably meant to set it.
 #[test]
-fn missing_setting_error_points_to_misspelled_line() {
+fn error_for_a_missing_setting_points_to_the_line_where_it_is_misspelled() {
     let missing = "zoo.cfg: dataDir: is missing; set it to the directory for snapshots (and for transaction logs, unless dataLogDir is set)";
     for line in ["datadir=/d", "dataDri=/d", "zookeeper.dataDir=/d"] {
         assert_eq!(
@@ -349,7 +349,7 @@ fn non_ascii_characters_in_the_config_file_produce_a_notice_about_encoding() {
 }
 
 #[test]
-fn flag_notices_quote_the_flag_as_written() {
+fn messages_about_a_flag_show_it_as_the_user_typed_it() {
     for (flag, kind, text) in [
         (
             "-Dzookeeper.tickTime=5",

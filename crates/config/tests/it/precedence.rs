@@ -52,7 +52,7 @@ fn fsync_warning_threshold_accepts_flag_without_zookeeper_prefix() {
 }
 
 #[test]
-fn observer_sync_flag_overrides_file() {
+fn jvm_flag_for_observer_sync_overrides_the_config_file() {
     let loaded =
         read_with(&format!("{BASE}syncEnabled=true"), &flags("-Dzookeeper.observer.syncEnabled=false"));
     assert!(!loaded.unwrap().config.quorum.observer_sync);
@@ -69,7 +69,7 @@ fn jvm_flag_overridden_by_the_config_file_produces_a_notice() {
 }
 
 #[test]
-fn flags_and_file_keys_become_system_properties() {
+fn jvm_flags_and_config_file_keys_are_exposed_as_system_properties() {
     let loaded = read_with(
         &format!("{BASE}tickTime=5\nsnapCount=8\nsome.thing=x\nssl.keyStore.password=w"),
         &flags("-Djute.maxbuffer=9 -Dzookeeper.snapCount=7 -Dany.thing=y -Dzookeeper.maxCnxns=5"),

@@ -356,7 +356,7 @@ fn check_default(before: &str, cases: &[Case]) {
 }
 
 #[test]
-fn each_key_sets_its_config_field() {
+fn each_config_key_sets_the_corresponding_field_of_the_configuration() {
     for cases in [BASIC, STORAGE, ARCHIVE, REQUESTS, ACCESS, TLS, TLS_VERIFY, ADMIN, METRICS] {
         check("", cases);
         check_default("", cases);

@@ -135,7 +135,7 @@ fn openapi_json_is_up_to_date() {
 }
 
 #[test]
-fn every_route_is_described() {
+fn every_console_route_appears_in_the_openapi_document() {
     let mut schemas = SchemaSettings::default().into_generator();
     let mut described: Vec<_> =
         described(&mut schemas).into_iter().map(|route| (route.path, route.method.to_owned())).collect();

@@ -130,7 +130,7 @@ fn console_reads_need_a_login_only_from_remote_clients() {
 }
 
 #[test]
-fn changes_need_login_matching_version_and_permission() {
+fn changes_through_the_console_require_a_login_and_a_matching_version_and_acl_permission() {
     let running = TestServer::start(ConsoleMode::Full);
     let new = json!({ "path": "/a", "data": "one" });
     assert_eq!(running.request("POST", "/api/v1/node", &[], &new).0, 401);

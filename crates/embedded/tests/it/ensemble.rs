@@ -66,7 +66,7 @@ fn session_can_be_expired_or_disconnected_on_any_ensemble_member() {
 }
 
 #[test]
-fn paused_leader_is_replaced() {
+fn paused_leader_is_replaced_by_a_newly_elected_one() {
     let ensemble = Ensemble::builder(3).set("syncLimit", "5").start_blocking().unwrap();
     assert_eq!(addresses(&ensemble), ensemble.addresses());
     let leader = ensemble.leader().unwrap();

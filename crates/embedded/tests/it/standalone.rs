@@ -75,7 +75,7 @@ fn data_survives_stop_and_restart() {
 }
 
 #[test]
-fn expire_ends_the_session_and_deletes_its_ephemerals() {
+fn forcing_a_session_to_expire_deletes_its_ephemeral_znodes() {
     let server = Server::start().unwrap();
     let (mut one, mut other) = (Client::connect(server.address()), Client::connect(server.address()));
     one.create("/one", EPHEMERAL);
@@ -92,7 +92,7 @@ fn expire_ends_the_session_and_deletes_its_ephemerals() {
 }
 
 #[test]
-fn breaking_client_connections_keeps_their_sessions() {
+fn sessions_survive_when_their_client_connections_are_cut() {
     let server = Server::start().unwrap();
     let mut clients: Vec<_> = (0..3).map(|_| Client::connect(server.address())).collect();
     clients[0].create("/mine", EPHEMERAL);

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn idle_connection_times_out_unless_busy() {
+    async fn idle_http_connection_times_out_unless_a_request_is_in_progress() {
         let (mut server, mut client) = pair(Duration::from_millis(20)).await;
         let busy = server.activity().begin();
         let mut byte = [0];

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_valid_jaas_section_is_kept_until_file_is_fixed() {
+    fn last_valid_jaas_section_stays_in_use_while_the_jaas_file_is_invalid() {
         static IS_READABLE: AtomicBool = AtomicBool::new(true);
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jaas.conf");

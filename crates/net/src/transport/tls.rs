@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_after_close_notify_are_ignored() {
+    fn bytes_received_after_a_tls_close_notify_alert_are_ignored() {
         let (mut client, server) = connected();
         client.writer().write_all(&[7; 100]).unwrap();
         client.send_close_notify();

@@ -285,7 +285,7 @@ fn get_all_children_number_counts_all_descendants() {
 }
 
 #[test]
-fn get_ephemerals_filters_by_prefix() {
+fn get_ephemerals_request_returns_only_paths_with_the_given_prefix() {
     let mut fixture = Fixture::new();
     let mut ask = |body: &[u8]| {
         let (err, body) = fixture.send_request(OpCode::GetEphemerals, body);
@@ -303,7 +303,7 @@ fn get_ephemerals_filters_by_prefix() {
 }
 
 #[test]
-fn who_am_i_lists_the_connection_identities() {
+fn who_am_i_request_returns_the_identities_of_the_connection() {
     let mut fixture = Fixture::new().log_in("digest", "alice");
     let expected = body![2, "ip", "10.0.0.1", "digest", "alice"];
     assert_eq!(fixture.send_request(OpCode::WhoAmI, &[]), (0, expected));

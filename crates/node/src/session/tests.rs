@@ -26,7 +26,7 @@ fn requested_session_timeouts_are_clamped_to_the_configured_bounds() {
 }
 
 #[test]
-fn session_ids_increment_and_skip_tracked_ones() {
+fn session_ids_are_allocated_in_increasing_order_and_ids_in_use_are_skipped() {
     let mut sessions = tracker();
     let first = SessionId::from_raw(0x0100_001b_2ebd_0000);
     sessions.track(first.next(), 1000, at(0));

@@ -193,7 +193,7 @@ mod tests {
     use EventType::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
 
     #[test]
-    fn each_change_fires_its_events_in_order() {
+    fn each_znode_change_triggers_its_watch_events_in_order() {
         let mut world = World::new();
         let watch_all = |world: &mut World| {
             for path in ["/", "/a"] {
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn multi_fires_events_in_operation_order() {
+    fn watch_events_of_a_multi_request_are_triggered_in_the_order_of_its_operations() {
         let mut world = World::new();
         world.watch(3, WatchKind::PersistentRecursive, "/");
         let sub = |kind: TxnType, txn| SubTxn { kind: kind.code(), txn };

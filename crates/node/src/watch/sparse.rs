@@ -359,12 +359,12 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn one_bit_map_matches_btree_map(steps in steps(1)) {
+        fn sparse_map_with_one_bit_values_behaves_like_a_btree_map(steps in steps(1)) {
             check_against_btree_map::<1>(&steps)?;
         }
 
         #[test]
-        fn four_bit_map_matches_btree_map(steps in steps(15)) {
+        fn sparse_map_with_four_bit_values_behaves_like_a_btree_map(steps in steps(15)) {
             check_against_btree_map::<4>(&steps)?;
         }
     }

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn learner_info_decodes_shorter_bodies_of_older_releases() {
+    fn shorter_learner_info_packets_from_older_releases_can_be_decoded() {
         let full =
             LearnerInfo { server: Some(ServerId::new(2)), protocol_version: 0x1_0000, config_version: 7 };
         let bytes = full.to_bytes().unwrap();

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn election_hello_uses_v1_for_one_address_and_v2_for_several() {
+    fn election_handshake_uses_version_1_for_one_address_and_version_2_for_several() {
         for (addresses, version) in [(&["localhost:3888"][..], 0), (&["a:1", "[::1]:65535"][..], 1)] {
             let mut bytes = Vec::new();
             hello(addresses).encode(&mut bytes);

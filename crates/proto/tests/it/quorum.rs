@@ -168,7 +168,7 @@ fn quorum_packet_is_split_from_the_stream_only_when_it_is_complete() {
 }
 
 #[test]
-fn zookeeper_packet_bodies_decode() {
+fn quorum_packet_bodies_from_zookeeper_can_be_decoded() {
     let data = |hexed: &str| decoded(&hex(hexed)).data;
     let info = data("0000000b 0000000000000000 00000014 0000000000000002 00010000 0000000000000000 ffffffff");
     let learner =
@@ -287,7 +287,7 @@ proptest! {
     }
 
     #[test]
-    fn votes_round_trip(vote in notification()) {
+    fn votes_are_unchanged_after_encoding_and_decoding(vote in notification()) {
         let mut bytes = Vec::new();
         vote.encode(&mut bytes);
         let (frame, rest) = split_notification(&bytes).unwrap().unwrap();

@@ -277,7 +277,7 @@ fn cache_converges_to_the_tree_under_random_delays_and_disconnects() {
 }
 
 #[test]
-fn reconnect_rereads_only_changed_nodes() {
+fn cache_rereads_only_the_changed_znodes_after_reconnecting() {
     let mut run = Run::new(1, scope("/r", 0, usize::MAX));
     for path in ["/r", "/r/a", "/r/a/x", "/r/b"] {
         run.tree.change(path, false);
@@ -331,7 +331,7 @@ fn node_rejected_by_cache_filter_excludes_its_subtree() {
 }
 
 #[test]
-fn cache_rooted_at_slash_reads_root_and_its_children() {
+fn cache_of_the_root_path_loads_the_root_znode_and_its_children() {
     let mut mirror = Mirror::new(scope("/", 0, usize::MAX));
     let mut contents = Contents::new();
     mirror.begin(&contents);

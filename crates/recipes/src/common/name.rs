@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn contenders_of_different_libraries_sort_by_sequence() {
+    fn lock_contenders_created_by_different_libraries_are_sorted_by_sequence_number() {
         let mut names = [
             "_c_zz-lock-0000000003",
             "aa__lock__0000000004",

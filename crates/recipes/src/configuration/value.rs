@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_round_trip() {
+    fn configuration_values_are_unchanged_after_encoding_and_decoding() {
         let text = "häuser".to_owned();
         assert_eq!(String::read(&text.write().unwrap()), Ok(text));
         let map = Json(BTreeMap::from([("threads".to_owned(), 4)]));

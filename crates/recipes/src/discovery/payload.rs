@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn payload_deserializes_to_a_custom_type() {
+    fn service_instance_payload_can_be_deserialized_into_a_custom_type() {
         let payload = Payload::of(&[1_u8, 2, 3]).unwrap();
         assert_eq!(payload.get::<Vec<u8>>().unwrap(), [1, 2, 3]);
         assert!(payload.get::<String>().is_err());

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn choose_returns_none_without_instances() {
+    fn selection_strategy_returns_none_if_there_are_no_service_instances() {
         let strategies: [&dyn Strategy; 4] =
             [&RoundRobin::new(), &Random, &Sticky::new(Random), &LeastLoaded::new()];
         for strategy in strategies {

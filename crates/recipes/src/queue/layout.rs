@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn items_with_ids_sort_by_age() {
+    fn queue_items_with_ids_are_sorted_by_age() {
         let names = ["queue-|z|0000000001", "queue-|a|0000000002", "queue-0000000000"];
         assert_eq!(sorted::<Identified>(&names), [names[2], names[0], names[1]]);
         assert!(has_id("queue-|b_c_d|0000000001", "b/c|d"));

@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn reconfig_updates_a_zoo_cfg_that_has_a_byte_order_mark_and_a_non_ascii_path() {
+    fn reconfig_can_rewrite_a_zoo_cfg_containing_a_byte_order_mark_and_a_non_ascii_path() {
         let main = "server.1=a:1:2\r\ndataDir=/d\r\n";
         let utf16 = format!("\u{feff}{main}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for contents in [utf16, format!("\u{feff}{main}").into_bytes()] {
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn joining_server_stops_if_its_id_is_taken() {
+    fn joining_server_stops_if_another_member_already_uses_its_id() {
         let dir = tempfile::tempdir().unwrap();
         let configured = ServerSpec::parse(ServerId::new(2), "b:1:3").unwrap();
         let check =

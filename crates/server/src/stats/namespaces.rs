@@ -66,14 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn namespace_is_first_path_component() {
+    fn metrics_namespace_of_a_path_is_its_first_component() {
         for (path, name) in [("/", None), ("", None), ("/a", Some("a")), ("/a/b/c", Some("a")), ("a", None)] {
             assert_eq!(namespace_of(path), name, "{path}");
         }
     }
 
     #[test]
-    fn namespace_count_is_capped() {
+    fn number_of_namespaces_tracked_in_metrics_is_limited() {
         let namespaces = Namespaces::default();
         for number in 0..NAMESPACES_MAX {
             assert!(namespaces.get(&number.to_string()).is_some());

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn old_samples_expire() {
+    fn old_samples_of_request_paths_expire() {
         let (sampler, start) = (PathSampler::default(), Instant::now());
         sampler.start(start);
         sampler.sample_at(start, 1, "/old", Access::Write);

@@ -122,7 +122,7 @@ fn client_certificate_grants_x509_identity() {
 }
 
 #[test]
-fn large_pipelined_replies_arrive_intact() {
+fn large_pipelined_replies_arrive_intact_over_tls() {
     let dir = tempfile::tempdir().unwrap();
     let server = TestServer::start(config(dir.path(), ClientAuth::Need));
     let mut client = server.client(Some("stores/client.pem"));
@@ -265,7 +265,7 @@ fn create_for_subject(path: &str, subject: &str) -> RawRequest {
 }
 
 #[test]
-fn pending_handshakes_do_not_count_towards_connection_limit() {
+fn pending_tls_handshakes_do_not_count_towards_the_connection_limit() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path(), ClientAuth::Need);
     config.listen.connections_max = Some(1);

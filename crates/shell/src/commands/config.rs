@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connect_string_lists_client_addresses() {
+    fn connect_string_is_built_from_the_client_addresses_of_the_members() {
         let config = "server.1=a:1:2:participant;10.0.0.1:2181\nserver.2=b:1:2:observer;2182\nserver.3=c:1:2\nversion=1a";
         assert_eq!(connect_string(config), "1a 10.0.0.1:2181,0.0.0.0:2182,");
         assert_eq!(connect_string(""), " ");

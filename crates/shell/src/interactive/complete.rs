@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn completion_kind_depends_on_the_word_at_the_cursor() {
+    fn tab_completion_depends_on_the_word_at_the_cursor() {
         for (before, text, start, wanted) in [
             ("", "", 0, CompletionKind::Command),
             ("l", "l", 0, CompletionKind::Command),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn completion_offers_command_options() {
+    fn tab_completion_suggests_the_options_of_a_command() {
         let offered: Vec<_> = options("delete").map(|(typed, _)| typed).collect();
         assert_eq!(offered, ["-v", "--json", "--dry-run"]);
     }

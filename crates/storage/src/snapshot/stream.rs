@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn compression_round_trips() {
+    fn snapshot_stream_is_unchanged_after_compression_and_decompression() {
         let plain: Vec<u8> = (0..200_000u32).flat_map(|n| (n / 7).to_be_bytes()).collect();
         for compression in [Compression::None, Compression::Gzip, Compression::Snappy] {
             for step in [1000, 32 << 10, plain.len()] {
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_compressed_streams_are_errors() {
+    fn reading_a_truncated_compressed_stream_fails() {
         for compression in [Compression::Gzip, Compression::Snappy] {
             let mut packer = Compressor::new(compression, Vec::new()).unwrap();
             packer.write_all(&[7; 1000]).unwrap();

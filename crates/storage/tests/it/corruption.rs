@@ -103,7 +103,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn corrupt_log_either_loads_as_it_is_or_loads_after_a_repair(harms in proptest::collection::vec(corruption(), 1..4), split in 1..20i64) {
+    fn corrupt_log_can_be_loaded_either_directly_or_after_a_repair(harms in proptest::collection::vec(corruption(), 1..4), split in 1..20i64) {
         let disk = FaultDisk::new();
         let dir = Path::new(DIR);
         let mut bytes = log_bytes(20 + split);
@@ -125,7 +125,7 @@ proptest! {
     }
 
     #[test]
-    fn corrupt_snapshot_is_rejected_or_loads_unchanged(harms in proptest::collection::vec(corruption(), 1..4)) {
+    fn corrupted_snapshot_is_either_rejected_or_loaded_with_its_original_contents(harms in proptest::collection::vec(corruption(), 1..4)) {
         let whole = snapshot_bytes(40);
         let mut bytes = whole.clone();
         harms.iter().for_each(|harm| harm.apply_to(&mut bytes));

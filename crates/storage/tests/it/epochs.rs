@@ -44,7 +44,7 @@ fn epoch_files_match_zookeepers_format() {
 }
 
 #[test]
-fn load_epochs_repairs_missing_or_outdated_files() {
+fn missing_or_outdated_epoch_files_are_repaired_when_loaded() {
     let missing = None;
     let cases = [
         // (accepted, current, currentEpoch.tmp, epoch of the last transaction, expected (accepted, current))

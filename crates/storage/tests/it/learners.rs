@@ -67,7 +67,7 @@ fn whole_server(log_starts: &[usize], snapshots: &[usize]) -> FaultDisk {
 }
 
 #[test]
-fn find_in_log_returns_the_learners_sync_point() {
+fn searching_the_log_finds_the_zxid_from_which_to_sync_a_learner() {
     let disk = whole_server(&[1, 6, 13, 20], &[0]);
     let cases = [
         // (learner's last zxid, first zxid in memory, expected result)
@@ -150,7 +150,7 @@ fn log_with_gap_or_corruption_is_not_used_to_sync_learners() {
 
 /// If a purge removes the end of an epoch, the log continues with the next epoch without a visible gap.
 #[test]
-fn find_in_log_detects_purged_transactions() {
+fn searching_the_log_detects_that_transactions_were_purged() {
     let disk = whole_server(&[1, 6, 13, 20], &[0, 3, 14, 16, 21]);
     purge(&disk, &recover_options().dirs, 3, &[]).unwrap();
     assert_eq!(list_logs(&disk, Path::new(DIR)).unwrap().first().map(|file| file.zxid), Some(nth(13)));
@@ -205,7 +205,7 @@ fn log_reader_detects_purge_of_all_requested_transactions() {
 }
 
 #[test]
-fn find_in_log_respects_the_size_limit() {
+fn searching_the_log_for_a_learner_sync_point_respects_the_size_limit() {
     let disk = whole_server(&[1, 6, 13, 20], &[0, 20]);
     let logs = list_logs(&disk, Path::new(DIR)).unwrap();
     let following = logs[1].len + logs[2].len + logs[3].len;
@@ -401,7 +401,7 @@ proptest! {
 }
 
 #[test]
-fn restarted_transaction_log_continues_in_a_new_file() {
+fn transaction_log_continues_in_a_new_file_after_it_is_restarted() {
     let disk = crate::common::disk_with_dir();
     let payloads = history_at(&ZXIDS);
     let mut log = open_log(&disk, 0, 0);

@@ -41,7 +41,7 @@ fn damage_of(error: ReadError) -> Damage {
 }
 
 #[test]
-fn first_entry_matches_zookeepers_bytes() {
+fn first_log_entry_is_byte_for_byte_the_same_as_in_zookeeper() {
     let header = TxnHeader {
         session: SessionId::from_raw(0x0100_0022_cc60_0000),
         cxid: Xid::from_raw(0),
@@ -115,7 +115,7 @@ fn log_file_is_preallocated_with_zeros() {
 }
 
 #[test]
-fn log_rolls_over_at_the_size_limit() {
+fn new_log_file_is_started_when_the_size_limit_is_reached() {
     let disk = disk_with_dir();
     let mut options = crate::common::log_options(0);
     options.file_size_max = Some(1000);
@@ -130,7 +130,7 @@ fn log_rolls_over_at_the_size_limit() {
 }
 
 #[test]
-fn append_rejects_old_zxids_and_bad_payloads() {
+fn appending_to_the_log_rejects_old_zxids_and_invalid_payloads() {
     let disk = disk_with_dir();
     let mut log = open_log(&disk, 0, 5);
     assert!(matches!(log.append(zxid(5), &payload(5, 0)), Err(LogError::OutOfOrder { .. })));
@@ -143,7 +143,7 @@ fn append_rejects_old_zxids_and_bad_payloads() {
 
 /// ZooKeeper releases before 3.7 silently drop a multi that contains `Create2`, so a downgrade would lose it.
 #[test]
-fn multi_is_logged_in_a_format_that_releases_before_3_7_can_read() {
+fn multi_transaction_is_logged_in_a_format_readable_by_versions_older_than_3_7() {
     let create = CreateTxn {
         path: "/a".into(),
         data: Some(b"data"),
@@ -236,7 +236,7 @@ fn log_flush_fails_on_read_only_disk() {
 }
 
 #[test]
-fn new_log_file_never_replaces_one_with_transactions() {
+fn new_log_file_never_overwrites_an_existing_file_that_contains_transactions() {
     let (disk, bytes, ends) = log_with(&[1, 2]);
     let mut log = open_log(&disk, 0, 0);
     log.append(zxid(1), &payload(1, 0)).unwrap();
@@ -294,7 +294,7 @@ fn truncated_log_header_is_reported_as_corruption_but_an_empty_last_log_file_is_
 }
 
 #[test]
-fn flipped_byte_never_silently_loses_a_transaction() {
+fn corrupting_one_byte_of_the_log_never_causes_a_transaction_to_be_lost_silently() {
     let (_, bytes, ends) = log_with(&[1, 2, 3]);
     let mut padded = bytes.clone();
     padded.resize(3000, 0);
@@ -380,7 +380,7 @@ fn zeroed_sector_in_log_is_treated_as_torn_write() {
 /// The entry's checksum lies at the end of a sector shared with earlier entries. In the simulated crash, the
 /// following sectors reached the disk but the shared one was not rewritten.
 #[test]
-fn entry_with_unwritten_first_sector_is_a_torn_write() {
+fn log_entry_whose_first_sector_was_not_written_is_treated_as_a_torn_write() {
     for left in 5..12 {
         // Write two entries, the first of which ends `left` bytes before a sector boundary.
         let log = |len| {
@@ -409,7 +409,7 @@ fn entry_with_unwritten_first_sector_is_a_torn_write() {
 }
 
 #[test]
-fn zeroed_sector_followed_by_over_1000_transactions_is_corruption() {
+fn zeroed_sector_followed_by_over_1000_transactions_is_treated_as_corruption() {
     let zxids: Vec<_> = (1..=1100).collect();
     let (_, bytes, ends) = log_with(&zxids);
     let mut content = bytes.clone();
@@ -438,7 +438,7 @@ fn large_log_batch_is_split_across_several_fsyncs() {
 }
 
 #[test]
-fn missing_transactions_are_detected() {
+fn transactions_missing_from_the_log_are_detected() {
     let (_, one, _) = log_with(&[1, 2, 3]);
     let (_, four, _) = log_with(&[4, 5]);
     let (_, six, _) = log_with(&[6, 7]);
@@ -498,7 +498,7 @@ fn first_logged_zxid_of_new_epoch_must_have_counter_one() {
 }
 
 #[test]
-fn duplicate_transactions_are_skipped() {
+fn duplicate_transactions_in_the_log_are_skipped() {
     let (_, one, _) = log_with(&[1, 2, 3]);
     let (_, two, _) = log_with(&[2, 3, 4]);
     let disk = FaultDisk::new();

@@ -200,7 +200,7 @@ fn empty_database_is_created_only_if_allowed() {
 }
 
 #[test]
-fn unusable_directories_are_rejected() {
+fn recovery_rejects_unusable_data_directories() {
     let strict = RecoverOptions { dir_autocreate: false, ..one_dir() };
     let missing = run(&FaultDisk::new(), &strict).unwrap_err();
     assert!(matches!(missing, RecoverError::Dirs(DirError::Missing { .. })));
@@ -350,7 +350,7 @@ fn undecodable_transaction_is_reported_as_log_damage() {
 }
 
 #[test]
-fn repair_truncates_the_log_and_keeps_the_removed_data() {
+fn log_repair_truncates_the_log_and_saves_a_copy_of_the_removed_data() {
     let (disk, payloads) = server_with(30, &[1, 11, 21], &[0]);
     let path = PathBuf::from("/data/version-2/log.b");
     let mut content = disk.get(&path).unwrap();
@@ -404,7 +404,7 @@ fn purge_keeps_logs_needed_by_the_oldest_kept_snapshot() {
 }
 
 #[test]
-fn purge_holds_unarchived_logs_up_to_a_limit() {
+fn purge_retains_logs_that_are_not_yet_archived_up_to_a_limit() {
     let (disk, _) = server_with(60, &[1, 11, 21, 31, 41, 51], &[0, 10, 20, 30, 40, 50]);
     let purge = |after, bytes_max| {
         let hold = LogHold { after: zxid(after), bytes_max };

@@ -57,7 +57,7 @@ fn assert_holds(disk: &FaultDisk, payloads: &[Vec<u8>]) {
 }
 
 #[test]
-fn truncate_removes_exactly_the_later_transactions() {
+fn log_truncation_removes_exactly_the_transactions_after_the_target_zxid() {
     for place in [0, 5, 6, 9, 10, 11, 15, 19, 20] {
         for reload in [false, true] {
             let (disk, payloads) = learner(&[1, 6, 11, 16], &[0, 9, 15]);
@@ -142,7 +142,7 @@ impl SharedTree for ChangingTree {
 }
 
 #[test]
-fn truncate_removes_fuzzy_snapshot_with_later_transactions() {
+fn log_truncation_also_removes_a_fuzzy_snapshot_that_contains_truncated_transactions() {
     let (disk, payloads) = learner(&[1, 6, 11, 16], &[0]);
     let waiting = payloads[8..12].iter().rev().cloned().collect();
     let tree = ChangingTree(std::cell::RefCell::new((tree_of(&payloads[..8]), waiting)));
@@ -242,7 +242,7 @@ fn installing_leader_snapshot_removes_all_other_snapshots_and_logs() {
 }
 
 #[test]
-fn crash_during_install_leaves_old_or_new_database() {
+fn crash_during_snapshot_installation_leaves_either_the_old_or_the_new_database() {
     let (disk, payloads) = learner(&[1, 6, 11, 16], &[0, 7, 15]);
     for (count, name) in [(30, None), (7, None), (9, Some(zxid(2 * EPOCH)))] {
         let tree = database(count, name);
@@ -327,7 +327,7 @@ fn recovery_rejects_an_invalid_snapshot_install_marker_file() {
 }
 
 #[test]
-fn truncate_and_install_support_separate_snapshot_and_log_directories() {
+fn log_truncation_and_snapshot_installation_work_with_separate_snapshot_and_log_directories() {
     let options = RecoverOptions {
         dirs: zabra_storage::DataDirs::new(Path::new("/snap"), Path::new("/data")),
         ..recover_options()

@@ -149,7 +149,7 @@ fn large_snapshot_round_trips() {
 }
 
 #[test]
-fn legacy_hexadecimal_digest_is_read() {
+fn snapshot_with_a_digest_in_the_legacy_hexadecimal_format_can_be_read() {
     let tree = tree_with(3);
     let plain = encode(&tree, SnapshotOptions { digest: false, last_zxid: false, ..Default::default() });
     let mut sum = simd_adler32::Adler32::new();
@@ -269,7 +269,7 @@ fn failed_snapshot_write_leaves_no_partial_file() {
 }
 
 #[test]
-fn load_distinguishes_disk_errors_from_damage() {
+fn loading_a_snapshot_distinguishes_disk_errors_from_corrupt_data() {
     let disk = FaultDisk::new();
     let path = Path::new(DIR).join("snapshot.5");
     let missing = load_snapshot(&disk, &path, TreeOptions::default(), LIMIT()).unwrap_err();

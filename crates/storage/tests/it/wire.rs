@@ -24,7 +24,7 @@ fn received(bytes: &[u8], raw: i64) -> Result<Tree, (u64, SnapshotProblem)> {
 }
 
 #[test]
-fn wire_format_is_snapshot_body_plus_signature() {
+fn snapshot_is_sent_over_the_network_as_its_body_followed_by_a_signature() {
     let tree = tree_of(&history(90));
     let mut file = Vec::new();
     stream_snapshot(&tree, SnapshotOptions::default(), &mut file).unwrap();
@@ -37,7 +37,7 @@ fn wire_format_is_snapshot_body_plus_signature() {
 }
 
 #[test]
-fn database_round_trips_over_the_wire() {
+fn database_is_unchanged_after_being_sent_and_received_as_a_snapshot() {
     for count in [0, 1, 90] {
         let tree = tree_of(&history(count));
         assert_eq!(dump(&received(&sent(&tree), count).unwrap()), dump(&tree));
@@ -139,7 +139,7 @@ fn truncated_snapshot_stream_is_always_detected() {
 }
 
 #[test]
-fn wrong_signature_and_oversized_record_are_rejected() {
+fn snapshot_receiver_rejects_a_wrong_signature_or_an_oversized_record() {
     let bytes = sent(&tree_of(&history(3)));
     let changed = [&bytes[..bytes.len() - 1], b"x"].concat();
     assert!(matches!(received(&changed, 3).unwrap_err().1, SnapshotProblem::NoSignature));
@@ -153,7 +153,7 @@ fn wrong_signature_and_oversized_record_are_rejected() {
 
 proptest! {
     #[test]
-    fn receiver_accepts_chunks_of_any_length(cuts in prop::collection::vec(1_usize..400, 1..200)) {
+    fn snapshot_receiver_accepts_chunks_of_any_length(cuts in prop::collection::vec(1_usize..400, 1..200)) {
         let tree = tree_of(&history(40));
         let bytes = [&sent(&tree)[..], b"more"].concat();
         let mut receiver = DatabaseReceiver::new(fixture_options(), FieldLimit::default());
@@ -171,7 +171,7 @@ proptest! {
     }
 
     #[test]
-    fn receiver_does_not_panic_on_garbage(at in 0_usize..4000, value in any::<[u8; 4]>(), random in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn snapshot_receiver_does_not_panic_on_arbitrary_bytes(at in 0_usize..4000, value in any::<[u8; 4]>(), random in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = received(&random, 1);
         let mut bytes = sent(&tree_of(&history(12)));
         let at = at.min(bytes.len() - 4);

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_nested_elements_in_order() {
+    fn der_reader_returns_nested_elements_in_order() {
         let mut der =
             Der(&[0x30, 0x08, 0x06, 0x03, 0x2a, 0x86, 0x48, 0x02, 0x01, 0x07, 0x04, 0x81, 0x01, 0xff]);
         let mut inner = der.enter(SEQUENCE).unwrap();
@@ -152,7 +152,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_cause_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn parsing_arbitrary_bytes_as_der_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
             let mut der = Der(&bytes);
             while der.any().is_ok() {}
             prop_assert!(der.0.len() <= bytes.len());

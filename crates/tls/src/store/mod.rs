@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn trust_stores_yield_only_trusted_entries() {
+    fn only_trusted_entries_are_loaded_from_a_trust_store() {
         for (file, password, count) in [
             ("trust.jks", "secret", 1),
             // Without a password, the store is readable but its integrity is not checked.
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn store_errors_name_the_file_and_the_fix() {
+    fn key_store_errors_include_the_file_name_and_suggest_a_fix() {
         for (file, password, format, expected) in [
             ("openssl.p12", "wrong", None, "the password is wrong"),
             ("openssl.p12", "", None, "the store is encrypted, but no password is set"),
@@ -382,7 +382,7 @@ mod tests {
 
         /// Truncating a store or changing one of its bytes never causes a panic.
         #[test]
-        fn damaged_stores_cause_no_panic(file in 0..KEY_STORES.len(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<bool>()) {
+        fn loading_a_corrupt_key_store_never_panics(file in 0..KEY_STORES.len(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<bool>()) {
             let (file, password) = KEY_STORES[file];
             let location = options(file, "", None).location.unwrap();
             let mut bytes = fs::read(&location).unwrap();

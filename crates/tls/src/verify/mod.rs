@@ -541,7 +541,7 @@ mod tests {
     pub(super) const NOW: i64 = 1_900_000_000;
 
     #[test]
-    fn trust_decisions_match_zookeeper() {
+    fn certificates_are_accepted_and_rejected_as_in_zookeeper() {
         let mut checked = 0;
         for line in fs::read_to_string(fixture("verdicts")).unwrap().lines() {
             let words: Vec<_> = line.split(' ').collect();
@@ -568,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn rejection_messages_state_the_cause() {
+    fn message_for_a_rejected_certificate_states_the_cause() {
         for (store, chain, expected) in [
             ("ca", &["expired"][..], "the certificate CN=expired expired on 2020-01-01 00:00 UTC"),
             (

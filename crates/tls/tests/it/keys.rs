@@ -118,7 +118,7 @@ fn oversized_ca_list_does_not_break_the_handshake() {
 }
 
 #[test]
-fn store_with_two_keys_selects_key_by_client_or_server_role() {
+fn key_is_chosen_by_client_or_server_role_when_the_key_store_has_two_keys() {
     let member = options_with_keys("two-purposes.jks");
     assert_eq!(client_subject(member.clone(), &member).unwrap(), "CN=for-clients");
     let quorum =
@@ -142,7 +142,7 @@ fn client_presents_certificate_issued_by_a_ca_the_server_lists() {
 }
 
 #[test]
-fn stores_from_bouncy_castle_are_read() {
+fn key_stores_written_by_bouncy_castle_can_be_read() {
     for file in ["bouncy.p12", "bouncy-aes.p12", "bouncy-no-password.p12"] {
         assert_eq!(
             client_subject(options_with_keys("good.pem"), &options_with_keys(file)).unwrap(),
@@ -186,7 +186,7 @@ fn cipher_suites_incompatible_with_all_keys_are_rejected() {
 }
 
 #[test]
-fn reload_keeps_old_key_if_new_key_fits_no_cipher_suite() {
+fn reloading_the_key_store_keeps_the_old_key_if_no_cipher_suite_works_with_the_new_one() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("key.pem");
     fs::copy(fixture("stores/rsa.pem"), &path).unwrap();

@@ -117,7 +117,7 @@ fn mutual_tls_works_with_both_protocol_versions() {
 }
 
 #[test]
-fn host_name_verification_follows_the_settings() {
+fn host_names_are_verified_according_to_the_tls_settings() {
     let refused = handshake_with_options(server(), client(), "zk2.example.com").err().unwrap();
     assert_eq!(
         refused,
@@ -213,7 +213,7 @@ fn legacy_certificates_are_accepted() {
 }
 
 #[test]
-fn identity_is_extracted_from_alternative_names() {
+fn client_identity_is_extracted_from_the_subject_alternative_names_of_the_certificate() {
     let context = |identity| TlsContext::load(TlsOptions { identity, ..server() });
     let host = IdentityOptions {
         source: IdentitySource::AlternativeName,
@@ -265,7 +265,7 @@ fn unusable_key_stores_are_rejected_with_an_explanation() {
 }
 
 #[test]
-fn changed_stores_are_reloaded() {
+fn key_and_trust_stores_are_reloaded_when_they_change() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("key.pem");
     fs::copy(fixture("stores/plain.pem"), &path).unwrap();

@@ -26,7 +26,7 @@ fn configs(protocol: &str) -> (ServerConfig, ClientConfig) {
 }
 
 #[test]
-fn a_client_cannot_resume_with_an_expired_certificate() {
+fn client_cannot_resume_a_tls_session_with_an_expired_certificate() {
     for protocol in ["TLSv1.2", "TLSv1.3"] {
         let (mut server, mut client) = configs(protocol);
         client.resumption = Resumption::default();

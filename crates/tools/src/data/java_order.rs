@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_with_equal_hashes_are_listed_in_insertion_order() {
+    fn keys_with_equal_hashes_are_listed_in_insertion_order_as_in_a_java_hash_map() {
         assert_eq!(of_names(["BB", "Aa", "c"].into_iter()), ["BB", "Aa", "c"]);
         assert_eq!(of_names(["Aa", "BB", "c"].into_iter()), ["Aa", "BB", "c"]);
     }

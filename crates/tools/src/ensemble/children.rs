@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_status_shows_code_or_signal() {
+    fn exit_status_is_displayed_as_an_exit_code_or_a_signal() {
         assert_eq!(describe_exit(ExitStatus::from_raw(3 << 8)), "exit code 3");
         assert_eq!(describe_exit(ExitStatus::from_raw(9)), "killed by signal 9");
     }

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn created_layout_can_be_reopened() {
+    fn directory_layout_of_a_local_cluster_can_be_reopened_after_creation() {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("ensemble");
         let made = open_or_create(&dir, NEW).unwrap();
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_sizes_and_ports_are_rejected() {
+    fn invalid_server_counts_and_ports_are_rejected() {
         let temp = tempfile::tempdir().unwrap();
         for (wanted, expected) in [
             (LayoutOptions { servers: Some(1), ..NEW }, "at least 2"),

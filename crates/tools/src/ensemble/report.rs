@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn table_and_json_show_same_status() {
+    fn table_and_json_output_show_the_same_status() {
         let (layout, rows) = ensemble(&["leader", "looking", "gone"]);
         assert_eq!(
             table(&layout, &rows),

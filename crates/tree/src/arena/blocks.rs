@@ -365,7 +365,7 @@ mod tests {
 
         /// Blocks must keep their contents, and an emptied allocator must retain only a few pages.
         #[test]
-        fn blocks_do_not_overlap(ops in proptest::collection::vec((any::<u16>(), any::<bool>()), 1..600)) {
+        fn allocated_arena_blocks_do_not_overlap(ops in proptest::collection::vec((any::<u16>(), any::<bool>()), 1..600)) {
             let mut blocks = Blocks::new();
             let mut live: Vec<(BlockRef, u8, usize)> = Vec::new();
             for (number, (choice, add)) in ops.iter().enumerate() {

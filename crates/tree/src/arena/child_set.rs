@@ -273,7 +273,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
         #[test]
-        fn child_set_matches_reference_map(first in 0_u32..700, ops in proptest::collection::vec(any::<(u16, u8)>(), 0..700)) {
+        fn child_set_behaves_like_a_reference_map(first in 0_u32..700, ops in proptest::collection::vec(any::<(u16, u8)>(), 0..700)) {
             let mut pair = ChildSetModel { family: ChildSet::new(), children: BTreeMap::new(), moves: 0 };
             for number in 0..first {
                 pair.add(number);

@@ -250,7 +250,7 @@ mod tests {
 
     /// Sequential names must spread evenly across shards and across positions within a shard.
     #[test]
-    fn sequential_names_hash_evenly() {
+    fn hashes_of_sequential_znode_names_are_evenly_distributed() {
         let key = HashKey::from([7, 8]);
         let (mut shards, mut homes) = (vec![0_u32; SHARDS], vec![0_u32; SHARDS]);
         for number in 0..SHARDS * 64 {
@@ -266,7 +266,7 @@ mod tests {
         /// Compares an index shard with a plain list. Uses only a few distinct hash values, so that probe
         /// sequences are long and wrap around.
         #[test]
-        fn shard_matches_reference_list(ops in proptest::collection::vec(any::<(u8, bool)>(), 0..400), spread in 1_u32..60) {
+        fn hash_index_shard_behaves_like_a_reference_list(ops in proptest::collection::vec(any::<(u8, bool)>(), 0..400), spread in 1_u32..60) {
             let mut shard = Shard::default();
             let mut expected: Vec<Entry> = Vec::new();
             for (number, (choice, add)) in ops.into_iter().enumerate() {

@@ -328,7 +328,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn records_round_trip_at_length_boundaries() {
+    fn node_records_round_trip_at_boundary_lengths() {
         let changed = Modification { mzxid: -2, mtime: 3, version: -1 };
         let fixed = FixedPart {
             czxid: i64::MIN,
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn setters_update_individual_fields() {
+    fn node_record_setters_update_individual_fields() {
         let fixed = FixedPart {
             czxid: 1,
             ctime: 2,

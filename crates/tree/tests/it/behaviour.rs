@@ -216,7 +216,7 @@ fn replaying_a_delete_also_removes_descendants_that_later_transactions_created()
 }
 
 #[test]
-fn ttl_node_is_read_as_ephemeral_without_extended_types() {
+fn ttl_node_is_treated_as_ephemeral_when_extended_types_are_disabled() {
     let mut bench = new_test_tree();
     bench.apply(&Txn::CreateTtl(create_txn("/t", b""), 5000));
     assert_eq!(bench.tree.get("/t").unwrap().owner(), EphemeralOwner::Ttl(5000));
@@ -289,7 +289,7 @@ fn orphan_ephemerals_are_removed_without_a_transaction() {
 }
 
 #[test]
-fn quota_usage_updates_change_no_stat_and_fire_no_watch() {
+fn updating_quota_usage_does_not_change_any_stat_or_trigger_any_watch() {
     let mut bench = new_test_tree();
     bench.create("/a", b"12");
     bench.create("/a/b", b"345");
@@ -429,7 +429,7 @@ fn digests_are_skipped_while_tree_is_marked_fuzzy() {
 }
 
 #[test]
-fn disabled_digests_are_zero_and_never_compared() {
+fn digests_are_zero_and_are_never_compared_when_digests_are_disabled() {
     let tree = Tree::new(TreeOptions { digest: false, ..TreeOptions::default() });
     let mut bench = TestTree { tree, zxid: 0, session: 1 };
     bench.create("/a", b"");

@@ -141,7 +141,7 @@ fn assert_described(tree: &Tree, dir: &Path) {
 }
 
 #[test]
-fn zookeeper_logs_replay_to_same_digests_and_state() {
+fn replaying_zookeeper_logs_reproduces_the_same_digests_and_state() {
     for name in ["datadir-plain", "datadir-gz", "datadir-snappy"] {
         let dir = fixture(name);
         let mut tree = Tree::new(options());

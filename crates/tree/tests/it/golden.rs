@@ -47,7 +47,7 @@ fn apply_and_check_digest(
 }
 
 #[test]
-fn new_tree_matches_zookeeper() {
+fn newly_created_tree_is_the_same_as_in_zookeeper() {
     let tree = Tree::new(TreeOptions::default());
     assert_eq!(tree.digest(), 0x51C6_D660);
     assert_eq!((tree.node_count(), tree.approximate_data_size()), (5, 44));

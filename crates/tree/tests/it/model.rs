@@ -58,7 +58,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, max_shrink_iters: 20_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn tree_matches_model_on_random_histories(wishes in proptest::collection::vec(any_operation(), 1..120)) {
+    fn tree_behaves_like_the_reference_model_on_random_transaction_histories(wishes in proptest::collection::vec(any_operation(), 1..120)) {
         let mut history = History::new();
         let mut tree = Tree::new(options());
         for wish in &wishes {

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_use_java_properties_syntax() {
+    fn membership_lines_are_parsed_with_java_properties_syntax() {
         let text = " # a remark\n\nserver.5 = zoo5:1:2;2181\r\nserver.6:zoo6\\:1\\:2\nserver.5=zoo7:1:2";
         let members = Members::parse(text).unwrap();
         assert_eq!(

@@ -62,7 +62,7 @@ fn zookeeper_server_becomes_leader_as_soon_as_it_receives_the_deciding_vote() {
 }
 
 #[test]
-fn observer_sends_a_vote_that_names_no_candidate() {
+fn observer_sends_a_vote_without_a_candidate() {
     let (_, out) = server(4).call(at(0), |election, ctx| election.begin(ctx));
     let vote = Notification {
         zxid: Zxid::from_raw(i64::MIN),
@@ -76,7 +76,7 @@ fn observer_sends_a_vote_that_names_no_candidate() {
 /// Without a limit, an observer looking in a higher round and a ZooKeeper voter would reply to each other
 /// forever.
 #[test]
-fn looking_server_rate_limits_replies_to_non_voters() {
+fn server_in_an_election_limits_the_rate_of_its_replies_to_non_voters() {
     let mut server = server(2);
     server.call(at(0), |election, ctx| election.begin(ctx));
     let mut answers = |millis, from| {
@@ -94,7 +94,7 @@ fn looking_server_rate_limits_replies_to_non_voters() {
 }
 
 #[test]
-fn non_voter_that_is_not_looking_gets_no_reply() {
+fn non_voter_gets_no_reply_unless_it_is_in_the_looking_state() {
     let mut server = server(2);
     server.call(at(0), |election, ctx| election.begin(ctx));
     let said = Notification { state: ServerState::Observing, ..looking(id(2), 1) };
@@ -179,7 +179,7 @@ fn abandoned_election_round_elects_no_leader_on_timeout() {
 /// A ZooKeeper server with an outdated membership replies to every server that it considers a voter. Without
 /// a rate limit, it and the removed server would reply to each other forever.
 #[test]
-fn removed_server_rate_limits_replies_to_outdated_members() {
+fn removed_server_limits_the_rate_of_its_replies_to_members_with_an_outdated_configuration() {
     let later = Members { version: 5, ..members([1, 2], [4]) };
     let mut server = Server::new(id(3), &later.into(), durable(1, Zxid::new(Epoch::new(1), 5)));
     server.options.reconfig = true;

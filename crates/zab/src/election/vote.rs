@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_weight_never_wins() {
+    fn server_with_zero_weight_never_wins_an_election() {
         let mut members = members(1..=3, []);
         members.groups = [(1, members.voters().collect())].into();
         members.weights = [(id(3), 0)].into();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_are_read_from_notifications() {
+    fn votes_are_extracted_from_election_notifications() {
         let notification = Notification {
             state: ServerState::Leading,
             leader: id(3),

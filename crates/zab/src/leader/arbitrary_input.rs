@@ -94,7 +94,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn misbehaving_learner_does_not_disconnect_other_learners(steps in vec(steps(), 0..200)) {
+    fn misbehaving_learner_does_not_cause_other_learners_to_be_disconnected(steps in vec(steps(), 0..200)) {
         let (options, mut membership) = (options(id(1)), members(1..=3, [4]).into());
         let last_zxid = Zxid::new(Epoch::new(1), 2);
         let epoch = Epoch::new(1);

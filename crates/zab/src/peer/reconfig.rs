@@ -61,7 +61,7 @@ fn reconfig_can_grow_an_ensemble_replace_its_members_and_shrink_it() {
 }
 
 #[test]
-fn leader_hands_over_when_its_address_changes() {
+fn leader_transfers_leadership_when_a_reconfig_changes_its_address() {
     let mut cluster = cluster(3, 3);
     check_progress(&mut cluster);
     let leads = leader(&cluster);
@@ -144,7 +144,7 @@ proptest! {
     #![proptest_config(config(100))]
 
     #[test]
-    fn reconfiguration_loses_no_committed_transactions(
+    fn no_committed_transaction_is_lost_during_reconfiguration(
         servers in 2..=6i64,
         voters in 1..=4i64,
         steps in proptest::collection::vec(step(), 1..800),

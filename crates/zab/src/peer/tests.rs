@@ -218,7 +218,7 @@ proptest! {
     #![proptest_config(config(100))]
 
     #[test]
-    fn random_faults_lose_no_committed_transactions(
+    fn no_committed_transaction_is_lost_under_random_faults(
         voters in 1..=5i64,
         observers in 0..=1i64,
         actions in proptest::collection::vec(action(), 1..600),

@@ -225,7 +225,7 @@ mod tests {
     /// A learner that connects to a server that is still in an election may be acting on an outdated result.
     /// Closing its connection makes it vote again.
     #[test]
-    fn looking_server_closes_waiting_learner_links_after_timeout() {
+    fn server_in_an_election_closes_waiting_learner_connections_after_a_timeout() {
         let mut server = Server::start();
         server.handle(Input::Accepted(LINK));
         server.advance_time(999);

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_map_to_zoo_cfg_lines() {
+    fn container_environment_variables_are_converted_to_zoo_cfg_lines() {
         let alone = text_of(&[("ZOO_TICK_TIME", "")]);
         assert!(alone.starts_with("dataDir=/data\ndataLogDir=/datalog\ntickTime=2000\n"), "{alone}");
         assert!(alone.ends_with("admin.enableServer=true\nserver.7=localhost:2888:3888;2181\n"), "{alone}");
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn legacy_member_lines_get_a_client_port() {
+    fn client_port_is_added_to_server_lines_in_the_legacy_format() {
         let old = ("ZOO_SERVERS", "server.1=zoo1:2888:3888 server.2=zoo2:2888:3888");
         assert!(text_of(&[old]).ends_with("server.2=zoo2:2888:3888\nclientPort=2181\n"));
         assert!(text_of(&[old, ("ZOO_PORT", "2183")]).ends_with(":3888\nclientPort=2183\n"));
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn server_id_comes_from_variable_or_host_name() {
+    fn server_id_is_taken_from_an_environment_variable_or_the_host_name() {
         let members = variables(&[SERVERS]);
         assert_eq!(own_id(&members, "", "zoo-1"), Some("2"));
         assert_eq!(own_id(&members, "", "zoo-0.zoo"), Some("1"));
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_other_images_are_refused() {
+    fn environment_variables_meant_for_other_docker_images_are_rejected() {
         let refused = |set: &[(&str, &str)]| check(&variables(set)).unwrap_err();
         for (servers, lines) in [
             ("zoo1:2888:3888,zoo2:2888:3888", "server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181"),
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn regenerated_config_keeps_members() {
+    fn regenerating_the_container_config_preserves_the_member_list() {
         let set = variables(&[SERVERS, ("ZOO_CFG_EXTRA", "clientPort=5 a=1")]);
         let old =
             "tickTime=1\nclientPort=5\nserver.1=a:1:2\n#server\ndynamicConfigFile=/x.dynamic.100000003\n";

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_stale_zabra_files_are_removed() {
+    fn jps_cleanup_removes_only_stale_files_that_zabra_created() {
         let temporary = TempDir::new().unwrap();
         let listing = JpsEntry::publish_below(temporary.path(), &[]).unwrap();
         let dir = listing.path.parent().unwrap();

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notification_is_sent_to_both_path_and_abstract_sockets() {
+    fn systemd_notification_can_be_sent_to_a_path_socket_or_an_abstract_socket() {
         let dir = tempfile::TempDir::new().unwrap();
         let path = dir.path().join("notify");
         let receiver = UnixDatagram::bind(&path).unwrap();

@@ -162,7 +162,7 @@ fn backup_from_the_files_of_a_busy_zookeeper_is_consistent_at_one_zxid() {
 }
 
 #[test]
-fn bad_sources_are_refused_and_change_nothing() {
+fn invalid_backup_sources_are_rejected_without_side_effects() {
     let (rig, other) = (Rig::new(), Rig::new());
     rig.create("/mine", "");
     other.create("/theirs", "");
@@ -332,7 +332,7 @@ fn recorded_data_directories_are_backed_up_and_restored() {
 }
 
 #[test]
-fn the_recorded_backup_of_format_1_is_restored() {
+fn recorded_backup_in_format_1_can_be_restored() {
     let mut rig = Rig::new();
     let file = Path::new(FIXTURES).join("backup-1/zk.backup");
     let restored = rig.json(&["restore", file.to_str().unwrap(), "--yes"]);

@@ -43,7 +43,7 @@ impl Workspace {
 }
 
 #[test]
-fn info_lists_restorable_ranges_and_gaps() {
+fn info_command_lists_the_restorable_ranges_and_the_gaps_in_an_archive() {
     let workspace = Workspace::new();
     let (text, _) = workspace.run("list archive", 0);
     assert!(
@@ -57,7 +57,7 @@ fn info_lists_restorable_ranges_and_gaps() {
 }
 
 #[test]
-fn verify_says_what_it_could_not_check() {
+fn verify_command_reports_what_it_could_not_check() {
     let workspace = Workspace::new();
     let (text, _) = workspace.run("verify archive", 0);
     assert!(["--key", "--since", "--identity", "is intact"].iter().all(|word| text.contains(word)), "{text}");
@@ -69,7 +69,7 @@ fn verify_says_what_it_could_not_check() {
 }
 
 #[test]
-fn verify_names_the_first_bad_zxid() {
+fn verify_command_reports_the_first_bad_zxid() {
     let workspace = Workspace::new();
     workspace.write("latest.txt", &workspace.run("checkpoint archive", 0).0);
     fs::remove_file(workspace.0.path().join("archive/0000065536/log/000000000001")).unwrap();
@@ -83,7 +83,7 @@ fn verify_names_the_first_bad_zxid() {
 }
 
 #[test]
-fn unusable_keys_are_refused() {
+fn archive_commands_reject_unusable_keys() {
     let workspace = Workspace::new();
     workspace.write("empty", "# no key\n");
     assert!(workspace.run("verify archive --key empty", 2).1.contains("no public key"));
@@ -96,7 +96,7 @@ fn unusable_keys_are_refused() {
 }
 
 #[test]
-fn proofs_are_checked_without_the_archive() {
+fn proofs_can_be_verified_without_access_to_the_archive() {
     let workspace = Workspace::new();
     assert!(workspace.run("prove archive --zxid 0x1000000000003", 2).1.contains("--identity"));
     let (inclusion, _) = workspace.run("prove archive --zxid 0x16 --checkpoint checkpoint.txt", 0);
@@ -117,7 +117,7 @@ fn proofs_are_checked_without_the_archive() {
 }
 
 #[test]
-fn keygen_writes_a_private_file_and_never_replaces_one() {
+fn keygen_command_writes_a_private_key_file_and_never_overwrites_an_existing_one() {
     let workspace = Workspace::new();
     for (file, options, prefix) in [("age", "", "age1pq1"), ("signing", " --signing server-1", "server-1+")] {
         let (public, _) = workspace.run(&format!("keygen {file}{options}"), 0);

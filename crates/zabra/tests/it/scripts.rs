@@ -168,7 +168,7 @@ fn server_is_stopped_if_pid_file_cannot_be_written() {
 }
 
 #[test]
-fn start_and_stop_ignore_stale_pid_file() {
+fn start_and_stop_commands_ignore_a_stale_pid_file() {
     let install = Install::new("");
     fs::create_dir(install.data()).unwrap();
     // After a reboot, the pid may belong to an unrelated process or to a server with another configuration.
@@ -218,7 +218,7 @@ fn server_log_is_appended_on_restart_and_survives_logrotate_truncation() {
 }
 
 #[test]
-fn scripts_parse_config_like_the_server() {
+fn scripts_parse_the_config_file_the_same_way_as_the_server() {
     let install = Install::new("");
     let (data, port) = (install.data(), install.port);
     // The file has a space instead of `=`, a continuation line, a Unicode escape and CRLF line endings.
@@ -262,7 +262,7 @@ fn missing_config_fails_without_writing_files() {
 }
 
 #[test]
-fn zookeeper_env_sh_and_java_env_are_applied() {
+fn scripts_apply_the_zookeeper_env_sh_and_java_env_files() {
     let install = Install::new("");
     let pid_file = install.dir.path().join("run/zk.pid");
     let environment = format!("ZOOPIDFILE={}\nJMXDISABLE=true\n", pid_file.display());
@@ -358,7 +358,7 @@ fn data_directory_is_not_created_when_autocreate_is_disabled() {
 }
 
 #[test]
-fn status_finds_client_port_in_static_and_dynamic_config() {
+fn status_command_finds_the_client_port_in_the_static_or_dynamic_config_file() {
     let install = Install::new("");
     assert!(install.server(&["start"]).status.success());
     let (port, data) = (install.port, install.data());
@@ -399,7 +399,7 @@ fn status_finds_client_port_in_static_and_dynamic_config() {
 }
 
 #[test]
-fn cleanup_removes_old_snapshots_and_logs() {
+fn cleanup_script_removes_old_snapshots_and_logs() {
     let install = Install::new("");
     let fixture =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/fixtures/datadir-snappy/version-2");

@@ -75,7 +75,7 @@ impl Drop for RunningServer {
 }
 
 #[test]
-fn port_and_data_options_work_without_config_file() {
+fn server_can_be_started_with_port_and_data_directory_options_and_no_config_file() {
     let dir = TempDir::new().unwrap();
     let server = RunningServer::start(FOREGROUND, dir.path(), &["--port", "0", "--data", "here"]);
     assert!(server.banner_value("clients").starts_with("127.0.0.1:"));
@@ -104,7 +104,7 @@ fn signals_ignored_at_startup_stay_ignored() {
 }
 
 #[test]
-fn hup_int_and_term_stop_the_server_gracefully() {
+fn sighup_sigint_and_sigterm_stop_the_server_gracefully() {
     let dir = TempDir::new().unwrap();
     for signal in ["HUP", "INT", "TERM"] {
         let mut server = RunningServer::start(FOREGROUND, dir.path(), &["--port", "0", "--data", "."]);

@@ -440,7 +440,7 @@ fn default_server_comes_from_environment_or_config() {
 }
 
 #[test]
-fn connecting_to_an_http_port_is_diagnosed() {
+fn shell_explains_the_mistake_when_it_is_pointed_at_an_http_port() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {

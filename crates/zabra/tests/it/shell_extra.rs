@@ -611,7 +611,7 @@ fn ls_prints_lines_and_stops_at_a_limit(world: &World) {
 
 #[test]
 #[ignore = "needs script, of util-linux"]
-fn ls_prompts_before_printing_many_children() {
+fn ls_command_asks_for_confirmation_before_printing_many_children() {
     let world = World::new();
     for number in 0..1001 {
         world.client.create(format!("/app/empty/n{number:04}"), "").wait().unwrap();

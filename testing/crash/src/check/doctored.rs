@@ -14,7 +14,7 @@ const SEEDS: u64 = 12;
 const HOMES: &str = "/crash/w";
 
 #[test]
-fn valid_histories_pass() {
+fn crash_checker_accepts_valid_histories() {
     for seed in 0..SEEDS {
         let (round, observed) = fake::round(seed, 12);
         let sound =
@@ -39,7 +39,7 @@ fn valid_histories_pass() {
 type Tamper = fn(&mut Round, &mut Observed) -> bool;
 
 #[test]
-fn tampered_histories_fail() {
+fn crash_checker_rejects_tampered_histories() {
     let cases: &[(&str, Tamper, &str)] = &[
         ("an acknowledged node is lost", lose_node, "is missing"),
         ("an acknowledged set is lost", lose_set, "version is"),

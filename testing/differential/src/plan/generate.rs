@@ -498,7 +498,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plan_is_determined_by_seed() {
+    fn generated_test_plan_is_determined_by_its_seed() {
         let options =
             PlanOptions { seed: 3, ops: 500, frame_len_max: 0xF_FFFF, quota_enforced: false, restarts: true };
         let shown = |options| format!("{:?}", generate(options));

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delivery_without_broadcast_is_a_violation() {
+    fn checker_reports_a_violation_if_a_transaction_is_delivered_without_being_broadcast() {
         let mut property = Integrity::default();
         let seen = [broadcast(0, 1, 1), delivered(1, 0, 1), delivered(1, 1, 2)];
         assert_eq!(verdicts(&mut property, &ground_truth(), &seen), [true, true, false]);

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skipping_a_broadcast_transaction_is_a_violation() {
+    fn checker_reports_a_violation_if_a_broadcast_transaction_is_skipped() {
         let mut property = LocalPrimaryOrder::default();
         let seen = [
             broadcast(0, 0, 1),

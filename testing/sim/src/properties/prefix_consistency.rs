@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn different_transactions_at_one_position_are_a_violation() {
+    fn checker_reports_a_violation_if_servers_have_different_transactions_at_the_same_position() {
         let mut property = PrefixConsistency::default();
         let seen = [delivered(0, 0, 1), delivered(1, 0, 1), delivered(0, 1, 2), delivered(1, 1, 3)];
         assert_eq!(verdicts(&mut property, &ground_truth(), &seen), [true, true, true, false]);

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn different_digests_at_one_zxid_are_a_violation() {
+    fn checker_reports_a_violation_if_servers_have_different_digests_at_the_same_zxid() {
         let tree = |server, zxid, digest| Observation::Tree { server, zxid: Zxid::from_raw(zxid), digest };
         let seen = [tree(0, 1, 5), tree(1, 1, 5), tree(1, 2, 6), tree(0, 2, 5)];
         assert_eq!(verdicts(&mut Replicas::default(), &ground_truth(), &seen), [true, true, true, false]);

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delivering_in_a_different_order_is_a_violation() {
+    fn checker_reports_a_violation_if_servers_deliver_transactions_in_different_orders() {
         let mut property = TotalOrder::default();
         let seen = [delivered(0, 0, 1), delivered(0, 1, 2), delivered(1, 0, 2), delivered(1, 1, 1)];
         assert_eq!(verdicts(&mut property, &ground_truth(), &seen), [true, true, true, false]);

@@ -43,7 +43,7 @@ fn assert_closed(mut socket: &TcpStream) {
 }
 
 #[test]
-fn data_and_the_end_of_the_stream_are_forwarded() {
+fn proxy_forwards_data_and_end_of_stream() {
     let (listener, builder) = listen();
     let proxy = builder.start().unwrap();
     let (mut client, mut server) = connect(&proxy, &listener);

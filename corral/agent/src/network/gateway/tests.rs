@@ -186,7 +186,7 @@ fn forward((first, last): (u16, u16), private: (u16, u16)) -> RuleAction {
 }
 
 #[test]
-fn firewall_drops_what_no_rule_allows() {
+fn gateway_firewall_drops_traffic_that_no_rule_allows() {
     let open = |traffic, sources: &[&str]| {
         let sources = sources.iter().map(|source| source.parse().unwrap()).collect();
         RuleAction::Firewall(FirewallRule { address: ADDRESS, traffic, sources, opened_by: None })
@@ -232,7 +232,7 @@ fn without_a_source_nat_address_only_vms_with_static_nat_can_connect_out() {
 }
 
 #[test]
-fn shared_network_gateway_forwards_only_translated_connections() {
+fn gateway_of_a_shared_network_forwards_only_connections_that_use_nat() {
     let mut records = Records::new([egress(Traffic::All)]);
     records.network = NetworkId::default_of(ZONE);
     assert_eq!(records.chain("forward").last().unwrap(), "ct status dnat oifname \"in\" accept");
@@ -377,7 +377,7 @@ fn gateway_mac_addresses_are_local_unicast_and_increase_with_the_epoch() {
 }
 
 #[test]
-fn unplanned_interfaces_addresses_and_routing_rules_are_deleted() {
+fn gateway_deletes_interfaces_addresses_and_routing_rules_that_are_not_in_its_plan() {
     let output = r#"[{"ifname":"lo"},{"ifname":"sit0"},{"ifname":"in"},{"ifname":"pub0a4d00fe"},
         {"ifname":"out","addr_info":[{"local":"198.51.100.10"},{"local":"198.51.100.11"}]}]
         [{"priority":0,"table":"local"},{"priority":100,"table":"7"},{"priority":100,"table":"3325256714"}]"#;

@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn url_scheme_and_no_proxy_variable_select_the_proxy() {
+    fn download_proxy_is_chosen_from_the_url_scheme_and_the_no_proxy_variable() {
         let both = [
             ("http_proxy", "plain:1"),
             ("HTTPS_PROXY", "http://secure:1"),

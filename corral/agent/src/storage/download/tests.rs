@@ -70,7 +70,7 @@ async fn download_address_filter_applies_to_resolved_host_names() {
 }
 
 #[tokio::test]
-async fn bad_responses_fail_the_download() {
+async fn download_fails_on_a_bad_http_response() {
     let (listener, address) = listen();
     for (responses, expected) in [
         (&["404 Not Found\r\n\r\n"][..], "HTTP status 404"),

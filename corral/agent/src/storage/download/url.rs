@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_keep_credentials_only_on_the_same_server() {
+    fn redirected_download_keeps_its_credentials_only_if_it_stays_on_the_same_server() {
         let base = Url::parse("https://u:p@a.example/b/c?d").unwrap();
         for (location, expected) in [
             ("e f", "https://u:p@a.example/b/e%20f"),

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn user_import_limit_does_not_block_administrators() {
+    async fn limit_on_image_imports_by_users_does_not_block_imports_by_administrators() {
         let mut queue = Queue::default();
         let lane = |account, is_admin| Lane {
             account: AccountId::from_bytes([account; 16]),

@@ -241,7 +241,7 @@ fn gateway_gets_a_higher_epoch_whenever_its_host_can_no_longer_run_it() {
 }
 
 #[test]
-fn a_gateway_waits_briefly_for_a_restarting_agent() {
+fn gateway_failover_is_briefly_delayed_while_its_agent_restarts() {
     let (mut cloud, network, _) = balanced_cloud(0, 2, 0);
     let before = cloud.gateway(network);
     let stale = cloud.stop_agent(cloud.number_of(before.host));
@@ -340,7 +340,7 @@ fn expunging_a_vm_removes_its_network_rules_and_allows_its_network_to_be_deleted
 }
 
 #[test]
-fn a_drain_lasts_at_most_30_seconds_and_a_forced_stop_skips_it() {
+fn load_balancer_draining_lasts_at_most_30_seconds_and_is_skipped_when_a_vm_is_force_stopped() {
     for forced in [false, true] {
         let (mut cloud, ..) = balanced_cloud(0, 1, 1);
         let vm = cloud.first_vm();

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn modified_responses_are_rejected_with_the_reason() {
+    fn digest_md5_server_rejects_a_tampered_response_and_gives_the_reason() {
         assert!(matches!(respond(str::to_owned), Ok(ServerStep::Accepted { user, .. }) if user == "bob"));
         let edits = [
             ("username=\"bob\"", "username=\"eve\"", "there is no such user"),

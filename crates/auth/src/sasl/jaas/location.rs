@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_jaas_file_is_named_by_a_path_or_a_url() {
+    fn jaas_file_location_can_be_a_path_or_a_url() {
         let files = ["/my conf/jaas", "/raw%20name", "conf/jaas"];
         for (value, path) in [
             ("/my conf/jaas", files[0]),

@@ -133,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn quoted_text_matches_itself(text in "[^E]{0,8}") {
+        fn text_quoted_in_a_java_regex_is_matched_literally(text in "[^E]{0,8}") {
             let pattern = format!(r"\Q{text}\E");
             prop_assert!(matches(&pattern, &text));
         }

@@ -102,7 +102,7 @@ fn no_event_is_lost_if_the_connection_breaks_while_watches_are_being_restored() 
 }
 
 #[test]
-fn silent_server_causes_disconnect_then_session_expiry() {
+fn client_disconnects_and_later_expires_its_session_if_the_server_stops_responding() {
     let mut world = connected(options());
     let waits = world.submit(OpCode::Sync, "/", None, false);
     world.freeze();
@@ -147,7 +147,7 @@ fn queued_request_fails_if_not_connected_within_time_limit() {
 }
 
 #[test]
-fn session_expiry_without_renewal_shuts_down_the_client() {
+fn client_shuts_down_on_session_expiry_if_session_renewal_is_disabled() {
     let mut world = connected(CoreOptions { renew_expired: false, ..options() });
     let (_, watch) = (0, world.submit(OpCode::AddWatch, "/a", Some(WatchKind::Persistent), false));
     settle(&mut world);
@@ -211,7 +211,7 @@ fn watch_is_rejected_if_its_path_would_not_fit_in_a_set_watches_request() {
 }
 
 #[test]
-fn close_while_disconnected_gives_up_after_two_seconds() {
+fn closing_a_disconnected_client_times_out_after_two_seconds() {
     let mut world = connected(options());
     world.freeze();
     world.cut();

@@ -6,7 +6,7 @@ use zabra_testkit::{EnsembleSpec, JvmOptions, ServerSpec, ZooKeeperInstall};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ZooKeeper"]
-async fn reconfig_changes_members_of_a_zookeeper_ensemble() {
+async fn reconfig_request_changes_the_membership_of_a_zookeeper_ensemble() {
     let zookeeper = ZooKeeperInstall::require();
     let spec = ServerSpec::new(zookeeper.program(&JvmOptions::small()))
         .with("reconfigEnabled", "true")

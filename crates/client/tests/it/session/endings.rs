@@ -100,7 +100,7 @@ pub(crate) async fn rejected_credentials_shut_down_the_client(server: &mut Serve
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_beyond_pending_max_fail_immediately() {
+async fn requests_fail_immediately_when_the_limit_on_pending_requests_is_reached() {
     let server = zabra_embedded::Server::start().await.unwrap();
     let builder = Client::builder().pending_max(10);
     let client = builder.connect(&server.connect_string()).await.unwrap();

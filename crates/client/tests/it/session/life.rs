@@ -44,7 +44,7 @@ pub(crate) async fn session_and_watches_survive_a_server_restart(server: &mut Se
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connect_times_out_with_the_last_connection_error() {
+async fn connect_timeout_error_includes_the_last_connection_error() {
     let port = zabra_testkit::free_port().unwrap();
     let builder = Client::builder().connect_within(Duration::from_millis(300));
     let error = builder.connect(&format!("127.0.0.1:{port}")).await.unwrap_err();

@@ -31,7 +31,7 @@ async fn unreachable_servers_are_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn update_servers_moves_the_session_without_losing_requests() {
+async fn updating_the_server_list_moves_the_session_without_losing_requests() {
     let ensemble = Ensemble::start(3).await.unwrap();
     let at = |number: usize| ensemble.server(number).connect_string();
     let client = Client::connect(&at(0)).await.unwrap();

@@ -143,7 +143,7 @@ async fn election_connection_is_established_whichever_server_initiates_it() {
 }
 
 #[tokio::test]
-async fn newest_vote_is_delivered_when_server_comes_up() {
+async fn only_the_newest_vote_is_delivered_to_a_peer_when_it_comes_online() {
     let ports = ports([1, 2]);
     let mut two = start(options(2, &ports));
     for round in 1..=3 {
@@ -181,7 +181,7 @@ async fn disconnect_and_reconnect_are_reported_immediately() {
 }
 
 #[tokio::test]
-async fn second_connection_replaces_the_first() {
+async fn second_election_connection_from_a_peer_replaces_the_first() {
     let ports = ports([1, 2]);
     let mut one = start(options(1, &ports));
     let mut first = connect(ports[&1]).await;
@@ -304,7 +304,7 @@ async fn election_connection_without_initial_message_times_out() {
 }
 
 #[tokio::test]
-async fn unreachable_server_does_not_delay_others() {
+async fn unreachable_peer_does_not_delay_votes_sent_to_other_peers() {
     let ports = ports([1, 2, 3]);
     let mut options_of_3 = options(3, &ports);
     // A listener with a full backlog never completes the handshake.

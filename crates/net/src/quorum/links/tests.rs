@@ -211,7 +211,7 @@ fn bytes_of(packet: &QuorumPacket) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn packets_go_both_ways_in_order() {
+async fn quorum_packets_are_delivered_in_order_in_both_directions() {
     let (mut leader, theirs, mut learner, ours) = pair(TestHistory::new(0)).await;
     for n in 0..1000 {
         learner.links.send(ours, &ping(n));
@@ -257,7 +257,7 @@ async fn trailing_bytes_in_a_transaction_are_dropped() {
 /// The leader infers a learner's version from its first packet. A ZooKeeper 3.4 learner omits the
 /// configuration version, and a Zabra learner sends its own protocol version.
 #[tokio::test]
-async fn transactions_are_translated_for_older_learners() {
+async fn transactions_are_converted_to_the_older_format_for_learners_running_older_releases() {
     let ours = PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG;
     let rows = [(ours, 20, [16, 15]), (PROTOCOL_VERSION, 20, [16, 1]), (PROTOCOL_VERSION, 12, [5, 1])];
     for (protocol_version, len, [reconfig, part]) in rows {
@@ -483,7 +483,7 @@ async fn link_is_closed_when_snapshot_transfer_stalls() {
 }
 
 #[tokio::test]
-async fn shutdown_frees_the_port_and_closes_links() {
+async fn shutdown_releases_the_quorum_port_and_closes_quorum_connections() {
     let (leader, _, mut learner, ours) = pair(TestHistory::new(0)).await;
     leader.links.shutdown();
     assert_eq!(learner.next_input().await, Input::Closed(ours));

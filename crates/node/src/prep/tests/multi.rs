@@ -105,7 +105,7 @@ fn multi_replies_encode_errors_and_results() {
 }
 
 #[test]
-fn multi_reports_session_errors_in_individual_operation_results() {
+fn session_errors_in_a_multi_request_are_reported_in_the_result_of_each_operation() {
     let mut world = World::new(NodeOptions::default());
     world.sessions.0.insert(BOB);
     assert_eq!(shown(&world.prepare(BOB, &multi(&[check("/", 0), check("/", 0)]))), "error -112; error -2");

@@ -60,7 +60,7 @@ fn enforcing() -> NodeOptions {
 }
 
 #[test]
-fn create_checks_run_in_zookeeper_order() {
+fn create_request_is_validated_in_the_same_order_as_in_zookeeper() {
     let open = open();
     let bad = [Acl::new(Perms::ALL, "nobody", "x")];
     let plain = |path, acl, flags| create_with(OpCode::Create, path, Some(b"12345"), Some(acl), flags, 0);
@@ -149,7 +149,7 @@ fn opcode_and_flags_determine_the_node_type() {
 }
 
 #[test]
-fn delete_checks_run_in_zookeeper_order() {
+fn delete_request_is_validated_in_the_same_order_as_in_zookeeper() {
     let null = (OpCode::Delete, vec![0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0]);
     assert_rows(
         enforcing(),
@@ -183,7 +183,7 @@ fn delete_checks_run_in_zookeeper_order() {
 }
 
 #[test]
-fn set_data_checks_run_in_zookeeper_order() {
+fn set_data_request_is_validated_in_the_same_order_as_in_zookeeper() {
     let null = |version| {
         let mut body = vec![0xff, 0xff, 0xff, 0xff];
         body.put_buffer(None);
@@ -218,7 +218,7 @@ fn set_data_checks_run_in_zookeeper_order() {
 }
 
 #[test]
-fn set_acl_checks_run_in_zookeeper_order() {
+fn set_acl_request_is_validated_in_the_same_order_as_in_zookeeper() {
     let (open, bad) = (open(), [Acl::world(Perms::ALL), Acl::new(Perms::ALL, "world", "x")]);
     assert_rows(
         enforcing(),

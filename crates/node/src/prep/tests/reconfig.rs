@@ -77,7 +77,7 @@ fn outcome(
 }
 
 #[test]
-fn reconfig_checks_run_in_zookeeper_order() {
+fn reconfig_request_is_validated_in_the_same_order_as_in_zookeeper() {
     let (there, away) = (ensemble(THREE, true), ensemble(THREE, false));
     let proposed = Members::parse(&THREE.replace("version=0", "version=6")).unwrap();
     let changing = Ensemble {
@@ -183,7 +183,7 @@ fn reconfig_accepts_ipv6_address_with_zone_id() {
 }
 
 #[test]
-fn reconfig_adds_removes_and_changes_members() {
+fn reconfig_request_can_add_or_remove_or_modify_members() {
     let there = ensemble(THREE, true);
     for (asked, expected) in [
         (

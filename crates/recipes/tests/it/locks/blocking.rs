@@ -37,7 +37,7 @@ fn blocking_mutex_excludes_other_threads() {
 }
 
 #[test]
-fn every_blocking_lock_type_can_be_acquired_and_released() {
+fn every_lock_type_in_the_blocking_api_can_be_acquired_and_released() {
     let server = Server::start().unwrap();
     let client = Client::connect(&server.connect_string()).unwrap();
     let mutex = Mutex::new(&client, "/mutex").unwrap();
@@ -80,7 +80,7 @@ fn reentrant_mutex_admits_only_the_holding_thread() {
 }
 
 #[test]
-fn blocking_latch_and_election_hand_over_leadership() {
+fn leader_latch_and_leader_election_transfer_leadership_in_the_blocking_api() {
     let server = Server::start().unwrap();
     let client = Client::connect(&server.connect_string()).unwrap();
     let latch = LeaderLatch::start(&client, "/latch", "one").unwrap();

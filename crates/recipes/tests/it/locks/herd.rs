@@ -41,7 +41,7 @@ async fn until_children(client: &Client, path: &str, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn release_wakes_only_one_waiter() {
+async fn releasing_a_lock_wakes_only_one_waiter() {
     let server = Server::start().await.unwrap();
     let mut clients = Vec::new();
     let observer = connect(&server).await;

@@ -10,7 +10,7 @@ use crate::locks::{connect, in_time, until_children};
 use crate::support::start_and_wait_connected;
 
 #[tokio::test]
-async fn next_participant_leads_after_the_leader_closes() {
+async fn next_latch_participant_becomes_leader_when_the_current_leader_closes_its_latch() {
     let server = Server::start().await.unwrap();
     let (client, observer) = (connect(&server).await, connect(&server).await);
     let first = LeaderLatch::start(&client, "/app/leader", "first").unwrap();

@@ -36,7 +36,7 @@ async fn mutex_is_held_by_one_task_at_a_time_across_many_clients() {
 }
 
 #[tokio::test]
-async fn contenders_acquire_in_arrival_order() {
+async fn contenders_acquire_the_mutex_in_the_order_in_which_they_requested_it() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = Mutex::new(&client, "/lock").unwrap();
@@ -147,7 +147,7 @@ async fn lock_acquisition_callback_is_invoked_unless_the_acquisition_is_cancelle
 }
 
 #[tokio::test]
-async fn revoke_notifies_the_holder() {
+async fn lock_holder_is_notified_when_revocation_is_requested() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = Mutex::new(&client, "/lock").unwrap();
@@ -186,7 +186,7 @@ async fn released_lock_is_reported_as_lost_but_not_as_revoked() {
 }
 
 #[tokio::test]
-async fn reentrant_mutex_admits_only_its_owner() {
+async fn only_the_owner_of_a_held_reentrant_mutex_can_acquire_it_again() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let lock = ReentrantMutex::new(Mutex::new(&client, "/lock").unwrap());
@@ -209,7 +209,7 @@ async fn reentrant_mutex_admits_only_its_owner() {
 }
 
 #[tokio::test]
-async fn multi_lock_holds_all_locks_or_none() {
+async fn multi_lock_acquires_either_all_of_its_locks_or_none() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let all = MultiLock::of_paths(&client, ["/a", "/b", "/c"]).unwrap();

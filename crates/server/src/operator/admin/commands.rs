@@ -402,7 +402,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_sorted_and_names_are_unique() {
+    fn admin_commands_are_sorted_by_name_and_have_unique_names() {
         assert!(COMMANDS.is_sorted_by_key(|command| command.names[0]));
         let mut names: Vec<_> = COMMANDS.iter().flat_map(|command| command.names).collect();
         let count = names.len();

@@ -57,7 +57,7 @@ mod tests {
 
     /// The expected output comes from Apache ZooKeeper 3.9.5.
     #[test]
-    fn objects_are_formatted_like_zookeeper() {
+    fn json_objects_are_formatted_as_in_zookeeper() {
         let Value::Object(fields) = json!({
             "connections": [
                 { "remote_socket_address": "127.0.0.1:1", "avg_latency": 6.5 },

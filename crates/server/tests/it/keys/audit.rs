@@ -167,7 +167,7 @@ const LOGBACK: &str = r#"<configuration>
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn zookeeper_writes_the_same_audit_lines_as_zabra() {
+fn zookeeper_and_zabra_write_identical_audit_log_lines() {
     let zookeeper = ZooKeeperInstall::require();
     let dir = tempfile::tempdir().expect("a directory");
     let logback = dir.path().join("logback.xml");

@@ -48,7 +48,7 @@ fn each_txn(dir: &Path, mut visit: impl FnMut(&Txn<'_>, Option<TxnDigest>)) {
 }
 
 #[test]
-fn digest_enabled_adds_digest_to_each_transaction() {
+fn enabling_digests_adds_a_digest_to_each_transaction() {
     for on in [true, false] {
         let dir = tempfile::tempdir().expect("a directory");
         one_session(dir.path(), &format!("digest.enabled={on}\n"));

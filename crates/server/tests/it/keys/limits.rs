@@ -102,7 +102,7 @@ fn connection_is_rejected_when_throttle_has_no_tokens_left() {
 }
 
 #[test]
-fn connection_throttle_refills_tokens() {
+fn connection_throttle_regains_tokens_over_time() {
     let server =
         TestServer::start("connectionMaxTokens=1\nconnectionTokenFillTime=1\nconnectionTokenFillCount=1\n");
     let _first = server.client();

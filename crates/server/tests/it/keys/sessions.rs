@@ -10,7 +10,7 @@ fn negotiated(server: &TestServer, asked_ms: i32) -> i32 {
 }
 
 #[test]
-fn session_timeout_is_clamped_to_bounds() {
+fn session_timeout_is_clamped_to_the_configured_minimum_and_maximum() {
     let server = TestServer::start("minSessionTimeout=5000\nmaxSessionTimeout=7000\n");
     for (asked, given) in [(0, 5000), (1, 5000), (5000, 5000), (6001, 6001), (7001, 7000), (i32::MAX, 7000)] {
         assert_eq!(negotiated(&server, asked), given, "{asked}");
@@ -18,14 +18,14 @@ fn session_timeout_is_clamped_to_bounds() {
 }
 
 #[test]
-fn default_session_timeout_bounds_follow_tick_time() {
+fn default_minimum_and_maximum_session_timeouts_are_derived_from_tick_time() {
     let server = TestServer::start("tickTime=1000\nminSessionTimeout=-1\nmaxSessionTimeout=-1\n");
     assert_eq!(negotiated(&server, 1), 2000);
     assert_eq!(negotiated(&server, 1_000_000), 20_000);
 }
 
 #[test]
-fn connection_without_connect_request_times_out() {
+fn connection_times_out_if_the_client_sends_no_connect_request() {
     let server = TestServer::start("nio.sessionlessCnxnTimeout=50\n");
     let mut silent = RawClient::open(server.addr()).expect("open");
     let mut halfway = RawClient::open(server.addr()).expect("open");

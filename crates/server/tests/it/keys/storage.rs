@@ -38,14 +38,14 @@ fn reaching_snap_count_triggers_snapshot_and_new_log_file() {
 }
 
 #[test]
-fn snap_size_limit_triggers_snapshots() {
+fn snapshot_is_taken_when_the_log_reaches_the_snap_size_limit() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start_in(dir.path(), "snapSizeLimitInKb=4\n");
     write_until(&server, dir.path(), "snapshot.", 3);
 }
 
 #[test]
-fn txn_log_size_limit_rolls_log_without_snapshot() {
+fn reaching_the_txn_log_size_limit_starts_a_new_log_file_without_taking_a_snapshot() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start_in(dir.path(), "txnLogSizeLimitInKb=4\n");
     write_until(&server, dir.path(), "log.", 4);
@@ -56,7 +56,7 @@ fn txn_log_size_limit_rolls_log_without_snapshot() {
 }
 
 #[test]
-fn pre_alloc_size_sets_log_growth() {
+fn log_file_grows_in_steps_of_the_configured_preallocation_size() {
     let length = |kilobytes: u64| {
         let dir = tempfile::tempdir().expect("a directory");
         let server = TestServer::start_in(dir.path(), &format!("preAllocSize={kilobytes}\n"));
@@ -84,7 +84,7 @@ fn disabling_force_sync_skips_fsync_and_produces_warning() {
 }
 
 #[test]
-fn fsync_warning_threshold_warns_of_slow_syncs() {
+fn fsync_slower_than_the_warning_threshold_is_logged_as_a_warning() {
     capture::start();
     let warnings = || {
         let is_one = |line: &capture::LogLine| line.text.contains("slow fsync of the transaction log");
@@ -99,7 +99,7 @@ fn fsync_warning_threshold_warns_of_slow_syncs() {
 }
 
 #[test]
-fn flush_delay_batches_writes_up_to_max_batch_size() {
+fn writes_are_batched_during_the_flush_delay_up_to_the_maximum_batch_size() {
     let server = TestServer::start("flushDelay=50\nmaxWriteQueuePollTime=50\nmaxBatchSize=2\n");
     let mut zk = server.client();
     create(&mut zk, "/a", b"");
@@ -126,7 +126,7 @@ fn transaction_logs_are_stored_apart_from_snapshots_when_data_log_dir_is_set() {
 }
 
 #[test]
-fn datadir_autocreate_false_requires_existing_directories() {
+fn directories_must_already_exist_if_datadir_autocreate_is_disabled() {
     let dir = tempfile::tempdir().expect("a directory");
     let lines = "datadir.autocreate=false\n";
     let missing = dir.path().join("missing");
@@ -139,7 +139,7 @@ fn datadir_autocreate_false_requires_existing_directories() {
 }
 
 #[test]
-fn db_autocreate_false_requires_database_or_initialize_file() {
+fn startup_needs_a_database_or_an_initialize_file_if_db_autocreate_is_disabled() {
     let dir = tempfile::tempdir().expect("a directory");
     let lines = "db.autocreate=false\n";
     assert!(matches!(try_start(dir.path(), lines).err(), Some(StartError::NoDatabase { .. })));
@@ -151,7 +151,7 @@ fn db_autocreate_false_requires_database_or_initialize_file() {
 }
 
 #[test]
-fn snapshot_trust_empty_allows_logs_without_snapshot() {
+fn logs_can_be_loaded_without_a_snapshot_if_snapshot_trust_empty_is_enabled() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start_in(dir.path(), "");
     assert_eq!(create(&mut server.client(), "/a", b"x").err, 0);

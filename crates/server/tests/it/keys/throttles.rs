@@ -42,7 +42,7 @@ impl BlockedServer {
 const ONE_AT_A_TIME: &str = "request_throttle_max_requests=1\nrequest_throttle_stall_time=5\n";
 
 #[test]
-fn request_throttle_max_requests_delays_other_requests() {
+fn requests_are_delayed_when_the_request_throttle_is_at_its_limit() {
     let mut busy = BlockedServer::start(ONE_AT_A_TIME);
     let xid = busy.zk.send(&get("/a")).expect("sent");
     busy.server.wait_for_metric("request_throttle_wait_count", 2);
@@ -76,7 +76,7 @@ fn throttle_applies_to_each_pipelined_request() {
 }
 
 #[test]
-fn throttled_op_wait_time_rejects_requests_that_waited_too_long() {
+fn request_is_rejected_if_it_waits_longer_than_the_throttled_op_wait_time() {
     let mut busy = BlockedServer::start(&format!("{ONE_AT_A_TIME}throttled_op_wait_time=1\n"));
     busy.zk.send(&get("/a")).expect("sent");
     // Each wait lasts 5 ms, so after several the request has exceeded the 1 ms limit.
@@ -114,7 +114,7 @@ fn check_request_after_disconnect(
 }
 
 #[test]
-fn request_throttle_drop_stale_drops_requests_of_closed_connections() {
+fn throttled_requests_from_closed_connections_are_dropped_if_drop_stale_is_enabled() {
     let create = RawRequest::create("/b", b"", 0);
     let exists = |zk: &mut RawClient| err(zk, &get("/b")) == 0;
     check_request_after_disconnect("", &create, true, exists);
@@ -160,7 +160,7 @@ fn half_closed_client_gets_replies_after_backpressure_and_throttling() {
 }
 
 #[test]
-fn stale_latency_check_drops_requests_older_than_session_timeout() {
+fn requests_older_than_the_session_timeout_are_dropped_if_the_stale_latency_check_is_enabled() {
     let lines = format!("{ONE_AT_A_TIME}request_stale_latency_check=true\nmaxSessionTimeout=2000\n");
     let mut busy = BlockedServer::start(&lines);
     busy.zk.send(&get("/a")).expect("sent");
@@ -169,7 +169,7 @@ fn stale_latency_check_drops_requests_older_than_session_timeout() {
 }
 
 #[test]
-fn shutdown_serves_throttled_requests_within_timeout() {
+fn throttled_requests_are_still_served_during_the_shutdown_timeout() {
     let mut busy = BlockedServer::start(ONE_AT_A_TIME);
     busy.zk.send(&get("/a")).expect("sent");
     busy.server.wait_for_metric("request_throttle_wait_count", 1);
@@ -184,7 +184,7 @@ fn shutdown_serves_throttled_requests_within_timeout() {
 }
 
 #[test]
-fn shutdown_drops_throttled_requests_after_timeout() {
+fn throttled_requests_are_dropped_when_the_shutdown_timeout_expires() {
     capture::start();
     let mut busy = BlockedServer::start(&format!("{ONE_AT_A_TIME}request_throttler.shutdownTimeout=1\n"));
     busy.zk.send(&get("/a")).expect("sent");
@@ -201,7 +201,7 @@ fn shutdown_drops_throttled_requests_after_timeout() {
 }
 
 #[test]
-fn large_request_max_bytes_limits_total_across_clients() {
+fn total_size_of_large_requests_is_limited_across_all_clients() {
     let mut busy = BlockedServer::start("largeRequestThreshold=1000\nlargeRequestMaxBytes=3000\n");
     assert_eq!(err(&mut busy.zk, &get("/a")), 0, "small requests are not limited");
     busy.zk.send(&set("/a", &[2; 2000])).expect("sent");
@@ -219,7 +219,7 @@ fn large_request_max_bytes_limits_total_across_clients() {
 }
 
 #[test]
-fn large_request_limit_is_off_without_threshold() {
+fn large_requests_are_not_limited_unless_a_size_threshold_is_configured() {
     let mut busy = BlockedServer::start("largeRequestMaxBytes=3000\n");
     busy.zk.send(&set("/a", &[2; 9000])).expect("sent");
     busy.server.wait_for_metric("outstanding_requests", 2);
@@ -228,7 +228,7 @@ fn large_request_limit_is_off_without_threshold() {
 }
 
 #[test]
-fn global_outstanding_limit_pauses_clients_with_pending_requests() {
+fn clients_with_pending_requests_are_paused_when_the_global_outstanding_limit_is_reached() {
     for (limit, in_flight) in [(0, 1), (1000, 2)] {
         let mut busy = BlockedServer::start(&format!("globalOutstandingLimit={limit}\n"));
         busy.writer.send(&set("/a", b"later")).expect("sent");

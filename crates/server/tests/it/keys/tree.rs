@@ -11,7 +11,7 @@ fn create_ttl(path: &str) -> RawRequest {
 }
 
 #[test]
-fn extended_types_enabled_allows_ttl_nodes() {
+fn ttl_nodes_can_be_created_when_extended_types_are_enabled() {
     let server = TestServer::start("");
     assert_eq!(err(&mut server.client(), &create_ttl("/ttl")), -6);
     let server = TestServer::start("extendedTypesEnabled=true\n");
@@ -19,7 +19,7 @@ fn extended_types_enabled_allows_ttl_nodes() {
 }
 
 #[test]
-fn enforce_quota_rejects_writes_over_hard_limit() {
+fn writes_over_a_hard_quota_are_rejected_when_quota_enforcement_is_enabled() {
     for (lines, over) in [("", 0), ("enforceQuota=true\n", -125)] {
         let server = TestServer::start(lines);
         let mut zk = server.client();

@@ -112,7 +112,7 @@ fn member_without_a_client_port_can_vote_and_become_leader() {
 }
 
 #[test]
-fn members_start_when_admin_port_is_in_use() {
+fn member_starts_even_if_its_admin_port_is_in_use() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let members = Members::start(|config| {

@@ -195,7 +195,7 @@ fn spawn_writer(
 }
 
 #[test]
-fn an_ensemble_grows_and_shrinks_under_load() {
+fn ensemble_members_can_be_added_and_removed_under_load() {
     let mut ensemble = Ensemble::start(3);
     let first = ensemble.wait_for_members(0, &[0, 1, 2]);
     assert_eq!(first, "100000000", "the first leader assigns the configuration version");
@@ -250,7 +250,7 @@ fn an_ensemble_grows_and_shrinks_under_load() {
 }
 
 #[test]
-fn start_fails_if_reconfig_files_are_not_writable() {
+fn startup_fails_if_the_config_files_that_reconfig_must_update_are_not_writable() {
     let ensemble = Ensemble::configured(2);
     // A directory in place of the backup file makes the write fail, even for root.
     fs::create_dir(ensemble.path(0, "zoo.cfg.bak")).expect("a directory");

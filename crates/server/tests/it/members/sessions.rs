@@ -35,7 +35,7 @@ fn moved_session_cannot_write_through_old_connection() {
 }
 
 #[test]
-fn expired_session_loses_ephemerals_on_other_members() {
+fn ephemerals_of_an_expired_session_are_also_deleted_on_other_members() {
     let members = Members::start(|_| {});
     for at in 0..3 {
         let path = &*format!("/{at}");
@@ -50,7 +50,7 @@ fn expired_session_loses_ephemerals_on_other_members() {
 
 /// The client pings a learner, which reports the session's activity to the leader.
 #[test]
-fn pings_to_learner_keep_session_alive() {
+fn session_stays_alive_when_its_client_pings_a_learner() {
     let members = Members::start(|_| {});
     let learner = (members.leader() + 1) % 3;
     let (mut kept, _) = RawClient::connect(members.addr(learner), 600).expect("connected");

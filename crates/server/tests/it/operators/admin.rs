@@ -39,7 +39,7 @@ fn command(admin: SocketAddr, name: &str) -> HttpResponse {
 }
 
 #[test]
-fn responses_match_zookeeper_format() {
+fn admin_server_responses_match_the_zookeeper_format() {
     let (running, admin) = start();
     let (mut client, connected) = running.client();
     succeed(&mut client, &RawRequest::create("/a", b"x", 0));
@@ -117,7 +117,7 @@ fn responses_match_zookeeper_format() {
 }
 
 #[test]
-fn commands_have_same_fields_as_zookeeper() {
+fn admin_commands_return_the_same_fields_as_in_zookeeper() {
     let (running, admin) = start();
     let (mut client, _) = running.client();
     succeed(&mut client, &RawRequest::read(OpCode::GetData, "/", false));
@@ -199,7 +199,7 @@ fn admin_index_page_and_http_status_codes_match_zookeeper() {
 }
 
 #[test]
-fn command_url_is_configurable() {
+fn url_of_the_admin_commands_is_configurable() {
     let (_running, admin) = start_with(|config| config.admin.command_url = "/zk".to_owned());
     assert_eq!(get(admin, "/zk/ruok").status, 200);
     assert_eq!(get(admin, "/commands/ruok").status, 404);
@@ -211,7 +211,7 @@ fn command_url_is_configurable() {
 /// Regression test for CVE-2025-58457, where any single permission on the root znode was enough to run
 /// `snapshot` and `restore`.
 #[test]
-fn protected_commands_require_all_permissions_on_root() {
+fn protected_admin_commands_require_all_permissions_on_the_root_znode() {
     let (running, admin) = start();
     let ask = |proof: &str| {
         let answer =
@@ -394,7 +394,7 @@ fn x_forwarded_for_is_trusted_only_when_enabled() {
 }
 
 #[test]
-fn stalled_upload_times_out() {
+fn stalled_upload_to_the_admin_server_times_out() {
     use std::io::{Read, Write};
     let (_running, admin) = start_with(|config| config.admin.idle_timeout = Duration::from_millis(20));
     let mut stream = std::net::TcpStream::connect(admin).unwrap();

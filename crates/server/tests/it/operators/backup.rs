@@ -121,7 +121,7 @@ fn client_port_accepts_admin_commands_only_from_the_super_user() {
 }
 
 #[test]
-fn client_port_obeys_the_settings_that_restrict_access() {
+fn admin_commands_on_the_client_port_respect_the_access_restriction_settings() {
     type Change = fn(&mut Config);
     let cases: [(Change, u16); 2] = [
         (|config| config.admin.snapshot_enabled = false, 503),

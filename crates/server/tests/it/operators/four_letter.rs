@@ -108,7 +108,7 @@ fn cons_shows_connection_stats_and_crst_resets_them() {
 }
 
 #[test]
-fn srst_resets_server_statistics() {
+fn srst_command_resets_server_statistics() {
     let (running, _client, _) = server_with_watches();
     assert_eq!(running.four_letter_word("srst"), "Server stats reset.\n");
     // After the reset, the server has sent one packet (the `srst` response) and received one (the `srvr`
@@ -117,7 +117,7 @@ fn srst_resets_server_statistics() {
 }
 
 #[test]
-fn envi_has_same_keys_as_zookeeper() {
+fn envi_command_reports_the_same_keys_as_in_zookeeper() {
     let answer = TestServer::start().four_letter_word("envi");
     let keys: Vec<&str> = answer.lines().map(|line| line.split('=').next().unwrap()).collect();
     let expected = "Environment: zookeeper.version host.name java.version java.vendor java.home java.class.path \
@@ -128,7 +128,7 @@ fn envi_has_same_keys_as_zookeeper() {
 }
 
 #[test]
-fn stmk_reads_eight_byte_trace_mask() {
+fn stmk_command_reads_an_eight_byte_trace_mask() {
     let running = TestServer::start();
     let mut client = RawClient::open(running.address()).unwrap();
     // Send the mask in two pieces, then half-close the connection.

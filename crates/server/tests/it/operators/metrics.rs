@@ -73,7 +73,7 @@ fn prometheus_exports_every_mntr_metric() {
 }
 
 #[test]
-fn label_values_are_escaped() {
+fn prometheus_label_values_are_escaped() {
     let running = TestServer::start_with(with_prometheus);
     let (mut client, _) = running.client();
     let names = ["a b", "a\"b", "a\\b", "é}"];
@@ -92,7 +92,7 @@ fn label_values_are_escaped() {
 }
 
 #[test]
-fn metrics_port_serves_only_metrics_path() {
+fn metrics_port_serves_no_path_other_than_the_metrics_endpoint() {
     let running = TestServer::start_with(|config| {
         with_prometheus(config);
         config.metrics.export_process = false;

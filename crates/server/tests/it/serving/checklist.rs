@@ -69,7 +69,7 @@ fn pipelined_auth_packet_preserves_reply_order() {
 /// With the default authentication providers, `setAcl` rejects unknown schemes and malformed ids (protocol
 /// checklist item 43).
 #[test]
-fn set_acl_validates_schemes_and_ids() {
+fn set_acl_request_validates_the_scheme_and_id_of_each_entry() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut zk = client(server.addr());
@@ -136,7 +136,7 @@ fn throttled_connection_is_closed_without_response() {
 /// The reply to `setWatches` echoes the request's xid, but a ping's reply always has xid -2 (protocol
 /// checklist item 5).
 #[test]
-fn replies_echo_request_xid_except_ping_replies() {
+fn every_reply_except_a_ping_reply_carries_the_xid_of_its_request() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut zk = client(server.addr());

@@ -11,7 +11,7 @@ fn in_use_error(config: Config) -> String {
 }
 
 #[test]
-fn second_server_on_same_data_dir_fails_and_identifies_the_first() {
+fn second_server_on_the_same_data_directory_fails_with_an_error_identifying_the_first_server() {
     let dir = tempfile::tempdir().expect("a directory");
     let [data_dir, log_dir, other] = ["data", "log", "other"].map(|name| dir.path().join(name));
     let with = |data_dir: &Path, log_dir: &Path| {

@@ -31,7 +31,7 @@ fn data_survives_restart() {
 /// A long log is replayed only once: the server takes a snapshot after startup, and finishes it even if the
 /// server is stopped immediately.
 #[test]
-fn long_log_replay_at_startup_triggers_snapshot() {
+fn snapshot_is_taken_after_a_long_log_is_replayed_at_startup() {
     let (disk, dir) = (FaultDisk::new(), Path::new("/data"));
     let start = || TestServer::start_on(config(dir), Arc::new(disk.clone())).expect("starts");
     let server = start();
@@ -121,17 +121,17 @@ fn nothing_acknowledged_is_lost(fault: Fault) {
 }
 
 #[test]
-fn io_error_loses_no_acknowledged_write() {
+fn no_acknowledged_write_is_lost_after_an_io_error() {
     nothing_acknowledged_is_lost(Fault::Io);
 }
 
 #[test]
-fn full_disk_loses_no_acknowledged_write() {
+fn no_acknowledged_write_is_lost_when_the_disk_fills_up() {
     nothing_acknowledged_is_lost(Fault::NoSpace);
 }
 
 #[test]
-fn power_loss_loses_no_acknowledged_write() {
+fn no_acknowledged_write_is_lost_after_a_power_failure() {
     nothing_acknowledged_is_lost(Fault::PowerLoss);
 }
 

@@ -75,7 +75,7 @@ fn oversized_request_fails_without_closing_connection() {
 /// An oversized `setWatches` request must close the connection. If it failed silently, the client would wait
 /// for its watch events forever.
 #[test]
-fn oversized_set_watches_closes_connection() {
+fn oversized_set_watches_request_closes_the_connection() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut zk = client(server.addr());
@@ -127,7 +127,7 @@ fn garbage_instead_of_connect_request_closes_connection() {
 }
 
 #[test]
-fn client_that_never_reads_does_not_block_others() {
+fn client_that_never_reads_its_replies_does_not_block_other_clients() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut zk = client(server.addr());

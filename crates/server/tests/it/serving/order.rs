@@ -42,7 +42,7 @@ fn pipelined_read_sees_earlier_writes_but_not_later_ones() {
 }
 
 #[test]
-fn error_replies_keep_request_order() {
+fn error_replies_are_sent_in_request_order() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut zk = client(server.addr());
@@ -63,7 +63,7 @@ fn error_replies_keep_request_order() {
 }
 
 #[test]
-fn watch_event_precedes_reply_that_reflects_change() {
+fn watch_event_is_sent_before_any_reply_that_reflects_the_change() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut watcher = client(server.addr());

@@ -88,7 +88,7 @@ fn pings_keep_session_alive() {
 }
 
 #[test]
-fn close_session_deletes_ephemerals_before_replying() {
+fn closing_a_session_deletes_its_ephemerals_before_the_reply_is_sent() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = TestServer::start(config(dir.path()));
     let mut zk = client(server.addr());

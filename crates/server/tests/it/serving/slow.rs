@@ -85,7 +85,7 @@ fn server_keeps_reading_requests_while_client_reads_no_replies() {
 }
 
 #[test]
-fn delayed_reply_contains_data_from_time_of_request() {
+fn delayed_reply_contains_the_data_as_it_was_when_the_request_was_processed() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = with_long_node(config(dir.path()));
     let mut writer = client(server.addr());

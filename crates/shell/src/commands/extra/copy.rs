@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copy_maps_source_paths_to_paths_under_the_target() {
+    fn copy_command_maps_each_source_path_to_a_path_under_the_target() {
         let cases = [
             ("/a", "/a", "/b", "/b"),
             ("/a/x/y", "/a", "/b/c", "/b/c/x/y"),

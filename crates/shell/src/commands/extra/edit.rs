@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hex_editing_round_trips_bytes() {
+    fn bytes_are_unchanged_after_conversion_to_hex_for_editing_and_back() {
         let data: Vec<u8> = (0..=40).chain([0xff]).collect();
         let shown = EditFormat::Hex.encode(&data);
         assert!(shown.starts_with(b"00 01 02"));

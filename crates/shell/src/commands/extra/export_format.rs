@@ -152,7 +152,7 @@ mod tests {
 
     /// Windows editors add a byte-order mark, and PowerShell redirects output as UTF-16.
     #[test]
-    fn bom_and_utf16_files_are_accepted() {
+    fn export_files_with_a_byte_order_mark_or_in_utf16_are_accepted() {
         let text = "\u{feff}{\"format\":\"zabra-export\",\"version\":1,\"path\":\"/é\",\"nodes\":[]}\r\n";
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for saved in [text.as_bytes(), &utf16] {

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn matches_are_highlighted() {
+    fn grep_command_highlights_matching_text() {
         let marked = |pattern: &str, line: &str, colours: bool| {
             highlight(&Regex::new(pattern).unwrap(), line, Styled::new(true, colours))
         };

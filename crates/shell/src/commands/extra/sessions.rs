@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cons_output_is_parsed() {
+    fn output_of_the_cons_four_letter_word_is_parsed() {
         let answer = " /127.0.0.1:41318[1](queued=0,recved=3,sent=3,sid=0x100003d0d970000,lop=PING,est=1795,to=30000,lcxid=0x1)\n \
                       /0:0:0:0:0:0:0:1:5[0](queued=0,recved=1,sent=0)\n\n";
         let mut known = BTreeMap::new();

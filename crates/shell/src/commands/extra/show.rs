@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn data_previews_fit_on_one_line() {
+    fn preview_of_znode_data_fits_on_one_line() {
         let cases: [(&[u8], &str); 5] = [
             (b"", "\"\""),
             (b"a\n\tb", "\"a\\n\\tb\""),

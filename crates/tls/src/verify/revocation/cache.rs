@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_fetch_falls_back_to_cached_value_only_if_valid() {
+    fn cached_revocation_data_is_used_after_a_failed_fetch_only_if_it_is_still_valid() {
         let cache = FetchCache::new(Refresh::Blocking(Duration::ZERO));
         let down = || Err("down".to_owned());
         assert_eq!(cache.get(&"a", |_| true, || Ok(1)), Ok(1.into()));

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn request_encoding_matches_openssl() {
+    fn ocsp_request_is_encoded_as_in_openssl() {
         assert_eq!(sample_request().encode(), read_fixture("question"));
         assert_eq!(encode(INTEGER, &[7; 300])[..5], [INTEGER, 0x82, 1, 44, 7]);
     }

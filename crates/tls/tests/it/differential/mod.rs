@@ -66,7 +66,7 @@ fn merge(lab: &mut Lab, store: &str, names: &[&str]) {
 
 #[test]
 #[ignore = "needs ZooKeeper, Bouncy Castle and openssl"]
-fn certificate_signature_support_matches_java() {
+fn same_certificate_signature_algorithms_are_supported_as_in_java() {
     let mut lab = lab();
     lab.keytool("usual.p12", "-certreq -alias usual -file usual.csr");
     let hashes = ["sha1", "sha224", "sha256", "sha384", "sha512", "sha3-256"];
@@ -134,7 +134,7 @@ fn certificate_signature_support_matches_java() {
 
 #[test]
 #[ignore = "needs ZooKeeper, Bouncy Castle and openssl"]
-fn key_type_support_matches_java() {
+fn same_key_types_are_supported_as_in_java() {
     let mut lab = lab();
     let compare = |lab: &mut Lab, name: String, store: &str, certificate: &str| {
         lab.join("trust.pem", &[certificate, BASELINE.1]);
@@ -191,7 +191,7 @@ fn key_type_support_matches_java() {
 
 #[test]
 #[ignore = "needs ZooKeeper, Bouncy Castle and openssl"]
-fn store_format_support_matches_java() {
+fn same_key_store_formats_are_supported_as_in_java() {
     let mut lab = lab();
     generate(&lab, "ca", "p256", CA);
     lab.join("ca-trust.pem", &["ca.crt"]);

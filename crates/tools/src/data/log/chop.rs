@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zxids_parse_like_java_long_decode() {
+    fn zxids_are_parsed_like_long_decode_in_java() {
         let cases = [
             ("18", Some(18)),
             ("0x12", Some(18)),

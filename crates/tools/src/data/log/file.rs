@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_log_is_readable_at_any_length() {
+    fn log_truncated_at_any_length_can_still_be_read() {
         let place = "../../testing/fixtures/datadir-plain/version-2/log.37";
         let bytes = std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(place)).unwrap();
         let whole = entries(&bytes).unwrap();

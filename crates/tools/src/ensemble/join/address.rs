@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_members_are_detected() {
+    fn members_with_loopback_addresses_are_detected() {
         assert!(unreachable_member(&members("server.1=10.0.0.1:1:2\nserver.2=127.0.0.1:1:2")).is_some());
         assert!(unreachable_member(&members("server.1=10.0.0.1:1:2")).is_none());
         let own = |line: &str| ServerSpec::parse(ServerId::new(9), line).unwrap();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_port_on_same_host_is_a_conflict() {
+    fn two_servers_using_the_same_port_on_the_same_host_are_reported_as_a_conflict() {
         let listed = members("server.1=a:1:2;a:3\nserver.2=b:1:2;localhost:3");
         let has_rival = |line: &str| {
             port_conflict(&listed, &ServerSpec::parse(ServerId::new(9), line).unwrap()).is_some()

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn interrupted_join_resumes_with_same_id() {
+    fn interrupted_join_resumes_with_the_same_server_id() {
         let dir = tempfile::tempdir().unwrap();
         let read = || JoinFiles::read(JoinLocation::Directory(dir.path(), Some(5))).unwrap();
         let others = members("server.1=127.0.0.1:1:2\nversion=7");
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn join_rejects_existing_data() {
+    fn joining_is_refused_if_the_server_already_has_data() {
         let dir = tempfile::tempdir().unwrap();
         let check = || JoinFiles::read(JoinLocation::Directory(dir.path(), None)).unwrap().check_unused();
         fs::create_dir(dir.path().join(VERSION_DIR)).unwrap();

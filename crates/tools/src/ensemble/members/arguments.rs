@@ -281,7 +281,7 @@ mod tests {
     /// Most observers have no client port in their `server.N` line, and the leader refuses to promote an
     /// observer without one.
     #[test]
-    fn promotion_requires_client_port() {
+    fn promoting_a_server_to_voter_requires_a_client_port() {
         let promote = |server: &str| {
             let arguments =
                 PromoteArguments { servers: vec![server.parse().unwrap()], how: ApplyArguments::default() };

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn new_id_is_random_when_past_ids_are_unknown() {
+    fn new_server_id_is_chosen_at_random_when_previously_used_ids_are_unknown() {
         let chosen: BTreeSet<_> = (0..20).map(|_| UsedIds::default().next(&members([1, 2]))).collect();
         assert!(chosen.len() > 1 && chosen.iter().all(|id| id.get() > 2), "{chosen:?}");
     }

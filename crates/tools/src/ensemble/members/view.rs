@@ -516,7 +516,7 @@ mod tests {
     use zabra_probe::SrvrFields;
 
     #[test]
-    fn view_shows_members_with_their_state() {
+    fn membership_view_shows_each_member_with_its_state() {
         let members = Members::parse(
             "server.1=zoo1:2888:3888;2181\nserver.2=zoo2:2888:3888;10.0.0.2:2182\nserver.3=zoo3:2888:3888\nversion=1a",
         );

@@ -19,7 +19,7 @@ fn get(port: u16, path: &str) -> String {
 }
 
 #[test]
-fn check_validates_the_archive_settings_and_writes_nothing() {
+fn config_check_validates_the_archive_settings_without_writing_anything() {
     let dir = TempDir::new().unwrap();
     let url = format!("archive.url={}", file_url(&dir.path().join("archive")));
     for (lines, is_valid, expected) in [

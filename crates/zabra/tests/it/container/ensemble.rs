@@ -120,13 +120,13 @@ fn check_empty_volume_cannot_lose_committed_write(mut all: [Container; 3]) {
 
 #[test]
 #[ignore = "slow: waits to confirm that no leader is elected"]
-fn container_with_empty_volume_does_not_vote() {
+fn container_with_an_empty_volume_does_not_vote_in_leader_elections() {
     check_empty_volume_cannot_lose_committed_write(compose());
 }
 
 #[test]
 #[ignore = "needs root"]
-fn pod_with_empty_volume_does_not_vote() {
+fn pod_with_an_empty_volume_does_not_vote_in_leader_elections() {
     check_empty_volume_cannot_lose_committed_write(stateful_set(3));
 }
 

@@ -26,7 +26,7 @@ fn own_configuration(container: &Container) -> String {
 }
 
 #[test]
-fn mounted_config_determines_myid_location() {
+fn location_of_the_myid_file_is_taken_from_the_mounted_config_file() {
     for has_myid in [true, false] {
         let mut container = container();
         container.set("ZOO_SERVERS", "").set("ZOO_MY_ID", if has_myid { "" } else { "2" });
@@ -69,7 +69,7 @@ fn zabra_auth_variable_grants_super_user_with_any_digest_settings() {
 }
 
 #[test]
-fn security_variables_of_other_images_prevent_startup() {
+fn container_refuses_to_start_with_security_variables_meant_for_other_docker_images() {
     for (name, value) in [
         ("ZOO_ENABLE_AUTH", "yes"),
         ("ZOO_TLS_CLIENT_ENABLE", "true"),
@@ -84,7 +84,7 @@ fn security_variables_of_other_images_prevent_startup() {
 }
 
 #[test]
-fn unknown_variables_are_reported_without_values() {
+fn unknown_environment_variables_are_reported_without_their_values() {
     let mut container = container();
     container.set("ZOO_SERVER_PASSWORDS", "hunter2").set("ZOOKEEPER_TICK_TIME", 500).start();
     container.wait_serving();
@@ -118,7 +118,7 @@ fn container_selects_its_config_file_with_the_same_options_as_zkserver_sh() {
 }
 
 #[test]
-fn missing_custom_config_is_not_generated() {
+fn missing_custom_config_file_is_not_replaced_by_a_generated_one() {
     let mut container = container();
     let output = container.expect_startup_failure(&["start-foreground", "secure.cfg"]);
     assert!(output.contains("conf/secure.cfg does not exist"), "{output}");

@@ -42,7 +42,7 @@ fn join(root: &TempDir, name: &str, member: &Server, auth: &str, options: &[&str
 }
 
 #[test]
-fn new_servers_get_next_unused_id() {
+fn new_server_gets_the_next_unused_server_id() {
     let root = TempDir::new().unwrap();
     let one = start_first(&root);
     let _two = join(&root, "two", &one, SUPER_AUTH, &[]);

@@ -309,7 +309,7 @@ fn zabra_servers_join_and_replace_a_zookeeper_server() {
 }
 
 #[test]
-fn add_command_promotes_an_observer_and_can_be_rerun_after_an_interruption() {
+fn add_command_promotes_an_observer_to_voter_and_can_be_rerun_if_interrupted() {
     let root = TempDir::new().unwrap();
     let mut one = first(&root);
     let known = fs::read_to_string(one.config()).unwrap();
@@ -369,7 +369,7 @@ fn server_removed_while_joining_does_not_rejoin() {
 }
 
 #[test]
-fn interrupted_join_resumes_with_the_same_command() {
+fn interrupted_join_resumes_when_the_same_command_is_run_again() {
     let root = TempDir::new().unwrap();
     let mut one = first(&root);
     one.run_zabra(&one.config());
@@ -407,7 +407,7 @@ fn interrupted_join_restarts_if_server_never_entered_member_list() {
 }
 
 #[test]
-fn join_rejects_a_port_used_by_a_member() {
+fn joining_server_cannot_use_a_port_that_a_member_already_uses() {
     let root = TempDir::new().unwrap();
     let mut one = first(&root);
     one.run_zabra(&one.config());
@@ -420,7 +420,7 @@ fn join_rejects_a_port_used_by_a_member() {
 }
 
 #[test]
-fn add_rejects_the_client_port_of_another_server() {
+fn add_command_rejects_the_client_port_of_another_server() {
     let root = TempDir::new().unwrap();
     let mut one = Server::new(&root, "one");
     let between = || format!("127.0.0.1:{}:{}", free_port().unwrap(), free_port().unwrap());

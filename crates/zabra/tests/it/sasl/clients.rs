@@ -328,7 +328,7 @@ fn connection_check_reports_the_authenticated_identity() {
 }
 
 #[test]
-fn bench_authenticates_with_sasl() {
+fn bench_command_authenticates_with_sasl() {
     let folder = tempfile::tempdir().unwrap();
     let server = start(zabra(), folder.path(), &[("sessionRequireClientSASLAuth", "true")]);
     let bench = |password: &str| {

@@ -61,7 +61,7 @@ fn clients_authenticate_with_kerberos() {
 /// The server's key is rotated while it runs. A ticket issued for the old key remains valid.
 #[test]
 #[ignore = "needs a KDC"]
-fn server_key_rotates_without_downtime() {
+fn kerberos_server_key_can_be_rotated_without_downtime() {
     let kdc = Kdc::start(&["zookeeper/localhost", "app"]);
     let server = start(zabra(), &kdc);
     let bench = |section: &str| {

@@ -19,7 +19,7 @@ fn stores(key_store: &str, trust_store: &str) -> String {
 }
 
 #[test]
-fn status_uses_tls_stores_from_server_or_client_flags() {
+fn status_command_uses_the_tls_stores_given_in_the_server_or_client_jvm_flags() {
     let install = Install::new("");
     let config = install.conf().join("zoo.cfg");
     let data = install.data();

@@ -48,7 +48,7 @@ fn client_does_not_log_passwords() {
 
 /// CVE-2024-23944: persistent watches revealed the paths of znodes that the client may not read.
 #[test]
-fn persistent_watch_skips_unreadable_znodes() {
+fn persistent_watch_sends_no_events_for_znodes_that_the_client_cannot_read() {
     let server = ServerSpec::new(zabra_program()).start().unwrap();
     let mut watcher = connect(&server);
     assert_eq!(watcher.call(&RawRequest::path_and_number(OpCode::AddWatch, "/", 1)).unwrap().err, 0);
@@ -60,7 +60,7 @@ fn persistent_watch_skips_unreadable_znodes() {
 
 /// CVE-2019-0201: `getAcl` revealed password hashes to any client.
 #[test]
-fn get_acl_shows_hashes_only_with_admin_permission() {
+fn get_acl_shows_password_hashes_only_to_clients_with_admin_permission() {
     let server = ServerSpec::new(zabra_program()).start().unwrap();
     for (path, everybody, expected) in [
         ("/a", Perms::ADMIN, Some("ann:hash")),

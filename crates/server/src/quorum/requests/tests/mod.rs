@@ -61,7 +61,7 @@ fn session_replies_arrive_in_request_order_on_every_server() {
 }
 
 #[test]
-fn malformed_request_is_rejected_in_order() {
+fn error_reply_to_a_malformed_request_is_sent_in_request_order() {
     for at in 0..3 {
         let mut world = TestEnsemble::new();
         let client = world.client(at);

@@ -161,7 +161,7 @@ fn unknown_sessions_and_wrong_passwords_are_refused() {
 }
 
 #[test]
-fn session_close_and_expiry_take_effect_on_every_server() {
+fn closing_or_expiring_a_session_takes_effect_on_every_server() {
     for at in 0..3 {
         let mut world = TestEnsemble::new();
         let (leaving, dying) = (world.client(at), world.client(at));
@@ -190,7 +190,7 @@ fn session_close_and_expiry_take_effect_on_every_server() {
 /// If a session ends on the leader while its write is being forwarded, the client gets an error or is
 /// disconnected.
 #[test]
-fn write_racing_session_expiry_does_not_hang() {
+fn write_does_not_hang_if_its_session_expires_concurrently() {
     let mut world = TestEnsemble::new();
     let client = world.client(1);
     let session = client.conn.session();

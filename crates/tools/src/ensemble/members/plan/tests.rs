@@ -81,7 +81,7 @@ fn plan_is_empty_if_membership_already_matches_goal() {
 }
 
 #[test]
-fn leader_is_removed_last() {
+fn membership_change_plan_removes_the_leader_last() {
     let now = ensemble_state(&[1, 2, 3, 4, 5], &[4], &[]);
     assert_eq!(
         plan_lines(&now, &goal(&[], &[], &[1, 2, 4])),
@@ -90,7 +90,7 @@ fn leader_is_removed_last() {
 }
 
 #[test]
-fn impossible_goals_are_rejected() {
+fn planner_rejects_a_target_membership_that_cannot_be_reached() {
     let now = ensemble_state(&[1, 2, 3], &[3], &[4]);
     for (wish, why) in [
         (goal(&[], &[], &[2]), "2 of the 2 resulting voters must be up, but 3 is down"),

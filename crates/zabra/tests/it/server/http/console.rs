@@ -12,7 +12,7 @@ fn login(user_and_password: &str) -> String {
 }
 
 #[test]
-fn root_redirects_to_console_when_enabled() {
+fn root_url_redirects_to_the_web_console_if_the_console_is_enabled() {
     for (lines, expected) in [
         ("", "location: /console/\r\n"),
         ("admin.console=false", "location: /commands\r\n"),
@@ -62,7 +62,7 @@ fn console_password_comes_from_config_or_environment() {
 }
 
 #[test]
-fn changes_are_audited_with_the_address_of_the_caller() {
+fn changes_made_through_the_console_are_audited_with_the_address_of_the_caller() {
     let server = Server::start(
         "",
         "audit.enable=true\nIPAuthenticationProvider.usexforwardedfor=true\n\
@@ -80,7 +80,7 @@ fn changes_are_audited_with_the_address_of_the_caller() {
 }
 
 #[test]
-fn import_dry_run_counts_nodes_without_writing() {
+fn dry_run_of_an_import_counts_the_znodes_without_writing_them() {
     let server = Server::start("", "");
     let nodes = ["/", "/a", "/a/b", "/earlier/c"].map(|path| json!({ "path": path }));
     let body = json!({ "nodes": nodes, "dryRun": true }).to_string();

@@ -13,7 +13,7 @@ use super::{Response, Server, head, send};
 const LOGIN: &str = "Authorization: digest ann:secret\r\n";
 
 #[test]
-fn long_headers_are_refused_on_every_port() {
+fn overlong_http_headers_are_rejected_on_every_port() {
     let server = Server::start("", "");
     for (port, line) in [
         (server.admin, "GET /commands/ruok"),
