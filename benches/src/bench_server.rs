@@ -1,4 +1,4 @@
-//! The server's request path, without I/O.
+//! The server's request processing without any I/O, for benchmarks.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use zabra_types::{Identity, Now, ServerId, SessionId, WallTime, Xid, Zxid};
 
 use crate::NullDisk;
 
-/// The id of the one connection that sends requests. Connections with higher ids only hold watches.
+/// The id of the only connection that sends requests to the benchmark server. Connections with higher ids
+/// only receive watch events.
 const CLIENT: ConnId = ConnId::new(0);
 
 /// The id of the one session that sends requests to the benchmark server.

@@ -2,7 +2,7 @@
 
 use zabra_auth::sasl::digest_md5::{ClientLogin, ServerLogin, ServerStep, Service};
 
-/// Returns a server that has sent its challenge, and that challenge.
+/// Returns a DIGEST-MD5 server that has already issued its challenge, together with the challenge.
 fn server() -> (ServerLogin, Vec<u8>) {
     let mut server = ServerLogin::new(Service::Clients, "nonce".into());
     let Ok(ServerStep::Challenge(challenge)) = server.answer(b"", |_| None) else { panic!("no challenge") };

@@ -1,5 +1,5 @@
-//! Signs fuzzed structures with a fixed key. A fuzzer cannot forge signatures, so the code behind a signature check would
-//! otherwise never run.
+//! Signs fuzzer-generated certificates, CRLs and OCSP responses with a fixed key. A fuzzer cannot forge
+//! signatures, so without this it would never reach the code that runs after a signature check.
 
 use std::sync::LazyLock;
 
@@ -46,12 +46,14 @@ pub fn public_key() -> Vec<u8> {
     element(SEQUENCE, &[ED25519, &bit_string(KEY.public_key().as_ref())].concat())
 }
 
-/// Wraps `data` as certificates, CRLs and OCSP responses do: with an algorithm and a signature.
+/// Signs `data` and wraps it in the structure used by certificates, CRLs and OCSP responses: the data, the
+/// signature algorithm and the signature.
 pub fn sign(data: &[u8]) -> Vec<u8> {
     element(SEQUENCE, &[data, ED25519, &bit_string(KEY.sign(data).as_ref())].concat())
 }
 
-/// Re-signs the first element inside a signed structure with the fixed key.
+/// Takes the signed data (the first element) from a signed DER structure and signs it again with the fixed
+/// fuzzing key.
 pub fn sign_again(signed: &[u8]) -> Option<Vec<u8>> {
     let (data, _) = elements(elements(signed).next()?.1).next()?;
     Some(sign(data))

@@ -13,7 +13,8 @@ pub(crate) struct Args {
     steps: Vec<Step>,
 }
 
-/// The steps of the gate, in execution order. Quick steps come first, so that most mistakes show early.
+/// The steps of the CI check, in execution order. Quick steps come first, so that most mistakes are reported
+/// early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Step {
     /// rustfmt

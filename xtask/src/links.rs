@@ -10,8 +10,8 @@ use percent_encoding::percent_decode_str;
 use crate::markdown::Page;
 use crate::workspace::Workspace;
 
-/// The tarball's README. It is installed next to a copy of `docs/`, so its links are resolved from the
-/// repository root.
+/// The README that ships in the release tarball. It is installed next to a copy of `docs/`, so its links are
+/// resolved from the repository root.
 const TARBALL_README: &str = "packaging/tarball/README.md";
 
 pub(crate) fn check(workspace: &Workspace) -> Result<()> {

@@ -1,4 +1,5 @@
-//! The project's checks. `CONTRIBUTING.md` describes when to run which.
+//! The `cargo xtask` commands that run the project's checks. `CONTRIBUTING.md` describes when to run each
+//! one.
 
 #![expect(clippy::print_stderr, reason = "progress and results are written to the terminal")]
 

@@ -15,7 +15,7 @@ use crate::workspace::Workspace;
 const TEST_FEATURES: [&str; 2] = ["testing", "test-util"];
 
 /// Builds `zabra` and `corral` with the same profile and features as a plain `cargo run`. Returns a copy of
-/// `workspace` with `ZABRA_BIN` and `CORRAL_BIN` set to them.
+/// `workspace` in which the environment variables `ZABRA_BIN` and `CORRAL_BIN` point to the binaries.
 pub(crate) fn debug(workspace: &Workspace) -> Result<Workspace> {
     let messages = build(workspace, "--bins")?;
     let zabra = copy_binary(workspace, &messages, "debug", "zabra")?;
@@ -23,8 +23,8 @@ pub(crate) fn debug(workspace: &Workspace) -> Result<Workspace> {
     Ok(workspace.with_env("ZABRA_BIN", zabra).with_env("CORRAL_BIN", corral))
 }
 
-/// Builds `zabra` with the same command as `packaging/build`. Returns a copy of `workspace` with `ZABRA_BIN`
-/// set to it.
+/// Builds `zabra` with the same command as `packaging/build`. Returns a copy of `workspace` in which the
+/// environment variable `ZABRA_BIN` points to the binary.
 pub(crate) fn release(workspace: &Workspace) -> Result<Workspace> {
     let messages = build(workspace, "--release -p zabra")?;
     Ok(workspace.with_env("ZABRA_BIN", copy_binary(workspace, &messages, "release", "zabra")?))
@@ -58,7 +58,7 @@ fn refuse_test_features(messages: &[Value]) -> Result<()> {
     Ok(())
 }
 
-/// Copies a binary out of Cargo's directory, where the next `cargo test` would replace it.
+/// Copies a built binary out of Cargo's output directory, so that the next `cargo test` cannot overwrite it.
 fn copy_binary(workspace: &Workspace, messages: &[Value], profile: &str, name: &str) -> Result<PathBuf> {
     let mut named = messages.iter().filter(|message| message["target"]["name"] == name);
     let built = named.find_map(|message| message["executable"].as_str());

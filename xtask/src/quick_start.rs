@@ -47,7 +47,8 @@ pub(crate) fn check(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// Kills the server when dropped. `cargo run` replaces itself with the server, so the child is the server.
+/// A guard that kills the server process when dropped. Killing the `cargo run` child is enough, because
+/// `cargo run` replaces itself with the server.
 struct Server(Child);
 
 impl Server {

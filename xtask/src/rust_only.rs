@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 
 use crate::workspace::Workspace;
 
-/// The programs that the tests may use: the Rust and C toolchains, and the tools from Debian's essential
-/// packages that the tests and the scripts in `bin/` call.
+/// The programs that the tests may use: the Rust and C toolchains, plus those tools from Debian's essential
+/// packages that are called by the tests or by the scripts in `bin/`.
 const PROGRAMS: &str = "cargo rustc rustdoc cc as ld ar sh bash env basename cat chmod cp cut date dirname find grep head \
     id ln ls mkdir mktemp mv nohup od readlink realpath rm sed sleep sort tail timeout touch tr true uname wc";
 

@@ -32,8 +32,8 @@ impl Steps {
         result.is_ok()
     }
 
-    /// Prints the duration of each step. If any step failed, returns an error that gives the `cargo xtask`
-    /// command to rerun that step. `task` is the name of the xtask subcommand.
+    /// Prints the duration of each step. If a step failed, returns an error with the `cargo xtask` command
+    /// that reruns it. `task` is the name of the xtask subcommand.
     pub(crate) fn finish(self, task: &str) -> Result<()> {
         eprintln!();
         for step in &self.finished {

@@ -1,4 +1,4 @@
-//! Runs an earlier release of Corral together with the current one.
+//! Tests upgrades by running an earlier release of Corral together with the current one.
 
 use std::path::PathBuf;
 use std::{env, fs};
@@ -11,7 +11,7 @@ use crate::workspace::{self, Workspace};
 /// The oldest release of Corral that a cloud can be upgraded from.
 const RELEASE: &str = "e200f0f";
 
-/// The nextest filter for the tests that need the earlier binary.
+/// The nextest filter that selects the upgrade tests, which need the `corral` binary of an earlier release.
 pub(crate) const TESTS: &str = "package(corral)&test(/^upgrade::/)";
 
 pub(crate) fn check(workspace: &Workspace) -> Result<()> {

@@ -9,8 +9,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// The repository checkout in which xtask runs commands, with the extra environment variables that those
-/// commands get.
+/// The repository checkout in which xtask runs commands, and the extra environment variables to set for those
+/// commands.
 #[derive(Clone, Debug)]
 pub(crate) struct Workspace {
     root: PathBuf,
@@ -98,8 +98,8 @@ impl Workspace {
         command
     }
 
-    /// Builds a command by splitting `line` at whitespace. A program name with a slash is relative to the
-    /// checkout.
+    /// Builds a command by splitting `line` at whitespace. If the program name contains a slash, it is a path
+    /// relative to the repository root.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut words = line.split_whitespace();
         let name = words.next().unwrap_or_default();

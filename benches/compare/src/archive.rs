@@ -21,22 +21,22 @@ use zabra_testkit::{
 use crate::Failure;
 
 const DATA_LEN: usize = 100;
-/// The number of different values in the transactions that a restore replays.
+/// The number of distinct data values written by the transactions that the restore benchmark replays.
 const VALUES: usize = 10_000;
 const COST_PERCENT_MAX: f64 = 5.0;
 const LOSS_SECONDS_MAX: f64 = 2.0;
 const RESTORE_SECONDS_MAX: f64 = 10.0;
-/// The time limit for the archiver to reach a state.
+/// How long the benchmark waits for the archiver to reach an expected state.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Options for the archive benchmark.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The number of throughput rounds, and of trials in which all servers are killed.
+    /// How many times to repeat the throughput measurement, and the test that kills all servers.
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// The seconds of writing in each round and trial.
+    /// How long to write in each throughput measurement and each kill test, in seconds.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
     /// The number of 100-byte znodes to restore.
@@ -134,7 +134,7 @@ fn url(archive: &Path) -> String {
     format!("file://{}", archive.display())
 }
 
-/// Waits until a metric has a value that `is_reached` accepts.
+/// Waits until `is_reached` returns true for the value of the server metric `name`.
 fn wait_for(server: &ServerProcess, name: &str, is_reached: fn(i64) -> bool) -> Result<(), Failure> {
     let deadline = Instant::now() + ARCHIVE_TIMEOUT;
     while Instant::now() < deadline {
@@ -158,7 +158,8 @@ fn wait_until_archived(server: &ServerProcess) -> Result<(), Failure> {
     wait_for(server, "zk_archive_lag_ms", |lag| lag == 0)
 }
 
-/// Returns each round's result without and with archiving.
+/// Measures write throughput repeatedly. Returns one pair of results per repetition: without archiving and
+/// with it.
 fn cost(args: &Args) -> Result<Vec<[Row; 2]>, Failure> {
     let (archive, load) = (args.temporary_dir()?, args.load());
     let servers =

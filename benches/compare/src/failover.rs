@@ -23,13 +23,13 @@ const HEAP_MIB: u32 = 256;
 const HEAP_PER_MILLION_MIB: u32 = 1280;
 /// The znode that the clients write.
 const NODE: &str = "/failover";
-/// The number of warm-up writes on each connection before the kill.
+/// The number of warm-up writes on each connection before the leader is killed.
 const WARM_UP_WRITES: usize = 200;
 /// The delay between connection attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 /// The time to wait for a response before an attempt counts as failed.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time limit for one trial.
+/// The time limit for one failover measurement.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options for the failover benchmark.

@@ -13,7 +13,7 @@ mod watches;
 
 use crate::table::TablePart;
 
-/// All groups of benchmarks in the Zabra versus ZooKeeper comparison table, in the order in which they run.
+/// All groups of benchmarks that compare Zabra with ZooKeeper, in the order in which they run.
 pub(crate) const PARTS: &[TablePart] = &[
     operations::PART,
     children::PART,

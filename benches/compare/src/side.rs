@@ -1,4 +1,5 @@
-//! The servers being measured: ZooKeeper, Zabra, and the baseline ("floor").
+//! The server implementations that are benchmarked: ZooKeeper, Zabra, and a minimal baseline server (the
+//! "floor").
 
 use crate::Failure;
 use crate::floor::FloorProcess;
@@ -11,7 +12,7 @@ use zabra_testkit::{JvmOptions, Program, ServerProcess, ServerSpec, ZooKeeperIns
 pub(crate) const HEAP_MIB: u32 = 1024;
 pub(crate) const HEAP_ENSEMBLE_MIB: u32 = 512;
 
-/// A server implementation, shown as one column of the table.
+/// A server implementation under test. Each has its own column in the benchmark results table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Side {
     /// Apache ZooKeeper.

@@ -15,8 +15,7 @@ use zabra_testkit::{ServerProcess, ServerSpec, four_letter};
 
 /// A `snapCount` that no run reaches, which disables snapshots.
 const NEVER: u64 = 1_000_000_000;
-/// The factor by which Zabra scales up `snapCount` on a large tree: it takes a snapshot only after this many
-/// times `snapCount` transactions.
+/// On a large tree, Zabra takes a snapshot only after `snapCount` multiplied by this number of transactions.
 const ZABRA_SNAP_COUNT_FACTOR: u64 = 8;
 const FOUR_LETTER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -75,7 +74,7 @@ pub(crate) struct Phase {
     pub(crate) outcome: PacedOutcome,
     /// The server's snapshot and fsync metrics.
     disk: DiskMetrics,
-    /// The number of CPUs that other programs kept busy.
+    /// The average number of CPUs that unrelated programs used during the measurement.
     pub(crate) foreign_cpus: f64,
     /// The server's resident memory after the phase, in bytes.
     resident: u64,

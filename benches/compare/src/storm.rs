@@ -19,8 +19,8 @@ use zabra_types::SessionId;
 
 /// The znode that every session watches.
 const COMMON: &str = "/bench-common";
-/// The number of sessions that set their watch at once. This is below the 1,000 outstanding requests at which
-/// ZooKeeper stops reading.
+/// The number of sessions that set their watch at the same time. It is kept below 1,000, because ZooKeeper
+/// stops reading from clients when that many requests are outstanding.
 const WAVE: usize = 500;
 /// The number of pings that a client sends per session timeout.
 const PINGS_PER_TIMEOUT: u32 = 3;
@@ -37,8 +37,8 @@ pub(crate) struct Args {
     /// The number of sessions.
     #[arg(long, default_value_t = 5000)]
     sessions: usize,
-    /// The seconds for which to measure CPU use with idle sessions, and again with pinging sessions. 0 skips
-    /// both.
+    /// How long to measure CPU use, in seconds: once with idle sessions and once with pinging sessions. 0
+    /// skips both measurements.
     #[arg(long, default_value_t = 0)]
     idle: u64,
     /// The session timeout in milliseconds, which determines the ping interval.
@@ -77,7 +77,7 @@ pub(crate) struct ConnectCost {
     pub(crate) timed_out: usize,
 }
 
-/// The cost of one change that every session watches.
+/// The cost of delivering a watch event to every session after one znode change.
 #[derive(Debug)]
 pub(crate) struct FanOut {
     /// The time from sending the write to receiving the last event.
@@ -206,8 +206,8 @@ fn idle(
     Ok((silent, share(process.cpu()?.saturating_sub(cpu), begun.elapsed())))
 }
 
-/// Sends one ping from each session in every interval of length `every`, spread evenly over the interval,
-/// until `span` has passed.
+/// Sends pings for the duration `span`. Each session pings once per interval `every`, and the sessions' pings
+/// are spread evenly over that interval.
 pub(crate) fn ping(held: &mut Engine, sessions: usize, every: Duration, span: Duration) -> io::Result<()> {
     let begun = Instant::now();
     let mut pinged = 0;

@@ -22,7 +22,8 @@ const HANDSHAKES_AT_ONCE: usize = 8;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The number of rounds per load and server. The round with the median throughput is reported.
+    /// How many times to measure each workload on each server. The run with the median throughput is
+    /// reported.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
     /// The duration of a round, in seconds.

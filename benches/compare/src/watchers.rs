@@ -17,7 +17,8 @@ const CONCURRENT_HANDSHAKES: usize = 32;
 /// The time limit for all watch events to arrive.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Watching sessions, each on its own connection, and one writer.
+/// A group of sessions that watch the same znodes, each on its own connection, plus one session that changes
+/// those znodes.
 pub(crate) struct WatcherGroup {
     watchers: Engine,
     count: usize,

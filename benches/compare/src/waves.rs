@@ -7,8 +7,8 @@ use zabra_load::{Engine, RequestClass, StopCondition, Workload, put_request};
 use zabra_proto::Request;
 
 /// The number of sessions that send requests at the same time, each with up to `WAVE_DEPTH` requests in
-/// flight. The total stays below the 1,000 outstanding requests at which ZooKeeper stops reading and
-/// sometimes fails to resume.
+/// flight. The total stays below 1,000, because at that many outstanding requests ZooKeeper stops reading
+/// from clients and sometimes fails to resume.
 const WAVE: usize = 100;
 pub(crate) const WAVE_DEPTH: usize = 8;
 

@@ -17,8 +17,9 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    /// Returns whether the instructions exceed those of `known` by more than `tolerance` percent, or the
-    /// allocations by more than 0.05. The allocation margin allows for occasional table growth.
+    /// Returns whether this cost is a regression from the baseline `known`: over `tolerance` percent more
+    /// instructions, or over 0.05 more allocations per operation. The allocation margin allows for occasional
+    /// table growth.
     pub(crate) fn exceeds(self, known: Self, tolerance: f64) -> bool {
         self.instructions as f64 > known.instructions as f64 * (1.0 + tolerance / 100.0)
             || self.allocations > known.allocations + 0.05

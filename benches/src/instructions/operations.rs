@@ -5,10 +5,11 @@ use zabra_benches::{BenchServer, create, delete, exists, get, get_children, mult
 
 /// The number of distinct znode names that requests use. Each znode holds 100 bytes.
 const NODES: u32 = 2_000;
-/// The number of requests in the longer of the two runs whose instruction counts are subtracted.
+/// The number of requests in the long run. The cost per request is computed from the difference between a
+/// long and a short run.
 pub(crate) const COUNT_MAX: u32 = 1_200;
-/// The number of requests in the shorter of the two runs whose instruction counts are subtracted. It is
-/// enough for tables and buffers to reach their full size.
+/// The number of requests in the short run, whose cost is subtracted from the long run's. It is enough for
+/// tables and buffers to reach their full size.
 pub(crate) const COUNT_MIN: u32 = 200;
 
 /// A measured operation, with its name in the baseline file and a description.

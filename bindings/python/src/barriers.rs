@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::errors::Failure;
 use crate::request::{Request, lock, seconds_of};
 
-/// A barrier that blocks waiters while its node exists.
+/// A distributed barrier. Clients that wait on it are blocked until its znode is deleted.
 #[pyclass(frozen, module = "zabra")]
 pub(crate) struct Barrier {
     barrier: barrier::Barrier,
@@ -50,7 +50,8 @@ impl Barrier {
     }
 }
 
-/// A barrier that a group enters and leaves together.
+/// A distributed barrier that makes a group of clients wait for each other twice: when they enter it and when
+/// they leave it.
 #[pyclass(frozen, module = "zabra")]
 pub(crate) struct DoubleBarrier {
     barrier: barrier::DoubleBarrier,

@@ -96,8 +96,8 @@ impl Client {
         Ok(Self { client, dial: self.dial.clone() })
     }
 
-    /// Returns a view of the same session that creates nodes with this ACL, including parents and the nodes
-    /// of recipes.
+    /// Returns a client that shares this session but uses `acl` for the nodes it creates, including parent
+    /// nodes and the nodes of recipes.
     fn with_acl(&self, acl: Vec<PlainAcl>) -> Self {
         Self { client: self.client.with_acl(acls(acl)), dial: self.dial.clone() }
     }
@@ -206,7 +206,8 @@ impl Client {
         Request::done(self.client.ensure_path(path))
     }
 
-    /// Like `ensure_path`, but checks first whether the node exists. Resolves to whether it did.
+    /// Like `ensure_path`, but first checks whether the node exists. The request resolves to whether the node
+    /// already existed.
     fn ensure_missing_path(&self, path: String) -> Request {
         let (client, exists) = (self.client.clone(), self.client.exists(&path).send());
         Request::plain(async move {
@@ -288,7 +289,8 @@ async fn connected(client: zabra_client::Client) -> Result<(), Error> {
     }
 }
 
-/// Wraps a read that sets a watch. Resolves to the value and the watch's [`Subscription`].
+/// Wraps a read that sets a watch. The returned request resolves to the value that was read and the watch's
+/// [`Subscription`].
 fn watched<T: Send + 'static>(
     read: impl Future<Output = Result<(T, OneShot), Error>> + Send + 'static,
     convert: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>> + Send + 'static,

@@ -1,4 +1,5 @@
-//! Records a client's connection attempts, for `connection_retry` and for four-letter words.
+//! Records a client's connection attempts. The Python `connection_retry` option and four-letter word commands
+//! use these records.
 
 use std::collections::HashMap;
 use std::io;

@@ -225,7 +225,8 @@ impl Inbox {
         }
     }
 
-    /// Adds the session states of a client, beginning with the current one unless that is `Disconnected`.
+    /// Subscribes the inbox to a client's session state changes. The current state is delivered first, unless
+    /// it is `Disconnected`.
     fn follow(&self, tag: Tag, client: &Client) {
         // Subscribe first, so that no change is missed.
         let states = client.client.states();

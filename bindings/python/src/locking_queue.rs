@@ -1,4 +1,5 @@
-//! A queue whose items stay until a consumer has finished them, in kazoo's znode layout.
+//! A distributed queue whose items are removed only after a consumer has finished processing them. It uses
+//! the same znodes as kazoo's recipe.
 
 use std::sync::Arc;
 
@@ -86,8 +87,8 @@ impl Claim {
         })
     }
 
-    /// Removes the item if `consume` is set, and otherwise makes it available again. Resolves to `False` if
-    /// the lock had been lost.
+    /// Releases the lock on a queue item. The item is deleted if `consume` is set, and otherwise returned to
+    /// the queue. The request resolves to `False` if the lock had already been lost.
     fn finish(&self, consume: bool) -> Request {
         let taken = Arc::clone(&self.0);
         Request::plain(async move {

@@ -92,7 +92,8 @@ impl Lock {
         })
     }
 
-    /// Resolves to the identifiers of the holders and waiters, in order.
+    /// Returns a request that resolves to the identifiers of the clients that hold or wait for the lock, in
+    /// queue order.
     fn contenders(&self) -> Request {
         let kind = Arc::clone(&self.kind);
         Request::new(async move { kind.participants().await }, |py, found| {

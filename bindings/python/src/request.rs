@@ -44,8 +44,8 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Creates a request from work that continues if the awaiting task is cancelled, and a function that
-    /// converts its result to Python.
+    /// Creates a Python request object for the future `work`, which keeps running even if the awaiting Python
+    /// task is cancelled. The given function converts the result to a Python object.
     pub(crate) fn new<T, E>(
         work: impl Future<Output = Result<T, E>> + Send + 'static,
         convert: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>> + Send + 'static,
@@ -136,8 +136,8 @@ impl Request {
     }
 }
 
-/// A done callback for an awaited request's future. It aborts the task, which is still running only if the
-/// future was cancelled.
+/// A callback that runs when a request's asyncio future is done. If the future was cancelled, the callback
+/// aborts the Rust task that is still running.
 #[pyclass(frozen, module = "zabra")]
 struct Canceller {
     task: AbortHandle,
@@ -156,8 +156,8 @@ struct Delivery {
     result: Finished,
 }
 
-/// Returns the undelivered results of each event loop, keyed by the loop's address. One wake-up covers all
-/// results that arrive before the loop fetches them.
+/// Returns the results that are waiting to be delivered to each asyncio event loop, keyed by the loop's
+/// address. A loop is woken only once for all results that arrive before it fetches them.
 fn deliveries() -> MutexGuard<'static, HashMap<usize, Vec<Delivery>>> {
     static DELIVERIES: PerProcess<Mutex<HashMap<usize, Vec<Delivery>>>> = PerProcess::new();
     lock(DELIVERIES.get_or_init(Mutex::default))

@@ -1,4 +1,5 @@
-//! The agent's control loop: observe the host, decide, report, act.
+//! The control loop of a host's agent. It observes the host's VMs, decides what to change, reports their
+//! state and applies the changes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -31,15 +32,15 @@ pub struct HostSetup {
     pub zone: ZoneId,
     /// The host's id, which stays the same across restarts.
     pub id: HostId,
-    /// The name that the API shows.
+    /// The host's name, as shown by the API.
     pub name: String,
     /// The data directory.
     pub directory: PathBuf,
     /// The address on which this host serves VM images to other hosts, if the cloud has several hosts.
     /// Incoming live migrations use the next port number.
     pub address: Option<SocketAddr>,
-    /// A handle to the live migration tasks, which may outlive an agent. Pass the same handle when restarting
-    /// the agent within a process.
+    /// A handle to the host's live migration tasks, which keep running after an agent stops. Pass the same
+    /// handle when restarting the agent within a process.
     pub transfers: TransferTasks,
     /// A handle to the task that maintains this host's networks. The task keeps running when the agent is
     /// restarted within the process.
@@ -114,8 +115,8 @@ impl Agent {
         Ok(Self { setup, store, cache, presence, reported, compute, storage, network })
     }
 
-    /// Returns a handle to the host's ephemeral znode. Pass it to the replacement agent, or the controller
-    /// considers the host lost as soon as this agent fails.
+    /// Returns a handle that keeps the host's ephemeral znode alive. Pass it to the agent that replaces this
+    /// one. Otherwise the controller considers the host lost as soon as this agent fails.
     pub fn presence(&self) -> Presence {
         self.presence.clone()
     }
@@ -141,8 +142,8 @@ impl Agent {
         }
     }
 
-    /// Reports an orderly shutdown of the agent. Its VMs keep running, so the controller delays their
-    /// failover.
+    /// Records in the ensemble that the agent is shutting down cleanly. The host's VMs keep running, so the
+    /// controller waits longer before it restarts them elsewhere.
     ///
     /// # Errors
     /// The report cannot be written.
@@ -294,8 +295,9 @@ impl Agent {
         Ok(guest)
     }
 
-    /// Waits until a change to the cluster state requires an action or a status report, a VM stops, a
-    /// hypervisor call or live migration ends, or `timeout` expires.
+    /// Waits for the next event that the agent must handle, for at most `timeout`. Events are: a cluster
+    /// state change that requires an action or a status report, a VM stopping, and the end of a hypervisor
+    /// call or live migration.
     ///
     /// Each change to the cluster state is checked against the last observed state of the VMs, because
     /// querying the hypervisor every time would delay VM starts.
@@ -340,8 +342,8 @@ async fn register_host(setup: &HostSetup, store: &Store) -> Result<StateCache, E
     Ok(cache)
 }
 
-/// Writes the host's capacity, hypervisor details and name to the ensemble, and waits until the cache shows
-/// them. The cache then also reflects all earlier writes.
+/// Writes the host's capacity, hypervisor details and name to the ensemble, and waits until the local cache
+/// of the cluster state contains them. The cache then also reflects all earlier writes.
 async fn publish_facts(
     setup: &HostSetup,
     store: &Store,

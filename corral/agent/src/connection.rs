@@ -31,7 +31,7 @@ impl LibvirtOptions {
             .map_or_else(|| "qemu:///system".into(), |node| format!("test://{}", node.display()))
     }
 
-    /// Whether VMs run under QEMU and not under the test driver.
+    /// Returns whether VMs really run under QEMU, rather than being simulated by libvirt's test driver.
     pub(crate) const fn is_real(&self) -> bool {
         self.test_node.is_none()
     }

@@ -17,7 +17,7 @@ pub struct Drivers {
     pub(crate) disks: Disks,
     /// The driver for the VMs' libvirt network, or `None` for simulated VMs, which have no network.
     pub(crate) network: Option<NetworkDriver>,
-    /// The implementation of networks that span hosts.
+    /// The backend that implements multi-host VM networks on this host.
     pub(crate) backend: Backend,
 }
 

@@ -1,4 +1,4 @@
-//! The description of a running VM, which the compute, storage and network reconcilers share.
+//! Types that describe a running VM. They are shared by the agent's compute, storage and network code.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,7 +15,8 @@ pub(crate) struct GuestSpec {
     pub(crate) size: Size,
     /// The address of the default NIC.
     pub(crate) lease: Lease,
-    /// The NICs in networks that span hosts. If there are none, the VM has one NIC on libvirt's network.
+    /// The VM's NICs in multi-host networks. If this is empty, the VM gets a single NIC in the host's local
+    /// libvirt network.
     pub(crate) nics: Vec<GuestNic>,
     pub(crate) disk: GuestDisk,
 }
@@ -23,7 +24,8 @@ pub(crate) struct GuestSpec {
 /// The prefix of every tap device name that [`tap_name`] returns.
 pub(crate) const TAP_PREFIX: &str = "cnic";
 
-/// Returns the name of a NIC's tap, which is the same on every host. The kernel allows 15 characters.
+/// Returns the name of a NIC's tap device. The name is the same on every host, and fits the kernel's limit of
+/// 15 characters.
 pub(crate) fn tap_name(nic: NicId) -> String {
     // FNV-1a, because the ids of one VM's NICs may have most of their bytes in common.
     let step = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -31,7 +33,7 @@ pub(crate) fn tap_name(nic: NicId) -> String {
     format!("{TAP_PREFIX}{:011x}", (hash ^ hash >> 44) & ((1 << 44) - 1))
 }
 
-/// A NIC in a network that spans hosts.
+/// A VM's network interface in a multi-host network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GuestNic {
     pub(crate) id: NicId,
@@ -43,7 +45,8 @@ pub(crate) struct GuestNic {
 }
 
 impl GuestNic {
-    /// Returns the name of the device that the hypervisor must create in the agent's namespace.
+    /// Returns the name of the tap device that the hypervisor must create for this NIC, in the agent's
+    /// network namespace.
     pub(crate) fn tap(&self) -> String {
         tap_name(self.id)
     }

@@ -1,4 +1,4 @@
-//! The agents that apply the controller's plans on a host.
+//! The agents that run on each host and carry out the controller's decisions there.
 //!
 //! [`Agent::run`] observes its host, asks `corral-planner` for the next actions, reports to the ensemble and carries out the
 //! actions through three reconcilers. The reconcilers do not import each other; they exchange the types in `guest` and `wiring`.

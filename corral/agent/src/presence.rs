@@ -12,7 +12,8 @@ use zabra_recipes::persistent::{NodeState, PersistentNode};
 
 use crate::error::Error;
 
-/// The number of session timeouts for which an agent waits for a previous agent's session to expire.
+/// How long a new agent waits for the previous agent's session to expire, as a multiple of the session
+/// timeout.
 const TAKEOVER_SESSION_TIMEOUTS: u32 = 2;
 
 /// The file with the kernel's boot id, which is unique to this boot of this machine.
@@ -39,7 +40,7 @@ impl Holder {
     }
 }
 
-/// Holds an agent's ephemeral znode until the last clone is dropped.
+/// A handle that keeps an agent's ephemeral znode in existence until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Presence(Arc<PersistentNode>);
 

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::error::Error;
 use crate::guest::GuestNic;
 
-/// How long a VM waits for a network that has reported a problem, in case the problem is temporary.
+/// How long a VM waits for its network to recover after the network has reported a problem.
 const TROUBLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a VM waits for a network that is still being set up.
@@ -19,7 +19,7 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for a device to be connected. The network task keeps trying afterwards.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The state of this host's networks after a pass of the network task.
+/// The state of this host's networks, as published by the network task after each update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NetworkStatus {
     /// The networks that have any state on this host, including those whose removal has not finished.
@@ -31,7 +31,7 @@ pub(crate) struct NetworkStatus {
     pub(crate) troubles: BTreeMap<NetworkId, String>,
 }
 
-/// A request to look for new devices of a network.
+/// A request for the network task to find and connect a network's newly created devices.
 #[derive(Debug)]
 pub(crate) struct Rescan {
     pub(crate) network: NetworkId,
@@ -57,7 +57,8 @@ impl Wiring {
         done
     }
 
-    /// Like [`rescan`](Self::rescan), but waits a few seconds for the result.
+    /// Like [`rescan`](Self::rescan), but also waits up to a few seconds for the network task to handle the
+    /// request.
     pub(crate) async fn connect(&self, network: NetworkId) {
         let _ = timeout(CONNECT_TIMEOUT, self.rescan(network)).await;
     }

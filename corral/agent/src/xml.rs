@@ -12,7 +12,7 @@ pub(crate) use self::nics::nic_changes;
 use crate::error::Error;
 use crate::guest::{GuestDisk, GuestFiles, GuestNic, GuestSpec, HostSpecifics};
 
-/// The name of the network that guests share, and of its bridge.
+/// The name of the libvirt network that VMs share. Its bridge has the same name.
 pub(crate) const NETWORK: &str = "corral0";
 
 /// The name of the packet filter that restricts each VM to its own addresses.
@@ -232,8 +232,8 @@ pub(crate) fn network(network: &Network, forward: &str) -> String {
         .to_string()
 }
 
-/// Returns the XML of the filter that lets a guest send only IPv4 and ARP, only from its own addresses, and
-/// no DHCP replies.
+/// Returns the XML of the libvirt packet filter for guests. The filter allows only IPv4 and ARP packets sent
+/// from the guest's own addresses, and blocks DHCP replies sent by the guest.
 pub(crate) fn filter() -> String {
     let arp_from = |address| element("arp").attr("arpsrcmacaddr", "$MAC").attr("arpsrcipaddr", address);
     let dhcp_request = element("ip")

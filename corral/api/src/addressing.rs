@@ -1,4 +1,5 @@
-//! Parses and validates addresses, ranges, ports and protocols. Hosts render these values into their configuration.
+//! Parses and validates IP addresses, ranges, ports and protocols in API requests. Hosts later write these
+//! values into their network configuration.
 
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
@@ -9,10 +10,10 @@ use serde::Serialize;
 use crate::error::ApiError;
 use crate::parameters::Parameters;
 
-/// The maximum number of ranges in one parameter.
+/// The maximum number of CIDR ranges in one API parameter.
 const RANGES_MAX: usize = 50;
 
-/// Parses an IPv4 address. `name` is the parameter to name in an error.
+/// Parses an IPv4 address. `name` is the API parameter's name, used in error messages.
 pub(crate) fn parse_address(name: &str, text: &str) -> Result<Ipv4Addr, ApiError> {
     let invalid = |_| ApiError::parameter(format_args!("{name}={text} is not an IPv4 address like 10.1.1.5"));
     text.trim().parse().map_err(invalid)
@@ -27,7 +28,7 @@ pub(crate) fn is_host_address(range: Cidr, address: Ipv4Addr) -> bool {
     range.contains(address) && address != range.address() && address != range.address() | !range.netmask()
 }
 
-/// Reads the `gateway` and `netmask` parameters, and returns the subnet and its router.
+/// Reads the `gateway` and `netmask` parameters, and returns the subnet and its router's IP address.
 pub(crate) fn subnet(
     parameters: &Parameters,
     prefixes: RangeInclusive<u8>,
@@ -132,7 +133,8 @@ pub(crate) const fn transport_name(transport: Transport) -> &'static str {
     }
 }
 
-/// Reads the protocol, ports and ICMP parameters of a filtering rule. `lowest` is the lowest valid port.
+/// Reads the protocol, ports and ICMP parameters of a firewall or security group rule. `lowest` is the lowest
+/// valid port.
 pub(crate) fn traffic(parameters: &Parameters, lowest: u16) -> Result<Traffic, ApiError> {
     let protocol = parameters.text("protocol")?.unwrap_or("all").trim().to_lowercase();
     let ports = ports(parameters, ["startport", "endport"], lowest)?;

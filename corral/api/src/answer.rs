@@ -13,8 +13,8 @@ use serde_json::{Map, Value};
 pub(crate) struct Answer(Map<String, Value>);
 
 impl Answer {
-    /// Serializes a response struct. If `#[serde(flatten)]` produces a field name twice, the field keeps its
-    /// first position and takes the last value.
+    /// Serializes a response struct. If `#[serde(flatten)]` produces the same field name twice, the field
+    /// appears once, in the position of the first occurrence and with the value of the last.
     pub(crate) fn new(fields: &impl Serialize) -> Self {
         match serialize(fields) {
             Value::Object(fields) => Self(fields),

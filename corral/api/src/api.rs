@@ -14,7 +14,7 @@ pub struct Api {
     /// The host that downloads images registered through this API. Local file paths refer to the host that
     /// the API runs on.
     pub(crate) host: Option<HostId>,
-    /// The lock that [serialized](crate::command::Command::serialized) commands hold.
+    /// The lock that ensures [serialized](crate::command::Command::serialized) commands run one at a time.
     pub(crate) serial: Arc<Mutex<()>>,
 }
 

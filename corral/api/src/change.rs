@@ -44,8 +44,8 @@ struct WithId {
 
 impl Change {
     /// Builds the transaction and response for a command that is asynchronous in CloudStack but completes
-    /// immediately in Corral. The response is a new job ID, and `result` is stored in a znode under that ID
-    /// for clients that poll the job.
+    /// immediately in Corral. The response contains a new job ID. The transaction stores `result` in a znode,
+    /// so that clients that poll the job receive it.
     pub(crate) fn with_receipt(
         request: &Request<'_>,
         command: &str,

@@ -98,8 +98,8 @@ impl Command {
     }
 
     /// Marks the command as serialized: each server runs only one such command at a time. Use this for
-    /// commands that often change the same record, such as the rules of one address, so that parallel
-    /// requests do not use up their retries on conflicts.
+    /// commands that often change the same record, such as the rules of one public IP address. Otherwise
+    /// parallel requests would keep conflicting until they run out of retries.
     pub(crate) const fn serialized(mut self) -> Self {
         self.is_serialized = true;
         self
@@ -142,14 +142,15 @@ impl Parameter {
         self
     }
 
-    /// Marks a list filter whose property is `value` for every Corral resource. Filtering by another value
-    /// gives an empty list.
+    /// Declares that every Corral resource has `value` for the property that this list parameter filters on.
+    /// Filtering by another value gives an empty list.
     pub(crate) const fn always(mut self, value: &'static str) -> Self {
         self.rows = Rows::AllHave(value);
         self
     }
 
-    /// Marks a list filter whose property no Corral resource has. Filtering by it gives an empty list.
+    /// Declares that no Corral resource has the property that this list parameter filters on. Filtering by
+    /// any value gives an empty list.
     pub(crate) const fn never(mut self) -> Self {
         self.rows = Rows::NoneHas;
         self

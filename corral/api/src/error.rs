@@ -12,18 +12,19 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
-    /// A parameter is missing, invalid or refers to nothing, or the resource is in the wrong state for the
-    /// command.
+    /// Creates the error for a parameter that is missing, invalid or refers to an unknown resource, or for a
+    /// resource that is in the wrong state for the command.
     pub(crate) fn parameter(text: impl fmt::Display) -> Self {
         Self { code: 431, text: text.to_string() }
     }
 
-    /// A map parameter, such as `tags[0].key`, is malformed.
+    /// Creates the error for a malformed map parameter, such as `tags[0].key`.
     pub(crate) fn map(text: impl fmt::Display) -> Self {
         Self { code: 430, text: text.to_string() }
     }
 
-    /// No resource has this ID. Clients match on this exact text.
+    /// Creates the error for an ID that matches no resource. The message must not change, because clients
+    /// match on its exact text.
     pub(crate) fn no_such(name: &str, value: impl fmt::Display) -> Self {
         Self::parameter(format_args!(
             "Invalid parameter {name} value={value} due to incorrect long value format, or entity does not exist"
@@ -64,7 +65,8 @@ impl ApiError {
         Self { code: 532, text: text.to_string() }
     }
 
-    /// Creates the error for a requested address that is taken, or for a lack of free addresses.
+    /// Creates the error returned when the requested IP address is already in use, or no free address is
+    /// left.
     pub(crate) fn no_capacity(text: impl fmt::Display) -> Self {
         Self { code: 533, text: text.to_string() }
     }
@@ -74,7 +76,7 @@ impl ApiError {
         Self { code: 537, text: text.to_string() }
     }
 
-    /// The resource is still in use.
+    /// Creates the error for a resource that is still in use.
     pub(crate) fn in_use(text: impl fmt::Display) -> Self {
         Self { code: 536, text: text.to_string() }
     }

@@ -9,8 +9,8 @@ use serde::Serialize;
 /// an empty array.
 pub(crate) type EmptyList = [(); 0];
 
-/// Extra response fields that are stored with a resource, keyed by field name. They are serialized after the
-/// response's own fields, and override any field of the same name.
+/// Extra API response fields that are stored with a resource, keyed by field name. They are appended to the
+/// resource's standard response fields, and override any field of the same name.
 pub(crate) type Settings = BTreeMap<String, serde_json::Value>;
 
 /// The account that owns a resource.

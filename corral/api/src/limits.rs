@@ -4,15 +4,15 @@
 use crate::error::ApiError;
 use crate::parameters::Parameters;
 
-/// A list of CloudStack parameters that Corral rejects, or accepts with only one value, for the given
-/// commands.
+/// A rule that restricts CloudStack parameters of some API commands. Each listed parameter is either
+/// rejected, or accepted with only one value.
 struct Limit {
     commands: &'static [&'static str],
     /// `NAME` for an unsupported parameter, or `NAME=VALUE` for one that supports only this value.
     parameters: &'static [&'static str],
 }
 
-/// The commands that accept parameters naming the owner of a resource.
+/// The API commands that accept parameters which specify a resource's owner.
 const WITH_OWNER: &[&str] = &[
     "associateIpAddress",
     "authorizeSecurityGroupEgress",

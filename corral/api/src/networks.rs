@@ -12,7 +12,8 @@ use crate::addressing::is_host_address;
 use crate::error::ApiError;
 use crate::request::Request;
 
-/// The shared network or an isolated network. The shared network exists even if it has no records.
+/// A read-only view of a network: either the zone's shared network or an account's isolated network. The
+/// shared network exists even if the cluster state has no records for it.
 #[derive(Clone, Copy)]
 pub(crate) struct NetworkView<'a> {
     pub(crate) id: NetworkId,
@@ -75,14 +76,16 @@ impl<'a> NetworkView<'a> {
         self.entry?.status.as_ref()?.gateway
     }
 
-    /// Returns the report of the current gateway, if its host is connected and has started it.
+    /// Returns the status report of the network's current gateway, or `None` unless the gateway's host is
+    /// connected and has started the gateway.
     pub(crate) fn gateway_report(&self, world: &'a World) -> Option<&'a GatewayReport> {
         let gateway = self.gateway()?;
         let host = world.hosts.get(&gateway.host).filter(|host| host.alive)?;
         host.report.as_ref()?.network.gateways.get(&self.id).filter(|report| report.epoch == gateway.epoch)
     }
 
-    /// Returns whether `address` is a host address of the network other than the router's.
+    /// Returns whether `address` can be assigned to a VM: it must be a host address in the network's range,
+    /// and not the router's address.
     pub(crate) fn is_assignable(&self, address: Ipv4Addr) -> bool {
         is_host_address(self.range, address) && address != self.router
     }
@@ -123,16 +126,16 @@ pub(crate) fn security_groups(
     entry.into_iter().flat_map(|entry| &entry.groups).map(|(&id, group)| (id, group))
 }
 
-/// Returns whether an account still holds a public address. The record's existence does not show this: after
-/// the address is released or its network is deleted, the record remains until all earlier gateways have
-/// stopped using the address.
+/// Returns whether a public IP address is still allocated to an account. Checking that its record exists is
+/// not enough: after the address is released or its network is deleted, the record remains until all earlier
+/// gateways have stopped using the address.
 pub(crate) fn is_held(world: &World, address: &PublicAddress) -> bool {
     !address.released && world.nets.spec(address.network).is_none_or(|network| !network.deleted)
 }
 
-/// Returns the part of a job's error message that `role` may see. If a network job timed out, only the first
-/// sentence is safe for all users. The rest names hosts and quotes their errors, which can concern other
-/// accounts.
+/// Returns the part of a job's error message that a user with `role` may see. If a network job timed out,
+/// only the first sentence is safe for all users. The rest contains host names and host errors, which can
+/// concern other accounts.
 pub(crate) fn failure_text(role: Role, job: &Job, failure: &Failure) -> String {
     let is_delay = job.target.id::<NetworkId>().is_some() && matches!(failure.kind, FailureKind::Unavailable);
     match failure.text.split_once(". ") {
@@ -143,13 +146,13 @@ pub(crate) fn failure_text(role: Role, job: &Job, failure: &Failure) -> String {
     }
 }
 
-/// Returns whether networks that span hosts are enabled. All networking features except the shared network
-/// require them.
+/// Returns whether multi-host (overlay) networking is enabled. Every networking feature except the shared
+/// network requires it.
 pub(crate) fn has_overlay(world: &World) -> bool {
     world.zone().is_some_and(|(_, zone)| zone.networking.overlay)
 }
 
-/// Returns whether a VM has or requests a NIC in `network`.
+/// Returns whether a VM has a NIC in `network`, or a NIC there has been requested for it.
 pub(crate) fn is_attached(world: &World, vm: VmId, network: NetworkId) -> bool {
     let requests = |(spec, (zone, _)): (&Versioned<Vm>, _)| {
         spec.requested_nics(zone, vm).any(|nic| nic.network == network)
@@ -163,8 +166,8 @@ pub(crate) fn address_in(world: &World, vm: VmId, network: NetworkId) -> Option<
 }
 
 impl<'a> Request<'a> {
-    /// Fails unless networks that span hosts are enabled. `feature` names the feature in the error message,
-    /// and must be a plural such as "isolated networks".
+    /// Fails unless multi-host (overlay) networking is enabled. `feature` is the feature name for the error
+    /// message, and must be a plural such as "isolated networks".
     pub(crate) fn require_overlay(&self, feature: &str) -> Result<(), ApiError> {
         if has_overlay(self.world) {
             return Ok(());
@@ -183,8 +186,8 @@ impl<'a> Request<'a> {
         self.network_by_id(name, self.parameters.required_id(name)?)
     }
 
-    /// Looks up a network, and checks that the caller may use it. `name` is the parameter to
-    /// name in an error.
+    /// Looks up a network, and checks that the caller may use it. `name` is the API parameter's name, used in
+    /// error messages.
     pub(crate) fn network_by_id(&self, name: &str, id: NetworkId) -> Result<NetworkView<'a>, ApiError> {
         let network = NetworkView::find(self.world, id).ok_or_else(|| ApiError::no_such(name, id))?;
         if let Some(owner) = network.account {

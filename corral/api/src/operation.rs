@@ -28,7 +28,8 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    /// Responds with a job that returns `result` once the gateway of `network` has applied the change.
+    /// Builds a response with the ID of an asynchronous job. The job finishes with `result` once the gateway
+    /// of `network` has applied the change.
     pub(crate) fn apply(
         self,
         request: &Request<'_>,
@@ -39,7 +40,8 @@ impl Operation {
         self.queue(request, network, &NetworkCommand::Apply, transaction, result)
     }
 
-    /// Responds with a job that returns `result` once the controller has completed `command`.
+    /// Builds a response with the ID of an asynchronous job. The job finishes with `result` once the
+    /// controller has executed `command`.
     pub(crate) fn queue<C: JobCommand>(
         self,
         request: &Request<'_>,
@@ -56,7 +58,7 @@ impl Operation {
         Ok(Change { transaction, answer: Answer::named("jobid", &id) })
     }
 
-    /// Responds with a job that has already succeeded with `result`.
+    /// Builds a response with the ID of an asynchronous job that has already succeeded with `result`.
     pub(crate) fn complete(
         self,
         request: &Request<'_>,

@@ -132,7 +132,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The owner filter of a list command: the requested accounts, limited to those that the caller may access.
+/// A filter that selects whose resources a list command returns. It matches the requested accounts that the
+/// caller may access.
 #[derive(Clone, Copy)]
 pub(crate) struct Owners<'a> {
     world: &'a World,

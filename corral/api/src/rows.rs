@@ -111,7 +111,7 @@ impl Page {
         }
     }
 
-    /// Builds the response with this page of `rows`.
+    /// Builds a list response that contains only those `rows` that fall on this page.
     pub(crate) fn of(self, key: &str, rows: Vec<impl Serialize>) -> Answer {
         self.render(key, rows, |row| row)
     }

@@ -23,7 +23,8 @@ use crate::signature;
 use crate::time::parse_timestamp;
 use crate::view;
 
-/// The maximum request body size. It fits the largest user data even if every character is percent-encoded.
+/// The maximum size of a request body in bytes. It is large enough for the maximum cloud-init user data, even
+/// if every character is percent-encoded.
 pub const BODY_MAX: usize = 160 * 1024;
 
 /// The route of the CloudStack API.
@@ -140,7 +141,7 @@ async fn answer(
 }
 
 /// Builds an error response in the format used by the route in `uri`. `body` is all or part of the request
-/// body, and `code` is an HTTP status.
+/// body, which may contain parameters that select the format. `code` is an HTTP status.
 pub fn refusal(uri: &Uri, body: &[u8], code: u16, text: String) -> Response {
     let error = ApiError { code, text };
     if ![PATH, PATH_WITH_SLASH].contains(&uri.path()) {

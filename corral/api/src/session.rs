@@ -123,8 +123,8 @@ impl Api {
         self.open_session(id, |user| user.password.as_ref() == Some(&hash)).await
     }
 
-    /// Opens a session for an authenticated user. Fails if the predicate `is_right` rejects the user record
-    /// at the time the session is written.
+    /// Opens a login session for an authenticated user. `is_right` checks the user's record again when the
+    /// session is written, and the login fails if it returns false.
     pub(crate) async fn open_session(
         &self,
         id: UserId,

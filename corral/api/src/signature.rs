@@ -5,11 +5,12 @@ use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, Mac};
 use sha1::Sha1;
 
-/// The sets of characters that different clients leave unescaped in a value, in addition to letters, digits
-/// and `. - _`.
+/// The sets of punctuation characters that different clients do not percent-encode when they sign a request.
+/// Letters, digits and `. - _` are never encoded.
 const UNESCAPED_SETS: [&str; 4] = ["*", "~*", "~[]*", "~"];
 
-/// Returns whether `signature` is valid for these parameters and this key, in any known client variant.
+/// Returns whether `signature` matches these request parameters and secret key. Clients differ in how they
+/// encode the signed string, so every known variant is tried.
 ///
 /// Every variant signs all parameters, so accepting several does not weaken the check.
 pub(crate) fn is_valid(parameters: &[(String, String)], signature: &str, secret_key: &str) -> bool {

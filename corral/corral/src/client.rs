@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum response size in bytes, enough for a list of a few hundred thousand VMs.
 const RESPONSE_MAX: u64 = 1 << 30;
 
-/// Ensures that the warning about stale responses is printed only once.
+/// Ensures that the warning about possibly outdated API responses is printed only once.
 static WARNED: Once = Once::new();
 
 /// Suppresses the warning about stale responses, for a command that expects the ensemble to restart.
@@ -41,10 +41,12 @@ pub(crate) fn accept_stale_responses() {
 pub(crate) struct Access {
     /// The URL for clients on any machine.
     pub(crate) endpoint: String,
-    /// The file with the CA of the API's certificate, unless the operating system trusts that CA.
+    /// The file with the CA certificate needed to verify the API server, or `None` if the operating system
+    /// already trusts that CA.
     pub(crate) authority: Option<PathBuf>,
-    /// If the API uses HTTPS, the URL for commands on the same host, and the file with the server's own
-    /// certificate. With these, local commands work without DNS, whichever CA issued the certificate.
+    /// If the API uses HTTPS, the URL that CLI commands on the same host use, and the file with the server's
+    /// own certificate. Trusting that certificate directly lets local commands work without DNS and with any
+    /// CA.
     pub(crate) direct: Option<(String, PathBuf)>,
 }
 
@@ -56,7 +58,7 @@ pub(crate) struct Client {
     secret: String,
 }
 
-/// Returns the keys of the oldest root administrator who has keys.
+/// Returns the API keys of the earliest created root administrator who has any.
 fn admin_keys(world: &World) -> Option<&ApiKeys> {
     let is_admin = |user: &&Versioned<User>| {
         let account = world.accounts.get(&user.account);
@@ -114,7 +116,7 @@ fn read(data: &Path) -> Result<Value, Failure> {
     serde_json::from_slice(&file).map_err(|_| Failure::NoCloud(data.into()))
 }
 
-/// Quotes `text` for a POSIX shell, if it needs that.
+/// Quotes `text` for a POSIX shell if it contains special characters.
 fn shell_word(text: &str) -> String {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }

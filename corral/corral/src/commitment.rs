@@ -1,5 +1,5 @@
-//! The minimum level of encryption that a host will use from now on. It is stored in the data directory, so
-//! that an attacker on the network cannot lower it.
+//! The minimum level of encryption that this host requires. It is stored in the local data directory, so that
+//! an attacker on the network cannot lower it.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -16,8 +16,8 @@ pub(crate) const FILE: &str = "encryption.json";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commitment {
-    /// The highest encryption stage that this host has seen the cloud reach. Stages before `Sending` are not
-    /// recorded.
+    /// The furthest stage of the switch to encryption that this host has seen the cloud reach. Stages before
+    /// `Sending` are not recorded.
     pub(crate) stage: EncryptionStage,
     /// Whether the embedded ensemble requires TLS regardless of the encryption stage. This is the case in a
     /// newly created cloud.
@@ -45,7 +45,8 @@ impl Commitment {
         write_private(&data.join(FILE), &serde_json::json!(self).to_string())
     }
 
-    /// Returns the host's minimum level of encryption after it has seen the cloud at `stage`.
+    /// Returns the host's minimum level of encryption, raised if necessary now that the cloud has reached
+    /// `stage`.
     pub(crate) fn raised_to(self, stage: EncryptionStage) -> Self {
         if stage >= EncryptionStage::Sending { Self { stage: self.stage.max(stage), ..self } } else { self }
     }

@@ -28,8 +28,8 @@ pub(crate) fn with_page(api: Router) -> Router {
     api.layer(from_fn(refuse_other_sites)).merge(pages.route("/client/{file}", page))
 }
 
-/// Rejects cross-site requests, because a logged-in browser may send its cookies no matter which page makes
-/// the request.
+/// Rejects cross-site requests, because a logged-in browser may attach its session cookies to requests made
+/// by any website.
 async fn refuse_other_sites(request: Request, next: Next) -> Response {
     if files::is_cross_site(request.headers()) {
         let text = "Cross-site requests are refused.\n";

@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The minimum time between two updates of the tunnel. It batches the changes when many hosts join at once.
 const UPDATE_PAUSE: Duration = Duration::from_millis(100);
 
-/// The identity of this host, and the handles that its encryption uses.
+/// This host's identity, and the shared handles needed to manage encryption between hosts.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) data: &'a Path,
@@ -42,8 +42,8 @@ pub(crate) struct Context<'a> {
     pub(crate) name: &'a str,
 }
 
-/// The progress of this host's WireGuard tunnel through the stages of encryption. A host that needs no tunnel
-/// reaches every stage at once.
+/// The encryption stage that this host's WireGuard tunnel has reached. On a host that needs no tunnel, each
+/// stage counts as reached immediately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Progress {
     stage: EncryptionStage,
@@ -59,14 +59,15 @@ pub(crate) struct Encryption<'a> {
     _presence: Presence,
 }
 
-/// Returns whether a host at `address` needs a tunnel, provided that its VMs use the kernel's networking.
+/// Returns whether a host at `address` needs a WireGuard tunnel, assuming that its VMs use real rather than
+/// simulated networking.
 pub(crate) fn needs_tunnel(address: Option<SocketAddr>) -> bool {
     address.is_some_and(|address| !address.ip().is_loopback())
 }
 
 impl<'a> Encryption<'a> {
-    /// Registers this host and brings its tunnel to the cloud's stage. Call it before the host serves or
-    /// opens any disk.
+    /// Registers this host and configures its WireGuard tunnel for the cloud's current encryption stage. Call
+    /// this before the host serves or opens any VM disk.
     ///
     /// # Errors
     /// The cloud is encrypted and this host cannot encrypt, or another process has this host's id.
@@ -114,7 +115,8 @@ impl<'a> Encryption<'a> {
         Ok(Self { context, tunnel, progress: watch::Sender::new(progress), _presence: presence })
     }
 
-    /// Warns about everything that this host sends in plaintext, and returns a summary for the banner.
+    /// Logs a warning for each kind of traffic that this host sends unencrypted, and returns a summary for
+    /// the startup banner.
     pub(crate) fn announce(&self, key: &CloudKey) -> &'static str {
         let (progress, ensemble) = (self.progress.borrow(), self.context.ensemble);
         let warn = |text: &str| print_notice(format_args!("WARNING: {text}"));
@@ -164,7 +166,8 @@ impl<'a> Encryption<'a> {
     }
 }
 
-/// Applies each new stage and each change of the peers, and sends the results to `progress`.
+/// Reconfigures the WireGuard tunnel whenever the cloud's encryption stage or the set of peer hosts changes,
+/// and sends each result to `progress`.
 async fn follow_stage(
     context: Context<'_>,
     mut keeper: Option<&mut TunnelKeeper<'_>>,
@@ -209,7 +212,8 @@ impl Context<'_> {
         self.ensemble.commit_to(current)
     }
 
-    /// After each change of `progress`, updates this host's ensemble server and then reports the stage.
+    /// Whenever `progress` changes, updates the TLS settings of this host's ensemble server, and then
+    /// publishes the encryption stage that the host has reached.
     async fn report(self, mut progress: watch::Receiver<Progress>) {
         loop {
             let current = progress.borrow_and_update().clone();
@@ -247,8 +251,8 @@ impl Context<'_> {
         Ok(self.store.commit(&write).await?)
     }
 
-    /// Moves the cloud to its next stage whenever all hosts are ready. Several hosts may do this at once,
-    /// because the transaction checks the zone's version.
+    /// Advances the cloud to the next encryption stage whenever all hosts are ready. Several hosts can safely
+    /// run this concurrently, because the transaction checks the version of the zone's znode.
     async fn coordinate(self) {
         while self.cache.until(|world| advance(world).is_some()).await.is_ok() {
             let next = advance(&self.cache.world());
@@ -316,8 +320,8 @@ impl TunnelKeeper<'_> {
         })
     }
 
-    /// Publishes this host's identity, and waits until the cache shows it. The cache then also has every host
-    /// that registered earlier.
+    /// Publishes this host's WireGuard identity, and waits until it appears in the local cache. The cache
+    /// then also contains every host that registered earlier.
     async fn register(&mut self, own: &TunnelPeer) -> Result<(), Failure> {
         let Context { store, zone, id, .. } = self.context;
         let cache = match &self.peers {

@@ -14,10 +14,10 @@ const STATUS: &str = "network.encryption.status";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long the state must stay the same before it is printed.
+/// How long the switch to encryption may make no progress before the CLI prints its status.
 const NOTICE_DELAY: Duration = Duration::from_secs(5);
 
-/// How long the state may stay the same before the command stops waiting.
+/// How long the switch to encryption may make no progress before the CLI stops waiting.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the state of encryption, or `None` if the API has no such setting.

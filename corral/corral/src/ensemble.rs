@@ -34,7 +34,7 @@ const ROOT: &str = "/corral";
 /// How long to try connecting before printing that Corral is waiting for the other servers.
 const WAITING_NOTICE_DELAY: Duration = Duration::from_secs(5);
 
-/// How often a new ensemble host probes the servers that it has not reached yet.
+/// How often a host that starts a new ensemble server probes the other servers that it has not reached yet.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The lock that makes the servers of the embedded ensemble restart one at a time.
@@ -117,8 +117,8 @@ pub(crate) struct Ensemble {
     root: String,
     data: PathBuf,
     commitment: Cell<Commitment>,
-    /// Whether this host runs a new ensemble server and cannot determine from the cloud's key or its flags
-    /// whether the other servers use TLS.
+    /// Whether this host must probe the other ensemble servers to find out if they use TLS. This is the case
+    /// if its own server is new, and neither the cloud's key nor the command-line flags give the answer.
     is_undecided: bool,
     /// The address at which other hosts reach this one. `None` in a single-host cloud.
     pub(crate) address: Option<SocketAddr>,
@@ -216,8 +216,8 @@ impl Ensemble {
         pending().await
     }
 
-    /// Lets a new ensemble host use plaintext if another server does, because the ensemble then belongs to an
-    /// unencrypted cloud.
+    /// Lets this host's new ensemble server use plaintext if another server uses plaintext, because that
+    /// shows that the cloud is unencrypted.
     async fn adapt_to_plaintext_servers(&self) -> Result<(), Failure> {
         let (true, Kind::Embedded(transport, Some(server))) = (self.is_undecided, &self.kind) else {
             return Ok(());
@@ -244,9 +244,9 @@ impl Ensemble {
         self.commitment.get().tls_mode()
     }
 
-    /// Saves that the cloud has reached the encryption stage `stage`, and returns the stage that this host
-    /// must apply. The result is later than `stage` if the host has already seen a later stage, for example
-    /// before a backup was restored.
+    /// Records on disk that the cloud has reached encryption stage `stage`, and returns the stage that this
+    /// host must apply. A host never goes back, so the result is later than `stage` if it has already
+    /// recorded a later one, for example before a backup was restored.
     pub(crate) fn commit_to(&self, stage: EncryptionStage) -> Result<EncryptionStage, Failure> {
         let raised = self.commitment.get().raised_to(stage);
         if Commitment::load(&self.data)? != Some(raised) {
@@ -358,7 +358,7 @@ fn connect_failure(error: corral_store::Error) -> Failure {
     error.into()
 }
 
-/// Returns this machine's index in `members`.
+/// Returns this machine's index in `members`, the list of ensemble server addresses.
 fn own_number(members: &[SocketAddr], own: Option<SocketAddr>) -> Result<usize, Failure> {
     let is_ours = |member: &SocketAddr| match own {
         Some(own) => *member == own,

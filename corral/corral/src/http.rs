@@ -28,14 +28,14 @@ const MIB: usize = 1 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for receiving the complete body of an HTTP request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to keep reading and discarding an oversized request body. Most clients do not read the error
-/// response until they have sent the whole body.
+/// How long to keep reading and discarding an oversized request body. This is needed because most clients do
+/// not read the error response until they have sent the whole body.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 /// The maximum size of the request line and headers. hyper itself stops reading at about 400 KiB.
 const HEAD_MAX: usize = 80 * KIB;
 
-/// The worst-case bytes of memory used per request byte after parsing. An invalid UTF-8 byte decodes to three
-/// bytes, and parameter names are copied.
+/// The worst-case memory use of a parsed request, as a multiple of its size. Parsing expands a request
+/// because each invalid UTF-8 byte decodes to three bytes, and parameter names are copied.
 const PARSED_COST: usize = 12;
 /// The size up to which a request needs no reservation from the memory budget. The connection limit already
 /// bounds the memory used by such small requests.
@@ -122,8 +122,8 @@ fn head_len(head: &Parts) -> usize {
     head.uri.path_and_query().map_or(0, |path| path.as_str().len()) + headers.sum::<usize>()
 }
 
-/// Reads a request body. An error includes part of the body, because it may contain the parameters that
-/// select the response format.
+/// Reads a request body. On failure, the error includes the part of the body that was kept, because its
+/// parameters may select the format of the error response.
 async fn read_body(head: &Parts, mut body: Body) -> Result<Bytes, (StatusCode, String, Vec<u8>)> {
     let is_announced_too_long = body.size_hint().lower() > BODY_MAX as u64;
     let mut bytes = Vec::new();
@@ -171,8 +171,9 @@ async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>, axum::Error> {
     Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
-/// Reserves memory from the shared budget for a large response until it has been sent. Fails immediately if
-/// the budget is exhausted, because the response is already in memory and waiting would not help.
+/// Reserves memory for a large response from the shared budget, and releases it once the response has been
+/// sent. Fails immediately if the budget is exhausted, because the response is already in memory and waiting
+/// would not help.
 async fn hold(response: Response, pool: &Pool) -> Result<Response, Exhausted> {
     if response.body().size_hint().lower() <= SMALL_RESPONSE as u64 {
         return Ok(response);

@@ -125,7 +125,7 @@ impl Transport for TlsTransport {
         Ok(received > 0)
     }
 
-    /// Prevents reuse of the connection, which the server may close at any time.
+    /// Always returns `false`, so that the connection is never reused. The server may close it at any time.
     fn is_open(&mut self) -> bool {
         false
     }

@@ -74,8 +74,8 @@ pub(crate) fn choose_first(options: &Up) -> Result<HypervisorChoice, Failure> {
     decide(options, None, missing(options.libvirt.as_deref().unwrap_or(SOCKET.as_ref())))
 }
 
-/// Returns the hypervisor that the cloud already uses, if any. Either all hosts of a cloud run real VMs or
-/// none does.
+/// Returns the kind of hypervisor that the cloud already uses, if any. Real and simulated VMs cannot be mixed
+/// in one cloud.
 async fn existing_hypervisor(
     store: &Store,
     zone: ZoneId,

@@ -62,7 +62,7 @@ fn resolve(client: &Client, name: &str, is_trusted: impl Fn(&Value) -> bool) -> 
 }
 
 /// Returns whether an administrator owns the image. The `isfeatured` flag is not enough to trust an image,
-/// because its owner can still rename it.
+/// because the owner of a featured image can still rename it.
 fn is_from_admin(image: &Value) -> bool {
     match &image["accounttype"] {
         // Older Corral servers do not return `accounttype`. Fall back to `isfeatured`, which only
@@ -129,8 +129,8 @@ pub(crate) fn add(client: &Client, name: &str, source: &str, checksum: Option<&s
     }
 }
 
-/// Returns the format to declare for a local file. The API requires one, but the importing host detects the
-/// format from the content.
+/// Returns the image format to pass to the API for a local file. The API requires this parameter, although
+/// the importing host detects the real format from the file's content.
 fn declared_format(file: &str) -> &'static str {
     let mut magic = [0; 4];
     match File::open(file).and_then(|mut file| file.read_exact(&mut magic)) {

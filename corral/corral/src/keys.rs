@@ -13,8 +13,8 @@ use ring::rand::SystemRandom;
 
 use crate::failure::Failure;
 
-/// The prefix of every cloud key that this version generates. Keys from earlier versions do not have it, so a
-/// host can tell from the key that the ensemble supports TLS, without trusting the network.
+/// The prefix of every cloud key that this version generates. Older keys lack it, so a host can tell from its
+/// key that the ensemble supports TLS, without relying on network responses that could be forged.
 const TLS_ONLY_PREFIX: &str = "ec01ec01";
 
 /// The minimum length of a strong key. A shorter key may be guessed from captured traffic.
@@ -23,13 +23,14 @@ const STRONG_LEN: usize = 32;
 /// The lifetime of a certificate for the API. Some browsers reject lifetimes above 398 days.
 const API_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// How far a client's clock may be behind this host's.
+/// The allowance for a client's clock running behind this host's, used when setting the start of a
+/// certificate's validity.
 const CLOCK_SKEW: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The bytes before the private key in the PKCS#8 encoding of a P-256 key pair.
 const PKCS8_HEAD: &[u8] = b"\x30\x81\x87\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
     \x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x04\x6d\x30\x6b\x02\x01\x01\x04\x20";
-/// The bytes between the private key and the public key in that encoding.
+/// The bytes between the private key and the public key in the PKCS#8 encoding of a P-256 key pair.
 const PKCS8_MIDDLE: &[u8] = b"\xa1\x44\x03\x42\x00";
 
 /// The secret that all hosts of a cloud share.
@@ -119,7 +120,8 @@ impl CloudKey {
         Ok(Credentials { identity: key.serialize_pem() + &certificate.pem(), authority: ca.pem() })
     }
 
-    /// Derives a P-256 key pair. Browsers do not accept Ed25519, and ring cannot derive a P-256 key.
+    /// Derives a P-256 key pair from the cloud's key. P-256 is used because browsers do not accept Ed25519.
+    /// The `ring` crate has no API for deriving such a key.
     fn key_pair(&self, purpose: &str) -> Result<KeyPair, Failure> {
         // About one in four billion values is not a valid private key.
         let mut candidates = (0..=u8::MAX).map(|attempt| self.derive(&format!("{purpose} CA {attempt}")));

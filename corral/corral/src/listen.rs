@@ -55,8 +55,8 @@ impl ListenOptions {
         !self.ip().is_loopback() || self.tls_cert.is_some() || !self.tls_name.is_empty()
     }
 
-    /// Returns the names for the API's certificate, starting with the one for URLs. `own` is the address at
-    /// which other hosts reach this one.
+    /// Returns the host names and IP addresses to put in the API's TLS certificate. The first one is also
+    /// used in URLs. `own` is the address at which other hosts reach this one.
     fn names(&self, own: Option<IpAddr>, host_name: &str) -> Vec<String> {
         let is_everywhere = self.ip().is_unspecified();
         let address = if is_everywhere { own } else { Some(self.ip()) };
@@ -72,7 +72,7 @@ impl ListenOptions {
     }
 }
 
-/// The way in which this host serves the API.
+/// The address and TLS settings with which this host serves the API.
 pub(crate) struct Listening {
     pub(crate) access: Access,
     pub(crate) security: Security,
@@ -153,7 +153,8 @@ impl Listening {
 
 /// The file with the server's private key and certificate chain.
 const IDENTITY: &str = "api.pem";
-/// The file with the server's certificates that commands on this host trust: the current and the previous one.
+/// The name of the file with the API server's current and previous certificates. CLI commands on this host
+/// trust these certificates.
 const LEAF: &str = "api-cert.pem";
 /// The file with the certificate of the cloud's CA for the API.
 const AUTHORITY: &str = "api-ca.pem";

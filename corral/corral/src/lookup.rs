@@ -24,7 +24,7 @@ pub(crate) fn field<'a>(object: &'a Value, name: &str) -> &'a str {
     object[name].as_str().unwrap_or("-")
 }
 
-/// Returns the id of the only row with this name or id.
+/// Returns the id of the row whose name or id equals `name`. Fails unless exactly one row matches.
 pub(crate) fn id_by_name(rows: &[Value], key: &str, name: &str) -> Result<String, Failure> {
     let found: Vec<_> = rows.iter().filter(|row| row["name"] == name || row["id"] == name).collect();
     if let [row] = found[..] {

@@ -17,8 +17,8 @@ use crate::transport::EnsembleFiles;
 /// How long a restart waits for the previous server's ports to close.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
-/// The way in which a host uses TLS with the embedded ensemble. Servers whose modes are next to each other in
-/// this list can form a quorum.
+/// The TLS mode of a host in the embedded ensemble. Servers can form a quorum if their modes are equal or
+/// adjacent in this enum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TlsMode {
     /// The server accepts TLS and plaintext. It connects to the other servers in plaintext, because earlier
@@ -55,7 +55,7 @@ impl Running {
 }
 
 impl Server {
-    /// Describes a server, without starting it.
+    /// Creates the handle for an ensemble server, without starting the server.
     pub(crate) fn new(
         directory: PathBuf,
         files: EnsembleFiles,
@@ -74,7 +74,8 @@ impl Server {
         self.running.lock().await.as_ref().map(|running| running.mode)
     }
 
-    /// Starts the server, after stopping it if it runs. Sessions survive a restart.
+    /// Starts the ensemble server in the given TLS mode, stopping it first if it is already running. Client
+    /// sessions survive the restart.
     pub(crate) async fn start(&self, mode: TlsMode) -> Result<(), Failure> {
         let mut running = self.running.lock().await;
         if let Some(before) = running.take() {

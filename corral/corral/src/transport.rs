@@ -51,7 +51,8 @@ impl EnsembleFiles {
 pub(crate) struct Refusals {
     /// The servers whose certificate was not accepted.
     pub(crate) foreign: BTreeSet<SocketAddr>,
-    /// The servers that closed the connection, as those of earlier releases do.
+    /// The servers that closed the connection during the TLS handshake, as servers from Corral releases
+    /// without TLS support do.
     pub(crate) without_tls: BTreeSet<SocketAddr>,
 }
 
@@ -77,13 +78,13 @@ impl Transport {
         Ok(Self { tls, allows_plaintext: Arc::default(), refusals: watch::Sender::default() })
     }
 
-    /// Sets whether later connections may use plaintext with a server that has no TLS. A plaintext connection
-    /// reveals the cloud's key.
+    /// Sets whether new connections may fall back to plaintext if a server does not support TLS. A plaintext
+    /// connection exposes the cloud's secret key on the network.
     pub(crate) fn allow_plaintext(&self, is_allowed: bool) {
         self.allows_plaintext.store(is_allowed, Ordering::SeqCst);
     }
 
-    /// Waits until the failed handshakes satisfy a predicate.
+    /// Waits until the predicate `is_true` holds for the set of servers whose last TLS handshake failed.
     pub(crate) async fn until_refused(&self, is_true: impl FnMut(&Refusals) -> bool) {
         let _ = self.refusals.subscribe().wait_for(is_true).await;
     }

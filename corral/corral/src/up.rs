@@ -44,14 +44,14 @@ const AGENT_FAILURE_GRACE: Duration = Duration::from_secs(60);
 /// How long shutdown waits for libvirt to abort or complete a migration.
 const MIGRATION_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long shutdown waits for each of: requests in progress, removing the network, and closing the ensemble
-/// session.
+/// The timeout for each shutdown step: finishing requests in progress, removing the network, and closing the
+/// ensemble session.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait before retrying a failed attempt to record this host's shutdown in the cluster state.
 const SHUTDOWN_NOTICE_RETRY: Duration = Duration::from_millis(100);
 
-/// How often the rules that keep VMs from the cluster ports are written again.
+/// The interval for reapplying the firewall rules that block VMs from reaching Corral's host-to-host ports.
 const BLOCK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The response to every request on a host that does not serve the API.
@@ -354,14 +354,16 @@ impl<'a> ThisHost<'a> {
         }
     }
 
-    /// Returns the first and last port that this host's VMs must not reach, if it has real VMs and other hosts.
+    /// Returns the range of ports that this host's VMs must be blocked from. Returns `None` if the host runs
+    /// no VMs with real networking, or the cloud has only one host.
     fn ports_to_block(&self) -> Option<(u16, u16)> {
         let has_vms = self.hypervisor.uses_kernel() && self.parts.has_role(HostRole::Agent);
         let disks = self.address.filter(|_| has_vms)?.port();
         Some((disks.saturating_sub(3), disks.saturating_add(1)))
     }
 
-    /// Restores the block periodically, because reloading the host's firewall can delete it. Never returns.
+    /// Periodically reapplies the firewall rules that block VMs from Corral's host-to-host ports, because
+    /// reloading the host's firewall can delete them. Never returns.
     async fn keep_cluster_ports_blocked(&self) {
         let Some((first, last)) = self.ports_to_block().filter(|_| geteuid().is_root()) else {
             return std::future::pending().await;
@@ -551,7 +553,8 @@ fn print_exit_message(hypervisor: &HypervisorChoice) {
 struct ShutdownSignal(watch::Receiver<bool>);
 
 impl ShutdownSignal {
-    /// Installs the signal handlers, so that these signals no longer kill the process.
+    /// Installs handlers for SIGINT and SIGTERM, so that they trigger a graceful shutdown instead of killing
+    /// the process.
     fn listen() -> Result<Self, Failure> {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::local)?;
         let mut terminate = signal(SignalKind::terminate()).map_err(Failure::local)?;

@@ -19,8 +19,8 @@ use crate::procedure_ids;
 use crate::xdr::{Decoder, Encoder};
 use crate::{Error, Refusal};
 
-/// The timeout for calls. While the daemon kills a hypervisor process, which takes up to 40 seconds, it may
-/// not reply to other calls.
+/// The timeout for libvirt calls. It is long because the daemon may not reply while it is killing a
+/// hypervisor process, which takes up to 40 seconds.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to libvirt's daemon. Dropping it closes the connection; domains keep running.

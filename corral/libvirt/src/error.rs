@@ -33,7 +33,7 @@ pub enum Error {
     /// The reply was malformed.
     #[error("malformed reply from libvirt: {0}")]
     MalformedReply(&'static str),
-    /// The encoded call, whose size in bytes is given, exceeds the daemon's maximum message size.
+    /// The encoded call exceeds the libvirt daemon's maximum message size. Contains the call's size in bytes.
     #[error("a call of {0} bytes is too long for libvirt")]
     TooLong(usize),
 }

@@ -41,8 +41,8 @@ pub enum DomainEnd {
 /// A decoder for the domain lifecycle events received on one libvirt connection.
 #[derive(Debug, Default)]
 pub(crate) struct Lifecycle {
-    /// The UUIDs of domains whose hypervisor received a signal. They are tracked because their `STOPPED`
-    /// event looks the same as a shutdown by the guest.
+    /// The UUIDs of domains whose hypervisor process received a signal. They are tracked because libvirt's
+    /// later `STOPPED` event does not distinguish this from a shutdown by the guest.
     signalled: HashSet<[u8; 16]>,
 }
 

@@ -10,8 +10,9 @@ use crate::procedure_ids;
 use crate::xdr::{Decoder, Encoder};
 use crate::{Connection, Domain, Error};
 
-/// `VIR_MIGRATE_LIVE`, `_PAUSED`, `_ABORT_ON_ERROR` and `_AUTO_CONVERGE`: the domain keeps running during the
-/// transfer, is throttled if the migration would not converge otherwise, and arrives paused.
+/// The libvirt migration flags `VIR_MIGRATE_LIVE`, `_PAUSED`, `_ABORT_ON_ERROR` and `_AUTO_CONVERGE`. With
+/// them, the VM keeps running during the transfer, is slowed down if it changes memory faster than it can be
+/// sent, and arrives paused.
 const FLAGS: u32 = LIVE | 1 << 5 | 1 << 12 | 1 << 13;
 
 /// libvirt's `VIR_MIGRATE_LIVE` flag, which keeps the domain running while its memory is transferred.
@@ -66,8 +67,8 @@ impl Connection {
         read_cookie(&mut Decoder::new(&answer))
     }
 
-    /// On the source: sends a domain's memory to `address`. The domain is paused afterwards, and also during
-    /// the transfer unless `is_live` is set.
+    /// Sends a domain's memory from the source host to `address`. The domain is left paused. It keeps running
+    /// during the transfer only if `is_live` is set.
     ///
     /// # Errors
     /// Fails if the transfer fails, in which case the domain keeps running, or if the connection breaks.
@@ -97,7 +98,8 @@ impl Connection {
         self.call(procedure_ids::DOMAIN_ABORT_JOB, encode_domain(domain)).await.map(drop)
     }
 
-    /// On the destination: waits until the named domain has received all its memory. The domain stays paused.
+    /// Waits on the destination host of a migration until the domain `name` has received all its memory. The
+    /// domain stays paused.
     ///
     /// # Errors
     /// Fails if the transfer was incomplete or the connection breaks.
@@ -110,9 +112,9 @@ impl Connection {
         read_cookie(&mut answer)
     }
 
-    /// Ends a migration on the source host. If `finished` holds the destination's cookie, the migration
-    /// succeeded and the source domain is destroyed, without a timeout. If it is `None`, the source domain
-    /// resumes.
+    /// Ends a migration on the source host. After a successful migration, pass the destination's cookie as
+    /// `finished`, and the source domain is destroyed (without a timeout). Pass `None` to resume the source
+    /// domain instead.
     ///
     /// # Errors
     /// Fails if the domain is not waiting for confirmation or the connection breaks.

@@ -1,4 +1,5 @@
-//! The numbers of libvirt's procedures. They never change, so old clients work with every newer daemon.
+//! The numbers of libvirt's RPC procedures. libvirt never changes them, so this client also works with newer
+//! daemons.
 
 pub(crate) const OPEN: i32 = 1;
 pub(crate) const GET_VERSION: i32 = 4;

@@ -11,8 +11,8 @@ use crate::xdr::{Decoder, Encoder};
 /// The statistics groups to request: libvirt's `VIR_DOMAIN_STATS_*` flags `CPU_TOTAL`, `BALLOON`, `VCPU`,
 /// `INTERFACE` and `BLOCK`.
 const GROUPS: u32 = 2 | 4 | 8 | 16 | 32;
-/// libvirt's `VIR_CONNECT_GET_ALL_DOMAINS_STATS_*` flags `ACTIVE` and `NOWAIT`. They select running domains,
-/// and keep a busy domain from delaying the others.
+/// libvirt's `VIR_CONNECT_GET_ALL_DOMAINS_STATS_*` flags `ACTIVE` and `NOWAIT`. They request statistics only
+/// for running domains, and without waiting for domains that are busy.
 const FLAGS: u32 = 1 | 1 << 29;
 
 /// The statistics of one domain.
@@ -56,7 +56,8 @@ fn statistics(from: &mut Decoder<'_>) -> Result<Statistics, Error> {
     Ok(Statistics { domain, counts: counts.into_iter().flatten().collect() })
 }
 
-/// Reads a `VIR_TYPED_PARAM_` type and its value. Returns `None` unless it is an unsigned integer.
+/// Decodes a libvirt typed parameter: a `VIR_TYPED_PARAM_` type tag followed by the value. Returns `None`
+/// unless the value is an unsigned integer.
 fn unsigned(from: &mut Decoder<'_>) -> Result<Option<u64>, Error> {
     match from.int()? {
         2 => from.uint().map(|value| Some(value.into())),

@@ -56,7 +56,8 @@ impl Size {
         }
     }
 
-    /// The capacity that a stopped VM still uses on its host: its local volume.
+    /// Returns the host resources that a stopped VM still uses, which is only the disk space of its local
+    /// volume.
     pub const fn stopped(&self) -> Resources {
         Resources { mhz: 0, memory_mib: 0, disk_mib: self.disk_mib }
     }

@@ -20,9 +20,9 @@ plain_resource!(Template, TemplateId, Directory::Catalog("templates"));
 plain_resource!(KeyPair, KeyPairId, Directory::Catalog("keypairs"));
 plain_resource!(Group, GroupId, Directory::Catalog("groups"));
 
-/// A marker type that identifies the [`Tombstone`]s of removed resources of type `R` as a separate kind of
-/// resource. Tombstones are stored in the same directory as `R`, with a `.removed` suffix so that earlier
-/// Corral versions ignore them.
+/// A marker type that makes the [`Tombstone`]s of removed `R` resources a resource kind of their own. A
+/// tombstone is stored next to the `R` records, with a `.removed` suffix so that earlier Corral versions
+/// ignore it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removed<R>(PhantomData<R>);
 
@@ -91,7 +91,7 @@ impl Cloud {
 pub struct Zone {
     /// The zone's name.
     pub name: String,
-    /// The address of the guest network. The hosts use the next address as the gateway.
+    /// The base address of the VMs' IP network. The next address is the VMs' default gateway on each host.
     pub network: Ipv4Addr,
     /// The prefix length of the guest network, from 16 to 24.
     #[serde(default = "Zone::usual_prefix")]
@@ -99,7 +99,7 @@ pub struct Zone {
     /// The policy for placing VMs on hosts.
     #[serde(default)]
     pub placement: Placement,
-    /// The settings for networks across hosts and for encryption.
+    /// The zone's settings for multi-host networking and encryption.
     #[serde(default, skip_serializing_if = "ZoneNetworking::is_empty")]
     pub networking: ZoneNetworking,
 }
@@ -130,10 +130,10 @@ impl Default for Placement {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
-    /// Chooses the host that is least loaded after the placement.
+    /// Chooses the host that would have the lowest load with the VM added.
     #[default]
     Spread,
-    /// Chooses the host that is most loaded after the placement, so that others stay empty.
+    /// Chooses the host that would have the highest load with the VM added, so that other hosts stay empty.
     Pack,
 }
 
@@ -194,8 +194,9 @@ pub struct Template {
     /// The host that downloads the image and shares it with the others. If `None`, any host downloads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostId>,
-    /// The address and port at which the downloading host shares the image with other hosts. It is stored in
-    /// the template because a host that runs no VMs and stores no volumes has no record of its own.
+    /// The address and port from which other hosts can copy the downloaded image. It is stored in the
+    /// template because the downloading host has no record of its own if it runs no VMs and stores no
+    /// volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exports: Option<String>,
     /// The file format of the image.

@@ -25,12 +25,13 @@ use crate::resource::{Directory, Entry, NoStatus, Resource, plain_resource, upda
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EncryptionStage {
-    /// Hosts have no tunnel.
+    /// Hosts have no WireGuard tunnel, and their traffic is unencrypted.
     #[default]
     Off,
     /// Hosts accept encrypted traffic, but send plaintext.
     Accepting,
-    /// Hosts send encrypted traffic, but still accept plaintext. A host never goes back from this stage.
+    /// Hosts send encrypted traffic, but still accept plaintext. Once a host reaches this stage, it never
+    /// returns to an earlier one.
     Sending,
     /// Hosts refuse plaintext.
     Enforcing,
@@ -41,12 +42,12 @@ pub enum EncryptionStage {
 pub struct Member {
     /// The host's name.
     pub name: String,
-    /// The host's address and first port. `None` in a single-host cloud.
+    /// The host's IP address and the first port of its port range. `None` in a single-host cloud.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
-    /// The stage that the host has reached.
+    /// The stage of the switch to encryption that the host has reached.
     pub stage: EncryptionStage,
-    /// The reason why the host cannot encrypt, with the command that fixes it.
+    /// The reason why the host cannot encrypt its traffic, including a shell command that fixes the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The hosts with which no WireGuard handshake has succeeded. This is reported only in the stage
@@ -114,7 +115,8 @@ plain_resource!(TunnelPeer, HostId, Directory::Zone("tunnels"));
 /// A host's WireGuard identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelPeer {
-    /// The host's address and first port. The host has the same address inside the tunnel.
+    /// The host's IP address and the first port of its port range. The same IP address is used inside the
+    /// WireGuard tunnel.
     pub address: SocketAddr,
     /// The host's public key, in base64.
     pub public_key: String,

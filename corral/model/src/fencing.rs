@@ -42,8 +42,8 @@ pub struct WriteGrant {
 }
 
 impl WriteGrant {
-    /// Returns whether this write grant may replace `earlier`: it has a higher epoch, or it revokes write
-    /// access within the same epoch.
+    /// Returns whether this write grant may replace `earlier`. It may if it has a higher epoch, or if it has
+    /// the same epoch and revokes write access.
     pub fn supersedes(&self, earlier: &Self) -> bool {
         self.epoch > earlier.epoch
             || self.epoch == earlier.epoch && self.host.is_none() && earlier.host.is_some()

@@ -49,7 +49,8 @@ pub struct Facts {
     /// The address and port at which the host shares its images with other hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exports: Option<String>,
-    /// The host's networking abilities. Earlier versions of Corral omit them.
+    /// The networking features that the host supports. `None` if the record was written by an earlier version
+    /// of Corral.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<NetworkFacts>,
 }
@@ -69,7 +70,7 @@ pub enum Hypervisor {
 /// The desired state of a host. The controller writes it and the host's agent applies it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPlan {
-    /// The VMs that were last started on this host, and those that must be removed from it.
+    /// The desired state of each VM that was last started on this host or must be removed from it.
     pub guests: BTreeMap<VmId, Assignment>,
     /// The networks, NICs and gateways that the host must provide.
     #[serde(default, skip_serializing_if = "HostNetworkPlan::is_empty")]
@@ -100,7 +101,7 @@ pub struct Assignment {
     /// The host's role in a live migration of the VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duty: Option<MigrationRole>,
-    /// The request to replace the VM's disk on this host with a new one.
+    /// A pending request to replace the VM's disk on this host with a new one, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restoration: Option<Restoration>,
 }
@@ -124,8 +125,8 @@ impl Assignment {
 pub enum DesiredState {
     /// Run the VM, as the instance identified by the epoch (start number) in its `Assignment`.
     Run {
-        /// Whether an instance of the VM that is still running from an earlier start is powered off at once,
-        /// without a graceful shutdown.
+        /// Whether to power off any earlier instance of the VM that is still running, instead of shutting it
+        /// down gracefully.
         abrupt: bool,
     },
     /// Ask the guest to shut down, and power the VM off if it does not.
@@ -154,14 +155,15 @@ pub struct HostReport {
     /// The results of the disk replacements that the controller requested.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<VmId, Restored>,
-    /// The reasons why VMs make no progress on this host, as messages for an administrator.
+    /// For each VM that is stuck on this host, an explanation for the administrator.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub troubles: BTreeMap<VmId, String>,
     /// The time at which the agent was stopped deliberately, in milliseconds since 1970. Its VMs keep
     /// running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_ms: Option<i64>,
-    /// The ZooKeeper session in which the agent wrote this report. Earlier versions of Corral omit it.
+    /// The ID of the ZooKeeper session in which the agent wrote this report. `None` in reports from earlier
+    /// versions of Corral.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<i64>,
     /// The observed state of the host's networks, NICs and gateways.
@@ -200,7 +202,7 @@ pub enum Ending {
     Asked,
     /// The guest shut itself down.
     ShutDown,
-    /// The VM crashed, was killed, or stopped while the agent was not watching.
+    /// The VM crashed, was killed, or stopped for an unknown reason while the agent was not monitoring it.
     Lost,
 }
 
@@ -223,7 +225,7 @@ pub struct HostEntry {
 
 impl HostEntry {
     /// Returns whether the host's agent is connected but has not yet written a report in its current session.
-    /// The stored report cannot be trusted then, because the cluster state may have been restored from a
+    /// Until it does, the stored report may be outdated, for example if the cluster state was restored from a
     /// backup.
     pub fn is_quiet(&self) -> bool {
         let reported = self.report.as_ref().and_then(|report| report.session);

@@ -21,20 +21,22 @@ pub struct AllocatedNic {
     pub lease: Lease,
 }
 
-/// The networks that a host must provide. Empty while each host has its own separate guest network.
+/// The networks that a host must set up. This is empty unless multi-host networking is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostNetworkPlan {
-    /// The networks in which the host has a NIC or a gateway. The agent watches their records and removes all others.
+    /// The networks in which the host runs a VM or a gateway. The agent watches the records of these
+    /// networks, and removes any other network from the host.
     pub networks: BTreeSet<NetworkId>,
     /// The NICs of each VM that runs on the host or migrates to it. The default NIC comes first.
     pub nics: BTreeMap<VmId, Vec<AllocatedNic>>,
-    /// The gateways that the host must run, with their epochs.
+    /// The networks whose gateway this host must run, each with the gateway's epoch (fencing token).
     pub gateways: BTreeMap<NetworkId, Epoch>,
-    /// The host's own address in the shared network, if it asked for one.
+    /// The host's own IP address in the shared network, if the host requested one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Lease>,
-    /// The number of gateways that the controller has taken away from the host so far. The agent copies this
-    /// number into its report, to show which plan the report reflects.
+    /// A counter that is incremented whenever the controller removes a gateway from this host. The agent
+    /// copies it into its status report, so the controller can tell which version of the plan the report
+    /// reflects.
     #[serde(default)]
     pub serial: u64,
 }
@@ -46,7 +48,8 @@ impl HostNetworkPlan {
     }
 }
 
-/// The observed networking state of a host. A change to a NIC on another host does not change this report.
+/// The observed networking state of a host. It covers only this host, so changes to NICs on other hosts do
+/// not affect it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostNetworkReport {
     /// The networks that exist on the host.
@@ -57,16 +60,17 @@ pub struct HostNetworkReport {
     pub gateways: BTreeMap<NetworkId, GatewayReport>,
     /// The reasons why networks do not work on this host, as messages for an administrator.
     pub troubles: BTreeMap<NetworkId, String>,
-    /// The [serial](HostNetworkPlan::serial) of the plan that `gateways` reflects. With it, the controller
-    /// can tell whether a missing gateway was removed or a lagging agent has not built it yet.
+    /// The [serial](HostNetworkPlan::serial) number of the host plan that `gateways` reflects. The controller
+    /// uses it to tell whether a gateway is absent from the report because it was removed, or because the
+    /// agent has not created it yet.
     #[serde(default)]
     pub serial: u64,
-    /// The gateways for which the host has seen a higher epoch than the one in the cluster state. This can
-    /// happen after a restore from a backup.
+    /// For each network whose gateway record is outdated, the higher gateway epoch that this host has seen.
+    /// Records can be outdated after the cluster state is restored from a backup.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newer_gateways: BTreeMap<NetworkId, Epoch>,
-    /// The VMs for which the host has seen a newer instance than the one in the networks' address records,
-    /// each with that instance's epoch and host.
+    /// The VMs whose network address records are outdated, each with the newer epoch (start number) and host
+    /// that this host has seen.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newer_vms: BTreeMap<VmId, (Epoch, HostId)>,
 }
@@ -83,13 +87,16 @@ impl HostNetworkReport {
 pub struct GatewayReport {
     /// The epoch of the gateway that this report describes.
     pub epoch: Epoch,
-    /// The [revision](crate::NetworkEntry::gateway_revision) of the addresses and rules that the gateway has applied.
+    /// The [revision](crate::NetworkEntry::gateway_revision) (a hash of the public addresses and rules) of
+    /// the configuration that the gateway has applied.
     pub revision: u64,
-    /// The public addresses that the gateway holds.
+    /// The public IP addresses that are configured on the gateway.
     pub addresses: BTreeSet<PublicAddressId>,
-    /// Whether the gateway has stopped sending on the uplink because it saw its address with a higher epoch.
+    /// Whether the gateway has stopped sending to the external network because a newer gateway (one with a
+    /// higher epoch) announced the same address.
     pub silenced: bool,
-    /// The draining VMs that have no open load balancer connections left, with the epoch of each.
+    /// The VMs that load balancers have finished draining, meaning that no connections to them remain. Each
+    /// is listed with its epoch (start number).
     pub drained: BTreeMap<VmId, Epoch>,
     /// The running members of each load balancer that fail their health check, or have not been checked yet.
     pub unhealthy: BTreeMap<RuleId, BTreeSet<VmId>>,

@@ -83,7 +83,7 @@ define_ids! {
     NetworkId = "Network",
     /// The id of a NIC.
     NicId = "Nic",
-    /// The id of a page in the list of hosts' addresses and keys.
+    /// The id of a znode that stores one page of the list of host addresses.
     PeerPageId = "PeerPage",
     /// The id of a public address.
     PublicAddressId = "PublicIpAddress",
@@ -103,7 +103,8 @@ define_ids! {
     UserId = "User",
     /// The id of a VM.
     VmId = "VirtualMachine",
-    /// The id of a volume. Pool plans, write grants, disk files and NBD exports use it.
+    /// The id of a volume. It identifies the volume in storage pool plans, write grants, disk file names and
+    /// NBD export names.
     VolumeId = "Volume",
     /// The id of a zone.
     ZoneId = "Zone",
@@ -115,8 +116,8 @@ impl VolumeId {
         Self(vm.0)
     }
 
-    /// Returns the id of the VM that has this root volume; the inverse of [`root_of`](Self::root_of). For any
-    /// other volume, the result matches no VM.
+    /// Returns the id of the VM whose root volume has this id. This is the inverse of
+    /// [`root_of`](Self::root_of). If the volume is not a root volume, the result matches no VM.
     pub const fn vm_if_root(self) -> VmId {
         VmId(self.0)
     }

@@ -127,7 +127,7 @@ pub struct PasswordHash {
 pub struct Session {
     /// The session id, which the client sends in its cookie.
     pub id: String,
-    /// The session key, which protects against requests forged by other pages in the same browser.
+    /// The session key, which protects against cross-site request forgery (CSRF).
     pub key: String,
     /// The expiry time, in milliseconds since 1970.
     pub expires_ms: i64,

@@ -35,12 +35,12 @@ pub struct Job {
     pub user: Option<String>,
     /// The creation time in milliseconds since 1970. The jobs of one target run one at a time, in this order.
     pub created_ms: i64,
-    /// The epoch (start number) of the VM instance or other target that the job acts on. `None` until the
-    /// controller begins the job.
+    /// The epoch (start number) of the job's target, such as a VM, recorded when the controller begins the
+    /// job. `None` until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun: Option<Epoch>,
-    /// The time at which the controller stops waiting for hosts and fails the job, in milliseconds since 1970.
-    /// Only jobs that wait for networks have one.
+    /// The deadline after which the controller fails the job, in milliseconds since 1970. Only jobs that wait
+    /// for hosts to apply a network change have a deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<i64>,
     /// The job's result, or `None` while the job is pending or running.
@@ -103,7 +103,8 @@ impl Resource for Job {
 
 plain_resource!(Receipt, JobId, Directory::Sharded("receipts"));
 
-/// The stored result of a command that completed synchronously, for clients that poll for it like a [`Job`].
+/// The stored result of an API command that completed immediately. Clients can poll for it as if it were the
+/// result of a [`Job`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     /// The command's name in the API.
@@ -114,15 +115,17 @@ pub struct Receipt {
     pub at_ms: i64,
     /// The result, as the API returns it.
     pub result: Value,
-    /// Whether a [`Job`] with the same id must succeed before this receipt's result is valid.
+    /// Whether the command also started a [`Job`] with the same id. If so, this receipt's result is valid
+    /// only once that job has succeeded.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_job: bool,
-    /// The event that describes the command. The receipt of a synchronous command has only this event, and a null result.
+    /// The event log entry for the command. For a synchronous command, the receipt exists only to store this
+    /// entry, and its result is null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<ReceiptEvent>,
 }
 
-/// The entry that a [`Receipt`] adds to the list of events.
+/// The event log entry stored in a [`Receipt`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptEvent {
     /// The event type in the API, such as `LB.CREATE`.

@@ -18,8 +18,8 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// Returns the write grant (fencing token) for the VM instance on the destination host. The storage pool
-    /// must have accepted it before the VM may resume there.
+    /// Returns the write grant (fencing token) for the migrated VM on the destination host. The VM may resume
+    /// there only after the storage pool has accepted this grant.
     pub const fn grant(self) -> WriteGrant {
         WriteGrant { epoch: self.epoch, host: Some(self.host) }
     }
@@ -59,7 +59,8 @@ pub enum MigrationRole {
     Send(Destination),
     /// The host receives the VM and keeps it paused.
     Receive,
-    /// The host resumes the received VM as soon as the source host is fenced off from the disk.
+    /// The destination host resumes the migrated VM as soon as the source host has lost write access to the
+    /// VM's disk.
     TakeOver,
 }
 
@@ -70,8 +71,8 @@ pub struct Departure {
     pub from: Epoch,
     /// The destination of the migration.
     pub to: Destination,
-    /// The reason why the migration failed. `None` means success: all memory was transferred, and the VM
-    /// ended on the source without running again.
+    /// The reason why the migration failed, or `None` if it succeeded. Success means that all memory was
+    /// transferred and the source host stopped its copy of the VM without resuming it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
 }

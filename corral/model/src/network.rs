@@ -28,7 +28,7 @@ pub struct Network {
     pub address: Ipv4Addr,
     /// The prefix length of the network's address range. For the shared network, it is from 16 to 24.
     pub prefix: u8,
-    /// The default route of the guests.
+    /// The IP address of the default router for VMs in this network.
     pub router: Ipv4Addr,
 }
 
@@ -41,8 +41,8 @@ impl Network {
         Self { id: NetworkId::default_of(id), zone: id, address, prefix, router }
     }
 
-    /// Returns the address of the guests' default router. That router is the VM's host in the shared network,
-    /// and the network's gateway in an isolated network.
+    /// Returns the IP address of the VMs' default router. In the shared network, each VM's own host acts as
+    /// the router. In an isolated network, the network's gateway does.
     pub const fn gateway(&self) -> Ipv4Addr {
         self.router
     }

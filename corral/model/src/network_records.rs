@@ -1,4 +1,5 @@
-//! The stored records of a network. They share one subtree, so an agent watches only the networks that its host uses.
+//! The znodes that store a network. They are all in one subtree, so that an agent can watch just the networks
+//! that its host uses.
 //!
 //! ```text
 //! /ZONE/nets/ID              NetworkSpec
@@ -27,7 +28,8 @@ use crate::resource::{Directory, Entry, Resource, plain_resource, update, versio
 use crate::rule::{Rule, SecurityGroup};
 use crate::target::JobCommand;
 
-/// The configuration of a network. The zone's shared network has this record once it spans all hosts.
+/// The configuration of a network. For the zone's shared network, this record exists only once multi-host
+/// networking is enabled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSpec {
     /// The network's name.
@@ -38,7 +40,7 @@ pub struct NetworkSpec {
     pub account: Option<AccountId>,
     /// The network's address range.
     pub range: Cidr,
-    /// The default route of the guests.
+    /// The IP address of the default router for VMs in this network.
     pub router: Ipv4Addr,
     /// The DNS suffix of the VMs' names.
     pub domain: String,
@@ -57,10 +59,10 @@ pub struct NetworkSpec {
 }
 
 impl NetworkSpec {
-    /// The MTU of new networks. A frame of this size fits into 1,500 bytes with the headers of VXLAN and WireGuard.
+    /// The MTU of new networks. It leaves room for VXLAN and WireGuard headers within a 1,500-byte packet.
     pub const MTU: u16 = 1370;
 
-    /// Returns the path of the page with the given number.
+    /// Returns the znode path of one page of a network's IP address records, given the page number.
     pub fn page_path(zone: ZoneId, network: NetworkId, number: u32) -> String {
         format!("{}/page.{number}", Self::path(zone, network))
     }
@@ -76,22 +78,24 @@ impl NetworkSpec {
     }
 }
 
-/// The controller's decisions about a network.
+/// The resources that the controller has assigned to a network: its VXLAN identifier, gateway and public IP
+/// addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkAllocation {
-    /// The VXLAN network identifier. No other network of the zone has ever had it.
+    /// The VXLAN network identifier. Identifiers are never reused within a zone.
     pub vni: u32,
     /// The current gateway, if the network needs one and a host can run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Gateway>,
-    /// The hosts that ran an earlier gateway and have not reported its removal, with that gateway's epoch.
+    /// The hosts that may still be running an earlier gateway of this network, each with that gateway's
+    /// epoch. A host stays listed until it reports that the gateway is gone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub previous_gateways: BTreeMap<HostId, Epoch>,
-    /// The public addresses that the gateway must hold.
+    /// The public IP addresses that must be configured on the gateway.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: BTreeMap<PublicAddressId, GatewayAddress>,
-    /// The number of times that `addresses` has changed. If the list returns to an earlier value, this count
-    /// prevents an old gateway report from appearing current.
+    /// A counter of changes to `addresses`. It keeps an old gateway report from looking current when the list
+    /// of addresses changes and then changes back.
     #[serde(default)]
     pub address_changes: u64,
     /// The reason why the network is not ready, as a message for the user.
@@ -116,13 +120,13 @@ pub struct NetworkCounters {
 pub struct Gateway {
     /// The host that runs the gateway.
     pub host: HostId,
-    /// The fencing token of this placement. It is higher than that of every earlier gateway in the zone.
+    /// The gateway's fencing token. It is higher than that of every earlier gateway in the zone.
     pub epoch: Epoch,
     /// The gateway's address inside the network. In an isolated network, this is the guests' default route.
     pub inner: Lease,
 }
 
-/// A public address as the gateway sees it.
+/// A public IP address assigned to a gateway, with its NAT settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayAddress {
     /// The address, with its subnet and router.
@@ -134,7 +138,8 @@ pub struct GatewayAddress {
     pub static_nat: Option<VmId>,
 }
 
-/// The owners and hosts of up to 64 consecutive addresses of a network. Only the controller writes this record.
+/// A page of a network's IP address records. It covers up to 64 consecutive addresses, and stores the owner
+/// and host of each. Only the controller writes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
     /// The addresses of this page that are in use.
@@ -142,13 +147,13 @@ pub struct Page {
 }
 
 impl Page {
-    /// Returns the number of the page that contains `lease`.
+    /// Returns the number of the page of address records that covers the IP address `lease`.
     pub const fn number_of(lease: Lease) -> u32 {
         lease.0.to_bits() / 64
     }
 }
 
-/// The owner of one address in a network, and the only host that may send frames from that address.
+/// The record of one IP address in a network: its owner, and the only host that may send frames from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// The VM, gateway or host that has the address.
@@ -159,12 +164,13 @@ pub struct Endpoint {
     /// The host on which the owner runs, or `None` while the owner is stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostId>,
-    /// The epoch of the VM instance or gateway on that host.
+    /// The epoch (start number) of the VM or gateway that owns the address.
     pub epoch: Epoch,
-    /// Whether the address belongs to an additional NIC of its VM. DHCP offers no default route to such a NIC.
+    /// Whether the address belongs to a NIC other than the VM's default one. DHCP offers no default route to
+    /// such a NIC.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub secondary: bool,
-    /// The security groups that filter the address.
+    /// The security groups that filter traffic to and from this address.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub groups: BTreeSet<SecurityGroupId>,
     /// Whether load balancers must stop sending new connections, because the VM is about to stop or migrate.
@@ -187,15 +193,17 @@ impl Endpoint {
     }
 }
 
-/// The resource that has an address in a network.
+/// The VM, gateway or host that owns an IP address in a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EndpointOwner {
-    /// A NIC of this VM.
+    /// The address belongs to a NIC of the given VM.
     Vm(VmId),
-    /// The gateway of this network: either its inner address, or a public address from the shared network.
+    /// The address belongs to the gateway of the given network. It is either the gateway's internal address,
+    /// or a public address taken from the shared network.
     Gateway(NetworkId),
-    /// This host, so that programs on it can reach all VMs of the shared network.
+    /// The address belongs to the given host, and lets programs on that host reach all VMs in the shared
+    /// network.
     Host(HostId),
 }
 
@@ -205,11 +213,11 @@ pub enum EndpointOwner {
 pub enum NetworkCommand {
     /// Waits until the gateway has applied the network's current addresses and rules.
     Apply,
-    /// Allocates a public address, and waits until the gateway holds it.
+    /// Allocates a public IP address, and waits until it is configured on the network's gateway.
     Associate(PublicAddressId),
-    /// Waits until a released public address is free.
+    /// Waits until a public IP address that the user released is available for reuse.
     Release(PublicAddressId),
-    /// Replaces the gateway with one of a higher epoch.
+    /// Replaces the network's gateway with a new one, which has a higher epoch (fencing token).
     Restart,
     /// Waits until the deleted network's records are removed.
     Delete,
@@ -247,14 +255,15 @@ impl NetworkEntry {
         self.pages.get(&Page::number_of(lease))?.endpoints.get(&lease)
     }
 
-    /// Returns whether these records have a gateway with `epoch`, the epoch in a host's plan. Only then may
-    /// the host build or update the gateway, because older records can list public addresses that have since
-    /// been freed.
+    /// Returns whether the gateway in these network records has the epoch `epoch`, which the caller takes
+    /// from its host's plan. A host may create or update the gateway only if they match, because outdated
+    /// records can list public addresses that have since been freed.
     pub fn has_gateway(&self, epoch: Epoch) -> bool {
         self.status.as_ref().and_then(|status| status.gateway).is_some_and(|gateway| gateway.epoch == epoch)
     }
 
-    /// Returns a hash of the public addresses and rules. A gateway reports the hash that it has applied.
+    /// Returns a hash of the network's public addresses and rules. A gateway reports this hash to show which
+    /// configuration it has applied.
     pub fn gateway_revision(&self) -> u64 {
         let rules = self.rules.iter().map(|(id, rule)| (id, &rule.action));
         let inputs = (

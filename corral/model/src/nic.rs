@@ -1,4 +1,5 @@
-//! NICs, which are derived from the spec and the allocation of their VM.
+//! The NICs of VMs. They have no records of their own, and are derived from each VM's spec and allocation
+//! records.
 
 use crate::host_network::AllocatedNic;
 use crate::id::{NetworkId, NicId, VmId, ZoneId, derive};
@@ -41,7 +42,8 @@ const fn implicit_nic(zone: ZoneId, vm: VmId, allocation: &VmAllocation) -> Allo
 }
 
 impl Vm {
-    /// Iterates over the requested NICs, the default NIC first. There is at least one.
+    /// Iterates over the NICs requested for the VM, starting with the default NIC. There is always at least
+    /// one.
     pub fn requested_nics(&self, zone: ZoneId, vm: VmId) -> impl Iterator<Item = NicRequest> + Clone {
         let implicit =
             NicRequest { id: NicId::primary_of(vm), network: NetworkId::default_of(zone), address: None };
@@ -50,7 +52,8 @@ impl Vm {
 }
 
 impl VmAllocation {
-    /// Iterates over the allocated NICs, the default NIC first. There is at least one.
+    /// Iterates over the NICs allocated to the VM, starting with the default NIC. There is always at least
+    /// one.
     pub fn allocated_nics(&self, zone: ZoneId, vm: VmId) -> impl Iterator<Item = AllocatedNic> + Clone {
         let implicit = self.nics.is_empty().then(|| implicit_nic(zone, vm, self));
         implicit.into_iter().chain(self.nics.iter().copied())

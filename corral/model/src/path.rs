@@ -234,13 +234,14 @@ pub fn pool_report(zone: ZoneId, pool: PoolId) -> String {
     Pool::status_path(zone, pool)
 }
 
-/// Returns the parent znode under which storage pool reports are published in per-host parts, each listing
-/// only the volumes that one host may use.
+/// Returns the parent path of the per-host storage pool reports. Each of these reports lists only the volumes
+/// that one host may use.
 pub fn excerpts(zone: ZoneId) -> String {
     format!("/{zone}/excerpts")
 }
 
-/// Returns the parent znode of the partial storage pool reports that list the volumes that `host` may use.
+/// Returns the parent path of the storage pool reports for `host`, which list only the volumes that this host
+/// may use.
 pub fn excerpts_for(zone: ZoneId, host: HostId) -> String {
     format!("/{zone}/excerpts/{host}")
 }
@@ -250,8 +251,8 @@ pub fn excerpt(zone: ZoneId, host: HostId, pool: PoolId) -> String {
     format!("/{zone}/excerpts/{host}/{pool}")
 }
 
-/// Converts the path of an excerpt, the part of a storage pool's report that concerns one host, to the path
-/// of the pool's full report. Returns `None` if `path` is not the path of an excerpt.
+/// Converts the path of a per-host storage pool report (an excerpt) to the path of the pool's full report.
+/// Returns `None` for any other path.
 pub fn report_of_excerpt(path: &str) -> Option<String> {
     let (zone, rest) = path.strip_prefix('/')?.split_once("/excerpts/")?;
     Some(pool_report(id(zone)?, id(rest.split_once('/')?.1)?))
@@ -278,8 +279,8 @@ pub fn parents(zone: ZoneId) -> impl Iterator<Item = String> {
     ["/catalog".into(), "/catalog/names".into()].into_iter().chain(of_zone).chain(directories(zone).flatten())
 }
 
-/// Returns, for each directory in which resources are stored, the paths of the empty znodes that must exist
-/// for it, parents first.
+/// Returns one list of znode paths per resource directory. Each list contains the empty znodes to create for
+/// that directory, parents first.
 pub fn directories(zone: ZoneId) -> impl Iterator<Item = Vec<String>> {
     let all = World::DIRECTORIES;
     // Skip duplicates, which occur because tombstones share a directory with the resources they replace.

@@ -15,10 +15,11 @@ plain_resource!(PeerPage, PeerPageId, Directory::Zone("peers"));
 /// The networking abilities that an agent detected at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkFacts {
-    /// The reason why the host cannot provide networks that span hosts, with the command that fixes it.
+    /// The reason why the host cannot support multi-host networks, including a shell command that fixes the
+    /// problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlay_problem: Option<String>,
-    /// The reason why the host cannot run gateways, with the command that fixes it.
+    /// The reason why the host cannot run gateways, including a shell command that fixes the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway_problem: Option<String>,
     /// Whether the host serves the API, and therefore needs its own address in the shared network.
@@ -26,7 +27,7 @@ pub struct NetworkFacts {
     pub wants_address: bool,
 }
 
-/// Up to 64 hosts. Every agent watches all these pages.
+/// A page of the list of host addresses, with up to 64 hosts. Every agent watches all pages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerPage {
     /// The hosts of this page.
@@ -53,7 +54,7 @@ pub struct ZoneNetworking {
     /// The current stage while a running cloud switches to encryption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switching: Option<EncryptionStage>,
-    /// The name of the hosts' network interface on which gateways hold public addresses.
+    /// The name of each host's external network interface, on which gateways get their public IP addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uplink: Option<String>,
 }

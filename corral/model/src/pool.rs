@@ -34,7 +34,7 @@ pub struct PoolPlan {
 }
 
 impl PoolPlan {
-    /// Returns the total size that the volumes can grow to, in MiB.
+    /// Returns the sum of the maximum sizes of the pool's volumes, in MiB.
     pub fn granted_mib(&self) -> u64 {
         self.volumes.values().map(|volume| volume.disk_mib).sum()
     }
@@ -45,15 +45,15 @@ impl PoolPlan {
 pub struct VolumePlan {
     /// The fencing token that identifies the VM instance and host allowed to write to the volume.
     pub promise: WriteGrant,
-    /// During a live migration, the epoch and host of the paused VM instance on the destination. The volume
-    /// is also exported to that host, although it does not hold the write grant yet.
+    /// During a live migration, the epoch and host of the paused VM on the destination. The volume is
+    /// exported to that host in advance, before write access is transferred to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside: Option<WriteGrant>,
     /// The volume's size in MiB.
     pub disk_mib: u64,
     /// The template from which a new volume is created.
     pub template: TemplateId,
-    /// The request to replace the volume's contents with a new disk.
+    /// A pending request to recreate the volume from a template, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restoration: Option<Restoration>,
     /// Whether the volume must be deleted.
@@ -67,14 +67,16 @@ pub struct PoolReport {
     /// The state of every volume for which the pool has stored a write grant, including volumes that the
     /// controller no longer lists.
     pub volumes: BTreeMap<VolumeId, VolumeReport>,
-    /// The highest epoch that any deleted volume had. New volumes start above it, so that after the cluster
-    /// state is restored from a backup, an old VM instance cannot mistake a new volume for its own.
+    /// The highest epoch (fencing token) of any volume that the pool has deleted. New volumes start at a
+    /// higher epoch. Otherwise, after the cluster state is restored from a backup, an old VM instance could
+    /// mistake a new volume for its own.
     #[serde(default)]
     pub forgotten: Epoch,
     /// The results of the disk replacements that the controller requested.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<VolumeId, Restored>,
-    /// The ZooKeeper session in which the agent wrote this report. Earlier versions of Corral omit it.
+    /// The ID of the ZooKeeper session in which the agent wrote this report. `None` in reports from earlier
+    /// versions of Corral.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<i64>,
 }
@@ -98,7 +100,8 @@ impl PoolReport {
 /// The observed state of one volume in a storage pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeReport {
-    /// The write grant (fencing token) that the pool holds for the volume, and to which `state` refers.
+    /// The write grant (fencing token) that the pool has stored for the volume. The `state` field applies to
+    /// this grant.
     pub promise: WriteGrant,
     /// The state of the volume.
     pub state: VolumeState,
@@ -140,7 +143,7 @@ pub struct PoolEntry {
 
 impl PoolEntry {
     /// Returns whether the pool's agent is connected but has not yet written a report in its current session.
-    /// The stored report cannot be trusted then, because the cluster state may have been restored from a
+    /// Until it does, the stored report may be outdated, for example if the cluster state was restored from a
     /// backup.
     pub fn is_quiet(&self) -> bool {
         let reported = self.report.as_ref().and_then(|report| report.session);

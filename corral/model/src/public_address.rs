@@ -12,10 +12,11 @@ use crate::resource::{Directory, Managed, Resource, plain_resource};
 
 plain_resource!(PublicRange, PublicRangeId, Directory::Catalog("publicranges"));
 
-/// Addresses on the hosts' uplink that an administrator has made available as public addresses.
+/// A range of IP addresses in the hosts' external network that an administrator has made available as public
+/// addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublicRange {
-    /// The subnet of the uplink.
+    /// The subnet of the hosts' external network.
     pub subnet: Cidr,
     /// The router of that subnet, which gateways use as their default route.
     pub router: Ipv4Addr,
@@ -30,7 +31,7 @@ pub struct PublicRange {
 pub struct PublicAddress {
     /// The account that owns the address.
     pub account: AccountId,
-    /// The network whose gateway holds the address.
+    /// The network on whose gateway the address is configured.
     pub network: NetworkId,
     /// The specific address that the user asked for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -40,7 +41,8 @@ pub struct PublicAddress {
     /// The VM to which static NAT forwards all connections that the firewall allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub static_nat: Option<VmId>,
-    /// Whether the user has released the address. The controller deletes it once no gateway holds it.
+    /// Whether the user has released the public IP address. The controller deletes this record once no
+    /// gateway uses the address.
     #[serde(default)]
     pub released: bool,
     /// The creation time, in milliseconds since 1970.
@@ -48,8 +50,8 @@ pub struct PublicAddress {
     /// Tags and other data that only the API uses.
     #[serde(default, skip_serializing_if = "Notes::is_empty")]
     pub notes: Notes,
-    /// The rules that the API has created for the address. Only the API uses this list, to detect concurrent changes. It
-    /// can name rules that the controller has deleted.
+    /// The rules that the API has created for this public IP address. Only the API uses this list, to detect
+    /// concurrent changes. It may still include rules that the controller has since deleted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rules: BTreeSet<RuleId>,
 }
@@ -61,9 +63,10 @@ pub struct PublicAllocation {
     pub address: Ipv4Addr,
     /// The subnet that contains the address.
     pub subnet: Cidr,
-    /// The router of that subnet.
+    /// The IP address of the router in the public address's subnet.
     pub router: Ipv4Addr,
-    /// The range on the uplink that the address is from, or `None` if it is from the zone's shared network.
+    /// The public address range from which the address was allocated, or `None` if it was taken from the
+    /// zone's shared network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub range: Option<PublicRangeId>,
 }

@@ -29,8 +29,8 @@ pub struct Versioned<T> {
     pub record: T,
     /// The data version of the znode.
     pub version: i32,
-    /// The znode's original JSON, kept only if it differs from the re-encoded `record`. It may contain fields
-    /// added by a later version, which must survive a rewrite.
+    /// The znode's original JSON, kept only if re-encoding `record` gives different bytes. It may contain
+    /// fields added by a later Corral version, which must be preserved when the znode is updated.
     stored: Option<Arc<[u8]>>,
 }
 
@@ -92,8 +92,8 @@ fn with_unknown_fields<T: Record>(stored: &[u8], new: &T) -> Option<Value> {
     decodes_to_new(&merged).then_some(merged)
 }
 
-/// Stored JSON fields that this Corral version does not know and that cannot be copied back to their original
-/// place, because the updated record no longer contains the object that held them.
+/// Unknown JSON fields (written by a later Corral version) whose enclosing object no longer exists in the
+/// updated record, so they cannot be copied back to the same place.
 struct Orphan {
     /// The JSON pointer to the object's parent.
     parent: String,
@@ -101,8 +101,9 @@ struct Orphan {
     fields: Value,
 }
 
-/// Copies unknown fields into the JSON value `new`. A field is unknown if it is in `stored` but not in
-/// `known`, which is `stored` decoded and re-encoded. `pointer` is the JSON pointer of the current position.
+/// Recursively copies unknown JSON fields from `stored` into `new`. `known` is the result of decoding and
+/// re-encoding `stored`, so any field that it lacks is unknown to this version. `pointer` is the JSON pointer
+/// of the current position.
 fn merge(stored: &Value, known: &Value, new: &mut Value, pointer: &str, orphans: &mut Vec<Orphan>) {
     if stored == known {
         return;

@@ -25,8 +25,8 @@ pub trait Resource {
     /// The type of the resource's status record, which the controller or an agent writes to a child znode.
     /// Use [`NoStatus`] if there is none.
     type Status;
-    /// The type that holds one resource's records in memory: [`Versioned`] for a kind that has only a spec,
-    /// and usually [`Managed`] for a kind that also has a status.
+    /// The type that stores one resource's records in memory. It is [`Versioned`] if the resource has only a
+    /// spec, and usually [`Managed`] if it also has a status.
     type Entry: Entry<Self::Spec, Self::Status>;
 
     /// The directory of the resources' znodes.
@@ -122,7 +122,8 @@ impl<'a> SplitPath<'a> {
         Some(Self { is_catalog: root == "catalog", directory, rest })
     }
 
-    /// Returns the resource id and the name of the child znode, if the path holds a record of the kind `R`.
+    /// If this is the path of a record of resource kind `R`, returns the resource's id and the name of the
+    /// child znode, if any.
     fn locate<R: Resource>(self) -> Option<(R::Id, Option<&'a str>)> {
         let rest = match R::DIRECTORY {
             Directory::Catalog(name) if self.is_catalog && name == self.directory => self.rest,
@@ -149,8 +150,8 @@ pub trait Entry<Spec, Status>: Clone + Debug + Eq {
         Self::CHILDREN.contains(&name)
     }
 
-    /// Returns the resource's spec. It can be missing because watch events for the resource's znodes arrive
-    /// separately.
+    /// Returns the resource's spec. Each of the resource's znodes is loaded by a separate watch event, so the
+    /// spec can be missing while other records are present.
     fn spec(&self) -> Option<&Versioned<Spec>>;
 
     /// Returns the status, if it exists.

@@ -1,4 +1,4 @@
-//! Disk restoration: the request that a host or storage pool replace a VM's disk, and its result.
+//! Types for replacing a VM's disk: the request to a host or storage pool, and its result.
 
 use alloc::string::String;
 
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{JobId, TemplateId};
 
-/// A request to replace the disk of a stopped VM. The controller withdraws the request once the restore job
-/// has received the result. It is valid for only one epoch (start number) of the VM, so the disk is never
-/// replaced if the VM has been started since.
+/// A request to replace the disk of a stopped VM. It is valid for only one epoch (start number) of the VM, so
+/// the disk is not replaced if the VM has been started again in the meantime. The controller removes the
+/// request once the restore job has the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restoration {
     /// The restore job that requested the disk replacement.
@@ -36,8 +36,8 @@ impl Restoration {
         Restored { job: self.job, failure }
     }
 
-    /// Builds the failure result for a disk replacement that is out of date, because the VM has run since it
-    /// was requested. This can happen after the cluster state is restored from a backup.
+    /// Builds the error result for a request to replace a VM's disk when the VM has run since the request was
+    /// made. This can happen after the cluster state is restored from a backup.
     pub fn outdated(&self) -> Restored {
         self.result(Some(
             "the VM has run more recently than the cluster state shows; start it and try again".into(),

@@ -86,9 +86,10 @@ pub struct FirewallRule {
     pub address: PublicAddressId,
     /// The allowed protocol and ports.
     pub traffic: Traffic,
-    /// The ranges from which connections are allowed.
+    /// The source address ranges from which connections are allowed.
     pub sources: Vec<Cidr>,
-    /// The forwarding or load balancer rule that created this rule through `openfirewall`. Both are deleted together.
+    /// If this firewall rule was created automatically by the `openfirewall` parameter, the port forwarding
+    /// or load balancer rule that it belongs to. Both rules are deleted together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opened_by: Option<RuleId>,
 }
@@ -98,7 +99,8 @@ pub struct FirewallRule {
 pub struct EgressRule {
     /// The matching protocol and ports.
     pub traffic: Traffic,
-    /// The matching ranges of VM addresses. An empty list matches the whole network.
+    /// The source address ranges (VM addresses) that the rule matches. An empty list matches the whole
+    /// network.
     pub sources: Vec<Cidr>,
     /// The matching destination ranges. An empty list matches every destination.
     pub destinations: Vec<Cidr>,
@@ -113,7 +115,7 @@ pub struct ForwardRule {
     pub transport: Transport,
     /// The ports on the public address.
     pub public: Ports,
-    /// The ports on the VM. This range is as long as `public`.
+    /// The destination ports on the VM. This range has the same number of ports as `public`.
     pub private: Ports,
     /// The VM whose NIC in this network receives the connections.
     pub vm: VmId,
@@ -128,19 +130,20 @@ pub struct Balancer {
     pub description: String,
     /// The public address that receives the connections.
     pub address: PublicAddressId,
-    /// The protocol that clients and members speak.
+    /// The protocol used between clients and the load balancer's backend VMs.
     pub protocol: BalancerProtocol,
     /// The port on the public address.
     pub public_port: u16,
-    /// The port on the members.
+    /// The port on the backend VMs to which connections are forwarded.
     pub private_port: u16,
     /// The method of choosing a member for each connection.
     pub algorithm: Algorithm,
     /// The ranges from which connections are accepted. An empty list accepts every source.
     pub sources: Vec<Cidr>,
-    /// The assigned VMs. Only those that are running receive connections.
+    /// The backend VMs assigned to the load balancer. Only running VMs receive connections.
     pub members: BTreeSet<VmId>,
-    /// The HTTP health check. Without one, a TCP member is healthy while it accepts connections.
+    /// The HTTP health check for backend VMs. Without one, a TCP backend counts as healthy as long as it
+    /// accepts connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
 }
@@ -218,7 +221,7 @@ pub struct GroupRule {
     pub remote: Remote,
 }
 
-/// The other end of the connections that a security group rule allows.
+/// The remote peers that a security group rule allows: an address range or the VMs of a security group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Remote {

@@ -20,8 +20,8 @@ pub trait JobCommand: Record {
 #[serde(transparent)]
 pub struct Target(Stored);
 
-/// The serialized form of a job's target. A VM is stored as `"vm": ID`, which all Corral versions can read.
-/// Other kinds are stored as `"target": {"kind": KIND, "id": ID}`.
+/// The serialized form of the resource that a job acts on. A VM is stored as `"vm": ID`, which all Corral
+/// versions can read. Other kinds are stored as `"target": {"kind": KIND, "id": ID}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Stored {
     #[serde(rename = "vm")]

@@ -76,8 +76,9 @@ impl Transaction {
         self
     }
 
-    /// Like [`set`](Self::set), but drops unknown fields. Agents use this for records that describe
-    /// themselves, so that a downgraded agent does not keep advertising features of the newer version.
+    /// Like [`set`](Self::set), but drops fields that this version does not know. Agents use this when they
+    /// publish their own capabilities, so that a downgraded agent does not keep advertising features of the
+    /// newer version.
     #[must_use]
     pub fn replace<T: Serialize>(mut self, path: String, read: &Versioned<T>, record: &T) -> Self {
         self.writes.push(Write::Set { path, data: encode(record), version: read.version });
@@ -123,7 +124,8 @@ impl Transaction {
         self
     }
 
-    /// Requires that a znode does not exist, by creating and deleting it. Its parent must exist.
+    /// Makes the transaction fail if the znode exists. The check works by creating and then deleting the
+    /// znode, so its parent must exist.
     #[must_use]
     pub fn check_absent(mut self, path: String) -> Self {
         self.writes.push(Write::Create { path: path.clone(), data: Vec::new() });

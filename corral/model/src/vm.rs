@@ -122,10 +122,11 @@ pub struct VmAllocation {
     /// The time of the latest failed start or unexpected stop, in milliseconds since 1970.
     #[serde(default)]
     pub failed_ms: i64,
-    /// Whether the VM's name was released for reuse because no host could accept the deployment.
+    /// Whether the VM's name was made available to other VMs, which happens if its deployment failed because
+    /// no host could accept it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub nameless: bool,
-    /// The reason why the VM is not running, unless a user stopped it.
+    /// An explanation of why the VM is not running. `None` if a user stopped it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
     /// The latest live migration.
@@ -137,7 +138,7 @@ pub struct VmAllocation {
     /// The VM's NICs, the default NIC first. An empty list means one NIC in the shared network, with the address `lease`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<AllocatedNic>,
-    /// The latest request to drain the VM, which means that load balancers send it no new connections.
+    /// The latest request to drain the VM, that is, to stop load balancers from sending it new connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<Drain>,
 }
@@ -149,19 +150,20 @@ pub struct Drain {
     pub epoch: Epoch,
     /// The time at which the drain began, in milliseconds since 1970.
     pub since_ms: i64,
-    /// The host to which the VM will migrate after the drain. This is set only for a migration that the
-    /// controller decided on without a job, and only until that migration begins.
+    /// The host to which the VM will migrate once its load balancer connections are drained. Set only for
+    /// migrations that the controller initiated itself, and cleared when the migration begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<HostId>,
-    /// Whether this VM instance was drained before. If so, a gateway's report that the VM has no connections
-    /// may refer to the earlier drain.
+    /// Whether load balancers have drained this VM instance before. If so, a gateway's report that the VM has
+    /// no open connections may be left over from that earlier time.
     pub is_repeated: bool,
-    /// Whether the drain has ended although the instance keeps running.
+    /// Whether the request to drain this VM instance has ended while the instance kept running, so that load
+    /// balancers may send it connections again.
     pub is_over: bool,
 }
 
 impl VmAllocation {
-    /// Returns the drain in progress, if there is one.
+    /// Returns the VM's current request to drain its load balancer connections, if one is in progress.
     pub fn active_drain(&self) -> Option<Drain> {
         self.drain.filter(|drain| !drain.is_over)
     }
@@ -250,7 +252,8 @@ pub enum VmCommand {
     Recover,
     /// Deletes the volume and the records of a destroyed VM.
     Expunge,
-    /// Attaches and detaches NICs until the VM has those of its spec. Needs format version 3.
+    /// Attaches and detaches NICs until they match the VM's spec. Requires version 3 of the cluster state
+    /// format.
     UpdateNics,
 }
 

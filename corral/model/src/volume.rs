@@ -10,7 +10,8 @@ use crate::vm::{Vm, VmAllocation};
 pub struct Volume {
     /// The volume's internal id, used in the records of hosts and pools and in file names.
     pub id: VolumeId,
-    /// The id that the API shows. It differs from `id` for a root volume, which must not share an id with its VM in the API.
+    /// The volume id shown by the API. For a root volume it differs from `id`, because `id` equals the VM's
+    /// id and API ids must be unique.
     pub api_id: Uuid,
     /// The VM that the volume is attached to.
     pub vm: VmId,
@@ -30,7 +31,8 @@ pub struct Volume {
 pub enum VolumeLocation {
     /// A file on a host. The VM can run only on that host.
     Host(HostId),
-    /// A storage pool, which fences writers by [`WriteGrant`](crate::WriteGrant). The VM can run on any host.
+    /// The volume is in a storage pool, so the VM can run on any host. The pool allows writes only from the
+    /// holder of the current [`WriteGrant`](crate::WriteGrant).
     Pool(PoolId),
 }
 

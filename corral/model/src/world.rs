@@ -106,7 +106,8 @@ impl World {
         self.tables_mut().find_map(|table| table.apply(path, znode)).unwrap_or(Ok(()))
     }
 
-    /// Whether this cached state is at least as recent as `transaction` for every znode that it wrote.
+    /// Returns whether this cache has caught up with `transaction`, so that every znode that the transaction
+    /// wrote is cached at that version or a later one.
     pub fn reflects(&self, transaction: &Transaction) -> bool {
         let known = |path: &str| self.version(path);
         let removes = |path: &str| {
@@ -226,9 +227,9 @@ impl World {
         self.pools.get(&pool)?.report.as_ref()?.volumes.get(&VolumeId::root_of(vm))
     }
 
-    /// Returns whether a VM is known to be off. That is the case if it has no host, if its host reports that
-    /// the most recently started instance has ended, or if its storage pool has revoked write access from
-    /// that instance and all earlier ones.
+    /// Returns whether a VM is known to be off. This is true if any of these holds: the VM has no host, its
+    /// host reports that its latest instance has stopped, or its storage pool has revoked write access for
+    /// all its instances up to the latest.
     pub fn is_off(&self, vm: VmId) -> bool {
         let Some(allocation) = self.vms.status(vm) else { return true };
         let reported = self.guest_report(vm).filter(|told| told.epoch == allocation.epoch);
@@ -243,9 +244,8 @@ impl World {
 }
 
 impl HostNetworkReport {
-    /// Returns the report of a host that has fully applied `plan` and whose load balancers have no
-    /// connections. The report covers only the networks that are in `world`. Hosts with simulated VMs send
-    /// this report.
+    /// Builds the network report for a host with simulated VMs. The report says that `plan` is fully applied
+    /// and that the load balancers have no open connections. It covers only the networks that are in `world`.
     pub fn all_applied(world: &World, plan: &HostNetworkPlan) -> Self {
         let is_loaded = |network: &NetworkId| world.nets.status(*network).is_some();
         let gateway = |(&id, &epoch): (&NetworkId, &_)| {

@@ -17,7 +17,8 @@ pub(crate) type PageKey = (NetworkId, u32);
 pub(crate) struct AddressBook<'a> {
     world: &'a World,
     zone: ZoneId,
-    /// Addresses of the shared network and the uplink that are reserved by a znode but have no known owner.
+    /// IP addresses in the shared or external network that cannot be allocated, because a znode reserves them
+    /// although they have no known owner.
     pub(crate) blocked: BTreeSet<Lease>,
     changed: BTreeMap<PageKey, PlannedPage>,
     /// The free addresses of each network. This field and `shared_names` are computed on first use, because
@@ -42,8 +43,8 @@ fn first_free(candidates: &mut Candidates, taken: &BTreeSet<Lease>) -> Option<Le
 
 struct Supply {
     taken: BTreeSet<Lease>,
-    /// The network's addresses that may still be free. Addresses that turn out to be taken are removed from
-    /// either end.
+    /// The IP addresses that may still be free, in ascending order. Addresses are removed from the front or
+    /// back when they are found to be in use.
     ascending: Candidates,
     descending: Candidates,
 }
@@ -113,7 +114,7 @@ impl<'a> AddressBook<'a> {
         self.changed.get(&key).map_or(0, |planned| planned.page.endpoints.len())
     }
 
-    /// Adds the write of a changed page to `transaction`.
+    /// Adds an operation to `transaction` that writes a changed page of IP address records.
     pub(crate) fn write_page(&mut self, transaction: Transaction, key: PageKey) -> Transaction {
         let path = NetworkSpec::page_path(self.zone, key.0, key.1);
         let Some(PlannedPage { page, stored }) = self.changed.get_mut(&key) else { return transaction };
@@ -126,8 +127,8 @@ impl<'a> AddressBook<'a> {
         transaction.create(path, page)
     }
 
-    /// Makes `transaction` fail if the stored page of address records differs from the version in this
-    /// address book.
+    /// Makes `transaction` fail if the znode for a page of IP address records is not at the version that the
+    /// planner expects.
     pub(crate) fn check_page(&self, transaction: Transaction, key: PageKey) -> Transaction {
         let path = NetworkSpec::page_path(self.zone, key.0, key.1);
         let stored = match self.changed.get(&key) {

@@ -7,16 +7,16 @@ use alloc::vec::Vec;
 
 use corral_model::{Cloud, EncryptionStage, HostId, Member, Transaction, World, path};
 
-/// The maximum number of hosts that one message names.
+/// The maximum number of hosts to list in one message.
 const NAMED_MAX: usize = 5;
 
-/// Returns the stage that the cloud's hosts must reach.
+/// Returns the stage of the switch to encryption that all hosts must currently reach.
 pub fn stage(world: &World) -> EncryptionStage {
     world.zone().map_or(EncryptionStage::Off, |(_, zone)| zone.networking.encryption_stage())
 }
 
-/// Returns the transaction that starts the switch to encryption, or that cancels the switch if no host sends
-/// encrypted traffic yet.
+/// Returns the transaction that starts or cancels the cloud's switch to encrypted traffic. Cancelling is
+/// possible only while no host sends encrypted traffic yet.
 ///
 /// # Errors
 /// A message for the administrator, if a host is not ready or encryption can no longer be turned off.
@@ -34,7 +34,8 @@ pub fn set(world: &World, encrypted: bool) -> Result<Transaction, String> {
         .ok_or_else(|| "cannot change encryption, because the cluster state has no zone yet".into())
 }
 
-/// Returns the transaction that moves a switching cloud to its next stage, if all hosts are ready for it.
+/// Returns the transaction that advances the cloud's switch to encryption by one stage, if all hosts are
+/// ready for the next stage.
 pub fn advance(world: &World) -> Option<Transaction> {
     let current = stage(world);
     let next = match current {
@@ -91,8 +92,8 @@ pub(crate) fn connected(world: &World) -> impl Iterator<Item = (HostId, &Member)
     alive.filter_map(|(&id, entry)| Some((id, entry.member.as_deref()?)))
 }
 
-/// Returns the names of the hosts that must take part in the switch. An offline host counts if it may still
-/// run VMs or serve disks.
+/// Returns the names of the hosts that must take part in the switch to encryption. An offline host is
+/// included if it may still run VMs or serve disks.
 fn participants(world: &World) -> BTreeMap<HostId, &str> {
     let hosts = world.hosts.specs().map(|(id, host)| (id, host.name.as_str()));
     let pools = world.pools.iter().filter_map(|(id, entry)| {

@@ -30,7 +30,8 @@ struct AcceptedPage {
 #[derive(Clone, Debug)]
 struct Exception {
     accepted: Endpoint,
-    /// The highest epoch with which the owner was seen on a host, and that host.
+    /// The highest epoch (start number) seen for the VM or gateway that owns the address, and the host of
+    /// that instance.
     highest: (Epoch, HostId),
 }
 
@@ -46,8 +47,9 @@ impl AcceptedPage {
             .or_else(|| self.seen.endpoints.get(&lease))
     }
 
-    /// Checks the new record of an address against the earlier ones. Returns `None` if the record is accepted
-    /// and supersedes them, and otherwise the state to remember for the address.
+    /// Checks a new record for an IP address against the earlier records. Returns `None` if the new record is
+    /// accepted and replaces them. Otherwise returns the extra state that the agent must keep for this
+    /// address.
     fn exception_for(&self, lease: Lease, new: &Endpoint) -> Option<Exception> {
         let before = self.endpoint(lease).filter(|before| before.owner == new.owner)?;
         let highest = self.exceptions.get(&lease).map(|exception| exception.highest).or(location(before))?;
@@ -117,8 +119,9 @@ impl Fence {
         newer
     }
 
-    /// Returns the latest known instance of each VM whose address records were refused or have a lower epoch
-    /// than that instance. The agent reports these VMs, and the controller starts them with higher epochs.
+    /// Returns the newest known instance (epoch and host) of each VM whose address records are outdated,
+    /// meaning that they were refused or have a lower epoch than that instance. The agent reports these VMs
+    /// to the controller, which starts them with higher epochs.
     pub fn newer_vms(&self) -> BTreeMap<VmId, (Epoch, HostId)> {
         let mut newer = BTreeMap::new();
         for page in self.networks.values().flat_map(BTreeMap::values) {

@@ -31,20 +31,21 @@ pub struct ObservedHost {
     pub failures: BTreeMap<VmId, (Epoch, String)>,
     /// The results of the disk restorations attempted on this host.
     pub restored: BTreeMap<VmId, Restored>,
-    /// The access that each VM has to its volume in a storage pool.
+    /// For each VM with a volume in a storage pool, whether the VM may write to that volume.
     pub volumes: BTreeMap<VmId, VolumeAccess>,
     /// The VMs that are being live-migrated to or from this host, with their migration destinations.
     pub transfers: BTreeMap<VmId, Destination>,
     /// The results of outgoing live migrations.
     pub departures: BTreeMap<VmId, Departure>,
-    /// The VMs with a hypervisor call in progress. Such a VM may be running until the call returns, so it is
-    /// also listed in `guests`: in its last observed state, or as the instance that is being started.
+    /// The VMs with a hypervisor call in progress. Such a VM must be assumed to be running until the call
+    /// returns, so it is also listed in `guests`. That entry is either the last observed state or the
+    /// instance being started.
     pub busy: BTreeSet<VmId>,
     /// For each VM that makes no progress on this host, a message that explains why.
     pub troubles: BTreeMap<VmId, String>,
 }
 
-/// Whether the assigned instance (epoch) of a VM may write to its volume in a storage pool.
+/// Whether the VM instance assigned to a host may write to the VM's volume in a storage pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeAccess {
     /// This VM instance may write to the volume.
@@ -236,8 +237,9 @@ fn transfer(vm: VmId, wanted: &Assignment, to: Destination) -> Option<HostAction
     (!is_wanted).then_some(HostAction::AbortMigration(vm))
 }
 
-/// Returns the action for a VM that arrived by live migration and is still paused. It resumes only after the
-/// controller has made this host its owner; until then, its memory may be older than its disk.
+/// Returns the action for a VM that arrived by live migration and is still paused. The VM resumes only after
+/// the controller has assigned it to this host, because until then the VM's memory may be older than its
+/// disk.
 fn arrival(vm: VmId, wanted: &Assignment, guest: Guest, here: &ObservedHost) -> Option<HostAction> {
     match wanted.duty.filter(|_| wanted.epoch == guest.epoch) {
         Some(MigrationRole::Receive) => None,

@@ -67,8 +67,8 @@ impl<'a> Ledger<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedHost {
     pub(crate) plan: Versioned<HostPlan>,
-    /// The total resources allocated to the VMs in `plan`. It is cached because choosing a host for a VM
-    /// reads it for every host.
+    /// The total resources allocated to the VMs in `plan`. The total is cached because each VM placement
+    /// needs it for every host.
     granted: Resources,
 }
 
@@ -90,7 +90,7 @@ impl PlannedHost {
         self.plan.record != before
     }
 
-    /// Returns the load that the host would have with the resources `more` added: the allocated share of its
+    /// Returns the host's load after adding the resources in `more`. The load is the allocated fraction of
     /// CPU or memory, whichever is higher, in thousandths.
     pub(crate) fn load(&self, more: Resources, facts: &Facts, placement: Placement) -> u64 {
         let (granted, total) = (self.granted + more, capacity(facts, placement));

@@ -49,8 +49,8 @@ pub enum PoolAction {
     /// Stores the volume's new write grant (fencing token) on disk. The grant is durable when the action
     /// completes.
     Grant(WriteGrant),
-    /// Closes this grant's export and disconnects its client. When the action completes, none of the client's
-    /// requests are in flight.
+    /// Closes the volume export that was opened for this write grant, and disconnects the export's client.
+    /// When the action completes, none of the client's requests are in flight.
     Close(WriteGrant),
     /// Exports the volume so that the VM instance named in this write grant can write to it.
     Open(WriteGrant),
@@ -62,8 +62,9 @@ pub enum PoolAction {
     Restore(Restoration),
     /// Deletes the volume.
     Erase,
-    /// Discards the stored write grant (fencing token) of a deleted volume. The pool first records on disk
-    /// the highest epoch of its deleted volumes (`forgotten`), so that it can never accept this grant again.
+    /// Discards the stored write grant (fencing token) of a deleted volume. To ensure that the discarded
+    /// grant is never accepted again, the storage pool first saves to disk the highest epoch of all deleted
+    /// volumes (`forgotten`).
     Forget,
 }
 
@@ -124,8 +125,8 @@ pub fn admit(plan: &PoolPlan, observed: &ObservedPool) -> Decision {
 /// The observed state of one volume.
 struct ObservedVolume {
     grant: Option<WriteGrant>,
-    /// The write grant (fencing token) that is assumed if none is stored for this volume. Its epoch is the
-    /// highest that any volume deleted from the pool had, so a new grant must exceed that epoch.
+    /// The default write grant (fencing token), used if none is stored for this volume. It carries the
+    /// highest epoch of all volumes deleted from the pool, so a new grant must exceed that epoch.
     forgotten: WriteGrant,
     open: Vec<WriteGrant>,
     has_disk: bool,

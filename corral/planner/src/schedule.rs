@@ -17,8 +17,8 @@ use crate::settings::overlay_problem;
 /// start failed. The unit is thousandths of the host's capacity.
 const SOFT_PENALTY: u64 = 100;
 
-/// The placement cost added to a host that has room for a VM, but not for the other VMs of its affinity group
-/// that must move with it. It exceeds all other costs.
+/// The placement penalty for a host that has room for a VM, but not for the other VMs that must move with it
+/// because they share an affinity group. This penalty exceeds all other placement costs.
 const LAST_RESORT: u64 = 1_000_000;
 
 /// The maximum number of volumes in a storage pool. The pool's desired state and its status report are one
@@ -249,7 +249,8 @@ impl HostSearch<'_> {
         Ok(cost + disliked * SOFT_PENALTY + u64::from(is_too_small) * LAST_RESORT)
     }
 
-    /// Returns the host's utilization with the VM placed on it, in thousandths of its scarcest resource.
+    /// Returns the host's utilization if the VM were placed on it: the used fraction of the host's scarcest
+    /// resource, in thousandths.
     fn utilization(
         &self,
         planned: &PlannedHost,

@@ -19,8 +19,8 @@ pub enum NetworkSetting {
 }
 
 /// Returns the transaction that changes a network setting. The transaction also raises the cloud's format
-/// version if the new settings need that. It fails if a host that was checked for this change has been
-/// modified since.
+/// version if the new settings require it. Committing fails if a host's record was modified after the host
+/// was checked for this change.
 ///
 /// # Errors
 /// The change is not allowed. The message says why, and what to do.
@@ -47,7 +47,8 @@ pub fn change(world: &World, setting: NetworkSetting) -> Result<Transaction, Str
     Ok(transaction.set(path::zone(cloud.zone), zone, &Zone { networking: after, ..zone.record.clone() }))
 }
 
-/// Returns the reason why a host cannot provide networks that span hosts, with its remedy.
+/// If a host cannot provide overlay networks (networks that span hosts), returns a message with the reason
+/// and the fix.
 pub fn overlay_problem(facts: &Facts) -> Option<&str> {
     match &facts.network {
         Some(network) => network.overlay_problem.as_deref(),
@@ -84,7 +85,8 @@ fn is_interface_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
 }
 
-/// Requires that every host can provide networks that span hosts, including the hosts that are down.
+/// Checks that every host, including those that are down, supports overlay networks (networks that span
+/// hosts).
 fn check_hosts(world: &World, zone: ZoneId) -> Result<Transaction, String> {
     let (mut transaction, mut problems) = (Transaction::default(), Vec::new());
     for (id, host) in world.hosts.specs() {
@@ -104,8 +106,9 @@ fn check_hosts(world: &World, zone: ZoneId) -> Result<Transaction, String> {
     }
 }
 
-/// Describes the storage hosts and ensemble hosts that may run an earlier version. They run no VMs, but one of
-/// them could become the controller, which would then move VMs without their addresses.
+/// Describes the storage hosts and ensemble hosts that may run an older version of Corral. They run no VMs,
+/// but one of them could be elected controller, and an old controller would move VMs without moving their IP
+/// addresses.
 fn other_earlier_processes(world: &World) -> Vec<String> {
     let is_current =
         |id: &PoolId| world.members.get(&HostId::from_bytes(*id.as_bytes())).is_some_and(|it| it.alive);

@@ -13,8 +13,8 @@ use crate::cache::{StateCache, SyncState};
 use crate::stall::Stall;
 use crate::store::{Error, Store};
 
-/// How often an idle controller runs the planner. This is needed because old jobs expire with time, without
-/// any change in the cluster state.
+/// How often the controller runs the planner when the cluster state is not changing. Periodic runs are needed
+/// to expire old jobs.
 const IDLE_REPLAN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long the controller waits after a failed transaction, unless the cluster state changes first.
@@ -120,8 +120,8 @@ async fn sibling_leases(store: &Store, path: &str) -> Vec<Lease> {
     addresses.iter().filter_map(|address| address.parse().ok().map(Lease)).collect()
 }
 
-/// Removes the IP addresses that have a known owner from `addresses`, the set of addresses that must not be
-/// allocated. A removed address can be allocated again once its owner is deleted.
+/// Removes the IP addresses whose owner is known from `addresses`, the set of addresses blocked from
+/// allocation. This lets such an address be allocated again after its owner is deleted.
 fn drop_assigned(addresses: &mut BTreeSet<Lease>, world: &World) {
     let Some((zone, _)) = world.zone().filter(|_| !addresses.is_empty()) else { return };
     let shared = NetworkId::default_of(zone);

@@ -12,8 +12,9 @@ use crate::cache::{EVENT_BATCH_MAX, StateCache, apply_cached_node};
 use crate::store::{Error, Store, apply_or_log};
 
 impl StateCache {
-    /// Caches the zone, its public ranges, the peers, one host's plan, and the networks that the plan names.
-    /// Returns once all of them are loaded.
+    /// Caches the records needed to configure one host's networks: the zone, its public IP ranges, the peer
+    /// hosts, the host's plan (desired state), and the networks listed in that plan. Returns once all are
+    /// loaded.
     ///
     /// A network is in [`World::nets`] only while it is completely loaded and has a spec and an allocation.
     /// An agent must leave a planned network alone while it is missing there.
@@ -40,7 +41,8 @@ impl StateCache {
     }
 }
 
-/// Starts and stops one znode cache for each network of a host's plan, and merges their contents.
+/// Runs one znode cache for each network in a host's plan (desired state), and merges the contents of those
+/// caches.
 struct Follower {
     store: Store,
     zone: ZoneId,
@@ -57,10 +59,11 @@ struct WatchedNetwork {
     hidden: World,
 }
 
-/// Consecutive events of one network's cache, or none if that cache has closed.
+/// A batch of events from one network's znode cache. The batch is empty if that cache has closed.
 struct Events {
     network: NetworkId,
-    /// The task that sent the events. A network that leaves the plan and returns has a new task.
+    /// The task that sent the events. A network that is removed from the host's plan and later added again
+    /// gets a new task.
     sender: tokio::task::Id,
     events: Vec<CacheEvent>,
 }
@@ -216,7 +219,8 @@ mod tests {
         store.commit(&Transaction::default().overwrite(path::plan(ZONE, HOST), &plan)).await.unwrap();
     }
 
-    /// Waits until the cache has exactly `networks`, and asserts that it shows no incomplete one meanwhile.
+    /// Waits until the cache contains exactly `networks`. While waiting, asserts that the cache never exposes
+    /// a partially loaded network.
     async fn await_networks(cache: &StateCache, networks: &[NetworkId]) {
         let has_them = cache.until(|world| {
             assert!(

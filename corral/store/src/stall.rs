@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use corral_model::Target;
 use corral_planner::controller::Exclusions;
 
-/// How long the controller's transactions must keep failing at the same znode before the controller assumes
-/// that the znode is damaged, rather than that its own cache is stale.
+/// How long the controller's transactions must keep failing on the same znode before that znode is considered
+/// damaged. Shorter runs of failures are attributed to a stale cache.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// How long resources stay excluded before the controller tries them again.
+/// How long the controller skips resources whose transactions keep failing before it retries them.
 const EXCLUSION_PERIOD: Duration = Duration::from_secs(10);
 
 /// Tracks the controller's failing transactions, so that resources whose znodes keep causing failures can be
@@ -19,8 +19,8 @@ const EXCLUSION_PERIOD: Duration = Duration::from_secs(10);
 pub(crate) struct Stall {
     /// The znode at which the latest transactions failed, and the time of the first such failure.
     refused: Option<(String, Instant)>,
-    /// The znodes at which transactions have failed for longer than [`STALL_THRESHOLD`]. One more failure at
-    /// such a znode immediately excludes the resources that use it.
+    /// The znodes on which transactions have failed for longer than [`STALL_THRESHOLD`]. After one more
+    /// failure on such a znode, the resources that use it are immediately excluded from planning.
     obstacles: BTreeSet<String>,
     pub(crate) exclusions: Exclusions,
     excluded_at: Option<Instant>,

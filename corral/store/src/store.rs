@@ -43,8 +43,8 @@ pub struct Store {
 
 impl Store {
     /// Connects to an ensemble that stores the cluster state under the znode `root`. Only clients that know
-    /// `secret` can read it. If this process is unresponsive for `session_timeout`, others take over its
-    /// work.
+    /// `secret` can read the state. If this process is unresponsive for `session_timeout`, other processes
+    /// take over its work.
     ///
     /// # Errors
     /// No server accepts a session, or the cluster state was created with a different secret.

@@ -12,9 +12,9 @@ pub enum ArchiveState {
     Starting,
     /// The server writes to the archive.
     Archiving,
-    /// The server leaves archiving to another member.
+    /// The server is not archiving, and leaves that to another ensemble member.
     Standby,
-    /// The store cannot be read or written. The server keeps trying.
+    /// The archive's storage cannot be read or written. The server keeps retrying.
     Failing,
     /// The server will not write to this location, for example because another ensemble's archive is there.
     Refused,
@@ -50,8 +50,8 @@ pub struct ArchiveStatus {
     pub bases: u64,
     /// The number of bytes that this server has uploaded.
     pub bytes: u64,
-    /// The number of gaps that this server has recorded in the archive, because its log no longer had the
-    /// transactions to archive.
+    /// The number of gaps that this server has recorded in the archive. A gap occurs when transactions are no
+    /// longer in the server's log by the time they should be archived.
     pub gaps: u64,
     /// The number of failed attempts to use the archive.
     pub errors: u64,

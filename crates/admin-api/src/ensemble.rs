@@ -15,8 +15,8 @@ pub struct Ensemble {
     pub problems: Vec<Problem>,
     /// All members, ordered by server id. A standalone server lists only itself.
     pub members: Vec<Member>,
-    /// The number of further voter failures that the ensemble can tolerate, whichever voters fail. Null if
-    /// the ensemble is not serving or not all members could be queried.
+    /// How many more voters can fail, in the worst case, without the ensemble losing its quorum. Null if the
+    /// ensemble is not serving or some members could not be queried.
     pub may_fail: Option<u32>,
     /// This server's recent role changes, newest first.
     pub role_changes: Vec<RoleChange>,

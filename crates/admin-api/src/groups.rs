@@ -56,7 +56,7 @@ pub struct GroupMember {
     pub address: Option<String>,
     /// The znode's creation time, in milliseconds since the Unix epoch.
     pub since: i64,
-    /// The address that the member advertises, or else the start of its data. Null unless the data is text
-    /// that the caller may read.
+    /// The address that the group member advertises in its znode's data, or else the beginning of that data.
+    /// Null if the data is not text or the caller may not read it.
     pub about: Option<String>,
 }

@@ -11,13 +11,13 @@ pub struct Login {
     pub identities: Vec<String>,
     /// Whether the caller has an identity other than its IP address.
     pub is_logged_in: bool,
-    /// Whether the server has verified the password. Other logins are accepted with any password, and get
-    /// only what the znodes' ACLs grant them.
+    /// Whether the server has verified the caller's password. An unverified login is accepted with any
+    /// password, but has only the permissions that znode ACLs grant to the resulting identity.
     #[serde(default)]
     pub is_verified: bool,
     /// Whether the API accepts changes from this caller. Each change is still subject to the znode's ACL.
     pub may_change: bool,
-    /// The reason changes are not accepted, if they are not.
+    /// The reason why the API does not accept changes from this caller; null if it accepts them.
     pub why_not: Option<String>,
 }
 

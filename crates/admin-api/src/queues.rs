@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Queues {
-    /// The total number of matching queues.
+    /// The total number of matching locks, semaphores and elections.
     pub total: u64,
     /// Up to 200 queues, longest first.
     pub queues: Vec<Queue>,
@@ -31,7 +31,7 @@ pub struct Queue {
     pub contenders: Vec<Contender>,
 }
 
-/// A holder of or waiter for a lock, lease or leadership.
+/// A client that holds or is waiting for a lock, a semaphore lease or leadership.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -148,9 +148,9 @@ pub fn holders(line: &[ClaimKind]) -> Vec<bool> {
         .collect()
 }
 
-/// Returns the kind of recipe (lock, semaphore or election) that a queue of znodes belongs to. `line` holds
-/// the kind of each znode; the result is `None` if it is empty. Any read lock makes the queue a read/write
-/// lock, because kazoo names exclusive and write lock znodes alike.
+/// Returns the kind of recipe (lock, semaphore or election) that a queue of znodes implements, or `None` if
+/// the queue is empty. `line` lists the kind of each znode. A queue with any read lock znode counts as a
+/// read/write lock, because kazoo uses the same names for exclusive and write lock znodes.
 pub fn kind_of(line: &[ClaimKind]) -> Option<ClaimKind> {
     line.iter().copied().find(|kind| *kind == ClaimKind::Read).or_else(|| line.first().copied())
 }

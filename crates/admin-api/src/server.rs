@@ -143,7 +143,7 @@ pub struct Counters {
     pub slow_syncs: u64,
     /// Failed snapshots since the last successful one.
     pub failed_snapshots: u64,
-    /// Transactions after which the tree's digest differed from the leader's.
+    /// The number of transactions after which this server's data tree digest differed from the leader's.
     pub digest_mismatches: u64,
     /// Connections refused because of a connection limit.
     pub refused_connections: u64,

@@ -41,7 +41,8 @@ pub struct Connection {
     pub since: i64,
     /// Milliseconds since anything was last received from the client.
     pub silent_ms: u64,
-    /// The last operation answered, as ZooKeeper's four-letter abbreviation.
+    /// The type of the last request that the server answered on this connection, as ZooKeeper's four-letter
+    /// abbreviation.
     pub last_operation: String,
     /// Requests per second over the last few seconds.
     pub requests_per_second: f64,

@@ -11,8 +11,8 @@ pub struct Traffic {
     pub seconds: u64,
     /// The busiest znodes, estimated from samples.
     pub paths: Vec<BusyPath>,
-    /// The znodes whose children together get the most requests. This reveals load that is spread over many
-    /// znodes.
+    /// The parent znodes with the highest request rates, summed over their children. This reveals load that
+    /// is spread over many znodes.
     pub parents: Vec<BusyPath>,
     /// The busiest clients of the last few minutes, including those that have disconnected.
     pub clients: Vec<BusyClient>,
@@ -27,7 +27,7 @@ pub struct BusyPath {
     pub path: String,
     /// Estimated reads per second on this server.
     pub reads: f64,
-    /// Estimated writes per second, through any server.
+    /// Estimated writes per second, including writes sent to other servers in the ensemble.
     pub writes: f64,
 }
 

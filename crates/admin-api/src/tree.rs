@@ -98,7 +98,8 @@ pub struct Permissions {
 pub struct Node {
     /// The znode's path.
     pub path: String,
-    /// The data. It is also null if the caller may not read it; see `may`.
+    /// The znode's data. Null if the znode has no data or the caller may not read it; the `may` field lists
+    /// the caller's permissions.
     #[serde(flatten)]
     pub data: Data,
     /// The znode's type.
@@ -154,8 +155,8 @@ pub struct ChildDetails {
     pub mtime: i64,
 }
 
-/// One page of search results. A search walks the tree in order, and each request advances it for a few
-/// milliseconds.
+/// One page of search results. A search walks the tree in order, and each request continues the walk for a
+/// few milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -311,8 +312,8 @@ pub struct Import {
     /// Whether to overwrite the data and ACL of existing znodes. Otherwise they are left unchanged.
     #[serde(default)]
     pub replace: bool,
-    /// Whether to only count the znodes and check permissions. Missing parents are accepted, as an earlier
-    /// request may create them.
+    /// Whether this is a dry run, which only counts the znodes and checks permissions. A dry run accepts
+    /// missing parent znodes, because an earlier request of the real import may create them.
     #[serde(default)]
     pub dry_run: bool,
 }

@@ -19,7 +19,7 @@ pub const MAGIC: [u8; 8] = *b"ZABRABAK";
 /// The format version that is written, and the highest that can be read.
 pub const VERSION: u32 = 1;
 
-/// The last bytes of a complete file, which tell a truncated file from a damaged one.
+/// The marker at the end of a complete backup file. It distinguishes a truncated file from a corrupted one.
 const END_MAGIC: [u8; 8] = *b"ZABRAEND";
 
 /// The length of the magic, the version and the header length.
@@ -33,7 +33,7 @@ const BUFFER_LEN: usize = 256 << 10;
 pub struct Header {
     /// The zxid of the last transaction in the backup.
     pub zxid: i64,
-    /// The time of that transaction in milliseconds since the Unix epoch, if it is known.
+    /// The time of the last transaction in the backup, in milliseconds since the Unix epoch, if known.
     pub last_write_ms: Option<i64>,
     /// When the backup was taken, in milliseconds since the Unix epoch.
     pub created_ms: i64,

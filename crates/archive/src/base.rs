@@ -1,4 +1,5 @@
-//! Bases: snapshots in ZooKeeper's format, stored in chunks and described by a signed manifest.
+//! Base snapshots, from which a restore starts. Each is a snapshot in ZooKeeper's format, stored in chunks
+//! and described by a signed manifest.
 //!
 //! Chunks bound the memory for a base of any size, and each is a create-only write. The manifest is written
 //! last, so a base without one does not count.
@@ -52,7 +53,7 @@ struct Manifest {
 /// A snapshot in an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Base {
-    /// The timeline that the base belongs to.
+    /// The timeline (a branch of the ensemble's history) that this base snapshot belongs to.
     pub timeline: Epoch,
     /// The snapshot has all transactions up to this zxid. Replay starts after it.
     pub zxid: Zxid,
@@ -120,18 +121,18 @@ fn chunk_key(prefix: &str, index: usize) -> String {
     format!("{prefix}.{index:06}")
 }
 
-/// Returns the part of a key that all objects of one base share.
+/// Returns the key prefix shared by all stored objects of one base snapshot.
 pub(crate) fn prefix_of(key: &str) -> &str {
     key.rsplit_once('.').map_or(key, |(prefix, _)| prefix)
 }
 
-/// A listing of a timeline's bases.
+/// A listing of the base snapshots in one timeline of the archive.
 pub(crate) struct Bases {
-    /// The complete bases, oldest first.
+    /// The completely uploaded base snapshots, oldest first.
     pub(crate) bases: Vec<Base>,
-    /// All manifests and chunks, including those of unfinished bases.
+    /// All stored manifests and chunks, including those of base snapshots whose upload has not finished.
     pub(crate) objects: Vec<Object>,
-    /// The errors for manifests that are damaged. The other bases remain usable.
+    /// One error for each base snapshot whose manifest is damaged. The other snapshots remain usable.
     pub(crate) damaged: Vec<Error>,
 }
 
@@ -156,7 +157,7 @@ impl Bases {
     }
 }
 
-/// Uploads a base while a server writes its snapshot.
+/// Uploads a base snapshot to the archive while the server is still writing it.
 pub(crate) struct BaseWriter<'a> {
     place: &'a Place,
     keys: Keys<'a>,
@@ -239,7 +240,8 @@ impl Write for BaseWriter<'_> {
     }
 }
 
-/// An iterator over the stored chunks of a base that checks their hashes. Yields each chunk with its name.
+/// An iterator that reads the stored chunks of a base snapshot and verifies their hashes. Yields each chunk
+/// with its name.
 pub(crate) struct Chunks {
     place: Place,
     base: Base,
@@ -269,7 +271,7 @@ impl Iterator for Chunks {
     }
 }
 
-/// The uncompressed snapshot of a base. An I/O error from this reader wraps an [`Error`].
+/// A reader for the uncompressed contents of a base snapshot. Its I/O errors wrap an [`Error`].
 pub struct BaseReader {
     chunks: Chunks,
     keys: Identities,

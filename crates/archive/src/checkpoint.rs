@@ -20,16 +20,16 @@ pub struct Statement {
     pub archive: String,
     /// The timeline that the checkpoint describes, identified by its first epoch.
     pub timeline: Epoch,
-    /// The number of transactions in the tree.
+    /// The number of transactions in the Merkle tree.
     pub size: u64,
     /// The tree's root hash.
     pub root: Hash,
     /// The zxid at which the timeline's log ended.
     pub zxid: Zxid,
-    /// The number of the piece that carries the checkpoint.
+    /// The sequence number of the log piece (batch of archived transactions) that contains this checkpoint.
     pub piece: u64,
-    /// The hash of the header of the log piece that carries the checkpoint. Through the hash chain, it covers
-    /// all earlier pieces too.
+    /// The header hash of the log piece (batch of archived transactions) that contains this checkpoint.
+    /// Headers form a hash chain, so this hash also covers all earlier pieces.
     pub piece_hash: Hash,
 }
 
@@ -86,7 +86,8 @@ impl Checkpoint {
         keys.iter().find(|key| note.is_signed_by(key))
     }
 
-    /// Returns the note on one line, with `\n` for each newline, for a log. Parsing accepts this form too.
+    /// Returns the signed checkpoint as a single line for logging, with each newline escaped as `\n`. The
+    /// parser also accepts this form.
     pub fn to_line(&self) -> String {
         self.note.replace('\n', "\\n")
     }

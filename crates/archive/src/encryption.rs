@@ -189,7 +189,8 @@ pub(crate) fn pack(plain: &[u8], recipients: &[Recipient]) -> Result<Vec<u8>> {
     if recipients.is_empty() { Ok(compressed) } else { seal(recipients, &compressed) }
 }
 
-/// Reverses [`pack`]. `object` names the data in errors.
+/// Decrypts (if needed) and decompresses the output of [`pack`]. `object` is the name to use in error
+/// messages.
 pub(crate) fn unpack(packed: &[u8], encrypted: bool, keys: &Identities, object: &str) -> Result<Vec<u8>> {
     let decrypted = if encrypted { Some(keys.decrypt(packed, object)?) } else { None };
     let compressed = decrypted.as_deref().unwrap_or(packed);

@@ -75,15 +75,16 @@ impl Entry {
     }
 }
 
-/// Returns a hash that identifies a transaction on every member. Only the header is hashed, because members
-/// that run different versions can encode the body differently.
+/// Returns a hash of a transaction that is the same on every ensemble member. Only the header is hashed,
+/// because members that run different versions can encode the body differently.
 pub(crate) fn fingerprint(header: &TxnHeader) -> Hash {
     let mut bytes = Vec::with_capacity(TXN_HEADER_LEN);
     put_txn_header(&mut bytes, header);
     sha256(&[&bytes])
 }
 
-/// Decodes leaves. Entries of the same client share one [`Actor`].
+/// Decodes Merkle tree leaves into archived transactions. Transactions from the same client share one
+/// [`Actor`].
 #[derive(Default)]
 pub(crate) struct LeafDecoder {
     actors: HashMap<Vec<u8>, Arc<Actor>>,

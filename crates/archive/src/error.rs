@@ -25,7 +25,7 @@ pub enum Error {
         /// The error that the store reported.
         reason: String,
     },
-    /// The store replaced an object although it was told to only create one.
+    /// The object store ignored a create-only write condition and overwrote an existing object.
     #[error(
         "{location} does not support conditional writes (If-None-Match), so servers could overwrite each \
          other's history; use a store that does"
@@ -65,7 +65,7 @@ pub enum Error {
     /// A key or key file is invalid or cannot be accessed.
     #[error("{0}")]
     Key(String),
-    /// A checkpoint or proof is malformed or does not hold.
+    /// A checkpoint or Merkle proof is malformed or fails verification.
     #[error("{0}")]
     Proof(String),
     /// The archive's transaction history differs from this server's, for example because it belongs to

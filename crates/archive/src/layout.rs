@@ -71,7 +71,7 @@ pub(crate) fn create_archive(store: &Store) -> Result<()> {
     store.create(ROOT_KEY, to_json(&root)).map(drop)
 }
 
-/// Checks that the store refuses to replace an object.
+/// Checks that the object store supports create-only writes, which never overwrite an existing object.
 pub(crate) fn check_store(store: &Store) -> Result<()> {
     let contents = store.get(ROOT_KEY)?.ok_or_else(|| Error::NotAnArchive { location: store.to_string() })?;
     store.check_create_only(ROOT_KEY, contents)
@@ -159,21 +159,23 @@ impl Claim {
     }
 }
 
-/// Returns the first line of a signed record. The line contains the object's name, so that the record is
-/// invalid under any other name. It also differs from the first line of every checkpoint, so that the two
-/// cannot be confused.
+/// Returns the first line of a signed record. The line includes the name of the stored object, so a record
+/// copied to another name is invalid. The line never equals a checkpoint's first line, so a record cannot be
+/// mistaken for a checkpoint.
 fn record_origin(place: &Place, key: &str) -> String {
     format!("zabra-archive-record/{}/{key}", place.archive)
 }
 
-/// Creates an object that is a signed note with three lines: its name, the public key and a JSON value.
+/// Stores a signed record as a new object. The signed text has three lines: the object's name, the signer's
+/// public key, and `value` as JSON.
 pub(crate) fn create_record(place: &Place, key: &str, value: &impl Serialize, signer: &Signer) -> Result<()> {
     let json = serde_json::to_string(value).expect("records should serialize");
     let note = signer.sign(&format!("{}\n{}\n{json}\n", record_origin(place, key), signer.verifier()));
     place.store.create(key, note.into()).map(drop)
 }
 
-/// Parses a record and checks its signature against the key in it. The caller decides whether to trust that key.
+/// Parses a signed record and verifies the signature with the public key embedded in the record. The caller
+/// decides whether to trust that key.
 pub(crate) fn parse_record<T: DeserializeOwned>(
     place: &Place,
     key: &str,

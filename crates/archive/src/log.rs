@@ -1,4 +1,5 @@
-//! The log of one timeline: the objects that hold its pieces, searching them, and reading them in order.
+//! The archived transaction log of one timeline. The log is a sequence of pieces (batches of transactions);
+//! this module lists, searches and reads the objects that store them.
 //!
 //! A server may join or expire objects at any time, so an object that has vanished is not an error until a
 //! new listing confirms it.
@@ -19,7 +20,7 @@ use crate::store::{Object, Prefetch};
 /// The maximum number of times that the store is listed before an object is reported as missing.
 const LISTINGS_MAX: usize = 3;
 
-/// An object that holds the pieces `first..=last`.
+/// A stored object that contains the log pieces (batches of transactions) numbered `first..=last`.
 #[derive(Clone, Debug)]
 pub(crate) struct LogObject {
     pub(crate) first: u64,
@@ -37,7 +38,8 @@ pub(crate) fn object_key(place: &Place, first: u64, last: u64) -> String {
     }
 }
 
-/// Lists the objects whose last piece is `from` or later, sorted by that piece. Other names are ignored.
+/// Lists the stored log objects whose last piece has the number `from` or higher, sorted by that number.
+/// Objects whose names do not follow the log's naming scheme are ignored.
 pub(crate) fn list_objects(place: &Place, from: u64) -> Result<Vec<LogObject>> {
     let after = from.checked_sub(1).map(|before| object_key(place, before, before));
     let parse = |object: Object| {
@@ -101,12 +103,13 @@ pub(crate) fn expiry_records(place: &Place) -> Result<Vec<(u64, String)>> {
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
     pub(crate) place: Place,
-    /// The first piece that has not expired.
+    /// The number of the first log piece (batch of transactions) that has not expired.
     pub(crate) start: u64,
     /// The stored objects to read, in order. An object that combines several pieces is preferred to the
     /// separate pieces.
     pub(crate) objects: Vec<LogObject>,
-    /// Objects that have expired or whose pieces are also in `objects`.
+    /// Stored objects that are no longer needed, because their log pieces have expired or are duplicated in
+    /// `objects`.
     pub(crate) redundant: Vec<LogObject>,
 }
 
@@ -144,7 +147,8 @@ impl Log {
         self.objects.iter().zip(expected).any(|(object, next)| object.first > next)
     }
 
-    /// Returns the key that signed the expiry of the pieces before `start`, if any have expired.
+    /// Returns the public key that signed the record declaring the log pieces before `start` expired. Returns
+    /// `None` if no pieces have expired.
     pub(crate) fn expiry_signer(&self) -> Result<Option<Verifier>> {
         let Some((_, key)) = expiry_records(&self.place)?.pop() else { return Ok(None) };
         let contents = self.place.store.get(&key)?.unwrap_or_default();
@@ -181,9 +185,9 @@ impl Log {
         self.objects.last().map(|object| self.head(object.last)).transpose()
     }
 
-    /// Searches for the last stored object whose first header satisfies `is_early`, and returns the number of
-    /// its first piece. Returns the start of the log if there is no such object. `is_early` must be true up
-    /// to some point in the log, and false after it.
+    /// Finds the last stored log object whose first header satisfies `is_early`, and returns the number of
+    /// the first log piece in that object. Returns the start of the log if no object matches. `is_early` must
+    /// be true up to some point in the log and false afterwards.
     pub(crate) fn seek(&self, is_early: impl Fn(&Header) -> bool) -> Result<u64> {
         let (mut low, mut high) = (0, self.objects.len());
         while high - low > 1 {
@@ -203,7 +207,8 @@ impl Log {
         self.seek(|header| header.after <= zxid)
     }
 
-    /// Reads the pieces from `number` to the end of this listing.
+    /// Returns an iterator over the log pieces (batches of transactions) from piece `number` to the last one
+    /// listed.
     pub(crate) fn pieces(&self, number: u64) -> Pieces {
         let objects: VecDeque<_> =
             self.objects.iter().filter(|object| object.last >= number).cloned().collect();
@@ -229,7 +234,8 @@ struct Remainder {
     last: u64,
 }
 
-/// An iterator over pieces that checks their signatures, order and hash chain. It ends after an error.
+/// An iterator over archived log pieces that verifies their signatures, order and hash chain. Iteration stops
+/// after the first error.
 pub(crate) struct Pieces {
     log: Log,
     objects: VecDeque<LogObject>,

@@ -48,7 +48,8 @@ pub(crate) struct Edge {
 }
 
 impl Edge {
-    /// Returns `None` unless there is one hash for each set bit of `size`.
+    /// Creates the right edge of a Merkle tree with `size` leaves. Returns `None` unless `hashes` has one
+    /// entry for each set bit of `size`.
     pub(crate) fn new(size: u64, hashes: Vec<Hash>) -> Option<Self> {
         (size <= i64::MAX as u64 && hashes.len() == size.count_ones() as usize)
             .then_some(Self { size, hashes })
@@ -85,7 +86,8 @@ impl Edge {
     }
 }
 
-/// Returns the first leaf of the right child of a subtree with at least two leaves.
+/// Returns the index at which a Merkle subtree splits, which is the first leaf of its right child. The
+/// subtree must have at least two leaves.
 fn split(leaves: &Range<u64>) -> u64 {
     leaves.start + (1 << (leaves.end - leaves.start - 1).ilog2())
 }

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::local_file::{create_private_file, replace, with_suffix};
 use crate::merkle::sha256;
 
-/// The first byte of an encoded key, which names the algorithm.
+/// The first byte of an encoded key, which identifies the signature algorithm.
 const ALGORITHM: u8 = 1;
 const PRIVATE_PREFIX: &str = "PRIVATE+KEY+";
 const SIGNATURE_PREFIX: &str = "\u{2014} ";

@@ -15,7 +15,7 @@ use crate::note::{Signer, Verifier};
 const MAGIC: &[u8] = b"ZAP1";
 const ENCRYPTED: u32 = 1;
 
-/// A header and its checkpoint always fit in this many bytes at the start of a piece.
+/// The maximum combined size in bytes of the header and checkpoint at the start of a log piece.
 pub(crate) const HEAD_LEN_MAX: u64 = 8192;
 
 /// The start of a span, which is a sequence of log pieces with no missing transactions. The first piece of a
@@ -34,10 +34,11 @@ pub(crate) struct Header {
     pub(crate) archive: String,
     pub(crate) timeline: Epoch,
     pub(crate) number: u64,
-    /// The hash of the previous header, or of `timeline.json` in the first piece.
+    /// The hash of the previous log piece's header. For the first piece, the hash of `timeline.json`.
     pub(crate) previous: Hash,
     pub(crate) span: SpanStart,
-    /// The zxid just before this piece. The piece holds the following transactions, from `first` to `last`.
+    /// The last zxid before this log piece. The piece contains the transactions that follow it, from `first`
+    /// to `last`.
     pub(crate) after: Zxid,
     pub(crate) first: Zxid,
     pub(crate) last: Zxid,
@@ -47,7 +48,8 @@ pub(crate) struct Header {
     /// The hash of the header of transaction `last`, or `None` if the server that wrote this piece did not
     /// have that transaction.
     pub(crate) fingerprint: Option<Hash>,
-    /// The uncompressed length of all bodies of the timeline, including this one.
+    /// The total uncompressed length of the bodies of all log pieces in the timeline, up to and including
+    /// this piece.
     pub(crate) log_len: u64,
     pub(crate) encrypted: bool,
     pub(crate) body_hash: Hash,
@@ -133,7 +135,8 @@ impl Header {
     }
 }
 
-/// A header with its checkpoint, which is signed by the key that the header names.
+/// The start of a log piece: a header and a checkpoint. The checkpoint is signed with the key specified in
+/// the header.
 #[derive(Clone, Debug)]
 pub(crate) struct Head {
     pub(crate) header: Header,
@@ -178,7 +181,7 @@ impl Head {
     }
 }
 
-/// A piece as it is stored.
+/// A log piece (a batch of archived transactions) in its stored form.
 #[derive(Clone, Debug)]
 pub(crate) struct Piece {
     pub(crate) head: Head,
@@ -206,7 +209,8 @@ impl Piece {
         Err(Error::damaged(&self.object, "the log piece's transactions do not match their signed hash"))
     }
 
-    /// Checks and unpacks the body. Calls `each` for every transaction, with its leaf.
+    /// Verifies and unpacks the body of this log piece. Calls `each` with every transaction and that
+    /// transaction's Merkle leaf.
     pub(crate) fn read(&self, keys: &Identities, mut each: impl FnMut(Entry, &[u8])) -> Result<()> {
         let header = &self.head.header;
         self.check_body()?;
@@ -229,7 +233,7 @@ impl Piece {
     }
 }
 
-/// The keys with which a server writes pieces and bases.
+/// The signing and encryption keys that a server uses to write log pieces and base snapshots.
 #[derive(Clone, Copy)]
 pub(crate) struct Keys<'a> {
     pub(crate) signer: &'a Signer,

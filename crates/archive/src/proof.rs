@@ -241,7 +241,8 @@ impl Archive {
     }
 }
 
-/// Returns the checkpoint to prove against: the given one if it belongs to this log, or else the newest.
+/// Returns the checkpoint that a Merkle proof should refer to. This is `given`, which must belong to this
+/// log, or by default the newest checkpoint.
 fn target(log: &Log, given: Option<&Checkpoint>) -> Result<Checkpoint> {
     let timeline = log.place.timeline;
     let newest = log.last_head()?.map(|head| head.checkpoint);

@@ -24,10 +24,11 @@ pub struct Archive {
     id: String,
 }
 
-/// One history of the ensemble. A restore or recovery ends a timeline and starts the next one.
+/// A branch of the ensemble's transaction history in the archive. Each restore or recovery ends the current
+/// timeline and starts a new one.
 #[derive(Clone, Debug)]
 pub struct Timeline {
-    /// The epoch in which the timeline started. It names the timeline.
+    /// The epoch in which the timeline started, which also serves as the timeline's id.
     pub epoch: Epoch,
     /// The timeline and zxid from which this timeline continues. The zxid is [`Zxid::NONE`] if it is unknown.
     pub parent: Option<(Epoch, Zxid)>,
@@ -83,8 +84,8 @@ impl Timeline {
     }
 }
 
-/// Finds the gap-free ranges (spans) of the log by walking backwards from its end. Each piece's header names
-/// the first piece of its span.
+/// Finds the gap-free ranges (spans) of the archived log by walking backwards from the end. The header of
+/// each log piece records where that piece's span begins.
 pub(crate) fn spans(log: &Log, last: Option<&Head>) -> Result<Vec<Span>> {
     let (mut spans, mut end) = (Vec::new(), last.map(|head| head.header.clone()));
     while let Some(header) = end {
@@ -212,8 +213,8 @@ impl Archive {
         Ok(highest)
     }
 
-    /// Starts a timeline for restored data that has moved to `epoch`. Servers with that data continue the
-    /// archive, and servers in an earlier epoch stop archiving.
+    /// Starts a new timeline in the archive after a restore. `epoch` is the restored data's new epoch.
+    /// Servers with the restored data continue archiving, and servers in an earlier epoch stop.
     ///
     /// # Errors
     /// Fails if the store is unreachable, or if the archive has already reached `epoch`.
@@ -233,7 +234,7 @@ impl Archive {
 pub struct Entries {
     pieces: Option<Pieces>,
     identities: Identities,
-    /// The piece to read once a gap has been reported.
+    /// The first log piece after a gap, held back until the gap has been reported to the caller.
     after_gap: Option<Piece>,
     ready: vec::IntoIter<Entry>,
     /// The zxid up to which pieces have been read.

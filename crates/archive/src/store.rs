@@ -30,7 +30,7 @@ pub use location::StoreOptions;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The number of transferred bytes for which a request gets one additional timeout period, so that large
+/// A request's timeout is extended by one timeout period for every this many bytes transferred, so that large
 /// transfers succeed on slow links.
 const BYTES_PER_TIMEOUT: u64 = 4 << 20;
 /// The maximum number of objects that are read ahead.
@@ -143,7 +143,8 @@ impl Store {
         self.start(self.client.clone().get(key.to_owned(), len, len > 0)).wait()
     }
 
-    /// Reads objects in order, several at a time. Each is given by its key and approximate length.
+    /// Reads the given objects in order, fetching several at a time. Each item of `objects` is an object's
+    /// key and approximate size.
     pub(crate) fn get_each(&self, objects: impl IntoIterator<Item = (String, u64)>) -> Prefetch {
         Prefetch { store: self.clone(), waiting: objects.into_iter().collect(), running: VecDeque::new() }
     }
@@ -166,8 +167,8 @@ impl Store {
         .wait()
     }
 
-    /// Checks that the store refuses to create an object that exists. `contents` must be the object's
-    /// current contents, so that a store that fails the check loses nothing.
+    /// Checks that the store rejects a create-only write to an existing object. `contents` must be the
+    /// object's current contents, so that no data is lost if the store overwrites the object anyway.
     pub(crate) fn check_create_only(&self, key: &str, contents: Bytes) -> Result<()> {
         let (client, key) = (self.client.clone(), key.to_owned());
         let replaced = self.start(async move { client.put(&key, &contents).await }).wait()?;

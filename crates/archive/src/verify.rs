@@ -16,10 +16,11 @@ use crate::piece::{Head, Piece};
 use crate::reader::Archive;
 use replay::Replay;
 
-/// The evidence from outside the archive that [`Archive::verify`] checks it against.
+/// Trusted information from outside the archive, which [`Archive::verify`] uses to detect tampering.
 #[derive(Clone, Debug, Default)]
 pub struct VerifyOptions {
-    /// The servers' public keys. Without any, every key is accepted, so only damage is detected.
+    /// The trusted public keys of the servers. If the list is empty, any signing key is accepted, so
+    /// verification detects corruption but not forgery.
     pub trusted: Vec<Verifier>,
     /// Earlier checkpoints that the archive must still contain. They expose a truncated or rewritten log.
     pub since: Vec<Checkpoint>,
@@ -132,7 +133,8 @@ impl Check<'_> {
         self.last.as_ref().map(|head| Zxid::from_raw(head.header.last.raw().saturating_add(1)))
     }
 
-    /// Records a defect as a finding, and returns any other error. Returns whether `result` was a success.
+    /// If `result` is an error caused by a defect in the archive, adds it to the report's findings. Other
+    /// errors are propagated. Returns `true` if `result` was `Ok`.
     fn note(&mut self, result: Result<()>, first_bad_zxid: Option<Zxid>) -> Result<bool> {
         match result {
             Err(error @ (Error::Damaged { .. } | Error::Proof(_))) => {

@@ -1,13 +1,14 @@
-//! The `ensemble` scheme: a client names the ensemble that it expects, and is disconnected if it has reached
-//! a different one.
+//! The `ensemble` authentication scheme. A client sends the name of the ensemble that it expects, and the
+//! server disconnects the client if the name does not match.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 pub(crate) const SCHEME: &str = "ensemble";
 
-/// Returns whether the name `sent` by a client identifies this ensemble. As in
-/// `EnsembleAuthenticationProvider`, an empty name is accepted, and so is any name if none are configured.
+/// Returns whether `sent`, the ensemble name from a client, matches this ensemble. As in
+/// `EnsembleAuthenticationProvider`, an empty name is always accepted, and any name is accepted if the server
+/// has no names configured.
 pub(crate) fn accepts_name(names: &BTreeSet<String>, sent: &[u8]) -> bool {
     sent.is_empty() || names.is_empty() || names.contains(String::from_utf8_lossy(sent).as_ref())
 }

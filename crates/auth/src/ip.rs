@@ -118,8 +118,8 @@ fn parse_v6(text: &str) -> Option<Address> {
     Some(Address::V6(groups.into_iter().fold(0, |n, group| (n << 16) | u128::from(group))))
 }
 
-/// Parses the colon-separated hexadecimal groups of an IPv6 address into the start of `groups`. Returns the
-/// number of groups, which is 0 for an empty string.
+/// Parses the colon-separated hexadecimal groups of an IPv6 address and stores them at the start of `groups`.
+/// Returns the number of groups, which is 0 for an empty string.
 fn read_groups(text: &str, groups: &mut [u16; 8]) -> Option<usize> {
     if text.is_empty() {
         return Some(0);

@@ -8,8 +8,8 @@ use core::fmt;
 use core::net::IpAddr;
 use zabra_types::{AuthSchemes, Identity};
 
-/// The maximum total size in bytes of a connection's identities. They are sent with every write that a
-/// learner forwards, and compared in every ACL check.
+/// The maximum total size in bytes of a connection's authenticated identities. The size is limited because
+/// learners send the identities with every forwarded write, and every ACL check compares them.
 const IDENTITIES_LEN_MAX: usize = 64 << 10;
 
 /// Authentication settings.
@@ -34,8 +34,8 @@ pub struct AuthOptions {
 /// Settings for clients that authenticate with SASL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SaslOptions {
-    /// Whether the `sasl` scheme is registered, so that ACLs can name SASL users. Clients can authenticate
-    /// with SASL either way.
+    /// Whether the `sasl` scheme is registered, which allows ACL entries for SASL users. Clients can
+    /// authenticate with SASL even if it is not.
     pub in_acls: bool,
     /// The super users named by `zookeeper.superUser` and related properties.
     pub super_users: BTreeSet<String>,
@@ -175,8 +175,8 @@ impl Providers {
         Ok(())
     }
 
-    /// Returns whether an auth packet has a super user's name with the wrong password. Such a packet is still
-    /// accepted, but yields an ordinary identity.
+    /// Returns whether an auth packet contains a super user's name with the wrong password. The server still
+    /// accepts such a packet, but grants no super user rights.
     pub fn is_wrong_super_password(&self, scheme: &str, proof: &[u8]) -> bool {
         let (digest::SCHEME, Some(list)) = (scheme, &self.options.super_digest) else { return false };
         let id = self.options.digest_algorithm.identity(&String::from_utf8_lossy(proof));

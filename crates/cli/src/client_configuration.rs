@@ -15,7 +15,8 @@ use zabra_config::properties::Properties;
 use crate::exit::{Code, Failure};
 use crate::stdio::print_stderr;
 
-/// Property that names a configuration file, like `-client-configuration`.
+/// The Java property that gives the path of the client configuration file. Equivalent to the
+/// `-client-configuration` option.
 const CONFIG_PATH_PROPERTY: &str = "zookeeper.client.config.path";
 /// Property that enables TLS.
 const SECURE: &str = "zookeeper.client.secure";
@@ -164,7 +165,8 @@ struct Settings(BTreeMap<String, Setting>);
 #[derive(Clone, Debug)]
 struct Setting {
     value: String,
-    /// Prefix for error messages that gives the file and line of the setting. Empty for flags.
+    /// The file and line where the setting is defined, used as a prefix in error messages. Empty if the
+    /// setting came from a JVM flag.
     location: String,
 }
 

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// Replaces terminal control characters with escapes such as `\u001b`, keeping line endings and tabs. Escaped
-/// JSON keeps its meaning.
+/// Replaces terminal control characters with escapes such as `\u001b`. Line endings and tabs are kept. If the
+/// text is JSON, the result still parses to the same value.
 pub fn escaped(text: &str) -> Cow<'_, str> {
     if !text.chars().any(is_terminal_control) {
         return text.into();

@@ -31,7 +31,8 @@ pub fn head(path: &str, exported: &str) -> String {
 /// The last line of an export file, which closes the `nodes` array and the JSON document.
 pub const TAIL: &str = "]}";
 
-/// Returns whether `path` is in the reserved `/zookeeper` subtree, which is skipped when `root` is `/`.
+/// Returns whether `path` should be skipped because it is in the reserved `/zookeeper` subtree. This applies
+/// only when `root` is `/`.
 pub fn is_system(path: &str, root: &str) -> bool {
     root == "/" && (path == "/zookeeper" || path.starts_with("/zookeeper/"))
 }

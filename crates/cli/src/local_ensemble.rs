@@ -150,8 +150,9 @@ impl Layout {
         Ok(None)
     }
 
-    /// Reads the ensemble's members from whichever of the servers' `zoo.cfg` files has the highest membership
-    /// version. The other files may be outdated, because their servers were removed or down.
+    /// Reads the ensemble's member list from the `zoo.cfg` file with the highest membership version. The
+    /// other servers' files may be outdated, because those servers were removed or were down during a
+    /// reconfiguration.
     fn read(dir: PathBuf, files: &[PathBuf]) -> Result<Self, Failure> {
         let bad = |problem: &str| Failure::new(Code::Invocation, format!("{} {problem}", files[0].display()));
         let lists = files.iter().filter_map(|file| {

@@ -20,8 +20,8 @@ pub struct Quorum {
     pub waiting: usize,
     /// Whether one of the voters is the leader.
     pub has_leader: bool,
-    /// Whether any server, including an observer, is serving clients. If so, the ensemble has a leader, even
-    /// if the leader was not among the servers queried.
+    /// Whether any server, including an observer, is serving clients. If so, the ensemble must have a leader,
+    /// even if none of the queried servers is the leader.
     pub works: bool,
 }
 
@@ -93,8 +93,8 @@ impl Quorum {
         }
     }
 
-    /// Limits each count of servers to `voters`, the number of voters in the ensemble's configuration. The
-    /// counts can be too high because an observer that is not serving cannot be told apart from a voter.
+    /// Caps each server count at `voters`, the number of voters in the ensemble's configuration. The counts
+    /// can be too high because an observer that is not serving clients looks the same as a voter.
     #[must_use]
     pub fn with_at_most(self, voters: usize) -> Self {
         Self {

@@ -98,7 +98,7 @@ impl BufferedStdout {
         self.flush()
     }
 
-    /// Returns whether the reader has closed the pipe.
+    /// Returns whether the process that reads this program's standard output has closed the pipe.
     pub fn is_closed(&self) -> bool {
         self.closed
     }

@@ -14,8 +14,8 @@ use crate::local_ensemble;
 
 /// The environment variable that sets the default servers.
 const SERVER_VARIABLE: &str = "ZABRA_SERVER";
-/// The server configuration files, relative to the current directory, in which to look for a `clientPort`
-/// when the user names no server.
+/// The server configuration files to search for a `clientPort` when the user specifies no server. The paths
+/// are relative to the current directory.
 const CONFIGURATIONS: [&str; 2] = ["zoo.cfg", "conf/zoo.cfg"];
 /// The default address, on ZooKeeper's standard port.
 const DEFAULT_SERVER: &str = "127.0.0.1:2181";
@@ -31,7 +31,7 @@ pub struct Target {
     pub origin: TargetSource,
 }
 
-/// The source of a command's servers, in order of precedence.
+/// Where a command got its list of servers from. The variants are in order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetSource {
     /// The command line.
@@ -40,8 +40,8 @@ pub enum TargetSource {
     Variable,
     /// A running local ensemble in `./zabra-ensemble`.
     Ensemble,
-    /// The `clientPort` in a server configuration file, whose path this variant holds. Used only if a server
-    /// is listening on that port.
+    /// The `clientPort` in the server configuration file at this path. Used only if a server is listening on
+    /// that port.
     Configuration(&'static str),
     /// The default address, `127.0.0.1:2181`, used if no other source names a server.
     Fallback,
@@ -89,7 +89,8 @@ impl Target {
 }
 
 impl fmt::Display for Target {
-    /// Shows the servers and, if they were discovered, their source.
+    /// Formats the connect string. If the servers were discovered automatically, also shows where they were
+    /// found.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.servers)?;
         match self.origin {
@@ -101,7 +102,7 @@ impl fmt::Display for Target {
     }
 }
 
-/// Validates a connect string. `place` names its source in error messages.
+/// Validates a connect string. `place` describes where the string came from, for use in error messages.
 pub fn validate_connect_string<'a>(servers: &'a str, place: &str) -> Result<&'a str, Failure> {
     let text = if let Some((scheme, _)) = servers.split_once("://") {
         format!(

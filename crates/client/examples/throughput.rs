@@ -88,8 +88,8 @@ async fn concurrent(client: Client, tasks: usize) -> u64 {
     count
 }
 
-/// Measures throughput without the client library, as a baseline: writes `depth` encoded get requests at a
-/// time to a raw socket and reads the responses.
+/// Measures baseline throughput without the client library. Writes pre-encoded `getData` requests to a raw
+/// socket in batches of `depth`, and reads the responses.
 async fn floor(servers: String, depth: usize) -> u64 {
     let mut stream = tokio::net::TcpStream::connect(servers).await.unwrap();
     stream.set_nodelay(true).unwrap();

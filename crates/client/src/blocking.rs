@@ -124,8 +124,8 @@ impl Client {
         &self.client
     }
 
-    /// Blocks the current thread until `future` completes. The future may use the client and tokio's timers
-    /// and tasks.
+    /// Blocks the current thread until `future` completes. The future may use the asynchronous client, as
+    /// well as tokio timers and tasks.
     ///
     /// # Panics
     /// Panics if called from asynchronous code.

@@ -79,8 +79,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets how long to try for the first connection, and how long later requests wait for a connection. By
-    /// default, the client tries indefinitely and requests wait until the session ends.
+    /// Limits how long the client tries to establish its first connection, and how long later requests wait
+    /// for a reconnect. By default, the client tries indefinitely and requests wait until the session ends.
     pub fn connect_within(mut self, limit: Duration) -> Self {
         self.options.connect_within = Some(limit);
         self
@@ -93,8 +93,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets whether the client may use a read-only server (one that has lost its quorum) until it finds a
-    /// read-write server.
+    /// Sets whether the client may use a read-only server (one that has lost its quorum) until a read-write
+    /// server is available.
     pub fn read_only(mut self, allowed: bool) -> Self {
         self.options.read_only = allowed;
         self

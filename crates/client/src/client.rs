@@ -1,4 +1,5 @@
-//! The [`Client`] type: a handle to a shared session, plus settings of its own such as the chroot.
+//! The [`Client`] type, which is a handle to a shared session. Each handle has its own settings, such as the
+//! chroot.
 
 #[cfg(doc)]
 use crate::builder::ClientBuilder;

@@ -1,4 +1,4 @@
-//! Error types, and the outcome that each error implies for the request.
+//! The client's error types. Each error also indicates whether the failed request took effect.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,7 +11,7 @@ pub enum Outcome {
     /// The request had no effect: the server rejected it or never received it. Failed reads always have this
     /// outcome.
     DidNotHappen,
-    /// The request was applied, but its reply could not be used.
+    /// The server applied the request, but the client could not use the reply.
     Happened,
     /// The request may or may not have been applied: it was sent, and the connection broke before the reply
     /// arrived.

@@ -28,8 +28,8 @@ impl SessionState {
         matches!(self, Self::Connected | Self::ConnectedReadOnly | Self::SaslAuthenticated)
     }
 
-    /// Returns `true` if the session has ended. After expiry, a client that renews expired sessions continues
-    /// with a new one.
+    /// Returns `true` if the session has ended. A client that is configured to renew expired sessions then
+    /// opens a new session after an expiry.
     pub const fn is_over(self) -> bool {
         matches!(self, Self::AuthFailed | Self::Expired | Self::Closed)
     }
@@ -79,7 +79,8 @@ impl EventType {
         }
     }
 
-    /// Returns `true` if this event ends a watch of any kind, so that no more events follow.
+    /// Returns `true` if this event terminates the watch, even a persistent one. No more events follow such
+    /// an event.
     pub const fn is_end(self) -> bool {
         matches!(self, Self::Removed | Self::Session(_))
     }
@@ -105,8 +106,8 @@ pub struct WatchEvent {
     /// The path of the affected node, relative to the chroot of the client that set the watch. For an event
     /// that ends the watch, this is the watched path.
     pub path: String,
-    /// The zxid of the transaction that caused the event. `None` with servers older than 3.9, for changes
-    /// made while the client was disconnected, and when the watch ends.
+    /// The zxid of the transaction that caused the event. It is `None` if the server is older than 3.9, if
+    /// the change happened while the client was disconnected, or if the event reports the end of the watch.
     pub zxid: Option<Zxid>,
     /// The session state when the event arrived.
     pub state: SessionState,

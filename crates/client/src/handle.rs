@@ -102,7 +102,7 @@ impl Session {
         (Self { commands, shared: Arc::clone(&shared) }, queue, shared)
     }
 
-    /// Queues a request. Requests are sent in the order of these calls.
+    /// Queues a request. Requests are sent to the server in the order in which they were submitted.
     pub(crate) fn submit(&self, call: NewCall) -> oneshot::Receiver<Result<Reply, Failure>> {
         let (answer, receiver) = oneshot::channel();
         let max = self.shared.pending_max;
@@ -220,7 +220,7 @@ impl Session {
 }
 
 impl WeakSession {
-    /// Notifies the client's I/O task that the application dropped a watcher, so that it can be unregistered.
+    /// Asks the client's I/O task to unregister a watcher that the application has dropped.
     pub(crate) fn forget_watcher(&self, watcher: WatcherId) {
         if let Some(commands) = self.commands.upgrade() {
             // Ignore a send error: if the I/O task has stopped, there is no watcher left to remove.

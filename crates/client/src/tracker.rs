@@ -9,8 +9,9 @@ use zabra_types::{Members, ServerSpec};
 /// The delay before reading the configuration again after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A guard that keeps a client's server list in sync with the ensemble's configuration until it is dropped.
-/// See [`Client::track_ensemble`]. Like a clone of the client, it keeps the session open.
+/// A guard that keeps a client's server list in sync with the ensemble's configuration. Dropping the guard
+/// stops the updates. While it exists, the guard keeps the session open, as a clone of the client would. See
+/// [`Client::track_ensemble`].
 #[derive(Debug)]
 #[must_use = "the client stops tracking the configuration when this tracker is dropped"]
 pub struct EnsembleTracker {
@@ -71,8 +72,8 @@ fn servers_in(text: &[u8]) -> Vec<Host> {
     members.servers.values().filter_map(host_of).collect()
 }
 
-/// Returns a member's client address. If it listens on the wildcard address, uses the host of its quorum
-/// address instead.
+/// Returns an ensemble member's client address. If that is a wildcard address, the host is taken from the
+/// member's quorum address instead.
 fn host_of(server: &ServerSpec) -> Option<Host> {
     let client = server.client.as_ref()?;
     let mut hosts = [&client.host].into_iter().chain(server.addresses.iter().map(|address| &address.host));

@@ -50,8 +50,8 @@ impl Watcher {
         Poll::Ready(Some(self.event(notification)))
     }
 
-    /// Converts a notification from the client's I/O task to a [`WatchEvent`]. If `notification` is `None`,
-    /// the task has closed the channel, and the returned event ends the watch.
+    /// Converts a notification from the client's I/O task to a [`WatchEvent`]. `None` means that the task has
+    /// closed the channel, and is converted to an event that ends the watch.
     fn event(&mut self, notification: Option<WatchNotification>) -> WatchEvent {
         let event = match notification {
             Some(WatchNotification::Node { event, path, zxid, state }) => {

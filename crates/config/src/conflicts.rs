@@ -27,8 +27,9 @@ impl PortKind {
     }
 }
 
-/// Reports addresses that are configured more than once. ZooKeeper has no such check, so one of the two
-/// servers never joins, or a server connects to itself instead of its peer.
+/// Reports addresses that appear more than once in the `server.N` lines. ZooKeeper does not check this. With
+/// a duplicate address, one of the two servers never joins the ensemble, or a server connects to itself
+/// instead of its peer.
 pub(super) fn check(
     servers: &BTreeMap<ServerId, ServerSpec>,
     report: &mut Report,
@@ -68,9 +69,9 @@ pub(super) fn check(
     check_reachability(servers, report, subject);
 }
 
-/// Returns a name for the machine that `server` runs on: the first non-loopback host in its `server.N` line,
-/// or an empty string if there is none. Servers on different machines may use the same loopback client port
-/// without a conflict.
+/// Returns a name that identifies the machine on which `server` runs: the first non-loopback host in its
+/// `server.N` line, or an empty string if there is none. This is needed because identical loopback client
+/// addresses conflict only on the same machine.
 fn machine(server: &ServerSpec) -> String {
     let host = server.addresses.iter().map(|address| &address.host).find(|host| !is_loopback(host));
     host.filter(|host| !host.is_any()).map(|host| host.to_string().to_ascii_lowercase()).unwrap_or_default()
@@ -123,8 +124,8 @@ pub fn is_loopback(host: &Host) -> bool {
     }
 }
 
-/// Runs the `server.N` checks that depend on this server's own id: wildcard addresses in other voters' lines,
-/// and a client port that equals this server's quorum or election port.
+/// Runs the `server.N` checks that need this server's own id. They detect wildcard addresses in other voters'
+/// lines, and a client port that equals this server's quorum or election port.
 pub(super) fn check_own(
     id: ServerId,
     membership: &Members,

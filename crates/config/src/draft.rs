@@ -17,9 +17,9 @@ pub(super) struct Draft {
     pub(super) config: Config,
     /// The errors and notices found so far.
     pub(super) report: Report,
-    /// For each key that was set, the file line or JVM flag that set it, indexed by the key's canonical name.
+    /// Where each configuration key was set (a file line or JVM flag), indexed by the key's canonical name.
     given: BTreeMap<String, Subject>,
-    /// The location, such as the configuration file, that error messages name when a required key is missing.
+    /// The location to show in the error for a missing required key, typically the configuration file.
     default_location: Place,
     /// Settings that were ignored because their key is misspelt, indexed by the correct key name.
     pub(super) misspelt: BTreeMap<String, Subject>,
@@ -107,8 +107,8 @@ impl Draft {
         self.given.insert(key.to_owned(), subject);
     }
 
-    /// Returns the file line or JVM flag that set `key`, for use in messages. If the key was not set, the
-    /// result names the configuration source as a whole.
+    /// Returns the file line or JVM flag that set `key`, for use in messages. If the key was not set, returns
+    /// the location of the configuration as a whole, such as the file.
     pub(super) fn subject(&self, key: &str) -> Subject {
         self.given.get(key).cloned().unwrap_or_else(|| Subject::missing(self.default_location.clone(), key))
     }
@@ -155,8 +155,8 @@ pub(super) fn session_bound(ms: i32) -> Option<u32> {
     Some(count(ms)).filter(|_| ms != -1)
 }
 
-/// Parses a listen address, whose port is set separately by `port_key`. As in Java, an empty value means the
-/// loopback address.
+/// Parses the host part of a listen address. `port_key` is the separate configuration key that sets the port.
+/// As in Java, an empty value means the loopback address.
 pub(super) fn listen_host(text: &str, port_key: &str) -> Result<Host, InvalidValue> {
     let host = Host::new(if text.is_empty() { "localhost" } else { text });
     match &host {

@@ -134,8 +134,8 @@ impl Draft {
         requests.large = self.large_request_threshold.map(|threshold| LargeRequests { threshold, bytes_max });
     }
 
-    /// Raises the connection throttle's weights for global and renewed sessions to at least the weight of a
-    /// local session, as ZooKeeper's `BlueThrottle` does.
+    /// Ensures that, in the connection throttle, global sessions and session renewals cost at least as many
+    /// tokens as local sessions. ZooKeeper's `BlueThrottle` does the same.
     fn finish_connection_throttle(&mut self) {
         let ConnectionThrottle { global_session_weight: global, local_session_weight: local, .. } =
             self.config.requests.connection_throttle;
@@ -192,7 +192,8 @@ impl Draft {
         self.finish_secure_provider();
     }
 
-    /// Ensures that a TLS port has a provider to authenticate certificates. Mirrors `configureSSLAuth`.
+    /// Ensures that a TLS port has an authentication provider for client certificates. Mirrors ZooKeeper's
+    /// `configureSSLAuth`.
     fn finish_secure_provider(&mut self) {
         if self.config.listen.secure_client.is_none() && !self.config.listen.port_unification {
             return;

@@ -16,8 +16,8 @@ pub struct Flag {
     pub value: String,
 }
 
-/// An environment variable whose JVM flags cannot be parsed. The flags may include security settings, so the
-/// program must not continue.
+/// An error for an environment variable whose JVM flags cannot be parsed. The error is fatal, because the
+/// flags may include security settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlagProblem {
     /// The environment variable.
@@ -26,7 +26,8 @@ pub struct FlagProblem {
     pub text: String,
 }
 
-/// A request for a JVM-only feature (an agent or JMX) that the operator should be warned about.
+/// A JVM-only feature (a Java agent or JMX) that is enabled in the environment. Zabra does not support it,
+/// and warns the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnsupportedJvmFeature {
     /// The environment variable that requests the feature.
@@ -88,8 +89,8 @@ impl Flags {
         Self::from_variables(|name| std::env::var_os(name))
     }
 
-    /// Reads the server's flags, using `variable` to get environment variables. Also reads any flag files
-    /// that they name.
+    /// Reads the server's JVM flags from environment variables, which the `variable` callback looks up by
+    /// name. Also reads any flag files that the variables refer to.
     pub fn from_variables(variable: impl Fn(&str) -> Option<OsString>) -> Self {
         let mut all = Self::read(&["SERVER_JVMFLAGS", "JVMFLAGS"], &variable);
         for (source, key) in [(CONSOLE_PASSWORD, "admin.consolePassword"), (ARCHIVE, "archive.url")] {
@@ -163,8 +164,8 @@ impl Flags {
         Self { flags, unsupported_features: unsupported, problems }
     }
 
-    /// Returns an error for each environment variable whose JVM flags could not be parsed. All flags in such
-    /// a variable are left out.
+    /// Returns an error for each environment variable whose JVM flags could not be parsed. None of the flags
+    /// in such a variable are used.
     pub fn problems(&self) -> &[FlagProblem] {
         &self.problems
     }
@@ -187,9 +188,9 @@ impl Flags {
     }
 }
 
-/// Removes the quotes around a JVM flag value of `"true"` or `"false"`. This differs from ZooKeeper, which
-/// reads a quoted `"true"` as false. Earlier Zabra releases read it as true, so changing that could silently
-/// turn off a security setting.
+/// Strips the quotes from a JVM flag value of `"true"` or `"false"`. ZooKeeper does not do this, and reads a
+/// quoted `"true"` as false. Zabra keeps reading it as true, as its earlier releases did, so that an upgrade
+/// cannot silently turn off a security setting.
 fn unquoted_switch(value: &str) -> &str {
     let inner = value.trim_matches(['"', '\'']);
     if inner.eq_ignore_ascii_case("true") || inner.eq_ignore_ascii_case("false") { inner } else { value }

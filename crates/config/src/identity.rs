@@ -5,8 +5,8 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use zabra_types::{Host, ServerSpec};
 
-/// The file in `dataDir` that holds the `server.N` line of a server started with `zabra server --join`, until
-/// it becomes a member.
+/// The name of the file in `dataDir` where a server started with `zabra server --join` stores its `server.N`
+/// line until it has joined the ensemble.
 pub const JOINING: &str = "joining";
 
 /// Returns whether two `server.N` lines refer to the same server, even if one uses a host name and the other

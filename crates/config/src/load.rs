@@ -28,8 +28,9 @@ pub struct Loaded {
 }
 
 impl Config {
-    /// Loads the configuration from the arguments of `zabra server`. No arguments select the embedded
-    /// defaults, one argument is a file name, and two to four are `port dataDir [tickTime] [maxClientCnxns]`.
+    /// Loads the configuration from the arguments of `zabra server`. Without arguments, the built-in defaults
+    /// are used. A single argument is the path of a configuration file. Two to four arguments are read as
+    /// `port dataDir [tickTime] [maxClientCnxns]`.
     ///
     /// # Errors
     /// Returns all configuration errors together.
@@ -85,8 +86,8 @@ impl Config {
         draft.into_loaded(Mode::Standalone)
     }
 
-    /// Loads a `zoo.cfg` file, its dynamic configuration file if it names one, and `myid` from its data
-    /// directory.
+    /// Loads a `zoo.cfg` file, together with the dynamic configuration file that it refers to (if any) and
+    /// the `myid` file in the data directory.
     ///
     /// # Errors
     /// Fails if the file cannot be read. Otherwise returns all configuration errors together.
@@ -214,7 +215,8 @@ fn refuse_mixed_members(properties: &Properties, home: &Place, report: &mut Repo
     }
 }
 
-/// Adds the file's unknown keys to the errors, because one of them may be a misspelling of a missing key.
+/// Reports the configuration file's unknown keys as errors too, because one of them may be a misspelling of a
+/// missing required key.
 fn add_unknown_keys(report: &mut Report, misspelt: &BTreeMap<String, Subject>) {
     let mut mentioned = Vec::new();
     for problem in &mut report.problems {
@@ -293,9 +295,9 @@ impl Draft {
         self.finish_ensemble(id, membership, next_membership, dynamic_file)
     }
 
-    /// Reads the ensemble members from a dynamic configuration file. `current` is true for the active file,
-    /// whose name ends in the configuration version, and false for the `.next` file of a pending reconfig,
-    /// whose name has no version.
+    /// Reads the ensemble members from a dynamic configuration file. Pass `current` as true for the active
+    /// file, which has the configuration version in its name. Pass false for the `.next` file of a pending
+    /// reconfig, which does not.
     fn read_members(&mut self, path: &Path, rules: &MembershipRules, current: bool) -> Members {
         let home = Place::file(path);
         let bytes = match fs::read(path) {
@@ -444,8 +446,8 @@ impl Draft {
         self.config.listen.client = Some(client);
     }
 
-    /// Warns if this server's host name resolves locally to a loopback address, where other machines cannot
-    /// reach it.
+    /// Warns if this server's host name resolves to a loopback address on this machine, because other
+    /// machines cannot reach the server at that address.
     fn check_own_name(&mut self, id: ServerId, membership: &Members) {
         if self.config.quorum.listen_on_all_ips {
             return;
@@ -462,9 +464,9 @@ impl Draft {
     }
 
     /// Replaces a wildcard address such as `0.0.0.0` in this server's own `server.N` line with a reachable
-    /// one, if reconfig is enabled. This is needed because all servers adopt the leader's member list. A
-    /// server normally learns its own host name from other servers' election votes. A server that is a quorum
-    /// by itself receives no votes, so it uses the machine's host name.
+    /// address, if reconfig is enabled. Otherwise the wildcard would spread to other servers, which all adopt
+    /// the leader's member list. A server normally learns its own host name from other servers' election
+    /// votes. A server that forms a quorum on its own receives no votes, so it uses the machine's host name.
     fn replace_own_wildcard(&mut self, id: ServerId, membership: &mut Members) {
         if !self.config.reconfig_enabled || membership.version != 0 {
             return;
@@ -615,8 +617,8 @@ fn format_server_ids(membership: &Members) -> String {
     shown.collect::<Vec<_>>().join(", ")
 }
 
-/// The highest server id allowed with TTL znodes. The top byte of `ephemeralOwner` is the server id for
-/// ephemerals and 255 for TTL znodes. Mirrors `EphemeralType.validateServerId`.
+/// The highest server id allowed when TTL znodes are enabled. The top byte of `ephemeralOwner` is normally
+/// the server id, but the value 255 is reserved to mark TTL znodes. Mirrors `EphemeralType.validateServerId`.
 const SERVER_ID_MAX_WITH_TTL: i64 = 254;
 
 /// Returns the path of the file that stores a pending membership change.

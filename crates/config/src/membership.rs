@@ -11,7 +11,8 @@ use super::settings::{Members, PeerRole, ServerSpec};
 use super::suggest;
 use super::value_error::InvalidValue;
 
-/// The membership lines of one file, parsed but not yet checked against each other.
+/// The `server.N`, `group.N`, `weight.N` and `version` lines of one configuration file, parsed but not yet
+/// checked for consistency.
 #[derive(Debug, Default)]
 pub(super) struct MemberLines {
     servers: BTreeMap<ServerId, ServerSpec>,
@@ -76,8 +77,8 @@ pub(super) struct MembershipRules {
     pub(super) standalone_enabled: bool,
     /// Whether a server may have several addresses (`multiAddress.enabled`).
     pub(super) multi_address: bool,
-    /// Whether `multiAddress.enabled` is set by a JVM `-D` flag. ZooKeeper needs the flag to start with
-    /// several addresses per server.
+    /// Whether `multiAddress.enabled` is set by a JVM `-D` flag. Without the flag, ZooKeeper does not start
+    /// if a server has several addresses.
     pub(super) multi_address_flagged: bool,
     /// Whether a quorum oracle is configured (`oraclePath`), in which case `group.N` and `weight.N` lines are
     /// ignored.
@@ -90,9 +91,9 @@ impl MemberLines {
         self.servers.is_empty()
     }
 
-    /// Checks the `server.N`, `group.N` and `weight.N` lines against each other and builds the member list,
-    /// adding errors and notices to `report`. `subject` returns the location of a key. Mirrors
-    /// `QuorumPeerConfig.parseDynamicConfig`.
+    /// Checks that the `server.N`, `group.N` and `weight.N` lines are consistent, and builds the member list.
+    /// Errors and notices are added to `report`. The `subject` callback returns the location where a key was
+    /// set. Mirrors `QuorumPeerConfig.parseDynamicConfig`.
     pub(super) fn finish(
         self,
         rules: &MembershipRules,

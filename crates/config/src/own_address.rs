@@ -1,5 +1,5 @@
-//! Resolves members' host names locally, to find which member runs on this machine and whether others can
-//! reach it.
+//! Resolves the ensemble members' host names, to determine which member runs on this machine and whether
+//! other machines can reach that member.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::mpsc;
@@ -45,9 +45,9 @@ pub(super) fn only_member_here(membership: &Members) -> Option<ServerId> {
     here
 }
 
-/// Returns this server's host names that resolve only to loopback addresses, if other members run on other
-/// machines. Debian causes this by mapping the machine's name to `127.0.1.1` in `/etc/hosts`. Explicit
-/// loopback hosts are handled by [`super::conflicts`].
+/// Returns those of this server's host names that resolve only to loopback addresses, provided that other
+/// members run on other machines. This is common on Debian, which maps the machine's name to `127.0.1.1` in
+/// `/etc/hosts`. Hosts written as loopback addresses are checked in [`super::conflicts`].
 pub(super) fn loopback_names(own: ServerId, membership: &Members) -> Vec<LoopbackName> {
     let names: Vec<_> = resolve_hosts(membership.servers.get(&own))
         .filter(|found| !is_loopback(&found.host) && found.addresses.iter().all(IpAddr::is_loopback))

@@ -399,7 +399,8 @@ mod tests {
         format!("{}={}\n", escape(key), escape(value))
     }
 
-    /// Checks that if `bytes` parse, storing the entries and parsing them again gives the same entries.
+    /// Checks the round trip: if `bytes` is a valid properties file, writing its entries out and parsing them
+    /// again must give the same entries.
     fn check_read_back(bytes: &[u8]) -> Result<(), TestCaseError> {
         let Ok(properties) = Properties::parse(bytes) else { return Ok(()) };
         let said = || properties.entries.iter().map(|entry| (entry.key.clone(), entry.value.clone()));

@@ -1,5 +1,5 @@
-//! Builds a [`Draft`] from names and values: picks the source with the highest precedence, finds each name in
-//! the key table and parses its value.
+//! Builds a partial configuration ([`Draft`]) from raw settings. For each key, this module picks the value
+//! from the source with the highest precedence, looks up the key's definition and parses the value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use super::settings::Requests;
 use super::value_error::InvalidValue;
 use super::{java, suggest};
 
-/// The prefix that turns a key into a system property.
+/// The prefix that is added to a `zoo.cfg` key to form the name of the equivalent Java system property.
 const PREFIX: &str = "zookeeper.";
 
 /// The key that limits the size of a request.
@@ -44,12 +44,12 @@ enum Precedence {
     Key,
 }
 
-/// How ZooKeeper would treat a key in a file or the name of a flag.
+/// How ZooKeeper would interpret a setting's name, as written in `zoo.cfg` or in a JVM flag.
 enum KeyLookup {
     /// A setting that takes effect, with its canonical name.
     Effective(&'static Key, String, Precedence),
-    /// A known setting that ZooKeeper ignores as written, such as `zookeeper.snapCount` in `zoo.cfg`. Holds
-    /// the key and its canonical name.
+    /// A known setting that ZooKeeper ignores when written this way, such as `zookeeper.snapCount` in
+    /// `zoo.cfg`. The fields are the key's definition and its canonical name.
     WithoutEffect(&'static Key, String),
     /// An unknown name.
     Unknown,
@@ -62,15 +62,15 @@ pub(super) struct Settings {
     index: BTreeMap<String, usize>,
     /// The Java system properties that the settings correspond to.
     pub(super) system_properties: BTreeMap<String, String>,
-    /// Unknown `-D` flags whose names suggest a secret. They are kept out of `system_properties`, which is
-    /// displayed.
+    /// Unknown `-D` flags whose names suggest a secret. They are stored separately because the contents of
+    /// `system_properties` are shown to users.
     secret_flags: BTreeMap<String, Secret>,
     /// Settings that were ignored because their key is misspelt, indexed by the correct key name.
     misspelt: BTreeMap<String, Subject>,
     /// The keys set by JVM flags, whether or not the file also sets them.
     flagged: BTreeSet<String>,
-    /// The `jute.maxbuffer` values above the default that were set in a place where ZooKeeper ignores them,
-    /// such as `zoo.cfg`. Unlike ZooKeeper, Zabra applies the largest of them.
+    /// The `jute.maxbuffer` values that exceed the default and that ZooKeeper would ignore, for example
+    /// because they are set in `zoo.cfg`. Zabra applies the largest of them anyway.
     larger_buffers: Vec<(i64, SuppliedSetting)>,
 }
 
@@ -135,8 +135,8 @@ impl Settings {
         }
     }
 
-    /// Reports a setting that ZooKeeper ignores because it is given under the wrong name or in the wrong
-    /// place. `proper` tells the operator how to set it correctly.
+    /// Reports a setting that ZooKeeper ignores because it has the wrong name or is set in the wrong place.
+    /// `proper` is the advice on how to set it correctly.
     fn add_without_effect(
         &mut self,
         key: &'static Key,
@@ -242,9 +242,9 @@ impl Settings {
         }
     }
 
-    /// Applies a `jute.maxbuffer` that ZooKeeper would ignore, such as one set in `zoo.cfg`, but only if it
-    /// raises the limit. A higher limit only admits requests that ZooKeeper would reject, whereas a lower one
-    /// would break clients that work with ZooKeeper.
+    /// Applies a `jute.maxbuffer` value that ZooKeeper would ignore, such as one in `zoo.cfg`, but only if
+    /// the value raises the limit. Raising the limit is harmless, whereas lowering it would break clients
+    /// that work with ZooKeeper.
     fn raise_max_buffer(&mut self, report: &mut Report) {
         let mut candidates = std::mem::take(&mut self.larger_buffers);
         candidates.sort_by_key(|(len, _)| std::cmp::Reverse(*len));
@@ -323,7 +323,7 @@ fn file_subject(entry: &Entry, home: &Place) -> Subject {
 }
 
 /// Returns whether `value` looks like a private key or certificate that was pasted into the configuration.
-/// Password settings are exempt, because they can look like anything and are never shown.
+/// Password settings are not checked, because a password can be any text and is never displayed anyway.
 fn has_pasted_key(name: &str, value: &str) -> bool {
     redact::redact(value) != value && !keys::is_secret(name)
 }
@@ -354,7 +354,8 @@ fn trailing_whitespace_matters(name: &str, value: &str) -> bool {
 }
 
 /// Returns advice for the operator if `value` seems to contain a comment, quotes or an accidental backslash
-/// escape. A properties file keeps comments and quotes as part of the value, and decodes backslashes.
+/// escape. These are likely mistakes: in a properties file, trailing comments and quotes become part of the
+/// value, and a backslash starts an escape sequence.
 fn taken_literally(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     if value.contains(" #") || value.contains("\t#") {
@@ -368,16 +369,16 @@ fn taken_literally(value: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns advice for the operator if `path` contains `~`, `$`, quotes, a comment or an accidental escape,
-/// which a properties file does not interpret as a shell would.
+/// Returns advice for the operator if `path` seems to use shell syntax: `~`, `$`, quotes, a comment or a
+/// backslash. A properties file does not interpret these as a shell would.
 fn path_taken_literally(path: &str) -> Option<&'static str> {
     let is_for_a_shell = path.starts_with('~') || path.contains('$');
     taken_literally(path)
         .or_else(|| is_for_a_shell.then_some("~ and $ are not expanded, so write the full path"))
 }
 
-/// Returns a message suffix that names the first non-ASCII character in `text`, which may be invisible or
-/// look like an ASCII one.
+/// Returns a suffix for an error message that points out the first non-ASCII character in `text`. Such a
+/// character may be invisible or look like an ASCII character.
 fn non_ascii_hint(text: &str) -> String {
     // The file was decoded as ISO-8859-1, but is probably UTF-8.
     let bytes: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
@@ -412,8 +413,8 @@ fn find_key(name: &str) -> KeyLookup {
     }
 }
 
-/// Where a setting must be given to take effect: in the file or as a JVM flag. Holds the setting's canonical
-/// name.
+/// Where a setting must be specified to take effect: in the configuration file or as a JVM flag. Each variant
+/// contains the setting's canonical name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EffectiveSource {
     /// A line in the configuration file.
@@ -423,8 +424,9 @@ pub enum EffectiveSource {
 }
 
 impl EffectiveSource {
-    /// Returns where a setting takes effect, given any of its names: the canonical one, an alias, or one with
-    /// the `zookeeper.` prefix. Unknown names are assumed to belong in the file.
+    /// Returns whether the setting `name` must be specified in the configuration file or as a JVM flag.
+    /// `name` may be the canonical name, an alias, or a name with the `zookeeper.` prefix. Unknown names are
+    /// assumed to belong in the file.
     pub fn by_any_name(name: &str) -> Self {
         match find_key(name) {
             KeyLookup::WithoutEffect(key, name) if key.reach == KeyScope::Bare => Self::AsFlag(name),

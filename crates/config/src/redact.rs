@@ -17,8 +17,8 @@ pub(super) fn redact(value: &str) -> &str {
     if is_pasted_key(value) { PLACEHOLDER } else { value }
 }
 
-/// Returns the numbers of the lines that belong to a private key pasted into the file. The properties parser
-/// reads each of them as an unknown setting.
+/// Returns the line numbers of any private key that was pasted into the configuration file. The properties
+/// parser sees each such line as an unknown setting.
 pub(super) fn key_lines(entries: &[Entry], is_setting: impl Fn(&str) -> bool) -> BTreeSet<usize> {
     let mut lines = BTreeSet::new();
     let mut is_open = false;

@@ -53,8 +53,8 @@ impl Config {
         refusals
     }
 
-    /// Finds TLS ports that this server also uses for something else. Without this check, the bind error
-    /// would suggest that another program has the port.
+    /// Finds TLS ports that this server's configuration also uses for another purpose. Without this check,
+    /// the resulting bind error would wrongly suggest that another program is using the port.
     fn tls_port_clashes(&self) -> Vec<Refusal> {
         let mut taken = Vec::new();
         if let Mode::Ensemble(ensemble) = &self.mode

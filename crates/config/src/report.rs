@@ -56,14 +56,14 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Creates the subject of a warning or error that concerns a whole configuration file or the whole
-    /// command line, rather than one key.
+    /// Creates a `Subject` for a warning or error that applies to a whole configuration file or command line,
+    /// rather than to one key.
     pub(super) const fn whole(place: Place) -> Self {
         Self { place, key: String::new(), value: None }
     }
 
-    /// Creates the subject of a warning or error about a `key` that has no value at `place`, typically
-    /// because it is not set.
+    /// Creates a `Subject` for a warning or error about a configuration key that has no value, typically
+    /// because it is not set. `place` is where the key is expected.
     pub(super) fn missing(place: Place, key: &str) -> Self {
         Self { place, key: key.to_owned(), value: None }
     }
@@ -109,8 +109,8 @@ pub enum NoticeKind {
     Overridden,
     /// The key is unknown.
     UnknownKey,
-    /// The setting is ignored, as in ZooKeeper, because it uses the wrong form of its name or is in the wrong
-    /// place (the file or a `-D` flag).
+    /// The setting is ignored, as it would be by ZooKeeper. Either the name has the wrong form, or the
+    /// setting is in the file when it must be a `-D` flag, or vice versa.
     Spelling,
     /// The key tunes something that only the Java server has.
     NoEffect,
@@ -131,7 +131,8 @@ pub enum NoticeKind {
     /// The value contains text that looks like a comment, quotes or shell syntax, but that is taken
     /// literally.
     Literal,
-    /// ZooKeeper would not start with this setting, which prevents a rollback to it.
+    /// ZooKeeper would not start with this setting, so the setting prevents switching back from Zabra to
+    /// ZooKeeper.
     RefusedByZooKeeper,
 }
 
@@ -197,8 +198,8 @@ fn list(problems: &[Problem]) -> String {
     }
 }
 
-/// A reason to refuse to start with a valid configuration: it requests something that this server does not
-/// support and that would be unsafe to ignore.
+/// A reason why the server refuses to start although its configuration is valid. The configuration enables
+/// something that Zabra does not support and cannot safely ignore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The key that causes the refusal.

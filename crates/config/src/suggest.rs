@@ -1,7 +1,7 @@
 //! "Did you mean" suggestions for misspelt words.
 
-/// Returns the candidate that `word` most likely misspells. Allows about one edit per four characters, and
-/// ignores case.
+/// Returns the candidate that the user most likely meant when typing `word`. Allows about one edit per four
+/// characters, and ignores case.
 pub(super) fn nearest<'a>(
     word: &str,
     candidates: impl IntoIterator<Item = &'a str, IntoIter: Clone>,
@@ -51,7 +51,8 @@ pub(super) fn hint<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str,
     nearest(word, candidates).map_or_else(String::new, |meant| format!("; did you mean {meant}?"))
 }
 
-/// Words are truncated to this length to bound the work spent on a hint.
+/// The maximum length of a word when computing a spelling suggestion. Longer words are truncated to limit the
+/// work.
 const LENGTH_MAX: usize = 100;
 
 /// Returns the edit distance, counting insertions, deletions, substitutions and adjacent swaps (optimal

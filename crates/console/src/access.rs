@@ -115,7 +115,8 @@ pub(crate) fn admit(
     Ok(Caller { identities, login, is_verified, address: inspector.caller_address(headers, peer) })
 }
 
-/// Returns whether the server can verify the password in `proof`, which is `user:password`.
+/// Returns whether the server is able to confirm that the password is correct. `proof` has the form
+/// `user:password`.
 ///
 /// # Errors
 /// Fails if the user is the console user and the password is wrong.

@@ -46,8 +46,8 @@ struct CachedStatus {
     expires_at: Instant,
 }
 
-/// The other members' average fsync times. They come from `mntr`, which is not in `4lw.commands.whitelist` by
-/// default.
+/// The other ensemble members' average fsync times. They are obtained with the `mntr` command, which
+/// ZooKeeper's default `4lw.commands.whitelist` does not allow.
 #[derive(Debug, Default)]
 struct FsyncTimes(HashMap<String, (Instant, Option<f64>)>);
 

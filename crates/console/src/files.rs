@@ -86,9 +86,9 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// Serves the requested static file under the URL prefix `page`, which must end with a slash. If several
-/// entries of `files` have that name, the first is used. The files contain no server data, so no login is
-/// required.
+/// Serves the static file that the request asks for. `page` is the URL prefix of the files, and must end with
+/// a slash. If several entries of `files` have the requested name, the first is used. No login is required,
+/// because the files contain no server data.
 pub fn answer(page: &str, files: &[&[File]], request: &Request) -> Response {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, HEAD")]).into_response();
@@ -127,9 +127,9 @@ pub fn is_cross_site(headers: &HeaderMap) -> bool {
     own.zip(text("host")).is_none_or(|(own, host)| !own.eq_ignore_ascii_case(host))
 }
 
-/// Checks a console's static files for mistakes that would otherwise show only in a browser. `own` must list
-/// every file in `folder`, every JavaScript import must be in `all`, and no script may use `innerHTML`,
-/// `eval` or similar. For use in tests.
+/// A test helper that checks a web console's static files for mistakes that would otherwise show up only in a
+/// browser. It checks that `own` lists every file in `folder`, that every imported JavaScript module is in
+/// `all`, and that no script uses `innerHTML`, `eval` or similar.
 ///
 /// # Panics
 /// Panics if one of the checks fails.

@@ -13,8 +13,8 @@ const BEHIND_MAX: u64 = 10_000;
 /// in each of the last `OUTSTANDING_SAMPLES` samples (30 seconds).
 const OUTSTANDING_MAX: i64 = 1000;
 const OUTSTANDING_SAMPLES: usize = 30;
-/// The divisor for the low disk space check. A disk is reported as nearly full if less than a tenth of it is
-/// free and that is also less than `DISK_FREE_MAX` bytes.
+/// A threshold for the low disk space warning. A disk is reported as nearly full if its free space is below
+/// both `1 / DISK_SHARE` of its size and `DISK_FREE_MAX` bytes.
 const DISK_SHARE: u64 = 10;
 const DISK_FREE_MAX: u64 = 10 << 30;
 /// The free disk space in bytes below which low space is reported as an error instead of a warning, because
@@ -22,8 +22,8 @@ const DISK_FREE_MAX: u64 = 10 << 30;
 const DISK_FREE_MIN: u64 = 256 << 20;
 /// The number of session expiries in the last few minutes that is still considered normal.
 const EXPIRED_MAX: u64 = 10;
-/// The archive lag, in milliseconds, above which a warning is shown. By default a follower has stepped in for
-/// the leader well before then.
+/// The archive lag, in milliseconds, above which the console shows a warning. With default settings, a
+/// follower takes over archiving from a failing leader well before this lag is reached.
 const ARCHIVE_LAG_MAX_MS: u64 = 60_000;
 
 /// Returns the current problems, most severe first. `may_fail` is the number of further voter failures that

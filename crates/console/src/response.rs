@@ -6,7 +6,7 @@ use bytes::Bytes;
 use zabra_admin_api::Failure;
 use zabra_types::KeeperError;
 
-/// Maximum bytes of client-supplied text repeated in an error or in the log.
+/// The maximum length in bytes of client-supplied text that is quoted in an error response or log message.
 const TEXT_LEN_MAX: usize = 4096;
 
 /// An API error: an HTTP status and a JSON error body.

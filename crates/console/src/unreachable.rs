@@ -1,9 +1,9 @@
-//! Members that the console has no way to query.
+//! Handling of ensemble members whose status the console cannot query.
 
 use zabra_admin_api::Member;
 
-/// A reason why the console cannot query an ensemble member: it accepts only TLS. The member may still be
-/// healthy.
+/// The explanation shown when the console cannot query an ensemble member because that member accepts only
+/// TLS connections. The member may still be healthy.
 pub(crate) const TLS_ONLY: &str =
     "that server accepts only TLS clients, and the console queries it without TLS";
 pub(crate) const NO_CLIENT_ADDRESS: &str =

@@ -260,8 +260,8 @@ impl EnsembleBuilder {
     }
 }
 
-/// Blocks the current thread until a future from this crate completes. Those futures wait only for other
-/// threads, so no runtime is needed.
+/// Blocks the current thread until a future from this crate completes. No async runtime is needed, because
+/// this crate's futures only wait for other threads.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(Thread);
     impl Wake for Unpark {

@@ -15,9 +15,10 @@ use crate::server::{CONFIG_FILE, DataDirectory, Server};
 /// The default `tickTime` of an embedded server. The minimum session timeout is two ticks.
 pub const TICK_TIME_DEFAULT: Duration = Duration::from_millis(100);
 
-/// The `initLimit` and `syncLimit` of an ensemble, as a duration that is independent of the tick time.
+/// The duration used for an embedded ensemble's `initLimit` and `syncLimit`, regardless of the tick time.
 const PEER_TIMEOUT: Duration = Duration::from_secs(20);
-/// The default `maxSessionTimeout` of an embedded server. Twenty ticks are used instead if that is longer.
+/// The default `maxSessionTimeout` of an embedded server. If 20 times the tick time is longer, that value is
+/// used instead.
 const SESSION_MAX: Duration = Duration::from_secs(120);
 
 /// A builder for an embedded server. Created by [`Server::builder`].
@@ -60,8 +61,9 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// Sets the tick time, which is the precision of session expiry and half the minimum session timeout.
-    /// Defaults to [`TICK_TIME_DEFAULT`]. It is truncated to whole milliseconds, with a minimum of one.
+    /// Sets the tick time. Sessions expire with a precision of one tick, and the minimum session timeout is
+    /// two ticks. Defaults to [`TICK_TIME_DEFAULT`]. The value is truncated to whole milliseconds, and is at
+    /// least one millisecond.
     #[must_use]
     pub fn tick_time(mut self, tick_time: Duration) -> Self {
         self.tick_time = tick_time.max(Duration::from_millis(1));
@@ -129,8 +131,8 @@ impl Builder {
         loaded.map(|loaded| loaded.config).map_err(Error::Config)
     }
 
-    /// Returns the generated `zoo.cfg` text, plus the settings that ZooKeeper accepts only as JVM system
-    /// properties and not in that file.
+    /// Returns the text of the generated `zoo.cfg`, and the JVM flags for settings that ZooKeeper accepts
+    /// only as system properties.
     pub(crate) fn settings(&self, data_dir: &Path, more: &str) -> (String, Flags) {
         let ticks = |time: Duration| time.as_millis().div_ceil(self.tick_time.as_millis()).max(2);
         let mut text = format!(

@@ -5,9 +5,9 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use zabra_storage::DiskGate;
 
-/// A switch that can cut off an embedded server's disk access, to simulate a kill. After
-/// [`DiskSwitch::sever`], all writes fail. Unless the server was built as durable, fsync is skipped; written
-/// data is still visible to the next server in this process.
+/// A switch that cuts off an embedded server's disk access to simulate killing the server. After
+/// [`DiskSwitch::sever`], all writes fail. The switch also skips fsync unless the server is configured as
+/// durable; a restarted server still sees all written data.
 #[derive(Debug)]
 pub(crate) struct DiskSwitch {
     severed: RwLock<bool>,

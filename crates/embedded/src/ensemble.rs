@@ -17,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum number of servers in an ensemble.
 const SERVERS_MAX: usize = 100;
 
-/// An in-process ensemble for tests. Its servers are [`Server`]s numbered from 0. Dropping it kills them and
-/// deletes their data.
+/// An in-process ensemble for tests, made up of [`Server`]s numbered from 0. Dropping the ensemble kills the
+/// servers and deletes their data.
 ///
 /// Mirrors Curator's `TestingCluster`.
 #[derive(Debug)]

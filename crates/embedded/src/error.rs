@@ -41,7 +41,7 @@ pub enum Error {
     /// The session is unknown or is already closing.
     #[error("there is no session {0}")]
     NoSession(SessionId),
-    /// A call to expire this session timed out: the server still has the session.
+    /// The session still existed on the server when the attempt to expire it timed out.
     #[error("session {session} still exists after {waited:?}")]
     StillThere {
         /// The session id.

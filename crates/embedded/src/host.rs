@@ -18,7 +18,7 @@ use zabra_storage::GatedDisk;
 use crate::Error;
 use crate::disk::DiskSwitch;
 
-/// How long to wait, after a server is killed, for its blocking tasks such as file reads to finish.
+/// How long to wait for a killed server's blocking tasks, such as file reads, to finish.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to recheck the server's state while waiting for it to change.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -33,7 +33,7 @@ struct Inner {
     client_address: SocketAddr,
     runtime: Handle,
     commands: mpsc::UnboundedSender<Command>,
-    /// Sends the message that resumes or kills a paused server thread. `Some` only while the server is
+    /// The channel used to resume or kill the server's thread while it is paused. `None` if the server is not
     /// paused.
     gate: Mutex<Option<gates::Sender<Wake>>>,
     /// True once the thread has ended.
@@ -106,8 +106,8 @@ impl ServerThread {
         task.await.ok().flatten().ok_or(Error::NotRunning)
     }
 
-    /// Polls the predicate `holds` on the server's thread until it returns `true`. Returns `false` if the
-    /// timeout `within` elapses first.
+    /// Repeatedly evaluates the predicate `holds` on the server's thread until the predicate is true. Returns
+    /// `false` if that does not happen within the timeout `within`.
     pub(crate) async fn until(
         &self,
         within: Duration,

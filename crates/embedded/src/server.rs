@@ -26,8 +26,8 @@ const EXPIRY_MAX: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub struct Server {
     config: Config,
-    /// The JVM system properties to apply when `zoo.cfg` is read again at each restart. `None` if the server
-    /// is configured in memory, without a file.
+    /// The JVM system properties to apply each time the server restarts and rereads its `zoo.cfg`. `None` if
+    /// the server has no configuration file.
     file_flags: Option<Flags>,
     durable: bool,
     /// A lock held while the server is being started, stopped or killed, so that these operations never
@@ -88,8 +88,8 @@ impl Server {
         self
     }
 
-    /// Writes the configuration to a file that is read at each start, so that membership changes made by
-    /// `reconfig` survive a restart.
+    /// Saves the configuration to a file, which the server rereads at each start. This lets membership
+    /// changes made by `reconfig` survive a restart.
     pub(crate) fn with_file(mut self, text: &str, flags: Flags) -> Result<Self, Error> {
         std::fs::write(self.data_dir().join(CONFIG_FILE), text).map_err(Error::Directory)?;
         self.file_flags = Some(flags);
@@ -163,8 +163,8 @@ impl Server {
     }
 
     /// Pauses the server like `SIGSTOP`. Connections stay open, but the server does not respond. Only
-    /// [`Server::resume`], [`Server::stop`] and [`Server::kill`] end the pause. Other calls that need the
-    /// server wait until then.
+    /// [`Server::resume`], [`Server::stop`] and [`Server::kill`] end the pause. Other methods that need a
+    /// response from the server wait until the pause ends.
     pub async fn pause(&self) {
         let host = self.host().clone();
         if let Some(host) = host {

@@ -12,10 +12,11 @@ pub enum Tickets {
     /// Requests tickets from the KDC with the given keytab, or with the default client keytab from
     /// `krb5.conf`. Tickets are renewed before they expire.
     Keytab(Option<String>),
-    /// Reads tickets from the given cache, or from the user's default cache that `kinit` writes. Tickets
-    /// renewed there are picked up immediately.
+    /// Reads Kerberos tickets from the given ticket cache, or from the user's default cache (the one filled
+    /// by `kinit`). Renewed tickets in the cache are used immediately.
     Cache(Option<String>),
-    /// Uses the cache while it has a usable ticket, and falls back to the keytab otherwise.
+    /// Uses the Kerberos ticket cache as long as it contains a usable ticket, and otherwise obtains tickets
+    /// with the keytab.
     CacheOrKeytab {
         /// The name of the Kerberos ticket cache, or `None` for the default cache. See [`Tickets::Cache`].
         cache: Option<String>,
@@ -83,7 +84,8 @@ pub struct Account {
 }
 
 impl Account {
-    /// Creates an account for `principal`. Without a principal, the first key or ticket found is used.
+    /// Creates a Kerberos client identity for `principal`. If `principal` is `None`, the first keytab entry
+    /// or cached ticket that is found is used.
     pub fn new(principal: Option<String>, tickets: Tickets) -> Self {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let own_cache = format!("MEMORY:zabra-{}-{}", process::id(), COUNT.fetch_add(1, Relaxed));
@@ -137,7 +139,8 @@ pub struct ClientLogin {
 enum ClientLoginState {
     /// The security context is being established, with mutual authentication.
     Establishing,
-    /// The context is established. Waiting for the server's security layer offer.
+    /// The GSSAPI security context is established, and the client is waiting for the server's list of
+    /// supported SASL security layers.
     AwaitingOffer,
     /// Authentication is complete. Both sides have agreed not to sign or encrypt later traffic (no SASL
     /// security layer).

@@ -1,11 +1,11 @@
-//! The last step of a login, in which both sides agree on no security layer: later traffic is neither signed
-//! nor encrypted (RFC 4752, section 3).
+//! The last step of SASL GSSAPI authentication, in which client and server negotiate a security layer (RFC
+//! 4752, section 3). Both always choose none, so later traffic is neither signed nor encrypted.
 
 use crate::GssError;
 use crate::library::Context;
 
-/// The "no security layer" bit in the first byte of a SASL GSSAPI security layer message. The message's other
-/// three bytes hold the maximum message size, which is unused without a layer.
+/// The bit that means "no security layer" in the first byte of a SASL GSSAPI negotiation message. The other
+/// three bytes give the maximum message size, which is irrelevant without a security layer.
 const NONE: u8 = 1;
 
 /// Builds the server's list of supported SASL security layers. The only option offered is "no security
@@ -14,8 +14,8 @@ pub(crate) fn offer(context: &mut Context) -> Result<Vec<u8>, GssError> {
     context.wrap(&[NONE, 0, 0, 0])
 }
 
-/// Builds the client's reply to the server's list of SASL security layers, selecting "no security layer".
-/// Sends no authorization identity, so the ticket's principal is used.
+/// Builds the client's reply to the server's list of SASL security layers, selecting "no security layer". The
+/// reply has no authorization identity, so the server uses the principal from the client's Kerberos ticket.
 pub(crate) fn choose(context: &mut Context, offer: &[u8]) -> Result<Vec<u8>, GssError> {
     match context.unwrap(offer)?[..] {
         [layers, _, _, _] if layers & NONE != 0 => context.wrap(&[NONE, 0, 0, 0]),

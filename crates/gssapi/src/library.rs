@@ -330,9 +330,9 @@ pub(crate) enum CredentialUsage {
 }
 
 impl Credential {
-    /// Acquires a credential for `name`, or for the default principal. `places` is the credential store:
-    /// key-value pairs such as `keytab` and a path. For an initiator, requests a ticket from the KDC if none
-    /// is cached.
+    /// Acquires a GSSAPI credential for the principal `name`, or for the default principal. `places`
+    /// specifies where keys and tickets are stored, as key-value pairs such as `("keytab", path)`. For a
+    /// client credential, requests a ticket from the KDC if none is cached.
     pub(crate) fn acquire(
         name: Option<&Name>,
         purpose: CredentialUsage,

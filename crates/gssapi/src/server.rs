@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::library::{Context, Credential, CredentialUsage, Name};
 use crate::{GssError, layer};
 
-/// A service principal whose key this server holds, so that clients can authenticate to it.
+/// The Kerberos service principal that clients authenticate to, together with the server's key for that
+/// principal.
 #[derive(Clone, Debug)]
 pub struct Service(Arc<Credential>);
 
@@ -40,10 +41,11 @@ pub struct ServerLogin {
 enum ServerLoginState {
     /// The security context is being established.
     Establishing,
-    /// The client has authenticated as this principal. The security layer offer is sent next.
+    /// The client has authenticated as this principal. Next, the server sends its list of supported SASL
+    /// security layers.
     Established(String),
-    /// The server has sent its list of SASL security layers to the client with this principal, and is waiting
-    /// for the client's choice.
+    /// The server has sent its list of SASL security layers and is waiting for the client's choice. The value
+    /// is the client's principal.
     Offered(String),
     /// The client has been accepted or rejected.
     Finished,

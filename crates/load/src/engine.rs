@@ -28,8 +28,8 @@ const PING: i32 = -2;
 
 /// A source of requests.
 pub trait Workload {
-    /// Appends the encoded next request for `connection` to `out`, and returns whether it is a read or a
-    /// write. Returns `None` if the connection has no more requests.
+    /// Encodes the next request for `connection` and appends it to `out`. Returns the request's class (read
+    /// or write), or `None` if the connection has no more requests to send.
     fn next(&mut self, connection: usize, xid: i32, out: &mut Vec<u8>) -> Option<RequestClass>;
 }
 
@@ -215,7 +215,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Waits for `count` watch events. Fails if nothing arrives for `timeout`, or on an unexpected reply.
+    /// Waits for `count` watch events. Fails if nothing arrives within `timeout`, or if an unexpected reply
+    /// arrives.
     pub fn wait_events(&mut self, count: u64, timeout: Duration) -> io::Result<Sample> {
         let mut sample = Sample::new()?;
         let mut events = Events::with_capacity(1024);

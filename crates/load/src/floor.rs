@@ -1,5 +1,5 @@
-//! A minimal server that shows the best performance any server could reach on this machine. It only parses
-//! requests, logs writes and responds.
+//! A minimal server used as a benchmark baseline. It only parses requests, logs writes and responds, so its
+//! performance is an upper bound for any real server on this machine.
 //!
 //! The results are an upper bound on the load generator's throughput and a lower bound on any real server's
 //! cost. This server has no data tree: every read returns the same data.
@@ -19,8 +19,8 @@ use zabra_types::{SESSION_PASSWORD_LEN, SessionId, SessionPassword, Stat, Zxid};
 
 const LISTENER: Token = Token(usize::MAX);
 const STOP: Token = Token(usize::MAX - 1);
-/// The size of the log file in bytes. It is preallocated with zeros, because fsync is cheaper when a file
-/// does not grow. Writes wrap around at the end.
+/// The size in bytes of the baseline server's log file. The file is preallocated with zeros, because fsync is
+/// cheaper when a file does not grow. When writes reach the end, they continue from the start.
 const LOG_LEN: u64 = 64 << 20;
 /// The size of the read buffer in bytes.
 const CHUNK: usize = 64 * 1024;

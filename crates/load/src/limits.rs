@@ -6,8 +6,8 @@ use std::io;
 /// The number of file descriptors reserved for uses other than connections.
 const OTHER_FILES: u64 = 200;
 
-/// Returns how many connections this process, and each server that it starts later, can have open at once.
-/// First raises the soft limit on open files to the hard limit.
+/// Raises the soft limit on open files to the hard limit, and returns the maximum number of simultaneous
+/// connections. The result applies to this process and to each server process that it starts later.
 pub fn connections_max() -> usize {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {

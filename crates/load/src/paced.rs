@@ -1,6 +1,6 @@
-//! An open-loop load. Requests are sent at fixed times, whether or not earlier ones have completed, and
-//! latency is measured from the scheduled send time. A server that pauses therefore receives the same load,
-//! and every delayed request shows in the results.
+//! An open-loop load generator. Requests are sent on a fixed schedule, whether or not earlier ones have
+//! completed, and latency is measured from the scheduled send time. As a result, a server pause does not
+//! reduce the load, and every delayed request is reflected in the latencies.
 //!
 //! One thread sends, and one thread per connection receives. All of them use blocking calls, which give the
 //! most precise wake-ups.
@@ -42,8 +42,8 @@ pub struct PacedOutcome {
     pub writes: Histogram<u64>,
     /// The number of error replies.
     pub errors: u64,
-    /// The longest delay between a request's scheduled and actual send time. More than a few milliseconds
-    /// means that the machine was busy or the server stopped reading.
+    /// The longest delay between a request's scheduled and actual send time. A value above a few milliseconds
+    /// means that the machine was overloaded or the server stopped reading requests.
     pub late_max: Duration,
 }
 
@@ -199,7 +199,8 @@ mod tests {
     use std::net::TcpListener;
     use std::ops::Range;
 
-    /// A workload whose frames are bare reply headers, so that the test server can echo them.
+    /// A test workload whose "requests" are really reply headers, so that the mock server can answer by
+    /// echoing them.
     struct Echo;
 
     impl Workload for Echo {
@@ -211,8 +212,9 @@ mod tests {
         }
     }
 
-    /// Runs a mock server that accepts one session and echoes its requests as replies. To simulate a pause,
-    /// the replies whose sequence numbers are in `together` are withheld and then sent at once.
+    /// Runs a mock server that accepts one session and echoes each request as its reply. To simulate a pause,
+    /// the server holds back the replies to the requests numbered in the range `together`, and then sends
+    /// them all at once.
     fn serve(listener: &TcpListener, requests: usize, together: Range<usize>) {
         let (mut stream, _) = listener.accept().unwrap();
         let mut hello = [0; 4];

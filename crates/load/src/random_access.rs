@@ -7,8 +7,8 @@ use crate::wire::put_request;
 use crate::workload::filled_node;
 use fastrand::Rng;
 
-/// A workload that gets and sets random znodes. Paths are generated on demand, so the generator is as small
-/// and fast with ten million znodes as with ten.
+/// A workload that reads and writes random znodes. Paths are generated on demand, so the load generator's
+/// speed and memory use do not depend on the number of znodes.
 #[derive(Clone, Debug)]
 pub struct RandomAccess {
     nodes: usize,

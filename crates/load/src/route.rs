@@ -14,8 +14,8 @@ use zabra_tls::{TlsContext, TlsOptions};
 /// The read timeout during a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A server's address, with optional TLS and SASL settings. A route converted from a plain address uses
-/// neither.
+/// A server's address, with optional TLS and SASL settings. Converting a plain socket address to a `Route`
+/// enables neither TLS nor SASL.
 #[derive(Clone, Debug)]
 pub struct Route {
     addr: SocketAddr,

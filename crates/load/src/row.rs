@@ -44,8 +44,8 @@ pub struct Row {
     pub errors: u64,
     /// The servers' CPU time per operation, if their processes are known.
     pub cpu_per_op: Option<Duration>,
-    /// The average number of CPU cores kept busy during the measurement by processes other than the servers
-    /// and the load generator.
+    /// The average number of CPU cores that unrelated processes used during the measurement. The servers and
+    /// the load generator are not counted.
     pub foreign_cpus: f64,
     /// The servers' resident memory in bytes after the measurement.
     pub resident: Option<u64>,
@@ -100,17 +100,17 @@ impl CpuUsage {
     }
 }
 
-/// Benchmarks a server with the built-in workload that the `drive` parameter describes. The workload's znodes
-/// must already exist. The result includes the total CPU time and memory of the server processes in
-/// `servers`; pass an empty slice if they are unknown.
+/// Benchmarks a server with the built-in workload configured in `drive`. The workload's znodes must already
+/// exist. `servers` lists the server processes whose CPU time and memory should be measured; pass an empty
+/// slice if they are unknown.
 pub fn drive(route: impl Into<Route>, servers: &[Process], drive: &RunConfig) -> io::Result<Row> {
     let mut workload = workload(drive.shape, drive.connections);
     drive_on(&[route.into()], servers, drive, &mut workload)
 }
 
-/// Benchmarks servers with the caller's `workload` instead of the built-in one in `drive.shape`. Connections
-/// are spread evenly across the server addresses in `routes`. The result includes the total CPU time and
-/// memory of the processes in `servers`.
+/// Benchmarks servers with a custom `workload`, ignoring the built-in workload in `drive.shape`. Connections
+/// are spread evenly across the server addresses in `routes`. `servers` lists the processes whose CPU time
+/// and memory should be measured.
 pub fn drive_on(
     routes: &[impl Clone + Into<Route>],
     servers: &[Process],
@@ -163,8 +163,8 @@ pub fn drive_paced_on(
     row(servers, before?, &sample)
 }
 
-/// Opens and closes connections without sessions for the given duration, `at_once` at a time. The server must
-/// allow `ruok`.
+/// Benchmarks connection setup by repeatedly opening and closing connections, without creating sessions.
+/// `at_once` connections are open concurrently. The server must allow the `ruok` command.
 pub fn drive_handshakes(
     route: &Route,
     servers: &[Process],

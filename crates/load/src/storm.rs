@@ -12,8 +12,9 @@ use zabra_types::SessionId;
 
 /// How long to wait for a server to restart before failing.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for all clients of a connection storm to get a session. Without this limit, clients that
-/// overflow ZooKeeper's accept backlog may keep retrying for two minutes, with increasing backoff.
+/// How long to wait for all clients to get a session in the benchmark where many clients connect at once.
+/// Without this limit, clients that do not fit into ZooKeeper's accept backlog may keep retrying for two
+/// minutes.
 const STORM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a connect response while a server is restarting. When it elapses, the client reconnects.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -21,7 +22,7 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The results of a benchmark in which many clients connect to a server at the same time.
 #[derive(Debug)]
 pub struct Storm {
-    /// The connections that obtained a session, in blocking mode.
+    /// The sockets of the clients that obtained a session. The sockets are in blocking mode.
     pub streams: Vec<std::net::TcpStream>,
     /// The session id of each connection that obtained a session, in the same order as `streams`.
     pub sessions: Vec<SessionId>,
@@ -29,15 +30,15 @@ pub struct Storm {
     pub elapsed: Duration,
     /// The number of clients that still had no session when the benchmark timed out.
     pub given_up: usize,
-    /// A histogram of how long each client waited for its session, in nanoseconds since all clients started
-    /// connecting.
+    /// A histogram of how long each client waited for its session, in nanoseconds. All waits are measured
+    /// from the moment the clients started connecting.
     pub answered: Histogram<u64>,
     /// The number of reconnects after a connection was refused or closed by the server.
     pub reconnects: u64,
 }
 
-/// Connects one client for each of `sessions`, all at once. A client resumes its session, or creates a new
-/// one for [`SessionId::NONE`].
+/// Connects one client per entry of `sessions`, all at the same time. Each client resumes the given session,
+/// or creates a new one if the entry is [`SessionId::NONE`].
 ///
 /// No client waits for another. A client that is refused or disconnected reconnects immediately. If the
 /// server's accept backlog is full, retrying is left to the kernel, as for real clients.
@@ -91,8 +92,8 @@ pub fn storm(addr: SocketAddr, sessions: &[SessionId], timeout_ms: i32) -> io::R
     Ok(Storm { streams, sessions, elapsed, given_up: left, answered, reconnects })
 }
 
-/// Reconnects repeatedly until a restarting server resumes `session`, and returns that connection. Also
-/// retries if a server that is not ready accepts the connection but does not respond.
+/// Reconnects to a restarting server until it resumes `session`, and returns the connection. Also retries if
+/// the server accepts the connection but is not yet ready to respond.
 ///
 /// # Errors
 /// Fails if the session is rejected or is not resumed within a minute.

@@ -94,8 +94,8 @@ pub fn filled_node(n: usize) -> String {
 pub enum Layout {
     /// Paths of at least 27 bytes: `/bench/fill/d00000/n0000000`.
     Short,
-    /// Deep paths of 115 bytes with long parent paths and 27-byte names, like those in which a database
-    /// tracks the data parts of a replicated table.
+    /// Deeply nested paths of 115 bytes, whose last component is 27 bytes long. They resemble the paths that
+    /// a database uses to track the data parts of a replicated table.
     Long,
 }
 
@@ -215,7 +215,8 @@ fn unique_prefix() -> String {
     format!("{ROOT}/new/{:x}", now.as_micros())
 }
 
-/// A workload that sends a sequence of requests, each on the next connection that is ready.
+/// A workload that sends a fixed sequence of requests. Each request goes to whichever connection is ready
+/// next.
 #[derive(Debug)]
 pub struct Queue<I> {
     /// The remaining requests.

@@ -15,11 +15,12 @@ use tokio::time::{Instant, timeout_at};
 
 /// One mebibyte.
 pub const MIB: usize = 1 << 20;
-/// The size in bytes of the largest HTTP body that needs no reservation from the memory budget.
+/// The size in bytes up to which an HTTP body is exempt from the memory budget.
 pub const SMALL: usize = 64 << 10;
 /// How long a request waits for a connection slot or for memory before it is refused.
 pub const WAIT_MAX: Duration = Duration::from_secs(10);
-/// The memory budget in bytes for all unsent responses to one kind of HTTP request.
+/// The maximum total size in bytes of HTTP responses that are waiting to be sent. The limit applies
+/// separately to each kind of request.
 pub const RESPONSES_MAX: usize = 32 * MIB;
 
 /// A reserved share of the HTTP memory budget. Dropping it makes the memory available to other requests.
@@ -30,7 +31,7 @@ pub type Reservation = OwnedSemaphorePermit;
 #[error("Other large requests are using all of the memory reserved for HTTP requests. Try again later.")]
 pub struct Exhausted;
 
-/// A budget of bytes that requests share, first come first served.
+/// A memory budget, in bytes, that is shared by HTTP requests. Reservations are granted in order of arrival.
 #[derive(Debug)]
 pub struct Pool {
     free: Arc<Semaphore>,
@@ -43,8 +44,8 @@ impl Pool {
         Self { free: Arc::new(Semaphore::new(size)), size }
     }
 
-    /// Waits until `len` bytes can be reserved. A request for more than the pool's size reserves the whole
-    /// pool, so no other request can hold memory at the same time.
+    /// Waits until `len` bytes of the memory budget can be reserved. If `len` exceeds the whole budget,
+    /// reserves all of it, so that no other request can hold a reservation at the same time.
     ///
     /// # Errors
     /// Fails if the memory is not available by the deadline.
@@ -54,8 +55,9 @@ impl Pool {
         reserved.ok().and_then(Result::ok).ok_or(Exhausted)
     }
 
-    /// Reserves memory from the pool for a large response body, and returns the same bytes. The reservation
-    /// is released when they are dropped, after being sent or when the connection closes.
+    /// Reserves memory for a large HTTP response body, and returns the body with the reservation attached.
+    /// The reservation is released when the returned bytes are dropped, which happens after they are sent or
+    /// when the connection closes.
     ///
     /// # Errors
     /// Fails if the memory is not available by the deadline.
@@ -106,7 +108,7 @@ impl Renderer {
     }
 
     /// Builds an HTTP response body by calling `render` on a blocking thread. Waits if too many responses are
-    /// being built or their memory budget is used up.
+    /// being built, or if the memory budget for responses is exhausted.
     pub async fn render(
         &self,
         render: impl FnOnce() -> String + Send + 'static,

@@ -6,7 +6,8 @@ use tokio::sync::watch;
 use zabra_types::{Endpoint, Host, Members, PeerAddress, ServerId};
 use zabra_zab::Membership;
 
-/// Looks up the election or quorum addresses of ensemble members, following membership changes.
+/// Looks up the election or quorum addresses of ensemble members. The results always reflect the current
+/// membership.
 #[derive(Clone, Debug)]
 pub struct Directory {
     own: ServerId,
@@ -72,8 +73,8 @@ impl Directory {
         !votes && self.endpoints(server).iter().all(|endpoint| endpoint.host.is_any())
     }
 
-    /// Returns the host for a member's Kerberos principal. As in ZooKeeper, this is the last address in its
-    /// `server.N` line.
+    /// Returns the host name to use in an ensemble member's Kerberos principal. As in ZooKeeper, this is the
+    /// host of the last address in the member's `server.N` line.
     pub(crate) fn principal_host(&self, server: ServerId) -> Option<Host> {
         let membership = self.membership.borrow();
         let mut lists = [Some(membership.committed()), membership.proposed()].into_iter().flatten();

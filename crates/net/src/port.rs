@@ -197,8 +197,8 @@ mod tests {
         assert_eq!(error.kind(), io::ErrorKind::Unsupported);
     }
 
-    /// Binding must fail as a whole. Otherwise, clients that connect to the address in use would reach a
-    /// different server.
+    /// If any one address is in use, binding must fail entirely. Otherwise, clients that connect to that
+    /// address would reach a different server.
     #[tokio::test]
     async fn bind_fails_if_any_address_is_in_use() {
         let taken = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();

@@ -15,15 +15,15 @@ impl Suspensions {
         Suspension(Arc::clone(&self.0))
     }
 
-    /// Returns whether any guard currently suspends the background activity. If the activity is taking
-    /// snapshots, call this while holding the snapshot lock.
+    /// Returns whether the background activity (taking snapshots or purging logs) is currently suspended by
+    /// any guard. For snapshots, call this while holding the snapshot lock.
     pub fn any(&self) -> bool {
         self.0.load(SeqCst) > 0
     }
 }
 
-/// A guard that prevents a background activity, such as taking snapshots or purging logs, from starting until
-/// it is dropped.
+/// A guard that suspends a background activity, such as taking snapshots or purging logs. The activity cannot
+/// start until the guard is dropped.
 #[derive(Debug)]
 pub struct Suspension(Arc<AtomicUsize>);
 

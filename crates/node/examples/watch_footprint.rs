@@ -10,9 +10,8 @@ use std::process::Command;
 use std::time::Instant;
 use zabra_node::{ConnId, WatchKind, WatchTable};
 
-/// A benchmark scenario for the watch table. There are `conns` connections, and the field `each` is the
-/// number of watches per connection. `path` selects the path to watch, given the connection's index and the
-/// watch's index.
+/// A benchmark scenario for the watch table, with `conns` connections and `each` watches per connection. The
+/// function `path` maps a connection index and a watch index to the path to watch.
 struct Case {
     title: &'static str,
     conns: u32,

@@ -48,7 +48,7 @@ fn is_anyone(scheme: &str, id: &str) -> bool {
     scheme == "world" && id == "anyone"
 }
 
-/// The ACL length in bytes above which check results are cached, so that a long ACL is evaluated only once
+/// The size threshold in bytes for caching ACL check results. An ACL longer than this is evaluated only once
 /// per request and permission.
 const SHORT_LEN_MAX: usize = 1024;
 
@@ -59,7 +59,8 @@ pub(crate) struct AclCheckCache(Option<BTreeMap<(usize, i32), CachedAclCheck>>);
 
 #[derive(Debug)]
 struct CachedAclCheck {
-    /// Keeps the ACL alive, so that its address (the cache key) is not reused by another ACL.
+    /// A reference that keeps the ACL allocated. The cache is keyed by the ACL's memory address, which must
+    /// not be reused for another ACL.
     _list: Arc<[u8]>,
     allowed: bool,
 }

@@ -24,8 +24,8 @@ pub struct QueuedRead {
     pub identities: Arc<[Identity]>,
 }
 
-/// A request that has left a connection's reply queue because all earlier requests have been answered, so its
-/// own reply can now be sent.
+/// A request whose turn has come: all earlier requests on its connection have been answered, so its reply can
+/// now be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Released {
     /// A read request that was waiting for earlier writes on its connection and can now be executed.
@@ -33,8 +33,8 @@ pub enum Released {
     /// A request that was rejected without creating a transaction. Its reply header is built when it leaves
     /// the queue, so that it has the current zxid.
     Refusal(Xid, OpCode, KeeperError),
-    /// The close of a local session, which needs no transaction. Its reply header is built when it leaves the
-    /// queue.
+    /// A closeSession request for a local session, which needs no transaction. The reply header is built when
+    /// the request leaves the reply queue.
     LocalSessionClose(Xid),
     /// A reply that is already encoded.
     Reply(Vec<u8>),
@@ -98,7 +98,7 @@ impl Gate {
         self.push(Released::Read(read));
     }
 
-    /// Queues the rejection of a request that failed without a transaction.
+    /// Queues an error reply for a request that was rejected without creating a transaction.
     pub fn push_refusal(&mut self, xid: Xid, op: OpCode, error: KeeperError) {
         self.push(Released::Refusal(xid, op, error));
     }
@@ -200,7 +200,7 @@ mod tests {
         Read,
         Refusal,
         Write,
-        /// Applies the oldest transaction of any connection.
+        /// Applies the oldest pending transaction, regardless of which connection submitted it.
         Apply,
     }
 
@@ -217,7 +217,7 @@ mod tests {
     /// A reply as the client sees it: the xid, and the last applied zxid at that time.
     type ObservedReply = (i32, i64);
 
-    /// A model server with one reply queue per connection and a single transaction log.
+    /// A simplified server for tests, with one reply queue per connection and a single transaction log.
     #[derive(Default)]
     struct Server {
         gates: [Gate; 3],

@@ -17,8 +17,8 @@ pub struct NodeOptions {
     pub digest: bool,
     /// `reconfigEnabled`: clients may change the ensemble's membership.
     pub reconfig_enabled: bool,
-    /// `standaloneEnabled`: a reconfiguration must leave at least two voters, because a single server would
-    /// run standalone.
+    /// `standaloneEnabled`: if set, a reconfiguration must leave at least two voters, because a single
+    /// remaining server would start in standalone mode.
     pub standalone_enabled: bool,
     /// `multiAddress.enabled`: a member may have several addresses.
     pub multi_address: bool,
@@ -28,8 +28,8 @@ pub struct NodeOptions {
     /// Whether to continue in the next epoch when the zxid counter is exhausted, as a standalone server does.
     /// The leader of an ensemble steps down instead.
     pub rolls_epochs: bool,
-    /// The key for hash tables keyed by path. It should be random, so that clients cannot choose colliding
-    /// paths.
+    /// The seed for hashing znode paths in hash tables. It should be random, so that clients cannot choose
+    /// paths whose hashes collide.
     pub hash_key: [u64; 2],
 }
 

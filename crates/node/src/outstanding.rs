@@ -38,8 +38,8 @@ impl PendingNode {
     }
 }
 
-/// The result of looking up a path in the table of proposed but unapplied znode changes. Passing it to later
-/// calls avoids a second lookup. It stays valid when other paths are changed.
+/// The result of looking up a path in the table of proposed but unapplied znode changes. Later calls accept
+/// this result instead of repeating the lookup. Changes to other paths do not invalidate it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PathLookup {
     hash: u64,
@@ -174,8 +174,8 @@ struct Slot {
     node: Option<PendingNode>,
 }
 
-/// The undo information for one znode: the zxid of its last proposed change and the resulting state, saved
-/// before a multi modifies it. `None` if the znode had no proposed changes.
+/// The saved state of one znode, for rolling back a multi: the zxid of the znode's last proposed change
+/// before the multi, and its state after that change. `None` if the znode had no proposed changes.
 type PreviousSlot = Option<(Zxid, Option<PendingNode>)>;
 
 /// The undo log for the multi that is being prepared.
@@ -183,9 +183,8 @@ type PreviousSlot = Option<(Zxid, Option<PendingNode>)>;
 struct Undo {
     /// Whether a multi is being prepared.
     active: bool,
-    /// The number of proposed but unapplied znode changes when the multi began. Rolling back the multi
-    /// truncates the list of changes to this length. `hints_len` does the same for the list of precomputed
-    /// results.
+    /// The length of the list of pending znode changes when the multi began. A rollback truncates the list to
+    /// this length.
     changes_len: usize,
     hints_len: usize,
     /// For each znode that the multi changed, the index of its pending entry and the state to restore on
@@ -193,7 +192,8 @@ struct Undo {
     slots: Vec<(u32, PreviousSlot)>,
 }
 
-/// The maximum number of allocations kept for reuse, so that memory is released after a burst of changes.
+/// The maximum number of unused allocations kept for reuse. The limit lets memory be freed after a burst of
+/// writes.
 const SPARE_MAX: usize = 1024;
 
 /// The znodes that have proposed but unapplied changes, each in the state that it will have once those
@@ -242,7 +242,8 @@ impl Outstanding {
         self.changes.is_empty()
     }
 
-    /// Returns the node at `path` with outstanding changes included, or `None` if it will not exist.
+    /// Returns the state that the znode at `path` will have once all proposed changes are applied, or `None`
+    /// if it will not exist then.
     pub(crate) fn get<'o, 't>(&'o self, tree: &'t Tree, path: &str) -> Option<ProjectedNode<'o, 't>> {
         self.get_at(self.locate(path), tree, path)
     }
@@ -330,7 +331,8 @@ impl Outstanding {
         }
     }
 
-    /// Stores precomputed results that speed up applying the next znode change of transaction `zxid`.
+    /// Stores precomputed results, such as the znode's location in the tree, for one znode change in
+    /// transaction `zxid`. They make applying the transaction faster.
     pub(crate) fn hint(&mut self, zxid: Zxid, hint: Hint) {
         self.hints.push_back((zxid, hint));
     }

@@ -21,9 +21,9 @@ pub(crate) fn check(tree: &Tree, path: &str, more_nodes: i64, more_bytes: i64) -
     }
 }
 
-/// Returns whether adding `more_nodes` znodes and `more_bytes` bytes would exceed a hard quota limit. A limit
-/// is checked only if the write changes the count that it applies to. A count that is already over its limit
-/// therefore does not block writes that leave it unchanged.
+/// Returns whether adding `more_nodes` znodes and `more_bytes` bytes would exceed a hard quota. The znode
+/// limit is checked only if the write changes the number of znodes, and the byte limit only if it changes the
+/// number of bytes. This applies even if a limit is already exceeded.
 fn exceeds(limits: QuotaLimits, usage: QuotaUsage, more_nodes: i64, more_bytes: i64) -> bool {
     let over =
         |limit: i64, used: i64, more: i64| more != 0 && limit > -1 && used.saturating_add(more) > limit;

@@ -23,7 +23,8 @@ impl Default for ReaperOptions {
     }
 }
 
-/// Paces the removal of containers and TTL nodes (`ContainerManager`).
+/// A scheduler that rate-limits the deletion of empty container znodes and expired TTL znodes
+/// (`ContainerManager` in ZooKeeper).
 ///
 /// Scans the tree at a fixed rate, starting after one interval, and returns the candidates one at a time at
 /// even intervals. The next scan is delayed until all candidates have been returned.
@@ -41,7 +42,8 @@ impl Reaper {
         Self { options, next_check: now + options.check_interval, next_delete: now, due: VecDeque::new() }
     }
 
-    /// Returns when [`Reaper::poll`] should next be called, or `None` if deletion is disabled.
+    /// Returns the deadline for the next call to [`Reaper::poll`], or `None` if container and TTL cleanup is
+    /// disabled.
     pub fn next_deadline(&self) -> Option<Now> {
         match (self.options.per_minute_max, self.due.is_empty()) {
             (0, _) => None,
@@ -72,8 +74,8 @@ impl Reaper {
         self.due.len()
     }
 
-    /// Returns the pause between deletions. It is rounded down to whole milliseconds as in ZooKeeper, so the
-    /// pause is zero above 60,000 deletions per minute.
+    /// Returns the delay between two deletions of container or TTL znodes. As in ZooKeeper, it is rounded
+    /// down to whole milliseconds, so it is zero if more than 60,000 deletions per minute are allowed.
     fn pause(&self) -> Duration {
         Duration::from_millis(u64::from(60_000 / self.options.per_minute_max.max(1)))
     }

@@ -1,4 +1,4 @@
-//! Replies to writes.
+//! Encodes the replies to write requests.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -90,7 +90,8 @@ fn put_body(out: &mut Vec<u8>, op: OpCode, applied: &AppliedTxn<'_>) {
     }
 }
 
-/// Appends the body of a reply or of one multi result. A missing Stat is encoded as all zeros.
+/// Appends the body of a write's reply, or of one operation's result in a multi reply. If `stat` is needed
+/// but `None`, a Stat of all zeros is written.
 fn put_result_body(out: &mut Vec<u8>, kind: i32, txn: &Txn<'_>, stat: Option<&Stat>) {
     let stat = stat.copied().unwrap_or_default();
     match txn {
@@ -132,7 +133,8 @@ fn put_results(out: &mut Vec<u8>, subs: &[SubTxn<'_>], outcome: &Outcome) {
     write_multi_end(out);
 }
 
-/// Returns the opcode of a multi result. All creates except the plain one are reported as create2.
+/// Returns the opcode for one operation's result in a multi reply. Results of create2, createContainer and
+/// createTTL all use the create2 opcode.
 const fn result_op(kind: i32, txn: &Txn<'_>) -> OpCode {
     match txn {
         Txn::Create(_) if kind == TxnType::Create.code() => OpCode::Create,

@@ -3,7 +3,7 @@
 use zabra_proto::{ForwardedRequest, OpCode};
 use zabra_types::{Identity, SessionId, Xid};
 
-/// A request of one of this server's own clients.
+/// A request from a client that is connected directly to this server.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientRequest<'a> {
     /// The session that sent the request.
@@ -14,7 +14,7 @@ pub struct ClientRequest<'a> {
     pub op: OpCode,
     /// The undecoded body, without the header.
     pub body: &'a [u8],
-    /// The identities that the connection had when the request arrived.
+    /// The authenticated identities of the client's connection at the time the request arrived.
     pub identities: &'a [Identity],
 }
 

@@ -20,7 +20,8 @@ pub struct ThrottleOptions {
     /// nearly full (`drop_decrease`).
     pub drop_decrease: f64,
     /// The threshold for lowering the probability of dropping connect requests (`decrease_ratio`). The
-    /// probability is lowered only while at most this fraction of the token bucket is used up.
+    /// probability is lowered only while the fraction of tokens missing from the bucket is at most this
+    /// value.
     pub decrease_ratio: f64,
     /// The token cost of each kind of connect request (new global, new local or resumed session). `None` if
     /// `weight_enabled` is off, in which case every request costs one token.
@@ -59,8 +60,8 @@ impl Default for AdmissionWeights {
 
 impl AdmissionWeights {
     /// Creates the token costs of connect requests from the configured values. As in ZooKeeper, a zero or
-    /// negative value is replaced by its default, and a configured cost is raised to at least `local`, the
-    /// cost of a local session.
+    /// negative value is replaced by its default, and a configured `global` or `renew` cost that is below
+    /// `local` is raised to `local`.
     pub fn new(global: i32, renew: i32, local: i32) -> Self {
         let default = Self::default();
         let positive = |set: i32| u32::try_from(set).ok().filter(|&weight| weight > 0);
@@ -119,8 +120,8 @@ impl ConnectionThrottle {
         }
     }
 
-    /// Returns whether to process a connect request. If not, the connection is closed without a response.
-    /// `chance` is a random number in `0..1`.
+    /// Returns whether the throttle admits a connect request. If it does not, the caller closes the
+    /// connection without a response. `chance` is a random number in `0..1`.
     pub fn admit(&mut self, what: Admission, now: Now, chance: f64) -> bool {
         if self.tokens_max == 0 {
             return true;
@@ -166,9 +167,9 @@ impl ConnectionThrottle {
         }
     }
 
-    /// Returns whether to drop this connect request at random, given the random number `chance`. First
-    /// adjusts the drop probability to the token bucket's level, if more than `freeze_ms` have passed since
-    /// the last adjustment.
+    /// Returns whether to drop this connect request, by comparing the random number `chance` with the drop
+    /// probability. The probability is first adjusted according to how full the token bucket is, at most once
+    /// every `freeze_ms` milliseconds.
     fn drops(&mut self, freeze_ms: u64, now: Now, chance: f64) -> bool {
         if now.millis().saturating_sub(self.frozen.millis()) > freeze_ms {
             let missing = self.deficit();
@@ -194,8 +195,8 @@ mod tests {
         Now::new(Duration::from_millis(ms))
     }
 
-    /// One request: its time in milliseconds, the random number, whether it is admitted, and the resulting
-    /// drop probability in thousandths.
+    /// One connect request in a throttle test. The fields are its time in milliseconds, the random number to
+    /// use, whether it should be admitted, and the expected drop probability afterwards, in thousandths.
     type Row = (u64, f64, bool, u32);
 
     fn check(options: ThrottleOptions, rows: &[Row]) {

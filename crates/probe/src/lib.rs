@@ -83,7 +83,8 @@ impl ProbeResult {
 }
 
 impl fmt::Display for ProbeResult {
-    /// Writes the server's role, or the reason there is none.
+    /// Formats the server's mode (such as `leader`) if it is serving clients, and otherwise the reason why no
+    /// mode is available.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Serving(facts) => &facts.mode,

@@ -37,8 +37,8 @@ pub fn read_acl_vector<'a>(reader: &mut Reader<'a>) -> Result<Option<Vec<AclEntr
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AclList<'a>(&'a [u8]);
 
-/// A field limit that accepts any length. ACLs were already checked against the configured limit when they
-/// arrived, and that limit is not available here.
+/// A field size limit that accepts any length, for re-reading stored ACLs. Those ACLs were already checked
+/// against the configured limit when they were received, and that limit is not available here.
 const ANY_LEN: FieldLimit = FieldLimit(i32::MAX as usize);
 
 /// `world:anyone` with all permissions, encoded.

@@ -9,7 +9,8 @@ use zabra_types::{SESSION_PASSWORD_LEN, SessionId, SessionPassword, Zxid};
 pub struct ConnectRequest<'a> {
     /// The client's protocol version. It is always 0 and is ignored.
     pub protocol_version: i32,
-    /// The highest zxid the client has seen. A server that is behind this zxid does not respond.
+    /// The highest zxid that the client has seen. A server whose last zxid is lower does not send a connect
+    /// response.
     pub last_zxid_seen: Zxid,
     /// The requested session timeout in milliseconds.
     pub timeout_ms: i32,

@@ -26,7 +26,8 @@ macro_rules! op_codes {
                 match self { $(Self::$name => $tag,)* }
             }
 
-            /// Returns the class that determines how the server processes the operation.
+            /// Returns the operation's class, such as read or write, which determines how the server
+            /// processes it.
             pub const fn class(self) -> OpClass {
                 match self { $(Self::$name => OpClass::$class,)* }
             }
@@ -44,7 +45,7 @@ pub enum OpClass {
     /// An authentication request, which is handled as soon as it arrives instead of waiting for the session's
     /// earlier requests.
     Immediate,
-    /// Never legal as a request from a client.
+    /// An operation that clients are not allowed to send as a request of its own.
     Internal,
 }
 

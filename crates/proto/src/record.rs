@@ -66,8 +66,8 @@ pub fn get_persisted(reader: &mut Reader<'_>) -> Result<StatPersisted, DecodeErr
     })
 }
 
-/// Appends a complete watch event frame. `zxid` is the triggering transaction, or [`Zxid::NONE`] for events
-/// synthesised by SetWatches.
+/// Appends a complete watch event frame. `zxid` is the zxid of the transaction that triggered the event, or
+/// [`Zxid::NONE`] for a missed event that is reported in response to SetWatches.
 pub fn put_event(out: &mut Vec<u8>, zxid: Zxid, event: EventType, path: &str) {
     // Reserve room for the length prefix, reply header, event type, state, path length and path.
     out.reserve(4 + ReplyHeader::LEN + 12 + path.len());

@@ -29,8 +29,8 @@ pub enum Request<'a> {
     GetChildren(PathWatch<'a>),
     /// Get the names of a node's children, and its Stat.
     GetChildren2(PathWatch<'a>),
-    /// A `sync` request, which makes the server catch up with the leader. The path, which may be null, is not
-    /// used except to be echoed in the reply.
+    /// A `sync` request, which makes the server catch up with the leader. The path may be null, and is only
+    /// echoed in the reply.
     Sync(Option<Cow<'a, str>>),
     /// Keep the session alive.
     Ping,
@@ -46,7 +46,8 @@ pub enum Request<'a> {
     RemoveWatches(WatchQuery<'a>),
     /// Restore watches after a reconnect (SetWatches or SetWatches2).
     SetWatches(SetWatches<'a>),
-    /// List the session's ephemeral nodes with a path prefix, or all of them if the prefix is null.
+    /// List the session's ephemeral znodes whose paths start with the given prefix, or all of them if the
+    /// prefix is null.
     GetEphemerals(Option<Cow<'a, str>>),
     /// Count all descendants of a node.
     GetAllChildrenNumber(PathOnly<'a>),

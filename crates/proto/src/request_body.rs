@@ -21,9 +21,10 @@ pub enum CreateKind {
 /// A create request of any kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Create<'a> {
-    /// The create operation that was sent.
+    /// Which of the four create operations the client sent.
     pub kind: CreateKind,
-    /// The path, without the sequence number. `None` if the client sent null, which the server rejects later.
+    /// The path to create. For a sequential znode, the sequence number is not appended yet. `None` if the
+    /// client sent null, which the server rejects after decoding.
     pub path: Option<Cow<'a, str>>,
     /// The node's data. Null is distinct from empty.
     pub data: Option<&'a [u8]>,
@@ -79,7 +80,7 @@ pub struct SetAcl<'a> {
     pub path: Option<Cow<'a, str>>,
     /// The unvalidated ACL.
     pub acl: Option<Vec<AclEntry<'a>>>,
-    /// The expected aversion, -1 for any.
+    /// The expected ACL version (`aversion`) of the znode, or -1 to match any version.
     pub version: i32,
 }
 
@@ -114,7 +115,8 @@ pub type GetAcl<'a> = PathOnly<'a>;
 /// A request to add a persistent watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddWatch<'a> {
-    /// The path to watch. A null path is decoded as an empty string, so that watch never fires.
+    /// The path to watch. A null path is decoded as an empty string, which results in a watch that never
+    /// fires.
     pub path: Cow<'a, str>,
     /// The raw watch mode.
     pub mode: i32,
@@ -147,7 +149,8 @@ pub struct Reconfig<'a> {
 /// A request to restore a client's watches after a reconnect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetWatches<'a> {
-    /// The last zxid that the client has seen. Later changes trigger watch events.
+    /// The last zxid that the client saw before it reconnected. Watched znodes that changed after this zxid
+    /// trigger watch events.
     pub relative_zxid: Zxid,
     /// Data watches on existing nodes.
     pub data: Vec<Cow<'a, str>>,

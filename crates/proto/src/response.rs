@@ -53,7 +53,7 @@ pub struct ClientInfo<'a> {
     pub user: Cow<'a, str>,
 }
 
-/// The result of one operation in a multi.
+/// The result of one operation in a multi request, as it appears in the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MultiResult<'a> {
     /// The path of the node created by a plain `create`.
@@ -62,12 +62,12 @@ pub enum MultiResult<'a> {
     Create2(Created<'a>),
     /// A node was deleted.
     Delete,
-    /// The Stat after data was set.
+    /// A setData operation succeeded. Contains the znode's new Stat.
     SetData(Stat),
     /// The version check passed.
     Check,
-    /// An error code. If a multi fails, every one of its results is an error, as in ZooKeeper's
-    /// `MultiResponse`.
+    /// An error code for one operation. As in ZooKeeper, if any operation of a multi fails, the response
+    /// contains an error result for every operation (`MultiResponse`).
     Error(i32),
 }
 

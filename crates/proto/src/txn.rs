@@ -11,7 +11,8 @@ pub const TXN_HEADER_LEN: usize = 32;
 /// A transaction's header: its origin, zxid, time and type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnHeader {
-    /// The originating session, or [`SessionId::NONE`] for clean-up initiated by the server.
+    /// The session that sent the request, or [`SessionId::NONE`] if the server itself initiated the
+    /// transaction as a cleanup.
     pub session: SessionId,
     /// The xid of the originating request.
     pub cxid: Xid,
@@ -64,7 +65,7 @@ txn_types! {
     CloseSession = -11;
     /// Records a rejected request.
     Error = -1;
-    /// Creates a node; the response has its path.
+    /// Creates a znode. The response to the client contains the created path.
     Create = 1;
     /// Deletes a node.
     Delete = 2;
@@ -76,7 +77,7 @@ txn_types! {
     Check = 13;
     /// Applies several operations atomically.
     Multi = 14;
-    /// Creates a node; the response has its path and Stat.
+    /// Creates a znode. The response to the client contains the created path and the znode's Stat.
     Create2 = 15;
     /// Changes the ensemble's membership.
     Reconfig = 16;
@@ -97,7 +98,7 @@ pub struct CreateTxn<'a> {
     pub data: Option<&'a [u8]>,
     /// The ACL, with `auth` entries expanded.
     pub acl: AclList<'a>,
-    /// Whether the node is ephemeral, owned by the session in the header.
+    /// Whether the znode is ephemeral. If so, its owner is the session in the transaction header.
     pub ephemeral: bool,
     /// The parent's cversion after this transaction. The cversion counts how many children have been created.
     /// The value is -1 in logs written before ZooKeeper 3.4, which lack this field.
@@ -134,9 +135,10 @@ pub enum Txn<'a> {
     },
     /// Creates a persistent or ephemeral node (types create and create2).
     Create(CreateTxn<'a>),
-    /// Creates a container node; `ephemeral` is false.
+    /// Creates a container znode. The record's `ephemeral` field is always false.
     CreateContainer(CreateTxn<'a>),
-    /// Creates a node with a TTL in milliseconds; `ephemeral` is false.
+    /// Creates a TTL znode. The second value is the TTL in milliseconds. The record's `ephemeral` field is
+    /// always false.
     CreateTtl(CreateTxn<'a>, i64),
     /// Deletes a node of any type, including containers and TTL nodes.
     Delete {
@@ -158,7 +160,7 @@ pub enum Txn<'a> {
         path: Cow<'a, str>,
         /// The new ACL.
         acl: AclList<'a>,
-        /// The aversion after the change.
+        /// The znode's ACL version (`aversion`) after the change.
         version: i32,
     },
     /// Records a version check. Changes nothing.
@@ -182,8 +184,8 @@ pub fn encode_txn(out: &mut Vec<u8>, header: &TxnHeader, txn: &Txn<'_>, digest: 
     }
 }
 
-/// Appends a transaction header. To build a multi incrementally, follow it with a count, that many calls to
-/// [`put_sub_txn`], and [`put_txn_digest`].
+/// Appends a transaction header. To encode a multi piece by piece, call this first, then append the number of
+/// operations, call [`put_sub_txn`] for each operation, and finish with [`put_txn_digest`].
 pub fn put_txn_header(out: &mut Vec<u8>, header: &TxnHeader) {
     out.put_i64(header.session.raw());
     out.put_i32(header.cxid.raw());
@@ -271,8 +273,8 @@ pub fn decode_txn(payload: &[u8]) -> Result<(TxnHeader, Txn<'_>, Option<TxnDiges
     Ok((reader.header()?, reader.record()?, reader.digest()))
 }
 
-/// Re-encodes a transaction from another server without the surplus bytes that decoding ignores. Returns
-/// `None` if there are no such bytes.
+/// Re-encodes a transaction received from another server, dropping any extra bytes that the decoder skips.
+/// Returns `None` if there are no extra bytes.
 ///
 /// Surplus bytes arise when ZooKeeper rolls back a multi: it changes the type of the sub-transactions before
 /// the failed one to `error`, but keeps their original bodies. It may then log them in that form, or send
@@ -420,7 +422,8 @@ fn take_create<'a>(reader: &mut Reader<'a>) -> Result<CreateTxn<'a>, DecodeError
     })
 }
 
-/// Reads the paths of a closeSession. Returns `None` for old servers, which omit them.
+/// Reads the list of ephemeral znode paths in a closeSession transaction. Returns `None` if there is no list,
+/// as in transactions from old ZooKeeper releases.
 ///
 /// If exactly twelve bytes remain and they start with the integer 2, they are a version 2 digest. They cannot
 /// be a list of two paths, because that would need more than twelve bytes.

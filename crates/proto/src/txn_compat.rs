@@ -10,10 +10,10 @@ use crate::{
 /// The set of transaction types that a learner understands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnCompatibility {
-    /// All types: the learner is a Zabra server.
+    /// The learner is a Zabra server, which supports all transaction types.
     Full,
-    /// The learner is a ZooKeeper server of release 3.5 or later. It is sent only the transaction types that
-    /// 3.5 supports, because it does not report its exact release.
+    /// The learner runs ZooKeeper 3.5 or later. It does not report its exact release, so the leader sends it
+    /// only the transaction types that 3.5 supports.
     Release3_5,
     /// The learner is a ZooKeeper 3.4 server, which has no create2, container, TTL or reconfig transactions.
     Release3_4,
@@ -42,9 +42,9 @@ impl TxnCompatibility {
     }
 }
 
-/// Replaces create2 with create inside a multi, for ZooKeeper 3.5 and 3.6. Those releases do not support
-/// create2 in a multi: they apply the preceding operations and silently skip the rest. Returns `None` if
-/// there is nothing to replace.
+/// Replaces the create2 operations in a multi transaction with plain creates, for ZooKeeper 3.5 and 3.6. When
+/// those releases reach a create2 in a multi, they silently skip it and all later operations. Returns `None`
+/// if there is nothing to replace.
 ///
 /// Both types have the same effect. Only the response differs, and that comes from the server that received
 /// the request.
@@ -65,7 +65,7 @@ fn multi_for_3_5(payload: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Returns the offsets of the type fields of all create2 sub-transactions.
+/// Returns the byte offset of the type field of each create2 operation in an encoded multi transaction.
 fn create2_in_multi(payload: &[u8]) -> Result<Vec<usize>, DecodeError> {
     let mut reader = Reader::with_limit(payload, FieldLimit(i32::MAX as usize));
     reader.take("header", TXN_HEADER_LEN)?;
@@ -80,8 +80,8 @@ fn create2_in_multi(payload: &[u8]) -> Result<Vec<usize>, DecodeError> {
     Ok(offsets)
 }
 
-/// Translates a transaction for release 3.4, whose servers disconnect from a leader that sends an unknown
-/// type. Returns `None` if it needs no translation.
+/// Translates a transaction into types that ZooKeeper 3.4 supports, because a 3.4 server disconnects from its
+/// leader if it receives an unknown type. Returns `None` if no translation is needed.
 ///
 /// All create types become a plain create. The response to create2 differs, but it comes from the server that
 /// received the request, never from the 3.4 learner. That learner stores containers and TTL nodes as ordinary

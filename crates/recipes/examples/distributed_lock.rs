@@ -71,9 +71,9 @@ async fn work(hosts: String, path: String, name: String) -> Result<(), Failure> 
     Ok(client.close().await?)
 }
 
-/// Performs a read-modify-write that must not interleave with another worker's. The account stores the
-/// highest fencing token seen and rejects older ones, so a worker that stalled until its session expired
-/// cannot corrupt it.
+/// Adds a deposit to the account with a read-modify-write, which must not interleave with another worker's.
+/// The account stores the highest fencing token it has seen and rejects lower ones. This keeps a stalled
+/// worker that has lost the lock from corrupting the balance.
 async fn deposit(client: &Client, path: &str, fence: Fence) -> Result<(), Failure> {
     let (balance, highest) = read(client, path).await?;
     if fence.get() <= highest {

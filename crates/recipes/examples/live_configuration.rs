@@ -1,5 +1,5 @@
-//! Live configuration. Workers watch a value and apply changes immediately, an invalid value is ignored, and
-//! two administrators do not overwrite each other's changes.
+//! An example of live configuration. Workers watch a znode, apply each change immediately and ignore invalid
+//! values. Two administrators update the value without overwriting each other's changes.
 //!
 //! `cargo run -p zabra-recipes --example live_configuration [hosts]`
 

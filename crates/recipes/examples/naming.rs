@@ -1,5 +1,6 @@
-//! A naming service based on sequential znodes. Every worker gets a name that has never been used, others
-//! look it up by that name, and the name is removed when the worker's session ends.
+//! An example of a naming service based on sequential znodes. Each worker gets a name that has never been
+//! used before, and other workers can look it up by that name. The name is removed when the worker's session
+//! ends.
 //!
 //! `cargo run -p zabra-recipes --example naming [hosts]`
 

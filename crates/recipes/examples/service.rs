@@ -1,5 +1,5 @@
-//! Group membership, configuration, a lock and a leader election. This is the program that docs/start/languages.md
-//! shows in seven languages.
+//! An example that uses group membership, configuration, a lock and a leader election.
+//! docs/start/languages.md shows the same program in seven languages.
 //!
 //! `cargo run -p zabra-recipes --example service HOSTS`
 

@@ -87,7 +87,8 @@ impl Receipt {
         }
     }
 
-    /// Commits the operations that `add` appends to a transaction, exactly once.
+    /// Commits a transaction exactly once, even if replies are lost. The callback `add` appends the caller's
+    /// operations to the transaction.
     ///
     /// # Errors
     /// [`zabra_client::Error::Multi`] if the server rejects one of the operations, indexed from the first one

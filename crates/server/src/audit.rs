@@ -195,9 +195,8 @@ pub(crate) struct PendingAudit {
 enum AuditedRequest {
     /// A change to a single znode, with the path as the client sent it.
     Single { operation: Operation, path: Option<String>, mode: Option<CreateMode>, acl: Option<String> },
-    /// A multi request. Holds the create mode of each create operation, keyed by the requested path. The
-    /// audit line of a sequential znode has no create mode, because its final path differs from the requested
-    /// one.
+    /// A multi request. Contains the create mode of each create operation, keyed by the requested path. A
+    /// sequential znode's final path is not among these keys, so its audit line shows no create mode.
     Multi(BTreeMap<String, CreateMode>),
 }
 
@@ -317,7 +316,8 @@ impl AuditedRequest {
     }
 }
 
-/// Returns the path and create mode of a create in a multi. Like ZooKeeper, skips creates with a TTL.
+/// Returns the path and create mode if this operation of a multi is a create. As in ZooKeeper, returns `None`
+/// for a create with a TTL.
 fn mode_by_path(part: &MultiOp<'_>) -> Option<(String, CreateMode)> {
     match part {
         MultiOp::Create(create) if create.ttl_ms.is_none() => {
@@ -387,8 +387,8 @@ pub(crate) fn end_of_session(tree: &Tree, session: SessionId, listed: Option<&[C
     listed.iter().map(|path| line(path)).chain(others.map(|path| line(&path))).collect()
 }
 
-/// Returns the audit log line for a failed login as `user`. Certificate logins have no session, because they
-/// happen before one exists.
+/// Returns the audit log line for a failed login as `user`. `session` is `None` for a login by TLS
+/// certificate, which happens before the session is created.
 pub(crate) fn refused_login(session: Option<SessionId>, user: Option<&str>, remote: IpAddr) -> Line {
     login_line(session, user, remote, AuditResult::Failure)
 }

@@ -40,8 +40,8 @@ fn spawn_until_stopped(stop: &watch::Receiver<bool>, work: impl Future<Output = 
     });
 }
 
-/// The maximum number of sessions checked for expiry each time the server's session state (`serving_state`)
-/// is locked.
+/// The maximum number of sessions to check for expiry in one batch. The `serving_state` lock is released
+/// between batches.
 const EXPIRY_BATCH_SIZE: usize = 1000;
 
 /// Expires sessions that have been inactive for their timeout. Deadlines are rounded to whole ticks, so
@@ -102,7 +102,7 @@ async fn reap(core: Arc<Core>) {
     }
 }
 
-/// The interval between checks for whether the server has had no leader for long enough to become read-only.
+/// How often the server checks whether it should enter read-only mode because it has no leader.
 const READ_ONLY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Switches to read-only mode when there is no leader.

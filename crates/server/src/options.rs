@@ -147,8 +147,9 @@ pub(crate) fn connection_throttle(config: &Config, now: Now) -> Option<Connectio
     Some(ConnectionThrottle::new(options, now))
 }
 
-/// Returns how many requests may be outstanding before the server stops reading from clients that are
-/// awaiting a response. As in ZooKeeper, the limit is divided among an ensemble's followers.
+/// Returns the limit on outstanding requests for this server. Above the limit, the server stops reading from
+/// clients that already have a pending request. As in ZooKeeper, the configured limit is divided among an
+/// ensemble's followers.
 pub(crate) fn outstanding_max(config: &Config, voters: usize) -> i64 {
     let sharing = if voters > 2 { voters - 1 } else { 1 };
     i64::from(config.requests.outstanding_max) / i64::try_from(sharing).unwrap_or(i64::MAX)

@@ -206,8 +206,9 @@ impl Server {
         Self::start_audited(config, Arc::new(RealDisk), Some(pages), false).await
     }
 
-    /// Like [`Server::start_with_pages`], for a caller that runs an archiver. Returns the archiver's feed if
-    /// `archive.url` is set. The other ways to start a server refuse that setting.
+    /// Starts a server like [`Server::start_with_pages`], with support for continuous archiving. If
+    /// `archive.url` is set, also returns the feed from which the caller's archiver reads transactions. The
+    /// other start methods fail if `archive.url` is set.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is left running after an error.

@@ -1,4 +1,4 @@
-//! The shell's part of the `zabra` command line.
+//! Defines the arguments of the `zabra shell` subcommand.
 
 use std::ffi::OsString;
 

@@ -85,7 +85,7 @@ impl Fault {
         Self { hint: Some(hint.into()), ..self }
     }
 
-    /// Strips the Java exception class that zkCli prints before the message.
+    /// Removes the Java exception class name from the start of the error message. zkCli prints such a prefix.
     pub(crate) fn without_class(self) -> Self {
         match self.text.split_once(": ") {
             Some((class, text)) if class.starts_with("org.apache.") => Self { text: text.to_owned(), ..self },

@@ -8,7 +8,7 @@ pub(crate) use zabra_cli::export::{acl_json, base64, put_data};
 use zabra_cli::java_time::date;
 use zabra_types::{Acl, Perms, Stat};
 
-/// Formats a `Stat` as zkCli's eleven lines.
+/// Formats a `Stat` as zkCli does, with each of its eleven fields on its own line.
 pub(crate) fn stat(stat: &Stat) -> String {
     format!(
         "cZxid = {:#x}\nctime = {}\nmZxid = {:#x}\nmtime = {}\npZxid = {:#x}\ncversion = {}\ndataVersion = {}\n\

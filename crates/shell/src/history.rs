@@ -7,7 +7,8 @@ use super::words;
 #[derive(Debug, Default)]
 pub(crate) struct History {
     lines: Vec<String>,
-    /// The number of completed commands. `lines` also includes the one that is running.
+    /// The number of completed commands. A command that is still running is stored in `lines` but not counted
+    /// here.
     count: usize,
 }
 
@@ -37,8 +38,8 @@ impl History {
         self.lines.iter().enumerate().skip(from).map(|(number, line)| (number, line.clone())).collect()
     }
 
-    /// Returns the command with this history number, and replaces the running `redo` command with it in the
-    /// history.
+    /// Returns the command with the given history number, for `redo` to run again. In the history, that
+    /// command replaces the `redo` entry itself.
     pub(crate) fn redo(&mut self, number: i64) -> Result<String, Fault> {
         let found = usize::try_from(number).ok().filter(|number| *number < self.count);
         let Some(line) = found.and_then(|number| self.lines.get(number)).cloned() else {

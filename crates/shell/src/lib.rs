@@ -70,8 +70,8 @@ pub(crate) struct Shell {
     should_exit: bool,
     /// Whether the session has created an ephemeral node.
     holds_ephemerals: bool,
-    /// Whether the shell has already printed the address of the server that its commands modify. The address
-    /// is printed once, before the first modifying command, if the user did not specify a server.
+    /// Whether the shell has already told the user which server it is modifying. If the user did not specify
+    /// a server, the shell prints the address once, before the first write command.
     target_announced: bool,
 }
 
@@ -88,7 +88,7 @@ enum InputSource {
 
 /// How long to wait for the connection before showing the first prompt.
 const INITIAL_CONNECT_WAIT: Duration = Duration::from_millis(500);
-/// How long a command waits for the connection before the shell explains the delay.
+/// How long a command waits for a server connection before the shell prints a notice explaining the wait.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs a shell in the given mode. `words` are the arguments after the subcommand name.
@@ -240,7 +240,7 @@ impl Shell {
         self.link.dial()
     }
 
-    /// Returns the connect string as given.
+    /// Returns the connect string (the list of servers) in its original, unparsed form.
     pub(crate) fn server(&self) -> &str {
         self.link.server()
     }
@@ -304,7 +304,8 @@ impl Shell {
         self.run_stdin_lines(runtime)
     }
 
-    /// Returns whether to print prompts: on a terminal, and for scripts that expect zkCli's output.
+    /// Returns whether the shell prints a prompt before each command. Unless the output is JSON, it does so
+    /// on a terminal, and in zkCli mode, where scripts expect the prompts.
     fn prompts(&self) -> bool {
         !self.options.json
             && (self.input == InputSource::Terminal || self.options.mode.prints_zkcli_framing())
@@ -504,8 +505,8 @@ impl Shell {
         Ok(())
     }
 
-    /// Adds a hint about a likely cause that the server does not report: a missing chroot node or a mistake
-    /// in an ACL.
+    /// Adds a hint to an error if the likely cause is a missing chroot znode or a mistake in an ACL. The
+    /// server's error does not mention these causes.
     async fn add_cause_hint(&self, fault: Fault, call: &Call) -> Fault {
         let root = chroot(self.server());
         let cause = match (&fault.keeper, self.client()) {

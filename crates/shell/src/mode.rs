@@ -27,7 +27,8 @@ impl ShellMode {
         self == Self::ZkCli
     }
 
-    /// Returns whether certain failed commands exit with code 0, as they do in zkCli.
+    /// Returns whether the shell exits with code 0 after those command failures for which zkCli also exits
+    /// with 0.
     pub(crate) fn treats_some_failures_as_success(self) -> bool {
         self == Self::ZkCli
     }

@@ -1,5 +1,5 @@
-//! Shell output. Results go to standard output and everything else to standard error, without disturbing a
-//! line being edited.
+//! Prints the shell's output: results to standard output and everything else to standard error. Output never
+//! overwrites a line that the user is typing.
 //!
 //! This is the only module that knows whether the output is a terminal. If it is, control characters from
 //! nodes, servers and user input are escaped; see [`escaped`].
@@ -74,9 +74,9 @@ impl Out {
         if self.json { self.screen.line(value) } else { Ok(()) }
     }
 
-    /// Prints a node's data. On a terminal, the data is escaped and ends with a newline. To a pipe or file,
-    /// the data is written verbatim, and a missing final newline is added unless `whole` is set, which means
-    /// that the data is the command's only output.
+    /// Prints a znode's data. On a terminal, the data is escaped and ends with a newline. On a pipe or file,
+    /// it is written verbatim, followed by a newline if it lacks one. Set `whole` to omit that newline when
+    /// the data is the command's only output.
     pub(crate) fn data(&self, data: &[u8], whole: bool) -> Result<(), Fault> {
         let end: &[u8] = if data.ends_with(b"\n") { b"" } else { b"\n" };
         if self.screen.out_is_terminal {
@@ -106,9 +106,9 @@ struct Inner {
     /// The flag that interrupts the line editor so that output, such as a watch event, can be printed. `Some`
     /// only while the user is editing a line.
     editor: Option<Arc<AtomicBool>>,
-    /// Output that is held back until the editor releases the terminal.
+    /// Output that is delayed until the line editor stops using the terminal.
     waiting: Vec<String>,
-    /// The progress bar on standard error, which is suspended for each line of output.
+    /// The progress bar on standard error. It is hidden briefly whenever a line of output is printed.
     bar: Option<ProgressBar>,
 }
 
@@ -132,7 +132,8 @@ impl Screen {
         }
     }
 
-    /// Returns whether standard output is a regular file, so that it cannot be mixed with terminal output.
+    /// Returns whether standard output is redirected to a regular file, in which case results cannot
+    /// interleave with text on the terminal.
     pub(crate) fn stdout_is_file(&self) -> bool {
         let stdout = io::stdout().as_fd().try_clone_to_owned();
         stdout.and_then(|stdout| File::from(stdout).metadata()).is_ok_and(|stdout| stdout.is_file())
@@ -153,8 +154,8 @@ impl Screen {
         self.lock().bar = bar;
     }
 
-    /// Marks the terminal as in use by the line editor, so that asynchronous output is held back. When such
-    /// output arrives, the `editor` flag is set to interrupt the editor.
+    /// Records that the line editor is using the terminal, which delays asynchronous output such as watch
+    /// events. When such output arrives, the `editor` flag is set to interrupt the editor.
     pub(crate) fn begin_editing(&self, editor: &Arc<AtomicBool>) {
         let mut inner = self.lock();
         editor.store(!inner.waiting.is_empty(), Ordering::Relaxed);
@@ -245,7 +246,7 @@ impl Screen {
 }
 
 impl Inner {
-    /// Runs `write` with the progress bar suspended.
+    /// Hides the progress bar, calls `write`, and then shows the bar again.
     fn with_bar_suspended(&mut self, write: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         match self.bar.clone() {
             Some(bar) => bar.suspend(|| write(self).and_then(|()| self.out.flush())),

@@ -81,8 +81,8 @@ impl Grammar {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Parsed {
     options: Vec<(&'static str, Option<String>)>,
-    /// For each entry in `options`, its index among the words of the command line, or the index of its value
-    /// if that is a separate word.
+    /// The position in the command line of each entry in `options`, counted in words. If an option's value is
+    /// a separate word, the value's position is stored.
     positions: Vec<usize>,
     /// The command name and the positional arguments, each with its index among the words of the command
     /// line.
@@ -153,7 +153,7 @@ pub(crate) fn parse(grammar: &Grammar, words: &[String]) -> Result<Parsed, Fault
 struct Parser<'a> {
     grammar: &'a Grammar,
     parsed: Parsed,
-    /// The option that was just parsed and takes a value which has not been read yet.
+    /// The option whose value the parser expects as the next word, if any.
     waiting: Option<&'static Opt>,
     /// The option selected from a mutually exclusive group.
     selected: Option<&'static str>,
@@ -169,8 +169,8 @@ impl Parser<'_> {
         })
     }
 
-    /// Returns whether a word can be an option's value: any word that is not one of this command's options,
-    /// or a negative number.
+    /// Returns whether `word` can be used as an option's value. It can if it is a negative number or is not
+    /// itself one of this command's options.
     fn may_be_value(&self, word: &str) -> bool {
         let Some(name) = word.strip_prefix('-').filter(|name| !name.is_empty()) else {
             return true;

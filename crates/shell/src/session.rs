@@ -72,8 +72,8 @@ struct Current {
     client: Client,
     since: Instant,
     servers: u32,
-    /// Becomes true once the session has connected for the first time and the shell has printed that event.
-    /// Until then, the server may not exist at all.
+    /// Becomes true once the session has connected for the first time and the shell has printed the
+    /// connection event. While false, the shell does not know whether the server exists.
     connected: watch::Receiver<bool>,
 }
 
@@ -178,7 +178,7 @@ impl ShellSession {
         self.configuration.dial()
     }
 
-    /// Returns the connect string as given.
+    /// Returns the connect string (the list of servers) in its original, unparsed form.
     pub(crate) fn server(&self) -> &str {
         &self.server
     }
@@ -211,8 +211,8 @@ impl ShellSession {
         }
     }
 
-    /// Closes the session without printing anything. If `keep` is set, only disconnects, so that the session
-    /// lives until it expires.
+    /// Closes the session without printing anything. If `keep` is set, only closes the connection and leaves
+    /// the session on the server until it expires.
     pub(crate) async fn leave(&mut self, keep: bool) {
         if let Some(teller) = self.state_reporter.take() {
             teller.abort();
@@ -242,15 +242,15 @@ impl SessionHandle {
         }
     }
 
-    /// Returns the reason that there is no connection.
+    /// Returns a message that explains why the session is not connected to a server.
     pub(crate) fn connect_error(&self) -> String {
         self.client()
             .and_then(|client| client.obstacle())
             .unwrap_or_else(|| "no server has responded yet".to_owned())
     }
 
-    /// Resolves with the connection error once every server has had time to respond and none was reachable.
-    /// Never resolves for a session that has been connected before.
+    /// Waits until all servers have proved unreachable, then returns the connection error. Never returns if
+    /// the session has ever been connected.
     pub(crate) async fn unreachable(&self) -> String {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;

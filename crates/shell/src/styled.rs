@@ -2,8 +2,8 @@
 
 use zabra_cli::escape::escaped;
 
-/// A line of styled text. Only the shell adds colours: each piece of text is escaped, so node data cannot
-/// inject terminal sequences.
+/// A line of output text that may be coloured. Each piece of text is escaped before colours are added, so
+/// znode data cannot inject terminal escape sequences.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Styled {
     text: String,
@@ -48,7 +48,7 @@ impl Styled {
         self.with("1;31", text)
     }
 
-    /// Appends green text, for something created or held.
+    /// Appends green text, used for things such as a created znode or a held lock.
     pub(crate) fn green(self, text: &str) -> Self {
         self.with("32", text)
     }
@@ -58,7 +58,7 @@ impl Styled {
         self.with("31", text)
     }
 
-    /// Appends yellow text, for something changed or waiting.
+    /// Appends yellow text, used for things such as a changed znode or a client waiting for a lock.
     pub(crate) fn yellow(self, text: &str) -> Self {
         self.with("33", text)
     }

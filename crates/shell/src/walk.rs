@@ -19,7 +19,8 @@ const PREFETCH: usize = 32;
 #[derive(Debug)]
 pub(crate) struct Walk {
     client: Client,
-    /// If present, the traversal sets a watch on each node and registers it here.
+    /// The shell's watch registry. If it is present, the traversal sets a watch on each znode and adds the
+    /// watch to the registry.
     watches: Option<Watches>,
     /// The paths that have been discovered but not yet returned by the traversal, in output order.
     ready: VecDeque<String>,
@@ -49,7 +50,8 @@ impl Walk {
         Ok(Self { client, watches, ready: VecDeque::from([root.to_owned()]), parents, skipped: None })
     }
 
-    /// Makes the traversal skip nodes whose children it is not allowed to list.
+    /// Makes the traversal skip a znode, instead of failing, if the client lacks permission to list its
+    /// children.
     pub(crate) fn skip_unreadable(&mut self) {
         self.skipped = Some(0);
     }

@@ -13,7 +13,7 @@ use zabra_client::{EventType, OneShot, SessionState, WatchEvent, WatchStream};
 
 use super::output::{EventOutput, Out};
 
-/// The type of a watch, which determines the name of its removal event.
+/// The type of a watch. It determines the event name that the shell prints when the watch is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WatchKind {
     /// A data or existence watch.
@@ -49,7 +49,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Inner {
     pending: Vec<Pending>,
-    /// Recently printed events. One change fires all watches on a node, but zkCli shows it only once.
+    /// Recently printed watch events, kept to suppress duplicates. One change can trigger several watches on
+    /// a znode, but zkCli prints the event only once.
     printed: VecDeque<WatchEvent>,
 }
 

@@ -11,7 +11,7 @@ pub(crate) struct Word {
     pub(crate) span: Range<usize>,
 }
 
-/// An unclosed quote at this byte offset.
+/// The error for an input line with an unclosed quote. Contains the byte offset of the opening quote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnclosedQuote(pub(crate) usize);
 

@@ -11,7 +11,8 @@ use crate::small_file;
 use crate::snapshot::NEW_SNAPSHOT_PREFIX;
 use crate::{Disk, VERSION_DIR};
 
-/// The name of the file next to `version-2` that permits starting with an empty database.
+/// The name of the marker file that allows a server to start with an empty database. The file is in the data
+/// directory, next to the `version-2` subdirectory.
 const INITIALIZE_NAME: &str = "initialize";
 
 /// The name of a file that is created and removed to check that a directory is writable.
@@ -51,7 +52,7 @@ pub enum DirError {
     SnapshotsAmongLogs {
         /// The directory.
         dir: PathBuf,
-        /// One of the snapshots.
+        /// The name of one snapshot file found in the transaction log directory.
         name: String,
     },
     /// The snapshot directory contains transaction logs.
@@ -62,7 +63,7 @@ pub enum DirError {
     LogsAmongSnapshots {
         /// The directory.
         dir: PathBuf,
-        /// One of the logs.
+        /// The name of one transaction log file found in the snapshot directory.
         name: String,
     },
 }
@@ -73,8 +74,8 @@ impl DataDirs {
         Self { snapshots: data_dir.join(VERSION_DIR), logs: data_log_dir.join(VERSION_DIR) }
     }
 
-    /// Creates missing directories, and checks that both are writable and that no file is in the wrong one.
-    /// Mirrors the constructor of `FileTxnSnapLog`.
+    /// Creates the snapshot and log directories if needed, and checks that both are writable and that neither
+    /// contains the other's kind of file. Mirrors the constructor of `FileTxnSnapLog`.
     ///
     /// # Errors
     /// Fails if either directory is unusable.
@@ -88,7 +89,8 @@ impl DataDirs {
         self.check_misplaced_files(disk)
     }
 
-    /// Checks that no file is in the wrong directory.
+    /// Checks that the transaction log directory contains no snapshots and that the snapshot directory
+    /// contains no transaction logs.
     ///
     /// # Errors
     /// Fails if a file is misplaced or a directory cannot be listed.

@@ -164,15 +164,16 @@ impl Disk for RealDisk {
     }
 }
 
-/// Returns whether `error` means that directories cannot be fsynced at all, as on some network and FUSE file
-/// systems. Any other error is a disk failure.
+/// Returns whether `error` means that the file system does not support fsync on directories, as with some
+/// network and FUSE file systems. Any other error is a disk failure.
 fn has_no_dir_sync(error: &io::Error) -> bool {
     let Some(errno) = Errno::from_io_error(error) else { return false };
     [Errno::INVAL, Errno::BADF, Errno::NOSYS, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::ISDIR, Errno::ACCESS]
         .contains(&errno)
 }
 
-/// Warns, once per directory, that its entries cannot be made durable.
+/// Logs a warning that `dir` cannot be fsynced, so changes to its entries may not be durable. Logs at most
+/// once per directory.
 fn warn_once(dir: &Path, error: &io::Error) {
     static WARNED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let is_first = WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert(dir.to_owned());

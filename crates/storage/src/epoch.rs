@@ -22,7 +22,7 @@ const CURRENT_NAME: &str = "currentEpoch";
 /// The maximum number of bytes to read from an epoch file. Any valid epoch is shorter.
 const CONTENTS_MAX: usize = 64;
 
-/// The durable epochs of a member.
+/// The accepted and current epochs that an ensemble member stores on disk.
 ///
 /// Invariant: the epoch of the last transaction ≤ `current` ≤ `accepted`. The exception is the moment during
 /// synchronization when transactions are on disk but `current` has not been raised yet. [`load_epochs`]
@@ -55,7 +55,7 @@ pub enum EpochError {
         dir.join(CURRENT_NAME).display(), ACCEPTED_NAME, AcceptedEpochDisplay(*accepted, *last_zxid)
     )]
     NeverAccepted {
-        /// The directory of both files.
+        /// The directory that contains the `acceptedEpoch` and `currentEpoch` files.
         dir: PathBuf,
         /// The value of `acceptedEpoch`, or `None` if the file is missing.
         accepted: Option<Epoch>,
@@ -215,7 +215,8 @@ fn parse(contents: &[u8]) -> Option<Epoch> {
     }
 }
 
-/// Returns the epoch in the temporary file of an interrupted `currentEpoch` write, if it can be parsed.
+/// Returns the epoch stored in the temporary file that is left behind when a write of `currentEpoch` is
+/// interrupted. Returns `None` if there is no such file or it cannot be parsed.
 fn unfinished_current(disk: &dyn Disk, dir: &Path) -> Result<Option<Epoch>, StorageError> {
     let path = dir.join(format!("{CURRENT_NAME}{NEW_SUFFIX}"));
     Ok(small_file::read(disk, &path, CONTENTS_MAX)?.and_then(|contents| parse(&contents)))

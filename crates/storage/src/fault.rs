@@ -23,14 +23,15 @@ pub struct FaultDisk {
 /// The kind of failure to inject into a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The call has no effect and returns EIO. As on Linux, a failed sync permanently loses the data it
-    /// should have synced, and later syncs succeed without it.
+    /// The disk call has no effect and returns EIO. If the call is an fsync, the unsynced data is lost
+    /// permanently, as on Linux: later fsyncs succeed but do not write it.
     Io,
     /// The call has no effect and returns ENOSPC.
     NoSpace,
     /// A write stops half-way with ENOSPC; other calls behave as with [`Fault::NoSpace`].
     ShortWrite,
-    /// Power is lost during the call. It and all later mutating calls fail until [`FaultDisk::crash`].
+    /// Simulates a power loss during the disk call. That call and all later modifying calls fail until the
+    /// test calls [`FaultDisk::crash`].
     PowerLoss,
 }
 
@@ -41,11 +42,11 @@ pub enum Loss {
     Nothing,
     /// All unsynced data is lost.
     Unsynced,
-    /// In each file, the unsynced writes survive up to a random point, with the last surviving write cut at a
-    /// sector boundary. Unsynced directory changes also survive up to a random point.
+    /// Each file keeps a random prefix of its unsynced writes, with the last kept write cut off at a sector
+    /// boundary. A random prefix of the unsynced directory changes is kept too.
     Prefix,
-    /// Each sector of each unsynced write independently survives or is lost. Unsynced directory changes
-    /// survive up to a random point.
+    /// Each sector of each unsynced write is kept or lost at random. A random prefix of the unsynced
+    /// directory changes is kept.
     Scattered,
 }
 
@@ -99,7 +100,7 @@ impl FaultDisk {
         self.lock().calls
     }
 
-    /// Makes the `nth` mutating call from now fail, counting from 1.
+    /// Schedules `fault` for the `nth` future call that modifies the disk. The next such call is number 1.
     pub fn fail_at(&self, nth: u64, fault: Fault) {
         let mut state = self.lock();
         let call = state.calls + nth;

@@ -1,4 +1,5 @@
-//! A wrapper around the real disk that lets a program pause or cut off the I/O of the servers it starts.
+//! A wrapper around the real file system that lets a program pause or block the disk writes of servers that
+//! it runs in-process.
 
 use std::io;
 use std::path::Path;
@@ -7,9 +8,10 @@ use std::{fmt, fs};
 
 use crate::{DirEntry, Disk, DiskFile, RealDisk};
 
-/// Controls whether and when each mutating call reaches the disk.
+/// A hook that can delay or reject each operation that modifies the disk.
 pub trait DiskGate: fmt::Debug + Send + Sync + 'static {
-    /// A guard returned by the gate and held while the permitted disk operation runs.
+    /// The guard that [`DiskGate`] returns when it allows a disk operation. It is held until the operation
+    /// ends.
     type Pass<'a>
     where
         Self: 'a;
@@ -28,7 +30,7 @@ pub trait DiskGate: fmt::Debug + Send + Sync + 'static {
     fn sync(&self) -> io::Result<Option<Self::Pass<'_>>>;
 }
 
-/// The operating system's file system behind a [`DiskGate`]. Reads bypass the gate.
+/// The real file system, with every modification controlled by a [`DiskGate`]. Reads are not affected.
 #[derive(Debug)]
 pub struct GatedDisk<G> {
     gate: Arc<G>,

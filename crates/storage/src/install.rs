@@ -43,7 +43,7 @@ pub enum InstallError {
         /// The start of the file's contents.
         contents: String,
     },
-    /// The snapshot exists under neither its temporary nor its final name.
+    /// The snapshot that was being installed cannot be found under its temporary name or its final name.
     #[error("{} says that {} is being installed, but there is no such snapshot", marker.display(), snapshot.display())]
     NoSnapshot {
         /// The marker file.
@@ -53,9 +53,9 @@ pub enum InstallError {
     },
 }
 
-/// Replaces the on-disk database with `tree`, which was received from a leader and contains everything up to
-/// `zxid`. Its snapshot becomes the only one and all logs are removed. The new database is durable when this
-/// returns.
+/// Replaces the on-disk database with `tree`, which was received from a leader and contains all transactions
+/// up to `zxid`. Writes `tree` as a snapshot and removes all other snapshots and all logs. The new database
+/// is durable when this returns.
 ///
 /// After a crash during the call, either the old database is intact or [`crate::recover()`] completes the
 /// installation. The epoch files are not changed; `currentEpoch` is raised later, once the transactions

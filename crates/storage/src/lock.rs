@@ -21,8 +21,8 @@ use crate::{DataDirs, Disk};
 /// The name of the lock file in each of the two directories.
 const LOCK_NAME: &str = "zabra.lock";
 
-/// How long to wait for a lock that may still be held by an exiting process, or by a child it has just
-/// forked.
+/// How long to wait for the data directory lock. A process that is exiting, or a child that it has just
+/// forked, may hold the lock briefly.
 const RELEASE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The interval between attempts to take the lock.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -144,7 +144,8 @@ impl Drop for DirLock {
     }
 }
 
-/// Opens the lock file, falling back to read-only if another user's server left it behind.
+/// Opens the lock file. Opens it read-only if it is not writable, which happens when a server run by another
+/// OS user created it.
 fn open(path: &Path) -> io::Result<File> {
     let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
     match opened {
@@ -153,7 +154,8 @@ fn open(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Writes the holder's description to the lock file. It is only informational.
+/// Writes a description of the process that holds the lock into the lock file. The text is only informational
+/// and does not affect locking.
 fn write_holder(mut file: &File, holder: &str) -> io::Result<()> {
     // Skip the fsync, which would slow every start. On a network file system, other machines see the text
     // after a few seconds.

@@ -15,9 +15,9 @@ use crate::{
     list_logs, load_epochs, recover,
 };
 
-/// The maximum number of bytes to read at startup from logs older than the snapshot, to fill the in-memory
-/// transaction history. The limit favours a fast start, because a short history only makes some learners
-/// synchronize more slowly.
+/// The maximum number of bytes of pre-snapshot transaction logs that are read at startup to fill the
+/// in-memory transaction history. The limit keeps startup fast. A shorter history only makes some learners
+/// slower to synchronize.
 const OLDER_LEN_MAX: u64 = 128 << 20;
 
 /// Limits on the history that a member keeps in memory.
@@ -32,8 +32,8 @@ pub struct RecentLimits {
 /// The most recent logged transactions, without gaps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecentHistory {
-    /// The zxid just before the first transaction in `txns`, or the server's last zxid if `txns` is empty. It
-    /// may be the start of an epoch (counter 0), which is not a transaction.
+    /// The zxid just before the first transaction in `txns`, or the server's last zxid if `txns` is empty.
+    /// Its counter may be 0, in which case it marks the start of an epoch and not an actual transaction.
     pub floor: Zxid,
     /// The zxid and payload (header, record and digest) of each transaction, as normalized by [`normalize_txn`].
     pub txns: Vec<(Zxid, Bytes)>,
@@ -184,9 +184,9 @@ impl RecentTxnBuffer {
     }
 }
 
-/// Reads the last logged transactions up to the snapshot's zxid `base`. Only a gapless sequence within the
-/// snapshot's epoch is returned, because logs from older epochs may be incomplete or uncommitted; see
-/// [`crate::find_in_log`].
+/// Reads the most recent logged transactions up to `base`, the zxid of the loaded snapshot. Returns only
+/// consecutive transactions from the snapshot's epoch, because logs from older epochs may be incomplete or
+/// uncommitted; see [`crate::find_in_log`].
 fn read_before_snapshot(
     disk: &dyn Disk,
     options: &RecoverOptions,

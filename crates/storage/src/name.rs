@@ -7,7 +7,8 @@ use zabra_types::Zxid;
 use crate::error::{DiskOperation, IoContext, StorageError};
 use crate::{DirEntry, Disk};
 
-/// The subdirectory of a data directory that names the format version. It is the only version.
+/// The name of the subdirectory that holds snapshots and logs. The number is the storage format version, and
+/// no other version is supported.
 pub const VERSION_DIR: &str = "version-2";
 
 /// The temporary name of a new log file. It does not start with `log.`, so that ZooKeeper does not mistake it
@@ -59,7 +60,7 @@ pub fn log_name(zxid: Zxid) -> String {
     format!("log.{:x}", zxid.raw())
 }
 
-/// Returns the name of the snapshot that is complete up to `zxid`.
+/// Returns the file name for a snapshot that contains all transactions up to `zxid`.
 pub fn snapshot_name(zxid: Zxid, compression: Compression) -> String {
     format!("snapshot.{:x}{}", zxid.raw(), compression.suffix())
 }

@@ -29,7 +29,8 @@ pub struct RemovedFile {
 pub struct LogHold {
     /// The transactions after this zxid are still needed.
     pub after: Zxid,
-    /// The maximum total size of the files that are kept only for this request.
+    /// The maximum total size in bytes of the old files that a purge may keep solely because they are not
+    /// archived yet.
     pub bytes_max: u64,
 }
 
@@ -38,9 +39,9 @@ pub struct LogHold {
 pub struct Purged {
     /// The files that were removed.
     pub removed: Vec<RemovedFile>,
-    /// The total size of the files that were kept only for the [`LogHold`].
+    /// The total size in bytes of the files that the purge would have deleted without the [`LogHold`].
     pub held_bytes: u64,
-    /// Whether the [`LogHold`] was ignored because it exceeded its limit.
+    /// Whether the purge ignored the [`LogHold`] because the files to keep exceeded the hold's size limit.
     pub hold_exceeded: bool,
 }
 
@@ -61,8 +62,9 @@ pub fn purge(
     purge_holding(disk, dirs, retain, unusable, None).map(|purged| purged.removed)
 }
 
-/// Like [`purge`], but also keeps the logs that `hold` asks for, unless they exceed its limit. The snapshot
-/// before those logs is kept too, because the log counts as complete only after the oldest snapshot.
+/// Deletes old files like [`purge`], but keeps the logs that `hold` requests, unless their size exceeds the
+/// hold's limit. Also keeps the snapshot that precedes those logs, because readers only trust logs newer than
+/// the oldest snapshot to be complete.
 ///
 /// # Errors
 /// Fails, without removing anything, if a directory cannot be listed.

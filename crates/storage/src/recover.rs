@@ -75,10 +75,12 @@ pub enum RecoveryOrigin {
         /// The uncompressed size in bytes.
         len: u64,
     },
-    /// The transaction logs alone, because there is no snapshot and `snapshot.trust.empty` is set. A snapshot
-    /// of the empty database has been written, so the next start does not need that setting.
+    /// The tree was rebuilt from the transaction logs only, because there is no snapshot and
+    /// `snapshot.trust.empty` is set. Recovery has written a snapshot of an empty database, so the next start
+    /// does not need that setting.
     Logs,
-    /// A new empty database, whose creation was allowed. Its first snapshot has been written.
+    /// No data was found, so recovery created an empty database, as the settings allow, and wrote its first
+    /// snapshot.
     Empty,
     /// No data was found and creating a database is not allowed, so data may have been lost. A standalone
     /// server must not start, and an ensemble member must get its data from a leader.
@@ -100,8 +102,8 @@ pub struct RecoveryReport {
     pub mismatches: u64,
     /// The first few digest mismatches.
     pub first_mismatches: Vec<DigestMismatch>,
-    /// The last zxid whose changes the fuzzy snapshot contains, if the logs end before that zxid. `None` if
-    /// the logs cover the whole snapshot.
+    /// The zxid of the latest change in the fuzzy snapshot, if the transaction logs end before that zxid.
+    /// `None` if the logs contain every transaction reflected in the snapshot.
     pub uncovered: Option<Zxid>,
 }
 
@@ -159,7 +161,8 @@ pub enum RecoverError {
         /// Each snapshot and the reason it was rejected.
         rejected: Vec<RejectedSnapshot>,
     },
-    /// A damaged snapshot is newer than everything that could be recovered without it.
+    /// A damaged snapshot has a later zxid than the older snapshots and the logs can restore, so skipping it
+    /// would lose data.
     #[error(
         "the snapshot {} is damaged, and the older snapshots and the logs only restore the data up to {reached}, which is older than the damaged snapshot",
         rejected.file.display()
@@ -294,8 +297,8 @@ pub(crate) fn restore_upto(
     restore_range(disk, options, Some(last), unfit, |_, _| {})
 }
 
-/// The snapshots that cannot be used to restore the tree as of a given zxid. Their file names have that zxid
-/// or an earlier one, but they are fuzzy and contain changes from later transactions.
+/// The snapshots that are too new for restoring the tree as of a target zxid. The zxid in each file name is
+/// not above the target, but the snapshots are fuzzy and contain changes from after it.
 #[derive(Debug, Default)]
 pub(crate) struct TooNewSnapshots(Vec<PathBuf>);
 

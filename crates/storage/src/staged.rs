@@ -20,25 +20,27 @@ use crate::{
     small_file, snapshot_name,
 };
 
-/// The name of the file that holds the epoch above which a restored database must continue.
+/// The name of the file in which a restore records an epoch. The ensemble must use a higher epoch for the
+/// restored database.
 const RESTORE_EPOCH_NAME: &str = "restoreEpoch";
 
-/// The counter (low 32 bits) of the zxid under which a restored database is stored. It is higher than the
-/// counter of every transaction that the leader has proposed.
+/// The counter (low 32 bits) of the zxid that a leader assigns to a database restored from a backup. It is
+/// higher than the counter of every transaction that the leader has proposed.
 const RESTORED_COUNTER: u32 = u32::MAX - 0xf;
 
-/// Returns the zxid under which the leader of `epoch` stores a restored database.
+/// Returns the zxid that the leader of `epoch` assigns to a database restored from a backup.
 pub fn restored_zxid(epoch: Epoch) -> Zxid {
     Zxid::new(epoch, RESTORED_COUNTER)
 }
 
-/// Returns whether a database that ends at `zxid` was restored and has not changed since.
+/// Returns whether `zxid` is the special zxid that a restore assigns. If it is a database's last zxid, the
+/// database has not changed since it was restored.
 pub fn is_restored_zxid(zxid: Zxid) -> bool {
     zxid == restored_zxid(zxid.epoch())
 }
 
-/// Returns the epoch above which a restored database must continue, if a restore recorded one in the snapshot
-/// directory `dir`.
+/// Returns the epoch that a restore recorded in the snapshot directory `dir`, if any. The ensemble must use a
+/// higher epoch for the restored database.
 ///
 /// # Errors
 /// Fails on a disk error, or if the file does not contain an epoch.
@@ -54,8 +56,8 @@ pub fn forget_restore_epoch(disk: &dyn Disk, dir: &Path) -> Result<(), StorageEr
     small_file::remove(disk, &dir.join(RESTORE_EPOCH_NAME)).map(drop)
 }
 
-/// A restored database that is on disk but not yet part of the data. Dropping it removes the file. At most
-/// one may exist for a directory.
+/// A restored database that has been written to a temporary snapshot file but has not yet replaced the
+/// server's data. Dropping it removes the file. At most one may exist per directory.
 #[derive(Debug)]
 pub struct StagedRestore {
     disk: Arc<dyn Disk>,
@@ -82,8 +84,9 @@ impl StagedRestore {
         Ok(Self { disk: Arc::clone(disk), dirs: dirs.clone(), path, name, zxid })
     }
 
-    /// Durably makes the staged snapshot the whole database, which must continue in an epoch above `epoch`.
-    /// The old snapshots and logs move into a subdirectory called `old_files`.
+    /// Durably replaces the server's database with the staged snapshot, and records that the next epoch must
+    /// be higher than `epoch`. Moves the old snapshots and logs into a subdirectory whose name is given by
+    /// `old_files`.
     ///
     /// The caller must ensure that the log has no pending writes and that no snapshot is being written. It
     /// must then call [`crate::TxnLog::restart_after`].

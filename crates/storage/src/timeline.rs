@@ -17,8 +17,8 @@ use zabra_types::{Epoch, KeeperError, SessionId, WallTime, Xid, Zxid};
 
 use crate::{Disk, LogError, LogOptions, TxnLog};
 
-/// The minimum amount by which the epoch is raised after a restore. Servers with the old data would need this
-/// many elections to reach the new epoch.
+/// The minimum amount by which a restore raises the epoch. It is large enough that servers still running with
+/// the old data are unlikely to reach the new epoch, since each election adds only one.
 pub const EPOCH_STEP: u32 = 1 << 16;
 
 /// The highest epoch that a restore may move the data to. From epoch 2^31 on, zxids would be negative, and
@@ -35,8 +35,8 @@ pub struct TimelineOptions<'a> {
     pub jitter: u16,
     /// The current time.
     pub time: WallTime,
-    /// The tree that the restore replaces, if it is available. Its counters for sequential znodes are carried
-    /// over.
+    /// The data tree that the restore replaces, if it is available. Its sequence counters, which number
+    /// sequential znodes, are copied to the restored tree.
     pub replaced: Option<&'a Tree>,
     /// Whether to keep the sessions and their ephemeral nodes instead of ending them. This is safe only if
     /// the restore loses no acknowledged write.
@@ -112,8 +112,8 @@ pub fn begin_timeline(tree: &mut Tree, options: TimelineOptions<'_>) -> Result<T
 }
 
 impl Timeline {
-    /// Durably appends the transactions that start the new epoch and close the sessions to the log in `dir`.
-    /// The log must end at the last zxid before the new epoch.
+    /// Durably writes to the transaction log in `dir` the transactions that start the new epoch and close the
+    /// old sessions. The existing log must end at the last zxid before the new epoch.
     ///
     /// Counters from [`TimelineOptions::replaced`] are not transactions: only a snapshot stores them.
     ///

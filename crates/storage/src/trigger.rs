@@ -56,9 +56,9 @@ impl SnapshotTrigger {
         self.entries > self.entries_due && worthwhile || self.bytes_due.is_some_and(|due| self.bytes > due)
     }
 
-    /// Returns whether so many log bytes were replayed at startup that a snapshot should be taken to speed up
-    /// the next start. `tree_size` is the tree's approximate size in bytes. Bytes are compared because a few
-    /// large transactions can take as long as many small ones. ZooKeeper takes a snapshot at every start.
+    /// Returns whether the server should take a snapshot now because it replayed a long log at startup.
+    /// `tree_size` is the tree's approximate size in bytes. The log is measured in bytes, because a few large
+    /// transactions can take as long to replay as many small ones. ZooKeeper takes a snapshot at every start.
     pub fn is_long_to_replay(&self, tree_size: u64) -> bool {
         self.bytes >= REPLAY_MIN.max(tree_size / TREE_SIZE_DIVISOR)
     }

@@ -1,4 +1,4 @@
-//! Removes transactions that the leader does not have from the logs and snapshots.
+//! Truncates a learner's logs and snapshots to discard transactions that its leader does not have.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub enum TruncateError {
     /// A disk operation failed. Calling again resumes the truncation.
     #[error(transparent)]
     Disk(#[from] StorageError),
-    /// No snapshot is old enough, so the remaining history could not be loaded.
+    /// No snapshot is old enough to rebuild the database as of the truncation zxid.
     #[error("there is no snapshot at or before zxid {zxid}")]
     NoSnapshot {
         /// The last transaction to keep.

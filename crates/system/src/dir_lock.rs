@@ -4,8 +4,8 @@ use zabra_storage::{DataDirs, DirInUse, DirLock, Disk, dir_size};
 
 use crate::processes;
 
-/// Locks the data directories until the returned guard is dropped. `by` describes this process, in addition
-/// to its pid, to any other process that finds the lock.
+/// Locks the data directories until the returned guard is dropped. Another process that fails to get the lock
+/// is shown this process's pid and the description `by`.
 ///
 /// ZooKeeper takes no lock, so a ZooKeeper server that uses the directories is detected by scanning this
 /// machine's processes.

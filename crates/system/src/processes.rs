@@ -41,8 +41,8 @@ impl ServerProcess {
         Some(Self { pid, is_zookeeper, arguments })
     }
 
-    /// Returns whether the server was started with this configuration file, or uses a data directory that the
-    /// file names.
+    /// Returns whether the server process was started with the configuration file `config`, or uses a data
+    /// directory specified in that file.
     pub fn runs_with(&self, config: &Path) -> bool {
         let is_same_file = match &*self.arguments {
             [file] => file == config || is_same(&self.path_via_proc(file), config),
@@ -84,8 +84,8 @@ impl fmt::Display for ServerProcess {
     }
 }
 
-/// Finds a ZooKeeper process that uses one of these directories. ZooKeeper takes no lock on them, so this
-/// relies on its command line.
+/// Finds an Apache ZooKeeper process that uses one of these data directories. ZooKeeper does not lock its
+/// directories, so this inspects the command lines of running processes.
 pub(crate) fn zookeeper_server_on(dirs: &DataDirs) -> Option<ServerProcess> {
     pids()
         .filter(|pid| fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"java")))
@@ -93,7 +93,8 @@ pub(crate) fn zookeeper_server_on(dirs: &DataDirs) -> Option<ServerProcess> {
         .find(|server| server.is_zookeeper && (server.uses(&dirs.snapshots) || server.uses(&dirs.logs)))
 }
 
-/// Returns a hint to append to a bind error: the process that holds the port, or what to check.
+/// Returns a hint to append to the error for a failed port bind. The hint identifies the process that is
+/// using the port, or suggests what to check.
 pub fn bind_hint(error: &io::Error, port: u16) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => match listener_on(port) {
@@ -150,8 +151,8 @@ fn command_line(pid: u32) -> Option<Vec<PathBuf>> {
     Some(words.map(|word| PathBuf::from(std::ffi::OsString::from_vec(word.to_vec()))).collect())
 }
 
-/// Parses a server's command line into whether it is ZooKeeper and its positional arguments. Returns `None`
-/// for other programs.
+/// Parses a process's command line. For a Zabra or ZooKeeper server, returns a flag that is true for
+/// ZooKeeper, and the positional arguments. Returns `None` for other programs.
 fn server_arguments(words: &[PathBuf]) -> Option<(bool, Vec<PathBuf>)> {
     let class =
         words.iter().position(|word| ZOOKEEPER_CLASSES.iter().any(|class| word.as_os_str() == *class));

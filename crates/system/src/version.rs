@@ -6,8 +6,8 @@ const ZOOKEEPER_VERSION: &str = "3.9.5";
 /// The release date. It is hard-coded, because a build timestamp would make builds non-reproducible.
 const RELEASED: &str = "2026-11-21 00:00 UTC";
 
-/// Returns the full version in ZooKeeper's format: release, revision and date. Tools split it at the first
-/// `-` or at the comma.
+/// Returns the full version string in ZooKeeper's format: release, revision and date. The format matters
+/// because monitoring tools split the string at the first `-` or at the comma.
 pub fn full() -> String {
     format!("{ZOOKEEPER_VERSION}-zabra-{}, built on {RELEASED}", env!("CARGO_PKG_VERSION"))
 }

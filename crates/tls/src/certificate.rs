@@ -1,4 +1,4 @@
-//! Certificate summaries, and building a chain from a certificate to its issuers.
+//! Summarizes certificates and builds certificate chains.
 
 use std::time::{Duration, SystemTime};
 
@@ -78,9 +78,9 @@ pub(crate) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
     X509Certificate::from_der(certificate).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, parsed)| parsed)
 }
 
-/// Builds the certificate chain for `key` from the certificates in `pool`: the leaf, followed by its issuers.
-/// If several certificates match the key, prefers `assigned`, which is the one the key store pairs with it,
-/// and otherwise the one that expires last.
+/// Builds the certificate chain for the private key `key` from the certificates in `pool`, leaf first. If
+/// several certificates match the key, the leaf is `assigned` (the key store's choice) if possible, and
+/// otherwise the one that expires last.
 pub(crate) fn chain_of(
     key: &PublicKey,
     assigned: Option<&CertificateDer<'_>>,

@@ -30,8 +30,8 @@ const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long before a certificate expires to start warning.
 const EXPIRES_SOON: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// The maximum total size in bytes of the CA names in a certificate request. Java rejects handshake messages
-/// above 32 KiB.
+/// The maximum total size in bytes of the CA names that a server lists when it requests a client certificate.
+/// The limit exists because Java rejects handshake messages above 32 KiB.
 const CA_NAMES_MAX: usize = 30 * 1024;
 
 /// Locations of the system CA bundle, which is used when no trust store is set, like Java's `cacerts`. These
@@ -60,8 +60,8 @@ struct ReloadState {
     current: Configs,
     stamps: Vec<FileStamp>,
     last_checked: Instant,
-    /// Whether a listening port uses this TLS context. If so, changed key store and trust store files are
-    /// only loaded if they can still be used to accept connections.
+    /// Whether this TLS context is used by a listening port. If so, a reload of the key store or trust store
+    /// is rejected when the new files would make it impossible to accept connections.
     serves: bool,
 }
 
@@ -80,8 +80,8 @@ struct Configs {
     keys: Keys,
 }
 
-/// The reason why TLS settings that suffice for outgoing connections cannot be used to accept connections,
-/// such as a missing key store.
+/// An error for TLS settings that work for outgoing connections but not for accepting connections, for
+/// example because no key store is set.
 #[derive(Clone, Debug)]
 struct CannotServe {
     setting: String,
@@ -116,8 +116,8 @@ impl TlsContext {
         &self.notices
     }
 
-    /// Returns warnings for a listening port that uses this context: reasons why some or all handshakes will
-    /// fail.
+    /// Returns warnings about problems that will make some or all incoming TLS handshakes fail if this
+    /// context is used for a listening port.
     pub fn server_notices(&self) -> Arc<[String]> {
         self.current().server_notices
     }
@@ -155,8 +155,8 @@ impl TlsContext {
         self.current().client
     }
 
-    /// Like `client_config`, for a server at `address`. As in Java, the server's certificate may match that
-    /// address instead of the host name.
+    /// Returns the TLS client configuration for connecting to the server at `address`. As in Java, the
+    /// server's certificate may match that IP address instead of the host name.
     pub fn client_config_for(&self, address: IpAddr) -> Arc<ClientConfig> {
         let Configs { client, verifier, .. } = self.current();
         if !verifier.checks_server_names {
@@ -249,8 +249,8 @@ impl TlsContext {
         own.map_or(Ok(()), |own| own.check_name(hosts))
     }
 
-    /// Checks that a client certificate verified on another port would also be accepted by this context. May
-    /// block on a CRL or OCSP request.
+    /// Checks whether this TLS context trusts the certificate of a client that connected through a port with
+    /// different TLS settings. May block on a CRL or OCSP request.
     ///
     /// # Errors
     /// Fails if the certificate would be rejected.
@@ -303,8 +303,8 @@ impl TlsContext {
     }
 }
 
-/// Returns the modification times and sizes of the store and password files. Call this before reading the
-/// files, so that a change in between triggers another reload.
+/// Returns the modification times and sizes of the key store, trust store and password files. Call this
+/// before reading the files, so that a file modified during the read is reloaded later.
 fn stamps(options: &TlsOptions) -> Vec<FileStamp> {
     let files = |store: &StoreOptions| [store.location.clone(), store.password_path.clone()];
     [files(&options.key_store), files(&options.trust_store)]
@@ -451,8 +451,9 @@ fn check_keys(
     Ok(())
 }
 
-/// Loads the trust anchors. Without a trust store, uses the system CAs, except for quorum connections, where
-/// every server is also a client of the others.
+/// Loads the trusted CA certificates. If no trust store is configured, uses the system CAs. Quorum
+/// connections are an exception and never use the system CAs, because each server also authenticates as a
+/// client to the others.
 fn load_anchors(
     options: &TlsOptions,
     certificates: &mut Vec<CertificateSummary>,

@@ -43,7 +43,7 @@ pub fn store(bytes: &[u8], format: StoreFormat) {
     }
 }
 
-/// Validates the first certificate of a chain whose last certificate is trusted.
+/// Fuzz target that validates the first certificate in `chain`, using the last certificate as the trusted CA.
 pub fn certificate_path(chain: &[Vec<u8>]) {
     let chain: Vec<_> = chain.iter().cloned().map(CertificateDer::from).collect();
     let [leaf, others @ .., root] = &chain[..] else { return };
@@ -59,7 +59,8 @@ pub fn certificate_path(chain: &[Vec<u8>]) {
     }
 }
 
-/// Parses a CRL signed by `issuer` and searches it for `subject`.
+/// Fuzz target that parses `bytes` as a CRL signed by `issuer` and checks whether it lists the certificate
+/// `subject`.
 pub fn crl(issuer: &[u8], subject: &[u8], bytes: &[u8]) {
     let (issuer, subject) = (issuer.into(), subject.into());
     let Some((issuer, subject)) = parse(&issuer).zip(parse(&subject)) else { return };
@@ -69,7 +70,8 @@ pub fn crl(issuer: &[u8], subject: &[u8], bytes: &[u8]) {
     }
 }
 
-/// Parses an OCSP response from `issuer` about `subject`.
+/// Fuzz target that parses `bytes` as an OCSP response for the certificate `subject`, which was issued by
+/// `issuer`.
 pub fn ocsp(issuer: &[u8], subject: &[u8], bytes: &[u8]) {
     let (issuer, subject) = (issuer.into(), subject.into());
     let Some((issuer, subject)) = parse(&issuer).zip(parse(&subject)) else { return };

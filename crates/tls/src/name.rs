@@ -8,7 +8,8 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// The attributes that have keywords in RFC 2253. Java writes all others as numeric OIDs.
+/// The distinguished name attributes that have a short name in RFC 2253, such as `CN`. Java formats all other
+/// attributes as numeric OIDs.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -113,7 +114,7 @@ pub(crate) fn alternative_names<'a>(certificate: &'a X509Certificate<'a>) -> &'a
     }
 }
 
-/// Returns the subject's common name, the legacy way to name a host.
+/// Returns the common name (CN) in the certificate's subject. Older certificates store their host name there.
 pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
     certificate.subject().iter_common_name().last().and_then(|name| text_of(name.attr_value()))
 }
@@ -134,8 +135,9 @@ pub(crate) fn host_names(certificate: &X509Certificate<'_>) -> Vec<String> {
     names
 }
 
-/// Returns whether a certificate is valid for `host`, a name or an IP address. As in Java, an address must be
-/// among the subject alternative names, and the common name is used only if they include no DNS name.
+/// Returns whether a certificate is valid for `host`, which is a host name or an IP address. As in Java, an
+/// IP address must match a subject alternative name. A host name is compared with the common name only if the
+/// certificate has no DNS alternative names.
 pub(crate) fn matches_host(certificate: &X509Certificate<'_>, host: &str) -> bool {
     let names = alternative_names(certificate);
     if let Ok(wanted) = host.trim_matches(['[', ']']).parse::<IpAddr>() {

@@ -89,8 +89,9 @@ pub struct TlsOptions {
     pub detection_timeout: Duration,
     /// The authentication provider that handles client certificates (`ssl.authProvider`).
     pub auth_provider: String,
-    /// Whether reloading of changed stores was requested (`client.certReload`, `sslQuorumReloadCertFiles`).
-    /// Stores are reloaded regardless of this value.
+    /// Whether the configuration asks for key stores and trust stores to be reloaded when they change
+    /// (`client.certReload`, `sslQuorumReloadCertFiles`). Zabra always reloads them, regardless of this
+    /// value.
     pub reload: bool,
     /// Whether FIPS mode is on (`fips-mode`). As in ZooKeeper, quorum connections verify host names only when
     /// it is off.
@@ -192,8 +193,8 @@ impl TlsOptions {
         self.hostname_verification && !(self.prefix == Prefix::Quorum && self.fips)
     }
 
-    /// Returns whether the accepting side verifies the client's host name, which it does with
-    /// [`Peer::check_name`](crate::Peer::check_name).
+    /// Returns whether a server checks that a client's certificate matches the client's host name. The check
+    /// is done by [`Peer::check_name`](crate::Peer::check_name).
     pub fn checks_client_names(&self) -> bool {
         self.checks_server_names() && self.client_hostname_verification
     }

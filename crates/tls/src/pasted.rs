@@ -6,8 +6,8 @@ const ENCODED_PEM: &str = "LS0tLS1CRUdJT";
 /// The prefixes with which base64-encoded private keys and key stores begin: one for RSA and PKCS#12, two
 /// each for EC and Ed25519, and one for JKS.
 const ENCODED_STARTS: [&str; 6] = ["MI", "MEECAQ", "MHcCAQ", "MC4CAQ", "MFECAQ", "/u3+7Q"];
-/// The minimum length of base64 text that is treated as a pasted key. This is shorter than a PEM line, but
-/// longer than a typical file name that has no dot or dash.
+/// The minimum length at which a base64 setting value is treated as a private key pasted in place of a file
+/// path. It is shorter than one PEM line, but longer than most file names that could pass for base64.
 const ENCODED_LEN_MIN: usize = 60;
 
 /// Returns whether a value appears to be the content of a PEM file or a key store rather than a file name.

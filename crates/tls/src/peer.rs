@@ -12,12 +12,12 @@ use crate::name::{address, alternative_names, java_name};
 use crate::options::{IdentityOptions, IdentitySource};
 use crate::verify::{Untrusted, check_host};
 
-/// The certificate chain that the peer presented in the TLS handshake, in which it proved that it holds the
-/// private key.
+/// The certificate chain of a TLS peer. The handshake has proved that the peer holds the private key of the
+/// leaf certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub(crate) certificate: CertificateDer<'static>,
-    /// The other certificates in the peer's chain.
+    /// The certificates that the peer sent in addition to its leaf certificate.
     pub(crate) others: Vec<CertificateDer<'static>>,
 }
 

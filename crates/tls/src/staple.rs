@@ -16,8 +16,8 @@ use crate::verify::{Anchors, RevocationChecker};
 #[derive(Debug)]
 pub(crate) struct Stapler {
     keys: Arc<dyn ResolvesServerCert>,
-    /// The trusted CA certificates, searched for the issuer of the server's certificate if the key store does
-    /// not contain that issuer.
+    /// The trusted CA certificates. They are used to find the issuer of the server's certificate when the key
+    /// store does not contain it.
     anchors: Arc<Anchors>,
     revocation: Arc<RevocationChecker>,
     /// The most recent stapling error, kept to avoid logging it repeatedly.

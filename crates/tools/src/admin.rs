@@ -40,7 +40,7 @@ pub(crate) fn is_url(server: &str) -> bool {
 }
 
 /// Prints a table of the ensemble's servers and any problems, as reported by the admin server at `url`.
-/// Without `json`, fails if clients are not being served or data is at risk.
+/// Unless `json` is set, returns an error if the ensemble is not serving clients or its data is at risk.
 pub(crate) async fn status(dial: &dyn Dial, url: &str, json: bool) -> Result<(), Failure> {
     let ensemble: Ensemble = AdminServer::from_url(url)?.get(dial, "/api/v1/ensemble").await?;
     if json {

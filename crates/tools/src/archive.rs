@@ -1,4 +1,5 @@
-//! `zabra archive`: inspects and verifies a continuous archive, and creates proofs and keys.
+//! Implements `zabra archive`, which inspects and verifies an archive (a continuous backup of the transaction
+//! history), and creates inclusion proofs and keys.
 
 mod access;
 mod arguments;

@@ -1,10 +1,10 @@
-//! Opens the archive that a server's configuration names.
+//! Opens the backup archive specified in a server's configuration.
 
 use zabra_archive::{Store, StoreOptions};
 use zabra_config::{Archive, Secret};
 
-/// Opens the store of `archive.url` without sending a request. Returns `None` if archiving is off. The AWS
-/// environment variables supply the S3 settings that the configuration lacks.
+/// Opens the storage location given by `archive.url`, without contacting it. Returns `None` if archiving is
+/// disabled. S3 settings that are missing from the configuration are read from the AWS environment variables.
 ///
 /// # Errors
 /// Fails if the location is invalid, or if S3 credentials are missing.

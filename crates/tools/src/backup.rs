@@ -105,7 +105,8 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
     print(&report)
 }
 
-/// Returns the data and the name of its source.
+/// Loads the data to back up. Returns the data and the name of the server, directory or archive that it came
+/// from.
 fn read(arguments: &BackupArguments) -> Result<(State, String), Failure> {
     if let Some(from) = &arguments.from {
         let mut source = Source::open(from, &arguments.access)?;
@@ -141,7 +142,7 @@ fn is_backup(path: &Path) -> io::Result<bool> {
     Ok(io::Read::read_exact(&mut File::open(path)?, &mut magic).is_ok() && magic == backup::MAGIC)
 }
 
-/// Makes the temporary file durable under its final name. Returns its length.
+/// Fsyncs the temporary backup file and renames it to `path`. Returns the file's length.
 fn commit(file: NamedTempFile, path: &Path) -> io::Result<u64> {
     file.as_file().sync_all()?;
     let len = file.persist(path)?.metadata()?.len();

@@ -26,8 +26,8 @@ use zabra_types::KeeperError;
 
 /// The timeout for each step of the connection check, such as the TCP connect or the TLS handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for a peer to reject our certificate on a quorum or election port. A peer that accepts it
-/// sends nothing, so the timeout counts as success.
+/// How long to wait for a rejection of our certificate after connecting to a server's quorum or election
+/// port. A server that accepts the certificate sends nothing, so reaching the timeout means success.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first bytes of a TLS alert record.
@@ -318,8 +318,8 @@ fn explain_tls_error(error: &io::Error) -> String {
     }
 }
 
-/// Checks that the server accepts the connection. With TLS 1.3, the client learns that its certificate was
-/// rejected only after the handshake.
+/// Checks that the server really accepted the connection. A completed TLS 1.3 handshake does not prove this,
+/// because a rejection of the client's certificate arrives only afterwards.
 async fn check_response(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     as_server: bool,

@@ -48,7 +48,7 @@ impl CredentialArguments {
 }
 
 impl fmt::Debug for Credentials {
-    /// Omits the secret.
+    /// Formats the credentials without the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credentials({}:…)", self.scheme)
     }

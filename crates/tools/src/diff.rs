@@ -5,7 +5,8 @@ use std::time::Duration;
 use similar::{ChangeTag, TextDiff};
 use zabra_types::Acl;
 
-/// After this time, the diff of two large values is cut short and becomes less precise.
+/// The time limit for computing a diff of two large znode values. After the limit, a less precise diff is
+/// produced.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 const CONTEXT_LINES: usize = 2;
 

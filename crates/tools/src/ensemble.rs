@@ -44,14 +44,14 @@ pub enum EnsembleCommand {
     Up(UpArguments),
     /// Show the status of a local ensemble
     Status(EnsembleStatusArguments),
-    /// The commands that change the members.
+    /// The subcommands that add, remove, replace or promote ensemble members.
     #[command(flatten)]
     Change(MembershipCommand),
     /// Show the members of a running ensemble and preview a membership change
     Plan(PlanArguments),
     /// Form a new ensemble from the surviving servers after a majority is permanently lost
     Recover(RecoverArguments),
-    /// Prevent a removed server from ever starting again with its data
+    /// Permanently prevent a removed server from starting with its existing data
     Retire(RetireArguments),
 }
 

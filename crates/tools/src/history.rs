@@ -109,7 +109,8 @@ fn operation(kind: ChangeKind) -> &'static str {
     }
 }
 
-/// Returns the state that the line describes: the new one, or the last one of a deleted znode.
+/// Returns the znode state to display for a change: the state after the change or, for a deletion, the state
+/// before it.
 fn shown<'a>(change: &Change<'a>) -> Option<&'a NodeState> {
     change.after.or(change.before)
 }
@@ -123,7 +124,8 @@ fn type_name(change: &Change<'_>) -> Option<&'static str> {
     })
 }
 
-/// Returns why the server deleted a znode that no client asked it to delete.
+/// Returns the reason for a change if it is an automatic deletion by the server, as opposed to a client's
+/// request.
 fn cause(kind: ChangeKind) -> Option<&'static str> {
     match kind {
         ChangeKind::SessionEnded => Some("session ended"),
@@ -207,7 +209,7 @@ fn to_json(change: &Change<'_>, with_diff: bool) -> Value {
     line
 }
 
-/// Formats a state without the fields that are unknown.
+/// Formats a znode's data and ACL as a JSON object, omitting either one if it is unknown.
 fn state_json(state: &NodeState) -> Value {
     let mut object = json!({});
     if let Some(data) = &state.data {

@@ -43,7 +43,7 @@ pub(crate) struct ServerArguments {
     pub(crate) connect: ConnectArguments,
 }
 
-/// A server's description of itself.
+/// A server's response to the `survey` admin command, which reports its role and the state of its data.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Survey {
     pub(crate) server_id: Option<i64>,
@@ -87,7 +87,7 @@ pub(crate) struct Server {
     endpoint: Endpoint,
 }
 
-/// The servers that the user named, and the settings for connecting to them.
+/// The server addresses that the user specified, and the settings for connecting to them.
 pub(crate) struct Remote {
     pub(crate) runtime: Runtime,
     configuration: ClientConfiguration,
@@ -123,7 +123,8 @@ impl Remote {
         Ok(Self { runtime, configuration, credentials, addresses, is_admin: url.is_some(), has_chroot })
     }
 
-    /// Fails if the connect string has a chroot, which a restore would not respect.
+    /// Fails if the connect string has a chroot suffix, because a restore would ignore it and replace the
+    /// whole tree.
     pub(crate) fn refuse_chroot(&self) -> Result<(), Failure> {
         if self.has_chroot {
             let text =
@@ -148,7 +149,8 @@ impl Remote {
         client.map_err(|error| Failure::new(Code::Unexpected, format!("cannot reach {servers}: {error}")))
     }
 
-    /// Returns the first of the servers that answers and is `wanted`.
+    /// Returns the first server that responds to the `survey` admin command and whose response satisfies the
+    /// predicate `wanted`.
     fn find(&self, wanted: impl Fn(&Survey) -> bool) -> Result<Server, Failure> {
         // Servers with the same problem share a line.
         let mut problems: Vec<(String, String)> = Vec::new();
@@ -219,7 +221,8 @@ impl Remote {
         Err(Failure::new(Code::Unexpected, text))
     }
 
-    /// Finds the port and the credentials with which the server at `address` accepts commands.
+    /// Determines which port and credentials to use for sending HTTP admin commands to the server at
+    /// `address`.
     fn reach(&self, address: &str, is_admin: bool) -> Result<Server, String> {
         let endpoint = |address: &str, authorization: Option<String>| Endpoint {
             address: address.to_owned(),

@@ -56,7 +56,8 @@ pub struct RestoreArguments {
     config: Option<PathBuf>,
     #[command(flatten)]
     placement: PlacementArguments,
-    /// Start above this epoch; needed if the lost ensemble was restored or recovered after the backup was taken
+    /// Use an epoch higher than this one for the restored data; needed if the original ensemble was itself
+    /// restored or recovered after the backup was taken
     #[arg(long, value_name = "EPOCH", conflicts_with = "path")]
     known_epoch: Option<u32>,
     /// Read and check the source and show what would happen, but change nothing
@@ -78,7 +79,7 @@ pub struct RestoreArguments {
     access: AccessArguments,
 }
 
-/// The outcome of a restore, for people and for scripts.
+/// The outcome of a restore, in both human-readable and JSON form.
 struct Report {
     text: String,
     json: Value,

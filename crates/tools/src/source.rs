@@ -1,4 +1,5 @@
-//! Opens the place that a command reads old data from: a backup file, a snapshot, a server's files or an archive.
+//! Opens a source of historical data for a command: a backup file, a snapshot, a server's data directory or
+//! an archive.
 
 mod locate;
 
@@ -19,7 +20,7 @@ use zabra_types::{Epoch, Members, OwnerRules, WallTime, Zxid};
 pub(crate) use self::locate::{USUAL_RULES, default_location, is_before_restore};
 use crate::{progress, when};
 
-/// The point in history that a command rebuilds.
+/// The command-line options that select a point in the data's history, by zxid or by time.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct PointArguments {
     /// Use the data as of this transaction, such as 0x100000012 [default: the last one]
@@ -43,14 +44,14 @@ impl<T: BufRead + Seek> Input for T {}
 
 /// A source of earlier data: a backup file, a snapshot, a server's files or an archive.
 pub(crate) struct Source {
-    /// The name of the place in messages.
+    /// The name of this data source, for use in messages.
     pub(crate) name: String,
     /// The path of the server's configuration file, if the user gave that file as the source.
     pub(crate) config_file: Option<std::path::PathBuf>,
     /// When and from where a backup file was taken. Known once the file has been read.
     pub(crate) provenance: Option<String>,
     owner_rules: OwnerRules,
-    /// The members in the configuration file.
+    /// The ensemble members listed in the source server's configuration file, if any.
     members: Option<Members>,
     /// The highest epoch in the server's epoch files.
     epoch: Epoch,
@@ -65,7 +66,7 @@ enum Kind {
     Archive(Box<Archived>),
 }
 
-/// The data at one zxid.
+/// The data tree and ensemble membership as of one zxid, rebuilt from a backup or other source.
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) tree: Tree,
@@ -76,8 +77,8 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Prints the warnings of a replay and returns its result. `filed` is the member list of a configuration
-    /// file.
+    /// Creates the state from the result of replaying transactions, and prints any warnings from the replay.
+    /// `filed` is the member list from the server's configuration file, if known.
     pub(crate) fn new(replayed: Replayed, filed: Option<Members>, owner_rules: OwnerRules) -> Self {
         let Replayed { tree, last_write, warnings } = replayed;
         warnings.iter().for_each(|warning| print_stderr(&format!("warning: {warning}")));
@@ -167,7 +168,8 @@ impl Source {
         Ok(State::new(replayed, members, owner_rules.unwrap_or(self.owner_rules)))
     }
 
-    /// Returns the sequence counters that the znodes of `tree` reached later, if the source knows them.
+    /// Scans the transactions that follow the state in `tree` to find how high each znode's counter for
+    /// sequential children rose. Returns `None` if the source has no transaction history.
     pub(crate) fn later_counters(&self, tree: &Tree) -> Option<Tree> {
         let bar = progress::counter("reading later transactions to find which sequence numbers they used");
         let (counters, error) = replay::later_counters(self.history().ok()?, tree, &|| bar.inc(1));
@@ -178,7 +180,8 @@ impl Source {
         Some(counters)
     }
 
-    /// Returns the snapshots and transactions. Fails for a file that has a single state.
+    /// Returns the source's history of snapshots and transactions. Fails if the source is a backup or
+    /// snapshot file, which holds only one point in time.
     pub(crate) fn history(&self) -> Result<&dyn replay::Source, Failure> {
         match &self.kind {
             Kind::Local(files) => Ok(files),
@@ -201,7 +204,8 @@ impl Source {
         }
     }
 
-    /// Returns the highest epoch that the source knows of, including those after the point of a restore.
+    /// Returns the highest epoch recorded in this data source, even if it is later than the point being
+    /// restored.
     pub(crate) fn highest_epoch(&self) -> Result<Epoch, Failure> {
         match self.archived() {
             Some(archived) => archived.archive().highest_epoch().map_err(crate::archive::failure),
@@ -209,7 +213,8 @@ impl Source {
         }
     }
 
-    /// Explains a failed replay. `has_point` is whether the command accepts `--zxid`.
+    /// Converts an error from replaying transactions into a message for the user. `has_point` is whether the
+    /// running command has a `--zxid` option.
     pub(crate) fn failure(&self, error: &ReplayError, has_point: bool) -> Failure {
         let (code, advice) = match error {
             ReplayError::TimeTooEarly { earliest } => {

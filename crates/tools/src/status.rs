@@ -15,8 +15,8 @@ use zabra_probe::{self as probe, ProbeResult};
 use crate::admin;
 use crate::ensemble::read_members;
 
-/// How long to wait for the member list. It is optional and only corrects the voter count in the quorum
-/// summary.
+/// How long `zabra status` waits for the ensemble's member list. The list is optional: it is only used to get
+/// an accurate voter count for the quorum summary.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Arguments of `zabra status`.

@@ -8,7 +8,8 @@ use zabra_types::{WallTime, Zxid};
 
 const EXAMPLES: &str = "expected a time such as '10 minutes ago', '14:30', 'yesterday 14:30', '2026-12-24 14:30:05' or '2026-12-24T14:30:05Z'";
 
-/// The accepted dates. `01/02/2026` is missing on purpose, because it means different days in different countries.
+/// The accepted date formats. Formats like `01/02/2026` are deliberately excluded, because the order of day
+/// and month differs between countries.
 const DATES: [&str; 9] = [
     "%Y-%m-%d",
     "%Y/%m/%d",
@@ -102,7 +103,8 @@ fn reorder_date_output(text: &str) -> String {
     }
 }
 
-/// Splits off a last word that is UTC, an offset, or the abbreviation of the local zone.
+/// Splits `text` into a time and a time zone. The last word is treated as the zone if it is `UTC`, a UTC
+/// offset or the abbreviation of the local zone.
 fn split_zone(text: &str, now: &Zoned) -> (String, TimeZone) {
     let zone = text.rsplit_once(' ').and_then(|(rest, word)| {
         let offset = match word {

@@ -40,9 +40,9 @@ fn cpu_time() -> u64 {
     stat.split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0)
 }
 
-/// Benchmarks `work` by calling it once for each item of `numbers`. Prints the mean CPU time per call, the
-/// mean in the fastest batch of 100,000 calls, and the longest wall-clock time of one call. The fastest batch
-/// is the one least disturbed by other processes evicting CPU caches.
+/// Benchmarks `work` by calling it once for each item of `numbers`. Prints the mean CPU time per call, both
+/// overall and for the fastest batch of 100,000 calls, and the wall-clock time of the slowest call. The
+/// fastest batch is the one least affected by other processes' use of the CPU caches.
 fn time(what: &str, numbers: impl Iterator<Item = u64>, mut work: impl FnMut(u64)) {
     const BATCH_LEN: u64 = 100_000;
     let (mut longest, mut count, mut quickest) = (0, 0_u64, f64::INFINITY);

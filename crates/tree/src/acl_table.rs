@@ -17,8 +17,8 @@ pub enum NodeAcl<'a> {
     Open,
     /// Any other ACL.
     List(AclList<'a>),
-    /// The node refers to an ACL id that was missing from the loaded snapshot. All access is denied until log
-    /// replay sets the node's ACL again.
+    /// The znode's ACL is unknown, because the snapshot referred to an ACL id that it did not define. All
+    /// access is denied until a replayed transaction sets the ACL again.
     Dangling,
 }
 
@@ -45,8 +45,8 @@ impl AclId {
 /// (dangling) if a node loaded from a snapshot uses an id that is missing from the snapshot's ACL map.
 #[derive(Debug)]
 struct Entry {
-    /// The id under which this ACL is written to snapshots. Ids are never reused, so that a snapshot in
-    /// progress cannot confuse two ACLs.
+    /// The id that identifies this ACL in snapshots. Ids are never reused, so an id cannot change its meaning
+    /// while a snapshot is being written.
     raw_id: i64,
     ref_count: u64,
     /// The Jute-encoded ACL, or `None` if the ACL was missing from the loaded snapshot or this table entry is
@@ -213,8 +213,8 @@ impl AclLoader {
         }
     }
 
-    /// Resolves a node's on-disk ACL id and increments the reference count. An id missing from the map
-    /// becomes a dangling entry.
+    /// Looks up the ACL id that a znode has in the snapshot, and increments that ACL's reference count. If
+    /// the snapshot does not define the id, creates a placeholder entry without an ACL.
     pub(crate) fn acquire(&mut self, raw_id: i64) -> AclId {
         if raw_id == OPEN_RAW_ID {
             return AclId::OPEN;

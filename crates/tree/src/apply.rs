@@ -17,15 +17,15 @@ use zabra_proto::{AclList, CreateTxn, SubTxn, Txn, TxnHeader, TxnType};
 use zabra_types::{EphemeralOwner, KeeperError, SessionId, Stat, StatPersisted, WallTime, Zxid};
 
 impl Tree {
-    /// Applies a transaction and returns its outcome. This is deterministic and never fails: an inapplicable
-    /// transaction only advances the last zxid. Transactions that a loaded snapshot already contains may be
-    /// replayed, provided they are replayed in order and to the end.
+    /// Applies a transaction and returns its outcome. This is deterministic and never fails: a transaction
+    /// that cannot be applied only advances the last zxid. It is safe to replay transactions that a loaded
+    /// snapshot already contains, as long as all of them are replayed in order.
     pub fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>, sink: &mut impl ChangeSink) -> Outcome {
         self.apply_prepared(header, txn, core::iter::empty(), sink)
     }
 
-    /// Like [`Tree::apply`], but faster on the server that prepared the transaction against this tree.
-    /// `hints` holds the node locations and digests computed during preparation, one per node change, in
+    /// Applies a transaction like [`Tree::apply`], but saves time by reusing the znode locations and digests
+    /// computed when this server prepared the transaction. `hints` holds one entry per znode change, in
     /// order. Hints never affect the outcome.
     pub fn apply_prepared(
         &mut self,
@@ -197,8 +197,9 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes the descendants of a node that is about to be deleted. They exist only during replay onto a
-    /// fuzzy snapshot, and belong to a later node at the same path. Later transactions will recreate them.
+    /// Removes the descendants of a znode that is about to be deleted. This only happens when replaying the
+    /// log onto a fuzzy snapshot, which may contain a later znode at the same path with children. Later
+    /// transactions recreate those children.
     fn remove_descendants(&mut self, top: Slot, path: &str) {
         if self.arena.view(top).num_children() == 0 {
             return;
@@ -296,9 +297,9 @@ impl Tree {
         Ok(self.visible_stat(&self.arena.view(slot)))
     }
 
-    /// Removes a session and deletes its ephemeral nodes: first the `paths` listed in the closeSession
-    /// transaction, then any others that it still owns. There can be others because old logs list no paths,
-    /// and because during replay onto a fuzzy snapshot the tree may be newer than the transaction.
+    /// Removes a session and deletes its ephemeral znodes: first the `paths` listed in the closeSession
+    /// transaction, then any others that the session owns. The list can be incomplete, because old logs do
+    /// not include it and a fuzzy snapshot can be newer than the transaction.
     fn close_session(
         &mut self,
         session: SessionId,

@@ -11,8 +11,9 @@ pub enum Outcome {
     Done,
     /// The transaction was applied. Contains the node's Stat immediately afterwards.
     Stat(Stat),
-    /// Nothing was applied. Contains the ZooKeeper error code, which either comes from an error transaction
-    /// or describes why the transaction did not apply, as happens during replay onto a fuzzy snapshot.
+    /// The transaction changed nothing. Contains the ZooKeeper error code: either the one recorded in an
+    /// error transaction, or the reason why the transaction could not be applied, which can happen when
+    /// replaying onto a fuzzy snapshot.
     Error(i32),
     /// The outcome of each operation of a multi, in order. If the multi failed, every outcome is an error,
     /// and the operations before the one that failed have error code 0.
@@ -50,8 +51,8 @@ impl From<Result<Option<Stat>, KeeperError>> for SubOutcome {
     }
 }
 
-/// A receiver of tree changes, called in the order in which they happen. `()` ignores all changes and is used
-/// during recovery.
+/// A listener that is notified of each change to the data tree, in order. The implementation for `()` ignores
+/// all changes and is used during recovery.
 ///
 /// The ACLs are those in effect at the time of the change: the last ACL of a deleted node, the initial ACL of
 /// a created one. Changes to ACLs and quota usage are not reported, because they trigger no watches.

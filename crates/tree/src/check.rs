@@ -10,7 +10,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use zabra_types::EphemeralOwner;
 
-/// A violated tree invariant. No input from a client, file or peer can cause one.
+/// An internal inconsistency in the data tree. It indicates a bug, because no input from a client, file or
+/// peer should be able to cause one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BrokenInvariant {
     /// A child listed by its parent cannot be found by its path.

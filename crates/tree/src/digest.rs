@@ -8,12 +8,12 @@ use zabra_types::{StatPersisted, Zxid};
 
 /// The number of past digests kept in memory.
 const HISTORY_LEN: usize = 1024;
-/// The interval, in zxids, at which the tree digest is saved to the digest history: after each transaction
-/// whose zxid is a multiple of this.
+/// The number of transactions between entries in the history of tree digests. A digest is saved after each
+/// transaction whose zxid is a multiple of this value.
 const HISTORY_INTERVAL: i64 = 128;
 
-/// If a node's path, data and Stat fit in this many bytes, they are concatenated before hashing. One short
-/// checksum update costs half as much as three separate ones.
+/// The size limit in bytes up to which a znode's path, data and Stat are copied into one buffer before
+/// hashing. For small znodes, one checksum update takes half the time of three.
 const CONCAT_LEN_MAX: usize = 256;
 const STAT_LEN: usize = 60;
 
@@ -136,8 +136,8 @@ pub enum SnapshotDigest {
     Pending(DigestRecord),
     /// The snapshot's digest has been compared with the tree's, with this result.
     Compared(DigestCheck),
-    /// The snapshot's digest could not be checked, because log replay skipped the transaction with this zxid,
-    /// at which the digest was taken.
+    /// The snapshot's digest could not be checked, because it was computed at this zxid and log replay never
+    /// applied that transaction.
     Missed(Zxid),
 }
 
@@ -185,9 +185,9 @@ impl Digests {
         self.sum = self.sum.wrapping_sub(u64::from(old)).wrapping_add(u64::from(new));
     }
 
-    /// Schedules verification of the snapshot's digest after the tree has been loaded. The snapshot contains
-    /// all transactions up to `last_zxid`, and `found` is its digest with the zxid at which that was taken,
-    /// if any.
+    /// Prepares to verify the digest of a snapshot that has just been loaded. The snapshot contains all
+    /// transactions up to `last_zxid`. `found` is the digest stored in the snapshot, if any, and the zxid at
+    /// which it was computed.
     pub(crate) fn loaded(&mut self, last_zxid: Zxid, found: Option<(Zxid, TxnDigest)>) {
         let Some((zxid, digest)) = found.filter(|_| self.enabled) else { return };
         // The snapshot's digest may be older than its zxid, because a newly elected leader names snapshots
@@ -199,7 +199,7 @@ impl Digests {
         self.compare_snapshot(last_zxid);
     }
 
-    /// Forgets the digests of earlier zxids, and records the current sum as the digest at `zxid`.
+    /// Clears the digest history, and records the current tree digest as the digest at `zxid`.
     pub(crate) fn restart_at(&mut self, zxid: Zxid) {
         *self = Self { sum: self.sum, ..Self::new(self.enabled) };
         self.applied(zxid);

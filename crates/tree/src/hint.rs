@@ -16,8 +16,8 @@ impl NodeLocation {
     pub const UNKNOWN: Self = Self { slot: Slot::NONE, czxid: 0 };
 }
 
-/// Values computed while preparing a transaction that applying it can reuse: the node's location and the new
-/// digests.
+/// Values computed while a transaction is prepared, and reused when it is applied: the znode's location in
+/// memory and its new digests.
 ///
 /// A precomputed digest is only used if the node's digest has not changed since preparation, so a hint cannot
 /// hide a divergence of the tree. A location is only valid for the path and the tree that it was looked up

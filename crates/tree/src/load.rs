@@ -75,9 +75,8 @@ impl NodeHasher {
 
 /// The minimum number of nodes to collect before adding them to the index.
 const BATCH_MIN: usize = 1 << 16;
-/// Sets the size of the batches in which loaded nodes are added to the path index. A batch is added once it
-/// holds `node count / BATCH_SHARE` nodes, so batches grow with the tree. Not used while the index has
-/// reserved capacity.
+/// The divisor that sets the batch size for adding loaded znodes to the path index: a batch is added when it
+/// reaches `node count / BATCH_SHARE` znodes. Not used while the index still has reserved capacity.
 const BATCH_SHARE: usize = 4;
 
 /// Builds a tree from the sections of a snapshot: sessions, ACLs, then nodes with parents before children.
@@ -87,9 +86,9 @@ pub struct TreeLoader {
     hasher: NodeHasher,
     acls: AclLoader,
     root_seen: bool,
-    /// Nodes that are not in the path index yet. Indexing each one as it is loaded would cost a cache miss
-    /// per node. Deferring is cheap because loading only looks up parents, which are usually in the `parents`
-    /// cache.
+    /// Loaded znodes that have not been added to the path index yet. They are added in batches, which avoids
+    /// a CPU cache miss per znode. The delay is harmless, because the loader only looks up parents and
+    /// usually finds them in its `parents` cache.
     unindexed: IndexBatch,
     /// The number of nodes that index capacity was reserved for.
     expected: usize,
@@ -261,8 +260,8 @@ struct ParentCache {
     key: HashKey,
     /// The path of the node that was most recently loaded or looked up as a parent.
     path: String,
-    /// The cached ancestors of the node at `path`, ending with that node itself. Each entry holds the length
-    /// of the ancestor's path (a prefix of `path`) and its node id.
+    /// The znode at `path` and its cached ancestors, outermost first. Each entry holds a znode's path length,
+    /// which selects a prefix of `path`, and its id.
     ancestors: Vec<(usize, Slot)>,
     /// Previously resolved parents, indexed by the hash of their path.
     kept: Vec<Option<(String, Slot)>>,
@@ -288,7 +287,8 @@ impl ParentCache {
         self.ancestors.push((self.path.len(), slot));
     }
 
-    /// Returns the node at `path` if it is cached, and makes it the end of the cached ancestor chain.
+    /// Looks up the znode at `path` in the cache of parent znodes. If it is found, it becomes the last entry
+    /// in the cached list of ancestors.
     fn find(&mut self, path: &str) -> Option<Slot> {
         let above = self.ancestors.iter().rposition(|(len, _)| *len <= path.len());
         if let Some(at) = above

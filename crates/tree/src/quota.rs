@@ -46,8 +46,8 @@ pub struct QuotaView {
     pub usage: Option<QuotaUsage>,
 }
 
-/// The text format of the limits and usage nodes (`StatsTrack`): `count=3,bytes=100`, followed by `=` and a
-/// `;key=value` for each additional key.
+/// The text format of a quota's limits znode and usage znode (`StatsTrack`). The text starts like
+/// `count=3,bytes=100`. Any further keys follow after an `=`, each written as `;key=value`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaText {
     values: BTreeMap<String, i64>,
@@ -129,8 +129,8 @@ impl Tree {
         QuotaView { limits: limits.map(|text| text.limits()), usage: usage.map(|text| text.usage()), path }
     }
 
-    /// Returns the path of the deepest quota on `path` or one of its ancestors. A quota exists if its limits
-    /// node does, so there is no separate registry.
+    /// Returns the path of the nearest znode that has a quota, searching `path` and then its ancestors. A
+    /// znode has a quota if the corresponding `zookeeper_limits` znode exists.
     fn find_quota<'p>(&self, path: &'p str) -> Option<&'p str> {
         if !self.had_quotas {
             return None;
@@ -156,7 +156,8 @@ impl Tree {
         found
     }
 
-    /// Returns the limits or usage node, selected by `name`, of the quota on `path`.
+    /// Returns the znode that stores the limits or the usage of the quota on `path`. `name` is
+    /// `zookeeper_limits` or `zookeeper_stats`.
     fn quota_part(&self, path: &str, name: &str) -> Option<Slot> {
         self.arena.resolve(&format!("{QUOTA_PATH}{path}/{name}"))
     }

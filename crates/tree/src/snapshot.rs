@@ -21,7 +21,8 @@ pub enum Progress {
 /// duration when most positions are empty.
 const SLOTS_PER_FILL: u32 = 1 << 16;
 
-/// Writes the node records of a snapshot in steps, between which transactions may be applied.
+/// A cursor that serializes the tree's znodes for a snapshot, a few at a time. Transactions may be applied to
+/// the tree between steps.
 ///
 /// The snapshot is fuzzy: it contains every transaction up to [`SnapshotCursor::zxid`] and some effects of
 /// later ones. Replaying the log from that zxid makes it consistent. Each node is written atomically, parents
@@ -54,7 +55,7 @@ impl SnapshotCursor {
         }
     }
 
-    /// Returns the zxid that the snapshot is named after. Replay must resume after it.
+    /// Returns the zxid for the snapshot's file name. Recovery must replay all transactions after this zxid.
     pub fn zxid(&self) -> Zxid {
         self.zxid
     }

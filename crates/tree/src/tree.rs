@@ -115,9 +115,9 @@ impl Tree {
         }
     }
 
-    /// Inserts a new node and updates the indexes and the tree digest. If `precomputed` is given, its digest
-    /// is used without verification, because a new node's contents depend only on the transaction that
-    /// creates it.
+    /// Inserts a new znode and updates the indexes and the tree digest. A digest in `precomputed` is trusted
+    /// without checking. It cannot be stale, because a new znode's contents depend only on the transaction
+    /// that creates it.
     pub(crate) fn add_node(
         &mut self,
         parent: Slot,
@@ -295,8 +295,9 @@ impl Tree {
         if zxid == self.last_zxid { self.digests.check(digest) } else { DigestCheck::Skipped }
     }
 
-    /// Sets the tree's last zxid to `zxid`, which may be lower than before, and marks the tree as complete at
-    /// that zxid. A restore uses this to fit a tree from another history into the server's own history.
+    /// Sets the tree's last zxid to `zxid`, which may be lower than before, and marks the tree as consistent
+    /// at that zxid. A restore uses this to give backed-up data a zxid that continues the server's own
+    /// sequence.
     pub fn renumber(&mut self, zxid: Zxid) {
         self.last_zxid = zxid;
         self.digests.restart_at(zxid);

@@ -53,8 +53,8 @@ pub trait AuthSchemes {
     /// false if the scheme has no provider.
     fn matches(&self, scheme: &str, connection_id: &str, acl_id: &str) -> bool;
 
-    /// Returns whether `scheme` authenticates users, so that a connection's identities of that scheme replace
-    /// an `auth` entry when it sets an ACL.
+    /// Returns whether `scheme` authenticates users. When a client sets an ACL with an `auth` entry, the
+    /// server replaces that entry with the client's identities from such schemes.
     fn authenticates(&self, scheme: &str) -> bool;
 
     /// Returns the user name that whoAmI reports for an identity, or an empty string if the scheme has no

@@ -65,7 +65,7 @@ impl CreateMode {
         )
     }
 
-    /// Returns whether the mode takes a TTL.
+    /// Returns whether this create mode requires a time to live (TTL).
     pub const fn is_ttl(self) -> bool {
         matches!(self, Self::PersistentWithTtl | Self::PersistentSequentialWithTtl)
     }
@@ -118,7 +118,7 @@ impl EphemeralOwner {
         Self::Session(SessionId::from_raw(raw))
     }
 
-    /// Returns the stored representation.
+    /// Returns the raw `ephemeralOwner` value that is stored for this node type.
     pub const fn raw(self) -> i64 {
         match self {
             Self::Persistent => 0,

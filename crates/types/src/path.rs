@@ -64,9 +64,9 @@ pub fn validate_path(path: &str) -> Result<(), PathError> {
     }
 }
 
-/// Returns whether an absolute path is printable ASCII with no slash or dot directly after a slash. This is
-/// the fast path of validation: nearly all paths pass it and need no further checks. Eight bytes are checked
-/// at a time.
+/// Returns whether an absolute path consists of printable ASCII and has no slash or dot directly after a
+/// slash. Nearly all paths pass this fast check, which examines eight bytes at a time, and then need no
+/// further validation.
 fn is_plain(path: &[u8]) -> bool {
     let Some(last) = path.len().checked_sub(9) else {
         let mut pairs = path.iter().zip(path.iter().skip(1));
@@ -93,9 +93,9 @@ fn is_plain(path: &[u8]) -> bool {
     }
 }
 
-/// Checks eight bytes of a path at once. Returns whether all bytes packed in `these` are printable ASCII, and
-/// no slash among them is followed by a slash or dot. `following` holds the same eight-byte window shifted
-/// forward by one byte, and is only used to see what follows each slash.
+/// Checks eight bytes of a path at once, packed into `these`. Returns whether they are all printable ASCII
+/// and no slash among them is followed by a slash or dot. `following` contains the eight bytes that start one
+/// byte later in the path, and is only used to find the byte after each slash.
 fn are_plain(these: u64, following: u64) -> bool {
     const ONES: u64 = u64::MAX / 0xff;
     const TOPS: u64 = ONES << 7;

@@ -14,7 +14,7 @@ pub const SESSION_PASSWORD_LEN: usize = 16;
 pub struct SessionPassword([u8; SESSION_PASSWORD_LEN]);
 
 impl SessionPassword {
-    /// The all-zero password, sent when a session is rejected.
+    /// The all-zero password, which the server sends when it rejects a session.
     pub const ZERO: Self = Self([0; SESSION_PASSWORD_LEN]);
 
     /// Wraps a password received from a server.

@@ -2,7 +2,7 @@
 
 use crate::{EphemeralOwner, OwnerRules};
 
-/// The fields of a node that snapshots store and the digest covers.
+/// The Stat fields of a znode that are stored in snapshots and included in the tree digest.
 ///
 /// `cversion` counts child creations only, and `ephemeral_owner` keeps the container and TTL markers; clients see
 /// neither directly, see [`StatPersisted::visible`].
@@ -29,8 +29,9 @@ pub struct StatPersisted {
 }
 
 impl StatPersisted {
-    /// Returns the Stat that clients see (`DataNode.copyStat`). `cversion` is derived from the number of
-    /// creations and the current number of children, and the owner is 0 unless it is a session.
+    /// Converts the stored Stat to the Stat sent to clients (`DataNode.copyStat`). The client's `cversion` is
+    /// derived from the number of children ever created and the current number of children. The ephemeral
+    /// owner is reported as 0 unless a session owns the znode.
     pub const fn visible(&self, data_length: i32, num_children: i32, rules: OwnerRules) -> Stat {
         let ephemeral_owner = match EphemeralOwner::from_raw(self.ephemeral_owner, rules) {
             EphemeralOwner::Session(session) => session.raw(),
@@ -69,7 +70,7 @@ pub struct Stat {
     pub cversion: i32,
     /// Number of changes to the ACL.
     pub aversion: i32,
-    /// The owning session of an ephemeral node, else 0.
+    /// The id of the session that owns the znode if it is ephemeral, otherwise 0.
     pub ephemeral_owner: i64,
     /// Length of the data in bytes; 0 for null data.
     pub data_length: i32,

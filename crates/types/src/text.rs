@@ -11,8 +11,8 @@ use core::fmt;
 pub struct TextFile<'a> {
     /// The contents without a byte-order mark. UTF-16 is converted to UTF-8.
     pub bytes: Cow<'a, [u8]>,
-    /// The file's original encoding if it is UTF-16 or has a byte-order mark, which other programs may be
-    /// unable to read. `None` for any other file.
+    /// The file's original encoding, if it is one that other programs may be unable to read (UTF-16, or UTF-8
+    /// with a byte-order mark). `None` for any other file.
     pub form: Option<TextEncoding>,
 }
 
@@ -34,7 +34,7 @@ impl fmt::Display for TextEncoding {
     }
 }
 
-/// The error for a file that contains a zero byte and so is not text.
+/// The error returned when a file is not text because it contains a zero byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotText {
     /// The offset of the first zero byte.

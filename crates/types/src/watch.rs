@@ -1,6 +1,6 @@
 //! Watch types and watch event types, with their wire codes.
 
-/// The `state` (SyncConnected) in every watch event that a server sends.
+/// The value of the `state` field (SyncConnected) in every watch event that a server sends.
 pub const KEEPER_STATE_CONNECTED: i32 = 3;
 
 /// The kind of change that triggered a watch.
@@ -80,9 +80,9 @@ impl AddWatchMode {
 /// The kind of watches that a checkWatches or removeWatches request applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum WatcherType {
-    /// Standard watches set by getChildren.
+    /// One-shot watches that were set by a getChildren request.
     Children,
-    /// Standard watches set by exists and getData.
+    /// One-shot watches that were set by an exists or getData request.
     Data,
     /// Every watch on the path.
     Any,

@@ -16,8 +16,9 @@ use crate::restore::is_restored;
 use crate::sabotage::Sabotage;
 use crate::{CloseReason, Durable, LinkId, Membership, Options, Output, StoreOp, Ticket};
 
-/// The highest epoch accepted from another server. Zxids are signed, so epochs end at 2^31. This limit leaves
-/// about a million epochs in reserve if a server sends a bogus value.
+/// The highest epoch that this server accepts from another server. Zxids are signed, so an epoch must be
+/// below 2^31. The limit is about a million lower, so that new epochs remain available even after a server
+/// sends a bogus value.
 pub(crate) const REMOTE_EPOCH_MAX: Epoch = Epoch::new(i32::MAX.cast_unsigned() - (1 << 20));
 
 /// The Zab state that a server keeps when it changes role: its epochs, its transaction history and its
@@ -37,16 +38,17 @@ pub(crate) struct State {
     pub(crate) flushed: Zxid,
     /// The last zxid applied to the tree.
     pub(crate) applied: Zxid,
-    /// Whether this server may have lost data, in which case it must be synchronized from a leader.
+    /// Whether this server may have lost data, in which case it must synchronize with a leader.
     pub(crate) data_missing: bool,
-    /// Whether this server needs a snapshot from the leader, because its history cannot be synchronized by
-    /// DIFF or TRUNC. The history is still valid for voting.
+    /// Whether this server needs a full snapshot from the leader, because a DIFF or TRUNC cannot bring it up
+    /// to date. Its transaction history can still be used for voting.
     pub(crate) snapshot_needed: bool,
-    /// The highest epoch that a learner had already accepted from another prospective leader. Such a learner
-    /// cannot follow a leader with a lower epoch, so the next time this server leads, it proposes an epoch
-    /// above this one.
+    /// The highest epoch that any of this server's learners had already accepted from another prospective
+    /// leader. A learner cannot follow a leader with a lower epoch, so this server proposes an epoch above
+    /// this value the next time it is elected.
     pub(crate) promised_elsewhere: Epoch,
-    /// The epoch above which a restored database must continue. See [`crate::Peer::lead_above`].
+    /// After a database restore, the epoch that this server's next epoch as leader must exceed. See
+    /// [`crate::Peer::lead_above`].
     pub(crate) restore_epoch: Epoch,
     /// The state of requests to the quorum oracle, which can let one of two voters continue without the
     /// other.
@@ -100,7 +102,8 @@ impl State {
         if self.data_missing { Zxid::NONE } else { self.history.last() }
     }
 
-    /// Returns the epoch that a new epoch must exceed if this server becomes the leader.
+    /// Returns the lower bound for the next epoch: if this server becomes the leader, it must choose a higher
+    /// epoch than this.
     pub(crate) fn epoch_to_exceed(&self) -> Epoch {
         let promised = self.accepted_epoch.max(self.promised_elsewhere);
         if is_restored(self.history.last()) { promised.max(self.restore_epoch) } else { promised }
@@ -114,8 +117,8 @@ impl State {
         advanced
     }
 
-    /// Records that a store operation has completed, which implies that everything appended before it is
-    /// durable. Returns whether the flushed zxid advanced.
+    /// Records that the durable write `ticket` has completed, which implies that all transactions appended to
+    /// the log before that write are durable too. Returns whether the flushed zxid advanced.
     pub(crate) fn note_stored(&mut self, ticket: Ticket) -> bool {
         let store = self.take_store(ticket);
         let advanced = self.note_flushed(store.last_appended);
@@ -135,8 +138,8 @@ impl State {
         self.applied = applied;
     }
 
-    /// Lowers the flushed and applied zxids after the transactions following `last` were removed. Also caps
-    /// the zxids recorded with pending writes, so that their completion does not mark removed transactions as
+    /// Lowers the flushed and applied zxids after the log was truncated to `last`. Also lowers the zxid
+    /// recorded with each pending write; otherwise, completing that write would mark removed transactions as
     /// flushed.
     fn forget_after(&mut self, last: Zxid) {
         self.flushed = self.flushed.min(last);
@@ -185,8 +188,8 @@ impl State {
         self.history.check();
     }
 
-    /// Panics if this server still has pending disk writes or unflushed transactions from its time as leader
-    /// or learner. They must be complete before it votes in an election.
+    /// Panics if this server still has pending disk writes or unflushed transactions from its previous role
+    /// as leader or learner. All writes must be complete before the server votes in an election.
     pub(crate) fn check_settled(&self) {
         assert!(!self.is_storing(), "{:?} are still pending", self.stores);
         assert_eq!(self.flushed, self.history.last(), "voting with unflushed transactions");
@@ -203,8 +206,8 @@ impl State {
     }
 }
 
-/// The time, configuration, shared state and output queue that the election, leader or learner code uses
-/// while handling one input.
+/// The context that the election, leader and learner code receive for handling one input: the current time,
+/// the configuration, the shared state and the output queue.
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) options: &'a Options,
@@ -244,9 +247,9 @@ impl Context<'_> {
         self.out.push(Output::Close { link, why });
     }
 
-    /// Requests a durable write and returns the id (ticket) with which its completion will be reported. An
-    /// epoch change updates the in-memory state immediately. A log truncation can fail, so it updates the
-    /// state only on completion, and nothing may be appended until then.
+    /// Requests a durable write and returns a ticket that identifies the write when it completes. For an
+    /// epoch change, the in-memory state is updated immediately. For a log truncation, which can fail, the
+    /// state is updated only on completion, and no transaction may be appended until then.
     pub(crate) fn store(&mut self, op: StoreOp) -> Ticket {
         match &op {
             StoreOp::AcceptedEpoch(epoch) => self.state.accepted_epoch = *epoch,
@@ -293,8 +296,8 @@ impl Context<'_> {
         Ticket(self.state.tickets)
     }
 
-    /// Allocates the id of an outgoing quorum connection. Ids of accepted connections come from the caller
-    /// and have the top bit set, so the two never collide.
+    /// Allocates an id for an outgoing quorum connection. It cannot collide with the id of an incoming
+    /// connection, because the caller assigns those with the top bit set.
     pub(crate) fn link(&mut self) -> LinkId {
         self.state.links += 1;
         LinkId(self.state.links)

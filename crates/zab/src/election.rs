@@ -56,16 +56,16 @@ use round::{Round, agreeing, reports_leading};
 use vote::CastVote;
 pub use vote::Vote;
 
-/// The maximum number of non-voting servers that this server remembers during an election (LOOKING state) in
-/// order to send them the result afterwards.
+/// The maximum number of non-voting servers waiting for the result of an election. This server records them
+/// while it is in the LOOKING state and sends them the result afterwards.
 const NON_VOTERS_MAX: usize = 256;
 
 /// A server's election state, kept across all elections for the lifetime of the server.
 #[derive(Debug)]
 pub(crate) struct Election {
     state: ServerState,
-    /// The current or most recent round (`logicalclock`). Not monotonic: a server that joins an established
-    /// leader adopts the round in which that leader was elected.
+    /// The number of the current or most recent election round (`logicalclock`). It can decrease, because a
+    /// server that joins an established leader adopts the round in which that leader was elected.
     clock: i64,
     /// The winning vote of the last finished election, or this server's vote for itself before the first
     /// election (ZooKeeper's `currentVote`).
@@ -78,20 +78,21 @@ pub(crate) struct Election {
     /// Voters that timed out and may be down, even though their connections are still open. Their votes
     /// count, but the election does not wait for them.
     suspects: BTreeSet<ServerId>,
-    /// Servers that must be sent the election result once there is one. The value is the time of the last
-    /// reply to that server, for rate limiting.
+    /// The servers that must be sent the result when the election finishes. Each maps to the time of the last
+    /// reply to it, which is used to rate-limit replies.
     awaiting_result: BTreeMap<ServerId, Now>,
-    /// The servers whose votes made this server leader and that have not changed their vote since. Only
-    /// non-empty between winning the election and establishing the new epoch.
+    /// The servers that elected this server as leader and have not changed their vote since. The set is empty
+    /// except between winning the election and establishing the new epoch.
     electors: BTreeSet<ServerId>,
-    /// Whether the elected leader has started a newer election round and so will not lead. Only tracked until
-    /// this server has synchronized with that leader.
+    /// Whether the elected leader has abandoned its leadership by starting a newer election round. Only
+    /// tracked until this server has synchronized with that leader.
     leader_is_looking: bool,
     /// Whether the elected leader's new epoch is established from this server's point of view, meaning that
     /// discovery and synchronization have completed.
     is_established: bool,
-    /// Votes for a later round that arrived while this server still had a leader. They are kept because
-    /// servers notice the loss of a leader at different times and send their votes only once.
+    /// Votes for a later election round that arrived while this server still had a leader. They are saved for
+    /// the next election, because a server that notices the loss of the leader earlier sends its vote only
+    /// once.
     early_votes: BTreeMap<ServerId, (Now, Notification)>,
 }
 
@@ -117,7 +118,8 @@ impl Election {
         self.state
     }
 
-    /// Returns the vote in the running election, or else the result of the last one.
+    /// Returns this server's current vote if an election is running, otherwise the winning vote of the last
+    /// election.
     pub(crate) fn vote(&self) -> Vote {
         self.round.as_ref().map_or(self.vote, |round| round.proposal)
     }
@@ -128,8 +130,9 @@ impl Election {
         self.electors.iter().copied().filter(|elector| self.reachable.get(elector) != Some(&false))
     }
 
-    /// Returns whether the elected leader has started another election and so will not lead. Always false
-    /// once this server has synchronized with the leader; the quorum connection closes in that case.
+    /// Returns whether the elected leader has abandoned its leadership by starting another election. Always
+    /// false once this server has synchronized with the leader, because from then on the loss of the leader
+    /// is detected by the quorum connection closing.
     pub(crate) fn leader_is_looking(&self) -> bool {
         self.leader_is_looking
     }
@@ -171,9 +174,10 @@ impl Election {
         self.settle(ctx, vote, electors)
     }
 
-    /// Handles the quorum oracle's permission for this server to continue without `partner`, the other of two
-    /// voters. The partner may have a longer history, so the election still waits for its vote: briefly if
-    /// the partner is known to be down, otherwise for `syncLimit` ticks.
+    /// Handles the quorum oracle's permission for this server to continue without `partner`, the other voter
+    /// of a two-voter ensemble. The election still waits for the partner's vote, because the partner may have
+    /// a longer history. The wait is brief if the partner is known to be down, and lasts `syncLimit` ticks
+    /// otherwise.
     pub(crate) fn handle_granted(&mut self, ctx: &mut Context<'_>, partner: ServerId) -> Option<Elected> {
         let round = self.round.as_ref()?;
         let is_gone = self.suspects.contains(&partner) || self.reachable.get(&partner) == Some(&false);
@@ -236,9 +240,9 @@ impl Election {
         }
     }
 
-    /// Handles a new connection to `server` by resending the current vote or the election result, since
-    /// earlier messages may have been lost. A ZooKeeper server with quorum authentication enabled also waits
-    /// several seconds for a first message.
+    /// Resends this server's current vote or the election result when a new connection to `server` is
+    /// established, because earlier messages may have been lost. Sending also avoids a delay: a ZooKeeper
+    /// server with quorum authentication enabled waits several seconds for the first message.
     pub(crate) fn peer_up(&mut self, ctx: &mut Context<'_>, server: ServerId) {
         self.reachable.insert(server, true);
         self.suspects.remove(&server);
@@ -265,8 +269,8 @@ impl Election {
         self.conclude(ctx)
     }
 
-    /// Marks a server that timed out as possibly down. The election does not wait for its vote, even if
-    /// connections to it are open, until it sends something again.
+    /// Marks a server that timed out as possibly down. Until that server sends another message, the election
+    /// does not wait for its vote, even if it is still connected.
     pub(crate) fn suspect(&mut self, server: ServerId) {
         self.suspects.insert(server);
     }
@@ -318,8 +322,9 @@ impl Election {
         }
     }
 
-    /// Changes this server's vote in the running election and marks it for broadcast. It is not sent yet,
-    /// because if it decides the election, [`Self::settle`] sends the result instead.
+    /// Changes this server's vote in the running election and marks the vote as needing a broadcast. The
+    /// broadcast is deferred because the new vote may decide the election, in which case [`Self::settle`]
+    /// sends the result instead.
     fn propose(&mut self, ctx: &Context<'_>, vote: Vote) {
         let clock = self.clock;
         let Some(round) = &mut self.round else { return };
@@ -357,10 +362,10 @@ impl Election {
         }
     }
 
-    /// Returns whether to reply now to a notification from `from`, where the sender or this server is not a
-    /// voter. During an election this server can only report its previous leader, so it rate-limits such
-    /// replies and remembers to send the result later. Without the limit, two servers could reply to each
-    /// other forever.
+    /// Returns whether to reply immediately to an election notification from `from`, when either the sender
+    /// or this server is a non-voter. During an election, a reply can only report the previous leader, so
+    /// replies are rate-limited and the sender is recorded to receive the result later. Without the rate
+    /// limit, two servers could reply to each other forever.
     fn is_reply_due(&mut self, ctx: &Context<'_>, from: ServerId) -> bool {
         if self.state != ServerState::Looking {
             return true;
@@ -459,9 +464,9 @@ impl Election {
     }
 
     /// Counts a notification from a server that is already following or leading, and ends the election if a
-    /// quorum agrees on its leader. If the vote is from the current round, it is tallied with this round's
-    /// votes. Regardless of its round, it is also tallied with the votes of other following or leading
-    /// servers. In both cases, the leader must itself have reported that it is leading.
+    /// quorum agrees on that server's leader. The vote is compared with the votes of other following or
+    /// leading servers from any round. If it is from the current round, it is also compared with this round's
+    /// votes. In either case, the election ends only if the leader itself has reported that it is leading.
     fn count_settled(&mut self, ctx: &mut Context<'_>, from: ServerId, cast: CastVote) -> Option<Elected> {
         let clock = self.clock;
         let round = self.round.as_mut()?;
@@ -514,9 +519,9 @@ impl Election {
         None
     }
 
-    /// Returns whether every voter has agreed with this server's vote or is unreachable. Always `false` on an
-    /// observer, which must wait for the voters to finish: until then, they report only their previous leader
-    /// to observers.
+    /// Returns whether every voter either agrees with this server's vote or is unreachable. Always `false` on
+    /// an observer: voters tell observers only about their previous leader until the election ends, so an
+    /// observer must wait for that.
     fn all_reachable_voters_agree(&self, ctx: &Context<'_>, round: &Round) -> bool {
         is_participant(ctx, ctx.options.id)
             && ctx.membership.voters().iter().all(|voter| {
@@ -569,9 +574,9 @@ impl Election {
         elected
     }
 
-    /// Handles a vote from a looking voter after this server has finished the election. A vote that matches
-    /// the result merely arrived late. Any other vote means that the sender has changed its vote, or has
-    /// restarted and lost its state.
+    /// Handles a vote from a voter in the LOOKING state that arrives after this server has finished the
+    /// election. If the vote matches the election result, it was merely delayed. Otherwise the sender has
+    /// changed its vote, or has restarted and lost its state.
     fn note_looking(&mut self, from: ServerId, vote: &Vote) {
         if self.is_established {
             return;
@@ -614,8 +619,8 @@ fn is_participant(ctx: &Context<'_>, server: ServerId) -> bool {
     ctx.membership.is_voter(server)
 }
 
-/// Returns whether this server may take part in electing a new leader. A voter that may have lost data must
-/// not, and may only join a leader that the other servers have established.
+/// Returns whether this server may take part in electing a new leader. A voter that may have lost data is
+/// excluded; it can only follow a leader that the other servers have already established.
 fn counts_votes(ctx: &Context<'_>) -> bool {
     !(ctx.state.data_missing && is_participant(ctx, ctx.options.id))
 }

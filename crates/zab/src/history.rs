@@ -23,8 +23,8 @@ pub(crate) struct History {
     floor: Zxid,
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// A minimum size in bytes for the in-memory history. No transactions are dropped while it is smaller
-    /// than this, even if the usual limits are exceeded.
+    /// The size in bytes below which the in-memory transaction history is never trimmed, even if it exceeds
+    /// the usual limits.
     reserved: usize,
 }
 
@@ -73,8 +73,9 @@ impl History {
         self.entries.push_back(Entry { zxid, payload });
     }
 
-    /// Returns the in-memory transactions after `after`, in order. If `after` is below [`Self::floor`], the
-    /// oldest ones are missing from the result.
+    /// Returns the in-memory transactions with a zxid greater than `after`, in order. If `after` is below
+    /// [`Self::floor`], the result is incomplete, because the oldest of those transactions are no longer in
+    /// memory.
     pub(crate) fn after_zxid(&self, after: Zxid) -> impl Iterator<Item = &Entry> {
         let begin = self.entries.partition_point(|entry| entry.zxid <= after);
         self.entries.range(begin..)
@@ -126,10 +127,10 @@ impl History {
         assert_eq!(self.bytes, self.entries.iter().map(|entry| entry.payload.len()).sum::<usize>());
     }
 
-    /// Returns whether the log can safely be truncated so that it ends at zxid `last`. This holds if `last`
-    /// is a transaction in this history or the start of an epoch (counter 0). A zxid older than the in-memory
-    /// entries is assumed to be in the history if it has the same epoch as `floor`, because an epoch has no
-    /// gaps.
+    /// Returns whether the log can safely be truncated to zxid `last`. It can if `last` is a transaction in
+    /// this history or the start of an epoch (counter 0). A zxid older than the in-memory entries is assumed
+    /// to be in the history if it has the same epoch as `floor`, because the zxids within an epoch are
+    /// consecutive.
     pub(crate) fn can_end_at(&self, last: Zxid) -> bool {
         let is_there = match self.last_not_after(last) {
             Some(known) => known == last,
@@ -144,7 +145,8 @@ impl History {
         self.reserved = bytes;
     }
 
-    /// Drops the oldest transactions until the count and size limits are met, but none after `keep_after`.
+    /// Drops the oldest in-memory transactions until the count and size limits are met. Transactions with a
+    /// zxid greater than `keep_after` are never dropped.
     pub(crate) fn trim(&mut self, len_max: usize, bytes_max: usize, keep_after: Zxid) {
         while (self.entries.len() > len_max || self.bytes > bytes_max) && self.bytes >= self.reserved {
             if self.entries.front().is_none_or(|entry| entry.zxid > keep_after) {

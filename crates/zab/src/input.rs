@@ -24,7 +24,7 @@ pub enum Input {
 
     /// A learner connected to the quorum port.
     Accepted(LinkId),
-    /// A connection was accepted on the port where a follower serves observers.
+    /// An incoming connection was accepted on this follower's observer master port.
     AcceptedObserver(LinkId),
     /// The connection requested by [`crate::Output::Connect`] or [`crate::Output::ConnectToMaster`] was
     /// established.
@@ -43,8 +43,8 @@ pub enum Input {
     /// Part of the snapshot that follows a SNAP packet arrived. Reported periodically so that a long transfer
     /// does not hit the `initLimit` timeout.
     SnapshotProgress(LinkId),
-    /// The snapshot that follows a SNAP packet was received completely and is valid. It is held until
-    /// [`crate::Output::AdoptSnapshot`].
+    /// The snapshot that follows a SNAP packet has been fully received and is valid. The caller keeps it
+    /// until the state machine emits [`crate::Output::AdoptSnapshot`].
     SnapshotReceived(LinkId),
     /// The transfer of a snapshot or of transactions from the on-disk log to the learner on this connection
     /// has finished, successfully or not.
@@ -54,13 +54,14 @@ pub enum Input {
     Flushed(Zxid),
     /// A [`crate::Output::Store`] has completed and is durable.
     Stored(Ticket),
-    /// Sent instead of [`Self::Stored`] when a [`crate::StoreOp::Truncate`] fails because no snapshot covers
-    /// the state that must remain. Nothing was changed, and the server needs a snapshot from the leader.
+    /// Reported instead of [`Self::Stored`] when a [`crate::StoreOp::Truncate`] fails because the state
+    /// before the truncation point cannot be rebuilt from any local snapshot. Nothing on disk was changed,
+    /// and the server needs a snapshot from the leader.
     CannotTruncate(Ticket),
     /// The result of searching the on-disk transaction log for a learner's last zxid, as requested by
     /// [`crate::Output::FindInLog`].
     FoundInLog {
-        /// The id of the log search that this answers.
+        /// The id of the log search request that produced this result.
         ticket: Ticket,
         /// The last zxid in the on-disk log at or before the requested one. `None` if the log after that zxid
         /// has gaps or is too large to send.
@@ -69,7 +70,7 @@ pub enum Input {
     /// The response of the quorum oracle, which may let one of two voters continue without the other.
     /// Requested by [`crate::Output::AskOracle`].
     OracleAnswered {
-        /// The id of the oracle request that this answers.
+        /// The id of the quorum oracle request that this response belongs to.
         ticket: Ticket,
         /// Whether this server may continue without the other voter.
         grants: bool,
@@ -91,8 +92,8 @@ pub enum Input {
         /// `Output::Synced` when the `sync` completes.
         token: SyncToken,
     },
-    /// A packet to send on a link in the broadcast phase: a REQUEST, a REVALIDATE, a reply to either, or a
-    /// PING response. Dropped if the link no longer exists.
+    /// A request to send a packet on a quorum connection during the broadcast phase. The packet is a REQUEST,
+    /// a REVALIDATE, a reply to either, or a PING response. It is dropped if the connection no longer exists.
     Send {
         /// The quorum connection on which to send the packet.
         link: LinkId,

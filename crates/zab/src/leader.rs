@@ -62,8 +62,9 @@ pub(crate) struct Leader {
     retired: Option<Retired>,
 }
 
-/// The state of a leader that has been replaced by a reconfiguration. It stops committing and waits for its
-/// learners to receive the change and disconnect (`allowedToCommit`).
+/// The state of a leader after a reconfiguration has transferred leadership to another server. The old leader
+/// stops committing and waits for its learners to receive the reconfiguration and disconnect
+/// (`allowedToCommit`).
 #[derive(Clone, Copy, Debug)]
 struct Retired {
     /// The leader's heartbeat count at the time it handed leadership over, used to measure how long it has
@@ -78,8 +79,8 @@ struct Retired {
 enum Stage {
     /// Waiting for a quorum to send FOLLOWERINFO.
     Gathering {
-        /// The voters that have reported their accepted epoch, including this server. They still count after
-        /// disconnecting.
+        /// The voters that have reported their accepted epoch, including this server. A voter still counts
+        /// towards the quorum after it disconnects.
         reported: BTreeSet<ServerId>,
         /// The candidate epoch, higher than every accepted epoch reported so far.
         epoch: Epoch,
@@ -90,8 +91,8 @@ enum Stage {
     /// it (ACKEPOCH).
     Promising {
         epoch: Epoch,
-        /// The voters that have accepted the new epoch. Acceptance is durable, so it still counts after the
-        /// connection closes; a learner that reconnects is not counted again.
+        /// The voters that have accepted the new epoch. A voter persists its acceptance, so it still counts
+        /// towards the quorum after disconnecting, and is not counted twice if it reconnects.
         promised: BTreeSet<ServerId>,
     },
     /// Sending the history to learners, and waiting for a quorum to acknowledge it.
@@ -109,8 +110,8 @@ enum Stage {
     Relaying { epoch: Epoch },
 }
 
-/// The end of a server's history, ordered so that the more up-to-date server compares greater
-/// (`StateSummary`).
+/// The epoch and last zxid of a server (`StateSummary`). When two are compared, the more up-to-date server is
+/// greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct StateSummary {
     current_epoch: Epoch,

@@ -46,7 +46,7 @@ pub(crate) struct Learner {
     /// The version of the membership that was active when this server chose to be a follower or an observer.
     kind_version: i64,
     route: Route,
-    /// The link to the leader, present from the start of a connection attempt.
+    /// The quorum connection to the leader. It is set as soon as a connection attempt starts.
     leader_link: Option<LeaderLink>,
     phase: Phase,
     /// The leader to connect to next, if this server stopped following or observing because of a
@@ -90,7 +90,7 @@ struct LeaderLink {
 enum Transition {
     Stay,
     Enter(Phase),
-    /// Reconnect to the same leader, which is healthy, because this server must synchronize again.
+    /// Reconnect to the same leader in order to synchronize again. The leader itself has not failed.
     Reconnect(CloseReason),
     /// Switch to the leader designated by a reconfiguration, or to the same leader in a different role.
     SwitchTo(ServerId),
@@ -269,8 +269,9 @@ impl Learner {
         self.step(ctx, stepped)
     }
 
-    /// Sends a packet from the request-processing layer, such as a forwarded write, to the leader. Drops the
-    /// packet if this learner is not yet far enough through synchronization to send it.
+    /// Sends a packet from the request-processing layer, such as a forwarded write, to the leader. The packet
+    /// is dropped if this learner's synchronization has not reached the stage at which such packets are
+    /// allowed.
     pub(crate) fn send(&mut self, ctx: &mut Context<'_>, link: LinkId, packet: QuorumPacket) {
         let may_send = match &self.phase {
             Phase::Broadcast(_) => true,
@@ -316,7 +317,7 @@ impl Learner {
         if self.try_next_master(ctx) { Verdict::Stay } else { Verdict::Leave { suspect } }
     }
 
-    /// Ends the role and closes its links.
+    /// Stops following or observing, and closes this server's quorum connections.
     pub(crate) fn end(mut self, ctx: &mut Context<'_>) {
         if let Some(master) = self.observer_master() {
             master.end(ctx);
@@ -324,7 +325,7 @@ impl Learner {
         self.close(ctx, CloseReason::NotFollowing);
     }
 
-    /// Panics if the role is inconsistent with itself or with `state`.
+    /// Panics if this learner's state violates its invariants or contradicts the shared `state`.
     pub(crate) fn check(&self, state: &crate::context::State) {
         match &self.phase {
             Phase::Connecting(_) | Phase::Discovery(_) => {
@@ -369,8 +370,8 @@ impl Learner {
         }
     }
 
-    /// Makes an observer try the next server if the follower it chose as observer master failed before
-    /// sending any history. Returns whether another attempt was started.
+    /// Makes this observer try the next server if its observer master (a follower) failed before sending any
+    /// history. Returns whether a new connection attempt was started.
     fn try_next_master(&mut self, ctx: &mut Context<'_>) -> bool {
         let goes_on =
             self.route.master().is_some() && matches!(self.phase, Phase::Connecting(_) | Phase::Discovery(_));
@@ -421,7 +422,8 @@ fn body(data: Option<Bytes>) -> Result<Bytes, CloseReason> {
     data.ok_or(CloseReason::Malformed("the leader sent a proposal without a transaction"))
 }
 
-/// Returns the transaction in an INFORMANDACTIVATE, which follows the designated leader's id.
+/// Returns the transaction in the body of an INFORMANDACTIVATE packet, skipping the designated leader's id at
+/// the start.
 fn body_after_leader_id(data: Option<Bytes>) -> Result<Bytes, CloseReason> {
     let data = body(data)?;
     if data.len() < size_of::<i64>() {

@@ -25,16 +25,16 @@ impl From<Members> for Membership {
 }
 
 impl Membership {
-    /// Creates a membership from the active members (`quorumVerifier`) and the last proposed ones
-    /// (`lastSeenQuorumVerifier`). The latter count as a pending reconfiguration only if their version is
-    /// higher.
+    /// Creates a membership from the active members (`quorumVerifier`) and the most recently proposed members
+    /// (`lastSeenQuorumVerifier`). The proposed members count as a pending reconfiguration only if their
+    /// version is higher than the active version.
     pub fn new(committed: Arc<Members>, proposed: Option<Arc<Members>>) -> Self {
         let proposed = proposed.filter(|proposed| proposed.version > committed.version);
         Self { committed, proposed }
     }
 
-    /// Returns the membership that server `own` starts with, given this stored membership and the log and
-    /// epochs in `durable`.
+    /// Returns the membership that server `own` should use at startup, based on this stored membership and on
+    /// the recovered log and epochs in `durable`.
     ///
     /// A reconfiguration is persisted before its transaction is logged, so a crash can leave one that this
     /// server never acknowledged. It is dropped unless the server logged the transaction or synchronized with
@@ -66,13 +66,14 @@ impl Membership {
         self.proposed.as_ref().unwrap_or(&self.committed)
     }
 
-    /// Returns the zxid of the pending reconfiguration, after which the proposed members take over.
+    /// Returns the zxid of the pending reconfiguration, if any. The proposed members become active when that
+    /// transaction is committed.
     pub(crate) fn change(&self) -> Option<Zxid> {
         self.proposed.as_ref().map(|proposed| Zxid::from_raw(proposed.version))
     }
 
-    /// Returns whether the servers matching `has` form a quorum that can commit `zxid`. A transaction before
-    /// the pending reconfiguration only needs a quorum of the active members.
+    /// Returns whether the servers for which `has` returns true form a quorum that can commit `zxid`. A
+    /// transaction that precedes the pending reconfiguration needs only a quorum of the active members.
     pub(crate) fn can_commit(&self, zxid: Zxid, has: impl Fn(ServerId) -> bool) -> bool {
         let is_before = self.change().is_some_and(|change| zxid < change);
         if is_before { self.committed.is_quorum_of(has) } else { self.is_quorum_of(has) }
@@ -104,21 +105,21 @@ impl Membership {
         self.is_quorum_of(|server| servers.contains(&server))
     }
 
-    /// Returns whether the voters matching `contains` form a quorum.
+    /// Returns whether the voters for which `contains` returns true form a quorum.
     pub fn is_quorum_of(&self, contains: impl Fn(ServerId) -> bool) -> bool {
         self.committed.is_quorum_of(&contains)
             && self.proposed.as_ref().is_none_or(|proposed| proposed.is_quorum_of(&contains))
     }
 
-    /// Returns whether the active membership has exactly two voters and no hierarchical quorum groups, so
-    /// that a quorum needs both.
+    /// Returns whether the active membership has exactly two voters and no hierarchical quorum groups. In
+    /// that case, a quorum requires both voters.
     pub(crate) fn is_pair(&self) -> bool {
         self.committed.groups.is_empty() && self.committed.voters().count() == 2
     }
 
-    /// Returns whether the servers matching `has` form a quorum, given that the quorum oracle (`oraclePath`)
-    /// lets one of two voters act without the other. A pending reconfiguration with different voters still
-    /// needs a real quorum.
+    /// Returns whether the servers for which `has` returns true form a quorum, assuming that the quorum
+    /// oracle (`oraclePath`) lets one of two voters act alone. If a pending reconfiguration changes the
+    /// voters, a real quorum of the new voters is still required.
     pub(crate) fn is_quorum_with_oracle(&self, has: impl Fn(ServerId) -> bool) -> bool {
         let agrees = |members: &Members| {
             members.is_quorum_of(&has)
@@ -129,8 +130,8 @@ impl Membership {
         agrees(&self.committed) && self.proposed.as_deref().is_none_or(agrees)
     }
 
-    /// Returns whether `servers` form a quorum of the active membership or of the proposed one. Either quorum
-    /// is enough to find an existing leader, which knows the current members.
+    /// Returns whether `servers` form a quorum of either the active or the proposed membership. One of the
+    /// two is enough for finding an existing leader, because that leader knows the current membership.
     pub(crate) fn is_quorum_of_any(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.any(|members| members.is_quorum(servers))
     }

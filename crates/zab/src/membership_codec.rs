@@ -41,8 +41,8 @@ pub(crate) fn newer_in_vote(notification: &Notification, version: i64) -> Option
 }
 
 /// Returns a copy of `members` in which the wildcard addresses (such as `0.0.0.0`) of server `own` are
-/// replaced by the real hosts, taken from the membership in another server's vote. Returns `None` if there is
-/// nothing to replace.
+/// replaced by its real host addresses. These are taken from the membership that another server sent with its
+/// vote. Returns `None` if there is nothing to replace.
 pub(crate) fn with_own_name(
     members: &Members,
     own: ServerId,
@@ -61,8 +61,8 @@ pub(crate) fn with_own_name(
     Some(Arc::new(members))
 }
 
-/// Formats the membership for a vote: the committed one, followed by any proposed one on `#` lines, which
-/// ZooKeeper ignores as comments.
+/// Formats the membership text that is sent with an election vote. The committed membership comes first. A
+/// proposed membership follows on lines starting with `#`, which ZooKeeper ignores as comments.
 pub(crate) fn in_vote(membership: &Membership) -> String {
     with_commented_members(membership.committed(), membership.proposed().map(|members| &**members))
 }
@@ -83,7 +83,8 @@ fn with_commented_members(members: &Members, others: Option<&Members>) -> String
     text
 }
 
-/// Returns the membership on the `#` lines of `text`, if it is newer than `version`.
+/// Parses the membership that is embedded in the `#` comment lines of `text`, and returns it if its version
+/// is higher than `version`.
 fn parse_commented_members(text: &str, version: i64) -> Option<Arc<Members>> {
     let lines = text.lines().filter_map(|line| line.strip_prefix('#'));
     let members = parse(lines.collect::<Vec<_>>().join("\n").as_bytes())?;
@@ -100,8 +101,9 @@ pub(crate) fn parse_new_leader_members(data: Option<&Bytes>) -> Option<Arc<Membe
     parse(data?)
 }
 
-/// Returns the leader's committed membership, if it is newer than `version`. It is read from the `#` comment
-/// lines that a NEWLEADER packet has while a reconfiguration is pending.
+/// Returns the leader's committed membership from a NEWLEADER packet, if its version is higher than
+/// `version`. While a reconfiguration is pending, the packet carries the committed membership in `#` comment
+/// lines.
 pub(crate) fn committed_in_new_leader(data: Option<&Bytes>, version: i64) -> Option<Arc<Members>> {
     parse_commented_members(core::str::from_utf8(data?).ok()?, version)
 }

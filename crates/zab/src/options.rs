@@ -24,8 +24,8 @@ pub struct Options {
     pub notification_min: Duration,
     /// The maximum delay before a vote is resent (`fastleader.maxNotificationInterval`).
     pub notification_max: Duration,
-    /// How long an election that has a quorum waits for a better vote from reachable servers that have not
-    /// voted yet.
+    /// How long an election waits for better votes after a candidate has reached a quorum, if some reachable
+    /// servers have not voted yet.
     pub finalize_wait: Duration,
     /// The maximum delay between attempts to connect to the leader (`leaderConnectDelayDuringRetryMs`). The
     /// first retries are faster.
@@ -54,9 +54,9 @@ pub struct Options {
     /// that is further behind is first sent the on-disk log, repeatedly if needed, so that little is buffered
     /// in memory for a slow learner.
     pub catch_up_bytes: usize,
-    /// Whether learners that are behind the in-memory history are synchronized from the on-disk log
-    /// (`snapshotSizeFactor` is not negative). The handler of [`crate::Output::FindInLog`] decides how much
-    /// of the log is worth reading.
+    /// Whether the leader may synchronize a learner from the on-disk log when the learner needs transactions
+    /// that are no longer in memory (`snapshotSizeFactor` is not negative). The handler of
+    /// [`crate::Output::FindInLog`] limits how much of the log is used.
     pub log_sync: bool,
     /// Whether learners always get a full snapshot (`forceSnapshotSync`).
     pub force_snapshot: bool,
@@ -75,7 +75,7 @@ pub struct Durable {
     pub accepted_epoch: Epoch,
     /// The epoch of the last leader that this server fully synchronized with.
     pub current_epoch: Epoch,
-    /// The last zxid in the log or snapshot, up to which everything is applied. [`Zxid::NONE`] if data may be
-    /// missing.
+    /// The last zxid in the log or snapshot. All transactions up to this zxid have been applied.
+    /// [`Zxid::NONE`] if data may be missing.
     pub last_zxid: Zxid,
 }

@@ -21,8 +21,8 @@ pub struct Ticket(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SyncToken(pub u64);
 
-/// An action for the caller to perform. Outputs must be executed in order, and slow ones ([`Output::Store`],
-/// sends) must be queued in order.
+/// An action that the Zab state machine asks its caller to perform. The caller must execute outputs in order.
+/// Slow actions ([`Output::Store`] and network sends) must be queued in that same order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send a vote over the election port, connecting first if necessary. A newer vote replaces any that is
@@ -36,14 +36,15 @@ pub enum Output {
     /// Connect to the election port of each peer that has no connection or pending attempt.
     DialPeers,
 
-    /// Connect to a leader's quorum port. The resulting input carries `link`.
+    /// Connect to the leader's quorum port. Report the result with an input that carries the same `link` id.
     Connect {
         /// The id for the new link.
         link: LinkId,
         /// The leader.
         leader: ServerId,
     },
-    /// Connect to the port where a follower serves observers. The resulting input carries `link`.
+    /// Connect to a follower's observer master port. Report the result with an input that carries the same
+    /// `link` id.
     ConnectToMaster {
         /// The id for the new link.
         link: LinkId,
@@ -52,30 +53,30 @@ pub enum Output {
     },
     /// Send a packet.
     Send {
-        /// The link.
+        /// The quorum connection on which to send the packet.
         link: LinkId,
         /// The packet.
         packet: QuorumPacket,
     },
-    /// After everything already queued, send PROPOSAL and COMMIT for each transaction in the on-disk log
-    /// between `after` and `before`. Close the link on failure.
+    /// Send a PROPOSAL and a COMMIT for each transaction in the on-disk log between the zxids `after` and
+    /// `before`. They follow any data already queued on the connection. Close the connection on failure.
     SendLog {
-        /// The link.
+        /// The quorum connection on which to send the transactions.
         link: LinkId,
         /// The exclusive lower bound.
         after: Zxid,
         /// The exclusive upper bound.
         before: Zxid,
     },
-    /// After everything already queued, send the snapshot announced by the SNAP packet. It may include later
-    /// transactions. Close the link on failure.
+    /// Send the snapshot that the SNAP packet announced, after any data already queued on the connection. The
+    /// snapshot may include transactions later than the announced zxid. Close the connection on failure.
     SendSnapshot {
-        /// The link.
+        /// The quorum connection on which to send the snapshot.
         link: LinkId,
     },
     /// Close a link and deliver no further inputs from it.
     Close {
-        /// The link.
+        /// The quorum connection to close.
         link: LinkId,
         /// The reason, for logging.
         why: CloseReason,
@@ -118,17 +119,17 @@ pub enum Output {
     /// Apply a committed transaction to the snapshot received on this link, before that snapshot replaces the
     /// local database. The snapshot is fuzzy, so it may already contain the transaction.
     ApplyAhead {
-        /// The link.
+        /// The quorum connection on which the snapshot was received.
         link: LinkId,
         /// The transaction's zxid.
         zxid: Zxid,
         /// The serialized transaction.
         payload: Bytes,
     },
-    /// Replace the in-memory tree with the database received on this link. Transactions that it already
-    /// contains may be applied to it again.
+    /// Replace the in-memory tree with the snapshot received on this connection. The snapshot is fuzzy, so
+    /// transactions that are applied afterwards may already be included in it.
     AdoptSnapshot {
-        /// The link.
+        /// The quorum connection on which the snapshot was received.
         link: LinkId,
         /// The zxid of the SNAP packet.
         zxid: Zxid,
@@ -148,15 +149,16 @@ pub enum Output {
     /// Deliver the leader's PING, REVALIDATE or SYNC to this learner's application layer. A PING must be
     /// answered immediately.
     FromLeader {
-        /// The link.
+        /// The quorum connection on which the packet arrived.
         link: LinkId,
         /// The message.
         packet: QuorumPacket,
     },
-    /// A local client's `sync` is complete: everything that was outstanding when it arrived has been applied.
+    /// A `sync` request from one of the leader's own clients is complete: every proposal that was outstanding
+    /// when the request arrived has been applied.
     Synced(SyncToken),
-    /// A learner has disconnected from the leader. Its clients' sessions belong to no server until those
-    /// clients reconnect.
+    /// A learner has disconnected from the leader. The sessions of that learner's clients have no owning
+    /// server until the clients reconnect.
     LearnerGone(LinkId),
     /// This server must stop, because the data on disk contradicts the protocol state.
     Fatal(&'static str),
@@ -171,13 +173,13 @@ pub enum StoreOp {
     CurrentEpoch(Epoch),
     /// Persist the active membership and any pending reconfiguration.
     Membership(Membership),
-    /// Only wait until all earlier appends are on disk.
+    /// Write nothing, but wait until all transactions appended earlier are on disk.
     Flush,
     /// Truncate the log after this zxid, and delete snapshots that contain later transactions. If later
     /// transactions were applied to the tree, reload it from disk.
     Truncate(Zxid),
-    /// Write the tree as the newest snapshot with this zxid, and discard later log entries. The tree was
-    /// received from a leader and includes transactions that are not in the local log.
+    /// Write the in-memory tree as the newest snapshot, under this zxid, and discard later log entries. Used
+    /// when the tree was received from a leader and includes transactions that are not in the local log.
     Snapshot(Zxid),
 }
 
@@ -225,7 +227,7 @@ pub enum CloseReason {
     AckOverdue(Zxid),
     /// The learner did not complete discovery or synchronization in time.
     TooSlow,
-    /// The learner is ahead of this leader. Holds its epoch and last zxid.
+    /// The learner's history is more recent than this leader's. Contains the learner's epoch and last zxid.
     AheadOfLeader(Epoch, Zxid),
     /// The learner has a newer membership than this leader.
     ConfigAhead,

@@ -35,8 +35,8 @@ use viability::RoleViability;
 /// closed.
 const WAITING_MAX: usize = 256;
 /// How long a learner's connection may wait for this server's election to end, as a multiple of
-/// `finalize_wait`. If this server is not elected by then, the learner is acting on an outdated result.
-/// Closing the connection makes it vote again, and its vote may be needed.
+/// `finalize_wait`. If this server has not been elected by then, the learner connected because of an outdated
+/// election result. Closing the connection makes the learner vote again, and the election may need that vote.
 const WAITING_FACTOR: u32 = 5;
 
 /// The Zab state machine of one server in an ensemble.
@@ -63,8 +63,8 @@ pub struct Peer {
     /// Learners that connected before this server became leader, because they learned the election result
     /// first.
     waiting: BTreeMap<LinkId, WaitingLink>,
-    /// Whether the election state has already been updated (by `Election::settled`) to show that this server
-    /// is serving as leader, follower or observer.
+    /// Whether the election code has been notified (through `Election::settled`) that this server is now
+    /// serving as leader, follower or observer.
     settled: bool,
     /// Detects when the attempt to lead or follow can no longer succeed, so that a new election can start
     /// early.
@@ -85,7 +85,8 @@ struct PeerData {
 #[derive(Debug)]
 enum RoleState {
     Looking,
-    /// A role has ended. The next election waits for a flush, because the vote must reflect what is on disk.
+    /// This server has stopped leading, following or observing, and is waiting for its log to be flushed. The
+    /// next election starts only afterwards, because the server's vote must reflect what is on disk.
     Leaving(Leaving),
     Leading(Leader),
     Learning(Learner),
@@ -95,8 +96,8 @@ enum RoleState {
 struct Leaving {
     /// The pending flush, or `None` once it has completed.
     ticket: Option<Ticket>,
-    /// The earliest start of the election. Observers delay it, because many of them may have lost the same
-    /// leader at once.
+    /// The earliest time at which the next election may start. Observers delay their election, because many
+    /// observers may have lost the same leader at once.
     not_before: Now,
     /// The latest election notification received from each voter while waiting for the next election to
     /// start. They are kept because voters do not repeat them.
@@ -237,8 +238,9 @@ impl Peer {
         self.leave_if_not_viable(now, out);
     }
 
-    /// Makes this server propose an epoch above `epoch` if it is elected while its history ends with a
-    /// restored database. After a failed restore the epoch must not jump, because archives treat a jump as a restore.
+    /// Makes this server propose an epoch above `epoch` the next time it is elected, provided that its
+    /// history then ends with a restored database. The condition prevents an epoch jump after a failed
+    /// restore, which archives would mistake for a successful restore.
     pub fn lead_above(&mut self, epoch: Epoch) {
         self.data.state.restore_epoch = epoch;
     }
@@ -270,7 +272,8 @@ impl Peer {
         self.leave(now, out);
     }
 
-    /// Returns when [`Self::handle_deadline`] must next be called. Any input may change it.
+    /// Returns the deadline for the next call to [`Self::handle_deadline`]. The deadline may change after any
+    /// input.
     pub fn next_deadline(&self) -> Option<Now> {
         let part = match &self.role_state {
             RoleState::Looking => None,
@@ -362,7 +365,7 @@ impl Peer {
     }
 
     /// Returns whether this server is the leader and a quorum of `members` is connected and synchronized
-    /// (`Leader.isQuorumSynced`). Reconfiguring to members for which this is false would stall the ensemble.
+    /// (`Leader.isQuorumSynced`). If not, a reconfiguration to `members` would stall the ensemble.
     pub fn is_quorum_synced(&self, members: &Members) -> bool {
         match &self.role_state {
             RoleState::Leading(leader) => leader.is_quorum_synced(self.data.options.id, members),
@@ -433,10 +436,10 @@ impl Peer {
         }
     }
 
-    /// Adopts a newer membership from an election notification, and returns whether anything changed. A
-    /// server in the LOOKING state needs this because it may be new or have missed a reconfiguration. A
-    /// membership that is only proposed is adopted only if the election may depend on it: it must make this
-    /// server or the sender's candidate a voter, or eligible to lead.
+    /// Adopts a newer membership from an election notification, and returns whether anything changed. This
+    /// lets a server in the LOOKING state catch up if it is new or has missed a reconfiguration. An
+    /// uncommitted membership is adopted only if it can affect the election, by making this server or the
+    /// sender's candidate a voter or eligible to lead.
     fn learn_members(&mut self, now: Now, notification: &Notification, out: &mut Vec<Output>) -> bool {
         if !self.data.options.reconfig || !matches!(self.role_state, RoleState::Looking) {
             return false;
@@ -543,8 +546,8 @@ impl Peer {
         }
     }
 
-    /// Handles the inputs meant for a follower or observer. If this server has left that role, there is
-    /// nothing to clean up, because its connection to the leader is already closed.
+    /// Handles an input that is meant for a follower or observer. If this server no longer has that role, the
+    /// input needs no cleanup, because the connection to the leader is already closed.
     fn handle_as_learner(&mut self, now: Now, input: Input, out: &mut Vec<Output>) -> Verdict {
         let ctx = &mut self.data.context(now, out);
         match (&mut self.role_state, input) {
@@ -567,8 +570,8 @@ impl Peer {
         }
     }
 
-    /// Handles the inputs meant for a leader or observer master. Requests and proposals from an earlier
-    /// leadership are dropped.
+    /// Handles an input that is meant for a leader or observer master. Requests and proposals left over from
+    /// an earlier term as leader are dropped.
     fn handle_as_leader(&mut self, now: Now, input: Input, out: &mut Vec<Output>) -> Verdict {
         let ctx = &mut self.data.context(now, out);
         let RoleState::Leading(leader) = &mut self.role_state else {

@@ -1,9 +1,9 @@
-//! Recognizes the zxids that the restore of an ensemble leaves in a history. The constants match those of
-//! `zabra-storage`, on which this crate does not depend.
+//! Recognizes the special zxids that an ensemble restore leaves in a transaction history. The constants are
+//! copied from `zabra-storage`, because this crate does not depend on it.
 
 use zabra_types::Zxid;
 
-/// The counter of the zxid under which a leader stores a restored database.
+/// The special zxid counter value that a leader uses when it stores a restored database.
 pub(crate) const RESTORED_COUNTER: u32 = u32::MAX - 0xf;
 
 /// Every restore raises the epoch by at least this much.
@@ -14,9 +14,9 @@ pub(crate) fn is_restored(zxid: Zxid) -> bool {
     zxid.counter() == RESTORED_COUNTER
 }
 
-/// Returns whether a restore may have happened between the consecutive log entries `last` and `next`. A
-/// ZooKeeper server keeps its old log when it receives a restored database, so that log goes directly from
-/// the old data to the new epoch.
+/// Returns whether a database restore may have happened between the consecutive log entries `last` and
+/// `next`. The restore itself may be missing from the log, because a ZooKeeper server keeps its old log when
+/// it receives a restored database and then appends the new epoch's transactions to it.
 pub(crate) fn may_skip_restore(last: Zxid, next: Zxid) -> bool {
     !is_restored(last) && next.epoch().get().saturating_sub(last.epoch().get()) >= EPOCH_STEP
 }

@@ -1,5 +1,5 @@
-//! Connects a server's feed to the archiver. The server crate does not depend on the archive, so that embedded
-//! servers do not link the S3 client.
+//! Connects a server's stream of committed transactions to the archiver. This is done here to keep the server
+//! crate independent of the archive crate, so that embedded servers do not link the S3 client.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -57,7 +57,8 @@ impl Archiving {
         format!("archive.url: {}, {encryption}; the archive's store was not contacted", self.store)
     }
 
-    /// Starts archiving a running server, whose data directory therefore exists.
+    /// Starts archiving for a server. The server must already be running, which guarantees that its data
+    /// directory exists.
     pub(crate) fn start(self, config: &Config, feed: Feed) -> Result<Archiver, Failure> {
         let (settings, dir) = (&config.archive, &config.storage.data_dir);
         let key_name = match &config.mode {

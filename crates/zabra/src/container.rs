@@ -70,8 +70,8 @@ enum ContainerCommand {
     Health(FileArgument),
 }
 
-/// The `zoo.cfg` line added for a server that joins an existing ensemble. The server may have been a member
-/// before and lost its volume, so it must not vote until it has synchronized the data.
+/// The `zoo.cfg` line that stops a server from voting before it has synchronized its data. It is added when a
+/// server joins an existing ensemble, because the server may be a former member that lost its volume.
 const NO_VOTE_WITHOUT_DATA: &str = "db.autocreate=false";
 
 /// Runs a `zkServer.sh` command.
@@ -164,9 +164,9 @@ fn check(variables: &Variables, directories: &Directories) -> Result<(), Failure
 }
 
 /// Returns whether this server should join an existing ensemble instead of starting with the configured
-/// member list. A server added by scaling up always joins. One of the initial members joins if it has since
-/// been removed, or if its volume is new while the others are serving, because starting from the initial
-/// member list could create a second ensemble.
+/// member list. A server that was added by scaling up always joins. An initial member joins if it has been
+/// removed from the ensemble, or if its volume is new while the other members are serving. In those cases,
+/// starting with the configured list could create a second ensemble.
 fn should_join(
     variables: &Variables,
     directories: &Directories,
@@ -243,8 +243,8 @@ fn add_line(file: &Path, line: &str) -> Result<(), Failure> {
     write_atomically(file, &text).map_err(|error| not_writable(file, &error))
 }
 
-/// Returns whether this server has been removed from the ensemble, that is, its stored member list does not
-/// include it. If so, deletes `myid` so that it joins as a new server.
+/// Returns whether this server has been removed from the ensemble, meaning that its stored member list does
+/// not include it. If so, also deletes the `myid` file, which makes the server rejoin with a new id.
 fn reset_id_if_removed(directories: &Directories) -> Result<bool, Failure> {
     let id_file = directories.data.join("myid");
     let Ok(id) = fs::read_to_string(&id_file) else { return Ok(false) };
@@ -359,8 +359,9 @@ fn status(file: &Path) -> Result<(), Failure> {
     crate::script::status::run(&port.address, port.is_secure)
 }
 
-/// Health check for container engines, which replace unhealthy containers. A server that is waiting for a
-/// quorum is healthy, and so is one that requires TLS; no certificate is needed.
+/// Runs the health check that container engines use to decide whether to replace the container. A server
+/// counts as healthy even while it waits for a quorum. The check also passes on a server that requires TLS,
+/// and needs no client certificate.
 fn health(file: &Path) -> Result<(), Failure> {
     let port = ClientPort::read(file)?;
     match port.probe(&Tcp)? {

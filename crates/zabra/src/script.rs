@@ -1,4 +1,4 @@
-//! `zabra script`: helpers for the scripts in `bin/`, so that they parse files and identify processes exactly
+//! `zabra script`: helper commands that let the scripts in `bin/` parse files and identify processes exactly
 //! as the server does.
 
 pub(crate) mod status;

@@ -65,7 +65,7 @@ pub(crate) trait Supervisor {
     /// Adjusts the loaded configuration.
     fn adjust(&self, config: &mut Config, voice: StartupOutput);
 
-    /// Completes when the server has to be restarted.
+    /// Monitors the running server, and completes when the server must be restarted.
     fn watch<'a>(
         &'a self,
         server: &Server,
@@ -238,8 +238,8 @@ fn check_certificates(config: &Config, voice: StartupOutput) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns the hosts in this member's `server.N` line, each preceded by its resolved addresses, or `None` if
-/// there are none.
+/// Returns the host names from this server's own `server.N` line, each preceded by the IP addresses that it
+/// resolves to. Returns `None` if there are no such hosts.
 fn own_hosts(config: &Config) -> Option<Vec<String>> {
     let Mode::Ensemble(ensemble) = &config.mode else { return None };
     let mut hosts = Vec::new();
@@ -251,8 +251,9 @@ fn own_hosts(config: &Config) -> Option<Vec<String>> {
     (!hosts.is_empty()).then_some(hosts)
 }
 
-/// Returns the number of worker threads: one fewer than the CPU count, because the log thread keeps one CPU
-/// busy and oversubscription costs more than it gains. Returns `None` if `TOKIO_WORKER_THREADS` is set.
+/// Returns the number of Tokio worker threads, which is one less than the CPU count. The transaction log
+/// thread keeps one CPU busy, and running more threads than CPUs reduces performance. Returns `None` if
+/// `TOKIO_WORKER_THREADS` is set.
 fn workers() -> Option<usize> {
     if std::env::var_os("TOKIO_WORKER_THREADS").is_some() {
         return None;
@@ -333,8 +334,8 @@ async fn serve(
     }
 }
 
-/// Finishes joining the ensemble, if `--join` is in progress. Returns only if the join fails, in which case
-/// the server must stop.
+/// Finishes joining the ensemble, if a `--join` is in progress. This future completes only if the join fails,
+/// in which case the server must stop.
 async fn drive_join(joining: Option<Joining>, voice: StartupOutput) -> Failure {
     if let Some(joining) = joining
         && let Err(failure) = joining.finish(&|line: &str| voice.info(line)).await

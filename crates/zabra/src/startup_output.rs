@@ -47,7 +47,8 @@ impl StartupOutput {
         }
     }
 
-    /// Logs a fatal error as a record in JSON mode. In text mode, [`Failure::report`] prints it later.
+    /// Logs a fatal error as a JSON record if JSON logging is enabled. In text mode nothing is logged here,
+    /// because [`Failure::report`] prints the error later.
     pub(crate) fn failure(self, failure: Failure) -> Failure {
         match self {
             Self::Lines => failure,

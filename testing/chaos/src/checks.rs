@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 
 use crate::record::{Action, History, Listing, Op, Outcome, SessionLifetime};
 
-/// Reports sessions whose ephemeral znode was missing while they were alive, or present after they ended.
+/// Reports each session whose ephemeral znode was missing while the session was alive, or still existed after
+/// the session had ended.
 pub(crate) fn ephemerals(record: &History) -> Vec<String> {
     let mut wrong = Vec::new();
     for listing in &record.listings {
@@ -34,8 +35,8 @@ fn must_be_there(life: &SessionLifetime, listing: &Listing) -> bool {
         && life.closing.is_none_or(|closing| closing > listing.returned_at)
 }
 
-/// Reports registers (test znodes) that were read with two different values at the same version. The
-/// linearizability check finds these too, but this check identifies the conflicting values.
+/// Reports each test znode for which reads returned two different values at the same version. The
+/// linearizability check detects this too, but only this check reports the conflicting values.
 pub(crate) fn versions(record: &History) -> Vec<String> {
     let mut values: BTreeMap<(usize, i32), i64> = BTreeMap::new();
     let mut wrong = Vec::new();

@@ -1,5 +1,5 @@
-//! The workload clients. Each one reads and writes registers, holds an ephemeral znode while it has a
-//! session, and occasionally lists the ephemeral znodes of all clients.
+//! The workload clients of the chaos test. Each client reads and writes shared test znodes (registers), owns
+//! one ephemeral znode per session, and occasionally lists the ephemeral znodes of all clients.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -57,7 +57,8 @@ pub(crate) struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    /// Creates a client. `number` also selects the first server it connects to.
+    /// Creates the workload client with the given `number`. The number also determines which server the
+    /// client connects to first.
     pub(crate) fn new(shared: &'a Shared, number: usize, seed: u64) -> Self {
         Self {
             shared,
@@ -71,8 +72,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Runs the workload until `running` is cleared. Half of the clients then close their session; the others
-    /// abandon it.
+    /// Runs the workload until the `running` flag is cleared. Half of the clients then close their sessions,
+    /// and the other half leave theirs to expire.
     pub(crate) fn run(mut self) {
         while self.shared.running.load(SeqCst) {
             if !self.connection.is_open() {
@@ -211,8 +212,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Reads a register without `sync`. The value may be stale, but never older than one this session has
-    /// seen.
+    /// Reads a test znode without calling `sync` first. The value may be stale, but must not be older than a
+    /// value that this session has already seen.
     fn read_without_sync(&mut self) {
         let key = self.rng.below(self.shared.keys);
         self.get(key);

@@ -34,8 +34,8 @@ pub(crate) struct Connection {
     last_zxid: i64,
     /// The latest mzxid that this session has seen for each test znode, keyed by path.
     seen: HashMap<String, i64>,
-    /// The paths of the test znodes with a pending watch on this connection, each with the znode's mzxid when
-    /// the watch was set.
+    /// The test znodes that this connection is currently watching. Maps each path to the znode's mzxid at the
+    /// time the watch was set.
     watched: HashMap<String, i64>,
     /// Number of watch events received.
     pub(crate) events: u64,
@@ -143,9 +143,9 @@ impl Connection {
         }
     }
 
-    /// Records that this session saw the znode `path` at `mzxid`. Reports a violation if the mzxid went
-    /// backwards, or if a change was visible before its watch event. `watches` says whether the read set a
-    /// watch.
+    /// Records that this session read the znode `path` and saw `mzxid`. Reports a violation if the mzxid is
+    /// lower than one seen before, or if the read showed a change before the watch event for that change
+    /// arrived. `watches` is true if the read set a watch.
     pub(crate) fn record_observation(&mut self, path: &str, mzxid: i64, watches: bool) {
         let session = self.session;
         let before = self.seen.get(path).copied().unwrap_or(0);

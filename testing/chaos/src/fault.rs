@@ -1,4 +1,5 @@
-//! Fault injection. Each fault is verified to have taken effect before its duration starts to count.
+//! Fault injection. After injecting a fault, the test verifies that it has taken effect and only then starts
+//! timing its duration.
 
 use std::fmt;
 
@@ -22,7 +23,7 @@ pub(crate) enum FaultError {
 pub(crate) enum FaultKind {
     /// kill -9 of one server.
     Kill,
-    /// kill -9 of the largest minority of servers at once.
+    /// Kill the largest possible minority of the servers at once with SIGKILL.
     KillMinority,
     /// kill -9 of all servers at once.
     KillAll,
@@ -73,7 +74,7 @@ impl fmt::Display for Fault {
 }
 
 impl Fault {
-    /// Injects a fault. In half of the cases, the current leader (if any) is deliberately chosen as a victim.
+    /// Injects a fault. Half of the time, the fault deliberately targets the current leader, if there is one.
     ///
     /// # Errors
     /// Fails if the fault does not take effect.

@@ -84,8 +84,8 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 const FAULT_MS: (usize, usize) = (1500, 6000);
 /// Delay between faults.
 const FAULT_INTERVAL: Duration = Duration::from_millis(1500);
-/// How long after the session timeout an abandoned session's ephemeral znode may still exist before the test
-/// fails.
+/// The grace period, in addition to the session timeout, for deleting an abandoned session's ephemeral znode.
+/// The test fails if the znode exists for longer.
 const EXPIRY_GRACE: Duration = Duration::from_secs(15);
 
 fn main() -> ExitCode {
@@ -180,8 +180,8 @@ fn set_up(shared: &Shared) -> io::Result<()> {
         .ok_or_else(|| io::Error::other(format!("the ensemble is not serving after {PROGRESS_TIMEOUT:?}")))
 }
 
-/// Connects to each server in turn and calls `done` with the connection, until it returns `true`. Returns
-/// `false` if that does not happen within the timeout `within`.
+/// Connects to each server in turn and calls `done` with the connection, until `done` returns `true`. Returns
+/// `false` if the timeout `within` expires first.
 fn retry_on_servers(
     shared: &Shared,
     within: Duration,
@@ -236,7 +236,8 @@ fn run_fault_rounds(
     Ok(rounds)
 }
 
-/// Waits for recovery after a fault: a newly started operation completes and every server accepts sessions.
+/// Waits until the ensemble has recovered from a fault, meaning that a newly started operation completes and
+/// every server accepts sessions.
 fn await_progress(shared: &Shared, fault: &str) -> Result<(), Box<dyn Error>> {
     let from = shared.record.now();
     let deadline = Instant::now() + PROGRESS_TIMEOUT;

@@ -26,7 +26,7 @@ pub(crate) enum Action {
 /// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The operation succeeded. Holds the test znode's value and version after the operation.
+    /// The operation succeeded. Contains the test znode's value and version after the operation.
     Done {
         /// The value that was read or written.
         value: i64,
@@ -67,19 +67,21 @@ impl Op {
 pub(crate) struct SessionLifetime {
     /// The session id.
     pub(crate) id: i64,
-    /// Time from which the session's ephemeral znode is known to exist.
+    /// The time from which the session's ephemeral znode is known to exist, or `None` if its creation has not
+    /// been confirmed.
     pub(crate) ephemeral: Option<Timestamp>,
-    /// Send time of the latest request that a server accepted from this session.
+    /// The time at which the client sent the last request that a server accepted. The session was still alive
+    /// at that time.
     pub(crate) alive: Timestamp,
     /// Time the client sent closeSession. The session may have ended at any point after it.
     pub(crate) closing: Option<Timestamp>,
-    /// Time from which the session is known to have ended: the close was acknowledged, or a server reported
-    /// expiry.
+    /// The time at which the client learned that the session had ended, because a server acknowledged the
+    /// close or reported expiry.
     pub(crate) ended_at: Option<Timestamp>,
 }
 
-/// The result of one `sync` and `getChildren` on the parent of the clients' ephemeral znodes, which shows the
-/// sessions that were alive.
+/// A listing of the clients' ephemeral znodes, which shows the sessions that were alive. It is obtained with
+/// `sync` followed by `getChildren` on their parent znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Listing {
     /// Time just before the sync was sent.
@@ -102,7 +104,7 @@ pub(crate) struct HistoryRecorder {
 pub(crate) struct History {
     /// The clients' reads and writes of the test znodes, in completion order.
     pub(crate) ops: Vec<Op>,
-    /// Sessions that their client has finished using.
+    /// The lifetimes of the sessions that the test clients no longer use.
     pub(crate) sessions: Vec<SessionLifetime>,
     /// The results of the clients' `getChildren` calls on the parent of the per-session ephemeral znodes.
     pub(crate) listings: Vec<Listing>,

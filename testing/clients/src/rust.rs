@@ -1,5 +1,5 @@
-//! Load generator for the two Rust clients. Both use one task per session, which keeps a fixed number of
-//! requests in flight and awaits the oldest.
+//! Load generator for the two Rust client libraries. It runs one task per session. Each task keeps a fixed
+//! number of requests in flight and waits for the oldest one to complete.
 
 use std::collections::VecDeque;
 use std::error::Error;

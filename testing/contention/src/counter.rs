@@ -1,5 +1,5 @@
-//! The coordinator's own requests to the ensemble: creating scenario root znodes and reading final counter
-//! values.
+//! The requests that the test coordinator itself sends to the ensemble, to create each scenario's root znode
+//! and to read final counter values.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

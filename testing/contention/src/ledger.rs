@@ -15,8 +15,8 @@ pub(crate) struct Ledger {
     /// The number of times that test clients reported each named signal, such as arriving at a barrier or
     /// opening it.
     signals: BTreeMap<String, usize>,
-    /// The names of the worker processes that are currently suspended with SIGSTOP. `ever_frozen` holds those
-    /// that were suspended at any point.
+    /// The names of the worker processes that are currently suspended with SIGSTOP. `ever_frozen` lists all
+    /// processes that have been suspended at some point.
     frozen: BTreeSet<String>,
     ever_frozen: BTreeSet<String>,
     /// Violations found so far.
@@ -39,8 +39,8 @@ struct Resource {
 struct Holder {
     who: String,
     mode: Mode,
-    /// Whether another client acquired the resource while this holder's process was suspended with SIGSTOP.
-    /// If so, this holder's session has expired.
+    /// Whether another client acquired the resource while the process of this client, the earlier holder, was
+    /// suspended with SIGSTOP. If so, this client's session has expired.
     superseded: bool,
 }
 
@@ -88,17 +88,17 @@ pub(crate) enum ContenderEvent<'a> {
     Add { counter: &'a str, value: Option<i64> },
     /// The contender raised a named signal, such as its arrival at a barrier.
     Signal(&'a str),
-    /// The test client passed a barrier. This is a violation unless the signal named `sign`, such as an
-    /// arrival at the barrier, was already reported at least `least` times.
+    /// The test client passed a barrier. Passing is only valid if clients have already reported the signal
+    /// `sign` (such as arriving at the barrier) at least `least` times.
     Passed { sign: &'a str, least: usize },
 }
 
 /// The queue and counter anomalies that the final check tolerates.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tolerance {
-    /// The number of queue items that may be lost, or counter increments that may be applied twice, because a
-    /// third-party library (Curator or kazoo) lost its connection during the operation. Those libraries
-    /// neither determine the outcome nor report it as unknown.
+    /// The number of lost queue items or duplicated counter increments to tolerate from third-party libraries
+    /// (Curator and kazoo). If their connection breaks during an operation, these libraries neither find out
+    /// whether it succeeded nor report the outcome as unknown.
     pub(crate) unsure: u64,
 }
 
@@ -201,7 +201,7 @@ impl Ledger {
         at.map(|at| place.holders.remove(at)).is_some()
     }
 
-    /// Records that a process is frozen for longer than its session timeout.
+    /// Records that a worker process has been suspended with SIGSTOP for longer than its session timeout.
     pub(crate) fn freeze(&mut self, process: &str) {
         self.frozen.insert(process.to_owned());
         self.ever_frozen.insert(process.to_owned());
@@ -212,7 +212,8 @@ impl Ledger {
         self.frozen.remove(process);
     }
 
-    /// Returns whether any client of the process `wanted` holds a resource.
+    /// Returns whether any test client in the worker process named `wanted` currently holds a resource, such
+    /// as a lock.
     pub(crate) fn has_holder(&self, wanted: &str) -> bool {
         self.resources
             .values()
@@ -220,8 +221,8 @@ impl Ledger {
             .any(|visitor| process(&visitor.who) == wanted)
     }
 
-    /// Returns whether the process of client `who` was ever frozen. Such a client may legitimately present an
-    /// outdated fencing token.
+    /// Returns whether the worker process of client `who` was ever suspended with SIGSTOP. If so, it is not a
+    /// violation for that client to use an outdated fencing token.
     fn may_be_stale(&self, who: &str) -> bool {
         self.ever_frozen.contains(process(who))
     }
@@ -323,7 +324,8 @@ fn process(who: &str) -> &str {
     who.split('/').next().unwrap_or(who)
 }
 
-/// Returns whether an item named `library:...` was created by `zabra-recipes`.
+/// Returns whether a queue item was created by `zabra-recipes`, judging by the library prefix in its name
+/// (`library:...`).
 fn is_ours(item: &str) -> bool {
     item.starts_with("rust:")
 }

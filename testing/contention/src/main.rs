@@ -95,8 +95,8 @@ enum Servers {
 /// Scenario duration with `--quick`, chosen so that the whole run takes under three minutes.
 const QUICK_SCENARIO_DURATION: Duration = Duration::from_millis(3500);
 
-/// The maximum number of attempts at a scenario. A run is repeated if a lock znode orphaned by a Curator or
-/// kazoo client blocked all other clients, because such a run proves nothing.
+/// The maximum number of times that a scenario is run. A scenario is rerun if a Curator or kazoo client left
+/// behind a lock znode that blocked all other clients, because such a run is inconclusive.
 const ATTEMPTS: usize = 3;
 
 /// An error that aborts the run.

@@ -59,8 +59,8 @@ fn count_events(events: Arc<AtomicU64>) -> impl FnMut(Direction, &[u8]) -> Verdi
     }
 }
 
-/// Counts watch events in a server's byte stream. These are the frames with xid -1, excluding the first
-/// frame, which is the handshake response.
+/// Counts the watch events in the bytes that a server sends to a client. A watch event is a frame with xid
+/// -1. The first frame is skipped, because it is the handshake response.
 #[derive(Debug, Default)]
 struct WatchEventScanner {
     /// The part of the frame header (length and xid) received so far.

@@ -17,7 +17,8 @@ const INJECTED_BUGS: &[(&str, &str, &str)] = &[
     ("barrier", "barrier", "passed"),
 ];
 
-/// Attempts per injected bug. On a busy machine, the faulty client may not get to run the buggy operation.
+/// The maximum number of attempts to detect each injected bug. Several may be needed, because on a busy
+/// machine the faulty client may never get to run the buggy operation.
 const ATTEMPTS: usize = 3;
 
 /// Tests the harness itself by making a kazoo client misbehave in each way listed in `INJECTED_BUGS`. Returns

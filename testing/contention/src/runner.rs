@@ -21,11 +21,12 @@ use crate::workers::{Library, Worker, WorkerSummary};
 const FINISH_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The number of watch events per lock release above which the test reports a thundering herd. One event per
-/// release is expected, and the rest is a margin for races with clients that are just joining.
+/// release is expected; the extra 0.1 allows for races with clients that are just joining the lock's queue.
 const HERD_THRESHOLD: f64 = 1.1;
 
-/// The number of lock acquisitions after which it is practically certain that each of three worker processes
-/// has held the lock, assuming that each acquisition goes to a random worker.
+/// The number of lock acquisitions after which the test expects every worker process to have held the lock.
+/// With three workers and a random winner each time, that is practically certain after this many
+/// acquisitions.
 const MANY_TURNS: u64 = 30;
 
 /// A scenario duration long enough for every worker to acquire the resource at least once, regardless of
@@ -36,9 +37,10 @@ const LONG_SCENARIO: Duration = Duration::from_secs(15);
 #[derive(Debug)]
 pub(crate) struct ScenarioRunner<'a> {
     pub(crate) ensemble: &'a mut Ensemble,
-    /// The TCP proxies in front of the servers at which fault injection cuts client connections.
+    /// The TCP proxies between the clients and the servers that fault injection uses to cut client
+    /// connections.
     pub(crate) faulty_proxies: &'a Proxies,
-    /// The TCP proxies in front of the servers for clients that are exempt from connection cuts.
+    /// The TCP proxies through which clients reach the servers if their connections must not be cut.
     pub(crate) reliable_proxies: &'a Proxies,
     pub(crate) witness: &'a Witness,
     pub(crate) workers: &'a mut [Worker],
@@ -47,7 +49,8 @@ pub(crate) struct ScenarioRunner<'a> {
     /// Duration of the scenario.
     pub(crate) time: Duration,
     pub(crate) rng: Rng,
-    /// A worker's name and the deliberate bug it should exhibit, for testing the harness itself.
+    /// The name of a worker process and a deliberate bug for it to simulate. Used to check that the test
+    /// harness detects the bug.
     pub(crate) sabotage: Option<(String, String)>,
 }
 
@@ -70,10 +73,10 @@ pub(crate) struct Outcome {
     pub(crate) violations: Vec<String>,
     /// Whether any worker failed to finish.
     pub(crate) is_stuck: bool,
-    /// A description of a lock znode that a Curator or kazoo client orphaned, if one was found. Such a znode
-    /// explains why the scenario hung, so the run is inconclusive.
+    /// A description of a lock znode that a Curator or kazoo client created and then lost track of, if one
+    /// was found. Such a znode blocks the other clients, which makes the run inconclusive.
     pub(crate) orphan: Option<String>,
-    /// Log tails of the Rust workers, if there are violations.
+    /// The last log lines of the Rust worker processes, collected only if the scenario found violations.
     pub(crate) log: String,
 }
 

@@ -14,8 +14,8 @@ pub(crate) struct Scenario {
     pub(crate) libraries: &'static [Library],
     /// The faults injected during the scenario.
     pub(crate) faults: Faults,
-    /// Whether third-party libraries are exempt from connection cuts, because their recipe cannot determine
-    /// the outcome of an interrupted request.
+    /// Whether to avoid cutting the connections of third-party client libraries. This is needed when their
+    /// implementation of the recipe cannot determine the outcome of an interrupted request.
     pub(crate) spares_others: bool,
     /// The session timeout.
     pub(crate) session: Duration,
@@ -90,13 +90,13 @@ impl Scenario {
         self.libraries.contains(&library)
     }
 
-    /// Returns whether the scenario's recipe grants access in request order, so that every test client should
-    /// acquire the resource at least once.
+    /// Returns whether the scenario's recipe is fair, meaning that it grants access in request order. With a
+    /// fair recipe, every test client should acquire the resource at least once.
     pub(crate) fn is_fair(&self) -> bool {
         matches!(self.name, "lock" | "rwlock" | "election" | "latch" | "semaphore")
     }
 }
 
-/// The client library whose worker sets and removes the barrier in the barrier scenario, while all other
-/// clients wait on it.
+/// The client library that controls the barrier in the barrier scenario. Its worker sets and removes the
+/// barrier, and all other clients wait at the barrier.
 pub(crate) const SETS_BARRIERS: Library = Kazoo;

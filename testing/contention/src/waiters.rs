@@ -6,8 +6,8 @@ use zabra_testkit::{Blob, Body, Ensemble, RawRequest};
 use crate::Failure;
 use crate::counter::with_client;
 
-/// The path suffixes, relative to a scenario's root znode, whose children may be queued lock znodes. Locks
-/// use the root itself, and semaphores use `/leases` and `/locks`.
+/// The paths under a scenario's root znode that are searched for queued lock znodes. Locks queue directly
+/// under the root, and semaphores queue under `/leases` and `/locks`.
 const FOLDERS: [&str; 3] = ["", "/leases", "/locks"];
 
 /// An ephemeral znode in a lock's wait queue.
@@ -32,7 +32,7 @@ impl Waiter {
     }
 }
 
-/// Reads all waiters under `root`.
+/// Reads the znodes of all clients that are queued for a lock under `root`.
 pub(crate) fn read(ensemble: &Ensemble, root: &str) -> Result<Vec<Waiter>, Failure> {
     with_client(ensemble, |client| {
         // Sync first, because this server may be lagging.
@@ -58,7 +58,7 @@ pub(crate) fn read(ensemble: &Ensemble, root: &str) -> Result<Vec<Waiter>, Failu
 }
 
 /// Returns a description of a lock znode that a Curator or kazoo client created and then lost track of.
-/// Returns `None` if there is no such znode, or if a Rust client has also lost one.
+/// Returns `None` if there is no such znode, or if a Rust client has also lost track of one of its znodes.
 ///
 /// A client should have at most one znode per queue. If the reply to its create is lost, it searches for the
 /// znode on the next server. kazoo and Curator do so without a sync, so a lagging server can make them miss

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use crate::ledger::{ContenderEvent, Ledger, Mode};
 
-/// Signal names for the startup handshake: each test client raises `HELLO` when it connects, then waits for
-/// `START`.
+/// The signal names for starting a scenario: each test client reports `HELLO` to the witness server when it
+/// connects, then waits for `START`.
 const HELLO: &str = "hello";
 const START: &str = "all start 0";
 
@@ -152,7 +152,7 @@ impl Shared {
         book.record(who, word)
     }
 
-    /// Waits until the signal named `sign` has been raised at least `least` times.
+    /// Waits until test clients have reported the signal `sign` at least `least` times.
     fn wait(&self, mut book: MutexGuard<'_, Ledger>, who: &str, sign: &str, least: usize) -> &'static str {
         let start = Instant::now();
         while book.signal_count(sign) < least {

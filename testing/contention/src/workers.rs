@@ -134,7 +134,7 @@ impl Worker {
         self.child.id()
     }
 
-    /// Sends the worker a command that names a scenario and its parameters.
+    /// Sends the worker process a command with the name and parameters of the scenario to run.
     pub(crate) fn order(&mut self, order: &str) -> Result<(), Failure> {
         Ok(writeln!(self.orders, "{order}")?)
     }

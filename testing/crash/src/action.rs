@@ -20,8 +20,8 @@ pub(crate) fn home(slot: usize) -> String {
     format!("{ROOT}/w{slot}")
 }
 
-/// The data of a znode. It starts with a tag that identifies the request that wrote it, so every value is
-/// unique.
+/// The data of a test znode. Every value is unique, because it starts with a tag that identifies the request
+/// that wrote it.
 pub(crate) type Data = Arc<[u8]>;
 
 /// A request within a session.
@@ -46,8 +46,8 @@ pub(crate) enum Op {
     Create(Create),
     /// Sets the data of a znode in the test client's private subtree.
     Set { path: String, data: Data, version: i32 },
-    /// Sets the ACL of a znode in the test client's private subtree. `acl` is the number from which the test
-    /// ACL is generated. Not allowed in a multi.
+    /// Sets the ACL of a znode in the test client's private subtree. The ACL entries are generated from the
+    /// number `acl`. This operation is not allowed in a multi.
     SetAcl { path: String, acl: u32, version: i32 },
     /// Deletes a znode in the test client's private subtree.
     Delete { path: String, version: i32 },
@@ -124,8 +124,8 @@ fn create_request(op: OpCode, path: &str, data: &[u8], ephemeral: bool, sequenti
     RawRequest::create_with(op, path, Some(data), Some(&open_acl()), flags, 0)
 }
 
-/// Returns the ACL identified by `number`: the open ACL plus, unless `number` is 0, an entry that encodes the
-/// number.
+/// Returns the test ACL identified by `number`. It consists of the open ACL and, if `number` is not 0, an
+/// extra entry whose id contains the number.
 fn acl_entries(number: u32) -> Vec<AclEntry<'static>> {
     let mut entries = open_acl();
     if number != 0 {

@@ -4,7 +4,8 @@ use crate::action::{Action, Create, Data, Op, tag};
 use crate::model::SlotModel;
 use zabra_testkit::Rng;
 
-/// The number of znodes in a test client's subtree above which it generates more deletes than creates.
+/// The size of a test client's subtree, in znodes, above which the client generates more deletes than
+/// creates.
 const NODES_MANY: usize = 60;
 const ENTRIES_MANY: usize = 12;
 /// Maximum number of operations in a multi.
@@ -13,8 +14,8 @@ const MULTI_LEN: usize = 6;
 const DATA_LEN: usize = 300;
 const LONG_DATA_LEN: usize = 20_000;
 
-/// A generator of znode data that starts with a tag naming the client and request that write it, so that no
-/// two znodes ever hold the same data.
+/// A generator of unique znode data. Each value starts with a tag that identifies the test client and the
+/// request that writes it.
 pub(crate) struct DataTagger {
     pub(crate) slot: usize,
     pub(crate) round: u64,
@@ -119,7 +120,8 @@ fn some_version(rng: &mut Rng, version: i32) -> i32 {
     rng.weighted(&[(10, -1), (9, version), (1, version + 1)])
 }
 
-/// Picks a parent path: the test client's root znode or one of a few children, which may not exist.
+/// Picks a parent path for a new znode: either the test client's root znode or one of a few child paths. The
+/// chosen child may not exist.
 fn some_parent(rng: &mut Rng, world: &SlotModel) -> String {
     const DIRECTORIES: [&str; 6] = ["/", "/", "/", "/a/", "/b/", "/c/"];
     format!("{}{}", world.home(), rng.pick(&DIRECTORIES))

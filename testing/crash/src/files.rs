@@ -10,9 +10,9 @@ pub(crate) fn unfinished(home: &Path) -> usize {
     files(home).iter().filter(|path| is_unfinished(path)).count()
 }
 
-/// Simulates a server that acknowledges writes it has not persisted. Overwrites with zeros the last `len`
-/// bytes of data in the newest transaction log, not counting its zero padding. Returns whether there was
-/// anything to erase.
+/// Simulates a server that acknowledges writes without persisting them, by zeroing the last `len` bytes of
+/// data in the newest transaction log. The file's preallocated zero padding does not count as data. Returns
+/// whether there was anything to erase.
 pub(crate) fn cut_log(home: &Path, len: usize) -> io::Result<bool> {
     let zxid = |path: &PathBuf| {
         let name = path.file_name()?.to_str()?.strip_prefix("log.")?;

@@ -38,16 +38,17 @@ pub(crate) struct Session {
     pub(crate) timeout_ms: i32,
 }
 
-/// The requests and responses of one test client from a server start until the kill.
+/// The requests and responses of one test client during one round, which lasts from starting the server until
+/// killing it.
 #[derive(Clone, Debug)]
 pub(crate) struct SlotRound {
     pub(crate) slot: usize,
     /// The expected state of the client's znodes and sessions before its first request in this history.
     pub(crate) before: SlotModel,
-    /// The test client's sessions, including those opened before earlier kills.
+    /// The test client's sessions, including those opened in earlier kill-and-restart rounds.
     pub(crate) sessions: Vec<Session>,
-    /// The requests in send order. Responses arrive in the same order, so the answered requests form a
-    /// prefix.
+    /// The requests in the order in which they were sent. Responses arrive in the same order, so any
+    /// unanswered requests are at the end.
     pub(crate) requests: Vec<Request>,
     /// The time at which the test client lost its connection, and the error it saw.
     pub(crate) ended: (Duration, String),

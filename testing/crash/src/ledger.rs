@@ -10,16 +10,16 @@ pub(crate) struct TxnStamp {
 /// The transaction that created or last changed a znode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// A transaction from before an earlier server kill. It has already been verified, and its zxid and time
-    /// are stored here.
+    /// A transaction from an earlier kill-and-restart round. It has already been verified, and this variant
+    /// stores its zxid and time.
     Settled(TxnStamp),
     /// A request sent since the last server start, identified by its index among the test client's requests.
     Request(usize),
 }
 
-/// The zxid and time of each request that one test client sent between a server start and its kill, as far as
-/// they are known. A later observation of the same request must agree with the recorded values. This checks
-/// that all znodes of a multi share one zxid, and that a znode has the zxid that its reply reported.
+/// The known zxid and time of each request that one test client sent during a kill-and-restart round. Every
+/// later observation of a request must agree with the recorded values. This verifies that all znodes changed
+/// by a multi have the same zxid, and that a znode's zxid matches the one in the reply.
 #[derive(Clone, Debug)]
 pub(crate) struct Ledger {
     moments: Vec<TxnStamp>,
@@ -31,8 +31,8 @@ impl Ledger {
         Self { moments: vec![TxnStamp::default(); requests] }
     }
 
-    /// Records that the transaction `cause` was observed with the zxid `seen`. If a different zxid is already
-    /// known for it, returns that zxid as the error.
+    /// Records that the transaction `cause` was observed with the zxid `seen`. If the transaction was earlier
+    /// observed with a different zxid, returns `Err` with that earlier zxid.
     pub(crate) fn see_zxid(&mut self, cause: Cause, seen: i64) -> Result<(), i64> {
         match cause {
             Cause::Settled(moment) => agree(&mut { moment.zxid }, seen),
@@ -40,8 +40,8 @@ impl Ledger {
         }
     }
 
-    /// Records that the transaction `cause` was observed with the timestamp `seen`. If a different timestamp
-    /// is already known for it, returns that timestamp as the error.
+    /// Records that the transaction `cause` was observed with the timestamp `seen`. If the transaction was
+    /// earlier observed with a different timestamp, returns `Err` with that earlier timestamp.
     pub(crate) fn see_time(&mut self, cause: Cause, seen: i64) -> Result<(), i64> {
         match cause {
             Cause::Settled(moment) => agree(&mut { moment.time }, seen),

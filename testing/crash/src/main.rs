@@ -46,8 +46,8 @@ struct Args {
     /// Number of concurrent writers.
     #[arg(long, default_value_t = 5)]
     writers: usize,
-    /// Erase this many bytes from the end of the transaction log after each kill. Rounds that acknowledged
-    /// the erased writes must then fail.
+    /// Erase this many bytes from the end of the transaction log after each kill, to check that the test
+    /// detects lost writes. A round must then fail if the erased writes had been acknowledged.
     #[arg(long, value_name = "BYTES")]
     cut_log: Option<usize>,
     /// Also delete the directories of failed rounds.

@@ -40,8 +40,8 @@ pub(crate) struct Entry {
     pub(crate) path: Option<String>,
 }
 
-/// Counts of one test writer's changes since the last server restart. They are kept separately because they
-/// cannot be derived from the writer's znodes.
+/// Counts of the changes that one test client has made since the last server restart. They must be tracked
+/// explicitly, because they cannot be derived from the client's znodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     /// Number of transactions that the writer's requests added to the transaction log.
@@ -81,8 +81,8 @@ pub(crate) enum Outcome {
     MultiRefused { at: usize, error: KeeperError, len: usize },
     /// A read returned this znode.
     Read(Box<NodeState>),
-    /// The response to a read of the counter znode that all writers update. The model cannot predict its
-    /// value.
+    /// The response to a read of the shared counter znode. The model cannot predict the value, because all
+    /// test clients update that znode.
     Counter,
 }
 
@@ -328,9 +328,9 @@ impl SlotModel {
         self.entries.retain(|_, entry| entry.owner != own);
     }
 
-    /// Prepares the model for the next crash and restart. Modelled znodes refer to the requests that changed
-    /// them by index; this replaces each index with the request's zxid and time. Also resets the change
-    /// counts.
+    /// Prepares the model for the next kill-and-restart round. During a round, each modelled znode refers to
+    /// the requests that changed it by their index. This method replaces each index with that request's zxid
+    /// and time, and resets the change counts.
     pub(crate) fn settle(&mut self, ledger: &Ledger) {
         for node in self.nodes.values_mut() {
             for cause in [&mut node.created, &mut node.modified, &mut node.children_changed] {

@@ -16,9 +16,9 @@ use zabra_proto::OpCode;
 use zabra_testkit::{Program, RawClient, RawRequest, Rng, ServerProcess};
 use zabra_types::chain;
 
-/// Fragments of log lines that Zabra must not emit when it recovers from a crash. A killed process loses
-/// nothing it has written, so no snapshot can be incomplete and no transaction log can end before the
-/// snapshot's contents.
+/// Text that must not appear in Zabra's log output when it recovers from a crash. Killing a process does not
+/// lose data that it has already written, so recovery should never find an incomplete snapshot, or a
+/// transaction log that lacks transactions included in the snapshot.
 const BAD_LINES: &[&str] = &[
     " ERROR ",
     "panicked",
@@ -38,7 +38,7 @@ pub(crate) struct Options {
     pub(crate) writers: usize,
     /// Number of bytes to erase from the end of the transaction log before every restart.
     pub(crate) cut_log: Option<usize>,
-    /// Whether the server is Zabra, so that its log lines and files can be checked.
+    /// Whether the server under test is Zabra. Its log output and files are checked only if it is.
     pub(crate) is_zabra: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Options {
 enum StopMode {
     /// SIGKILL.
     Kill,
-    /// SIGKILL, followed by a second SIGKILL during recovery.
+    /// Kill the server with SIGKILL, restart it, and kill it again while it is recovering.
     KillTwice,
     /// SIGTERM.
     Stop,
@@ -65,7 +65,7 @@ pub(crate) struct RoundSeries {
     is_zabra: bool,
 }
 
-/// Statistics about one server crash and restart, after which the recovered state was correct.
+/// Statistics about one kill-and-restart round in which the server recovered correctly.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Report {
     pub(crate) stats: RoundStats,
@@ -85,8 +85,8 @@ pub(crate) struct Failure {
 }
 
 impl RoundSeries {
-    /// Starts a server on a new data directory, creates the initial znodes and records their state for
-    /// comparison after the first crash.
+    /// Starts a server on a new data directory and creates the initial znodes. Records their state as the
+    /// baseline for verifying the first crash recovery.
     pub(crate) fn begin(options: &Options, mut rng: Rng) -> Result<Self, String> {
         let mut spec = settings::base(options.program.clone(), &mut rng);
         settings::vary(&mut spec, &mut rng);

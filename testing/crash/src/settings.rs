@@ -1,5 +1,5 @@
-//! Server settings. They are randomized at every start, so that a data directory accumulates files of all
-//! formats.
+//! Server settings for the crash test. They are randomized at every server start, which fills the data
+//! directory with files in every format.
 
 use std::collections::BTreeMap;
 use zabra_testkit::{Program, Rng, ServerSpec};
@@ -16,8 +16,8 @@ pub(crate) fn base(program: Program, rng: &mut Rng) -> ServerSpec {
     if rng.one_in(3) { spec.with("dataLogDir", LOG_DIR) } else { spec }
 }
 
-/// Randomizes the settings for the next start. Limits are usually small, so that kills often land during a
-/// snapshot or log rollover.
+/// Randomizes the server settings for the next start. The snapshot and log size limits are usually set low,
+/// so that the server is often killed during a snapshot or log rollover.
 ///
 /// `closeSessionTxn.enabled` is always left on, so closeSession transactions list the session's ephemeral
 /// znodes. Without that list the format itself is lossy: replay cannot see the deletion of a znode that the
@@ -44,7 +44,8 @@ pub(crate) fn vary(spec: &mut ServerSpec, rng: &mut Rng) {
     }
 }
 
-/// Picks a weighted value. The empty string means the default and yields `None`.
+/// Picks a setting's value at random from `values`, according to their weights. Returns `None` if it picks
+/// the empty string, which stands for the default.
 fn pick_setting(rng: &mut Rng, values: &[(usize, &'static str)]) -> Option<String> {
     Some(rng.weighted(values)).filter(|value| !value.is_empty()).map(str::to_owned)
 }

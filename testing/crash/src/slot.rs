@@ -138,7 +138,7 @@ impl Writer {
         choose::action(&mut self.rng, &self.world, &mut namer)
     }
 
-    /// Records a request and applies it to the model, before it is sent.
+    /// Records a request in the history and applies it to the model. Called before the request is sent.
     fn record_request(&mut self, what: RequestKind) {
         self.world.apply(self.requests.len(), &what);
         self.requests.push(Request { sent: self.clock.elapsed(), kind: what, answer: None });

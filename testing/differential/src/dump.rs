@@ -9,8 +9,8 @@ use zabra_proto::OpCode;
 use zabra_testkit::{Blob, Body, four_letter};
 
 /// The `mntr` metrics that must be equal on both servers after the same requests. The approximate data size
-/// is excluded, because ZooKeeper does not count updates of quota usage znodes in it, but still subtracts
-/// their size when they are deleted.
+/// is excluded because ZooKeeper's value is inaccurate: it ignores updates to quota usage znodes, but
+/// subtracts their full size when they are deleted.
 const COMPARED_METRICS: &[&str] = &[
     "zk_znode_count",
     "zk_ephemerals_count",
@@ -19,7 +19,8 @@ const COMPARED_METRICS: &[&str] = &[
     "zk_num_alive_connections",
 ];
 
-/// Time allowed for both servers to notice dropped connections, so that their `mntr` metrics become equal.
+/// How long to wait for the two servers' `mntr` metrics to become equal. They can differ until both servers
+/// have noticed dropped connections.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 const SETTLE_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -179,7 +179,7 @@ fn start(source: &ServerSource, variant: Variant, config: &[(String, String)]) -
     }
 }
 
-/// The result of running the same actions on both servers.
+/// The result of running the same sequence of test actions on both compared servers.
 enum Outcome {
     Same {
         compared: usize,
@@ -256,8 +256,9 @@ fn compare(args: &Args) -> Result<bool, Box<dyn Error>> {
     Ok(clean == args.seeds)
 }
 
-/// Generates the server configuration and the sequence of actions for a seed. Only even seeds include server
-/// restarts, because some quota operations cannot be tested in a run with restarts.
+/// Generates the server configuration and the sequence of actions for a seed. Server restarts are included
+/// only for even seeds, which leaves the odd seeds to cover the quota operations that cannot be tested with
+/// restarts.
 fn plan_of(args: &Args, seed: u64, restarts: bool) -> (Variant, Vec<Action>) {
     let restarts = restarts && seed.is_multiple_of(2);
     let variant = args.variant.unwrap_or_else(|| Variant::of_seed(seed));

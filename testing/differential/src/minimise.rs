@@ -1,5 +1,5 @@
-//! Shrinks a failing sequence of actions (a plan) by removing ever smaller chunks of it while the servers
-//! still differ.
+//! Minimizes a sequence of actions on which the two servers differ. It removes progressively smaller chunks
+//! of the sequence, keeping each removal after which the servers still differ.
 
 use crate::plan::Action;
 use crate::run::Mismatch;

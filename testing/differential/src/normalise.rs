@@ -1,12 +1,13 @@
-//! Normalizes the values in a reply that two servers cannot share: session ids, passwords, times and the
-//! starting zxid. Everything else must be equal.
+//! Normalizes the values in a reply that always differ between two servers: session ids, passwords, times and
+//! the starting zxid. All other values must be equal.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use zabra_testkit::{Connected, Reply};
 use zabra_types::{SessionId, SessionPassword, Stat};
 
-/// A time further than this from the local clock is wrong, regardless of what the other server reports.
+/// The maximum allowed difference between a timestamp in a reply and the local clock. A timestamp outside
+/// this tolerance is wrong, regardless of what the other server reports.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
 
 /// Maps server-specific values (zxids, session ids and times) to canonical ones, so that two servers can be
@@ -37,7 +38,8 @@ pub(crate) struct NormalisedHandshake {
 enum NormalisedSession {
     Refused,
     Known(usize),
-    /// A session not seen before. Ids increase by one while a server is running.
+    /// A session id that has not been seen before. While a server is running, each new session id is one
+    /// higher than the previous one.
     New {
         successor: bool,
         server: i64,
@@ -128,7 +130,8 @@ impl Normaliser {
         if zxid > 0 { zxid - self.base_zxid } else { zxid }
     }
 
-    /// Normalizes a time, checking that every `Stat` reports the same time for the same zxid.
+    /// Normalizes the timestamp of transaction `zxid`, and checks that every `Stat` reports the same
+    /// timestamp for that zxid.
     fn time(&mut self, zxid: i64, millis: i64) -> i64 {
         if millis == 0 {
             return 0;

@@ -47,8 +47,8 @@ impl From<HarnessError> for StopReason {
 /// Number of results per (opcode, error code). The operations in a multi are also counted individually.
 pub(crate) type Coverage = BTreeMap<(i32, i32), usize>;
 
-/// The two servers being compared, with the progress of the comparison and the zxid and znode versions seen
-/// so far.
+/// The two servers being compared. Also tracks the progress of the comparison, and the last zxid and znode
+/// versions seen in replies.
 #[derive(Debug)]
 pub(crate) struct Pair {
     sides: [Side; 2],
@@ -157,8 +157,8 @@ impl Pair {
         self.barrier(slot, false)
     }
 
-    /// Checks the old connection after a session takeover. It should be closed, unless the new connection was
-    /// rejected.
+    /// Checks a session's old connection after a client tried to resume the session on a new one. The server
+    /// should have closed the old connection, unless it rejected the new one.
     fn old_connection(
         &mut self,
         slot: usize,
@@ -255,8 +255,8 @@ impl Pair {
         Ok(left.and(right)?)
     }
 
-    /// Flushes and compares the pending watch events of all other connections by sending a ping, whose reply
-    /// follows them.
+    /// Compares the watch events that are pending on all connections except `acting`. To collect them, it
+    /// sends a ping on each connection, because the ping reply arrives after any pending events.
     fn barrier(&mut self, acting: usize, any_order: bool) -> Result<(), StopReason> {
         let others: Vec<usize> =
             (0..SLOTS).filter(|&slot| slot != acting && self.sides[0].is_connected(slot)).collect();
@@ -347,7 +347,8 @@ impl Pair {
         }
     }
 
-    /// Records zxids and versions from the replies, for resolving later requests.
+    /// Records the zxids and znode versions from the replies. They are used to fill in the placeholders in
+    /// later requests.
     fn learn(&mut self, calls: &[Call], responses: &Responses) {
         let replies = responses.messages.iter().filter_map(|said| match said {
             ServerMessage::Reply(reply) if reply.event().is_none() => Some(reply),

@@ -66,8 +66,8 @@ pub(crate) struct Responses {
 }
 
 impl Responses {
-    /// Sorts the watch events that share a zxid. This makes responses comparable when a transaction such as
-    /// closeSession changes znodes in an unspecified order.
+    /// Sorts each group of watch events that have the same zxid. A transaction such as closeSession changes
+    /// znodes in an unspecified order, so the two servers' events can only be compared after sorting.
     pub(crate) fn sort_events(&mut self) {
         let key = |said: &ServerMessage| match said {
             ServerMessage::Reply(reply) => reply.event().map(|event| (reply.zxid, event.clone())),
@@ -143,8 +143,8 @@ impl Side {
         }
     }
 
-    /// Opens a new connection at index `slot` and sends `first_bytes`. Returns the connection that it
-    /// replaces, still open.
+    /// Opens a new connection at index `slot` and sends `first_bytes`. Returns the previous connection at
+    /// that index, if any, without closing it.
     pub(crate) fn open(&mut self, slot: usize, first_bytes: &[u8]) -> Option<RawClient> {
         let opened = RawClient::open(self.addr).ok().map(|mut connection| {
             let _ = connection.send_bytes(first_bytes);
@@ -162,8 +162,9 @@ impl Side {
         std::mem::replace(&mut self.connections[slot], connection)
     }
 
-    /// Receives on connection number `slot` until the handshake response (if `greeting` is set) and one reply
-    /// for each of `shapes` have arrived. Watch events are collected but do not count as replies.
+    /// Reads from connection number `slot` until one reply has arrived for each entry in `shapes`. If
+    /// `greeting` is set, a handshake response is expected first. Watch events are collected too, but do not
+    /// count as replies.
     pub(crate) fn receive(&mut self, slot: usize, greeting: bool, shapes: &[Shape]) -> Responses {
         let mut said = Vec::new();
         let end = self.receive_into(slot, greeting, shapes, &mut said);
@@ -249,8 +250,9 @@ impl Side {
     }
 }
 
-/// Returns whether the server closes the connection after this reply. It does so for an unknown opcode (which
-/// zxid -1 distinguishes from a disabled operation) and for failed authentication.
+/// Returns whether the server closes the connection after sending this reply. It does so after failed
+/// authentication and after an unknown opcode. The reply to an unknown opcode has zxid -1, which
+/// distinguishes it from the reply to a disabled operation.
 fn closes_connection(reply: &Reply) -> bool {
     matches!((reply.err, reply.zxid), (-6, -1) | (-115 | -124, _))
 }

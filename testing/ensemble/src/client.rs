@@ -84,9 +84,9 @@ impl Client {
         })
     }
 
-    /// Makes this client's `sync` method send a write that is bound to fail, instead of a sync request. This
-    /// is needed when connected to a ZooKeeper leader, which can answer a sync request before it has applied
-    /// changes that are already visible on its followers.
+    /// Makes this client's `sync` method send a write that always fails, instead of a sync request. This
+    /// works around a ZooKeeper leader's behaviour: it can answer a sync request before applying changes that
+    /// are already visible on its followers.
     pub(crate) fn sync_by_writing(mut self) -> Self {
         self.syncs_by_writing = true;
         self
@@ -162,8 +162,8 @@ impl Client {
         }
     }
 
-    /// Returns whether the server has closed the connection, closes it in response to `request`, or rejects
-    /// the request with `SessionMoved`.
+    /// Returns whether this connection can no longer use its session. That is the case if the server has
+    /// closed the connection, closes it in response to `request`, or rejects the request with `SessionMoved`.
     pub(crate) fn has_lost_session(&mut self, request: &RawRequest) -> bool {
         match self.raw.call(request) {
             Ok(reply) => reply.err == KeeperError::SessionMoved.code(),
@@ -177,7 +177,7 @@ impl Client {
     }
 }
 
-/// Fails with the message from `what` unless `holds` is true.
+/// Returns an error with the message produced by `what` if the condition `holds` is false.
 pub(crate) fn expect(holds: bool, what: impl FnOnce() -> String) -> Result<(), Failure> {
     if holds { Ok(()) } else { Err(what().into()) }
 }

@@ -117,8 +117,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Starts `clients` clients that each send `rate` writes per second, and waits until they have sessions.
-    /// A client reports any interval of at least `gap` without an acknowledgement.
+    /// Starts `clients` clients that each send `rate` writes per second, and waits until they all have
+    /// sessions. A client reports a stall whenever none of its writes is acknowledged for at least `gap`.
     pub(crate) fn start(
         library: Library,
         zookeeper: &ZooKeeperInstall,

@@ -17,7 +17,8 @@ use crate::load::{Library, Load};
 use crate::verdict::{self, MigrationStep, now_ms};
 use crate::{Failure, chain};
 
-/// Minimum client stall to report. Shorter stalls have many causes on a busy machine.
+/// The shortest client stall that is reported. Shorter stalls are ignored because they can have many
+/// unrelated causes on a busy machine.
 const MIN_REPORTED_STALL: Duration = Duration::from_millis(60);
 
 /// Options for the `members` subcommand.

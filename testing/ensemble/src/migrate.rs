@@ -110,9 +110,9 @@ impl Migration {
         verdict::verify(&outcomes, &alive, servers[0], out)
     }
 
-    /// Returns the number of expected digest mismatches per server. A ZooKeeper server that received a fuzzy
-    /// snapshot, from either kind of leader, reports mismatches until it has caught up with the changes that
-    /// the snapshot already contained.
+    /// Returns the expected number of digest mismatches for each server. A ZooKeeper server reports
+    /// mismatches after receiving a fuzzy snapshot from a Zabra or ZooKeeper leader, until it has replayed
+    /// the changes that the snapshot already contained.
     fn explained_mismatches(&self) -> Result<BTreeMap<u8, u64>, Failure> {
         let mismatches = |member: &Member| {
             let log = fs::read(member.server().home().join("server.log"))?;

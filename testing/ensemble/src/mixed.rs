@@ -34,16 +34,16 @@ pub(crate) struct Args {
     release: Option<String>,
 }
 
-/// Returns every assignment of Zabra or ZooKeeper to the four servers that includes at least one Zabra
-/// server.
+/// Returns every combination of Zabra and ZooKeeper for the four servers, except the one with only ZooKeeper.
 fn lineups() -> impl Iterator<Item = Lineup> {
     let kind =
         |bits: u8, bit: u8| if bits & (1 << bit) == 0 { ServerKind::Zabra } else { ServerKind::ZooKeeper };
     (0..15).map(move |bits| Lineup([kind(bits, 1), kind(bits, 2), kind(bits, 0), kind(bits, 3)]))
 }
 
-/// The ensembles run with `--quick`, written as leader-followers-observer (z: Zabra, g: ZooKeeper). Together
-/// they pair each kind of leader, before and after failover, with each kind of follower and observer.
+/// The ensembles that are tested with `--quick`, written as leader-followers-observer (z: Zabra, g:
+/// ZooKeeper). Together they test both leader implementations with both follower and observer
+/// implementations, before and after a failover.
 const QUICK: [&str; 3] = ["z-zg-g", "g-zz-z", "g-gz-g"];
 
 /// Runs each test suite on its selected ensembles and returns whether all passed.

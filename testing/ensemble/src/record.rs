@@ -11,8 +11,8 @@ use crate::Failure;
 use crate::tap::Port;
 use crate::transcript;
 
-/// Records the traffic of every test scenario and replaces its transcript files in `folder`. The README there
-/// is kept.
+/// Records the server-to-server traffic of every test scenario and replaces the transcript files in `folder`.
+/// The README in `folder` is kept.
 pub(crate) fn run(folder: &Path) -> Result<(), Failure> {
     for scenario in scenarios::ALL {
         let captures = (scenario.run)()?;

@@ -14,9 +14,10 @@ pub(crate) struct Release {
 /// A feature that some ZooKeeper releases lack. Zabra has all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feature {
-    /// Transactions carry the digest of the resulting tree, and `mntr` counts mismatches.
+    /// Each transaction carries the digest of the resulting data tree, and the `mntr` command counts digest
+    /// mismatches.
     Digests,
-    /// Persistent watches, and `setWatches2` to restore them.
+    /// Persistent watches, and the `setWatches2` request that restores them after a reconnect.
     PersistentWatches,
     /// The `mntr` command reports each server's Zab phase and, on a leader, the number of synced followers
     /// and observers.

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use zabra_testkit::{Direction, Proxy, Verdict};
 
-/// Time a proxied connection waits for a server that is not listening yet.
+/// How long a proxy keeps trying to connect to a server that is not listening yet.
 const REACH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// One of a server's two ensemble ports.
+/// One of the two ports on which a server talks to other servers: the quorum port or the election port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Port {
     /// The port on which a leader accepts learners.
@@ -20,7 +20,7 @@ pub(crate) enum Port {
     Election,
 }
 
-/// The end of a connection that sent a chunk of data.
+/// Identifies which end of a recorded connection sent a chunk of data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     /// The server that opened the connection.
@@ -39,7 +39,8 @@ pub(crate) struct Capture {
     pub(crate) chunks: Vec<(Side, Vec<u8>)>,
 }
 
-/// All proxies of an ensemble: one per connecting server, target server and port.
+/// All recording proxies of an ensemble. There is one proxy for each combination of connecting server, target
+/// server and target port.
 #[derive(Debug)]
 pub(crate) struct Taps {
     captures: Arc<Mutex<Vec<Capture>>>,
@@ -73,7 +74,8 @@ impl Taps {
         Ok(Self { captures, proxies })
     }
 
-    /// Returns the proxy port through which `dialler` reaches `port` of `acceptor`.
+    /// Returns the port of the proxy that server `dialler` connects to in order to reach `port` on server
+    /// `acceptor`.
     pub(crate) fn port(&self, dialler: u8, acceptor: u8, port: Port) -> u16 {
         self.proxies[&(dialler, acceptor, port)].addr().port()
     }
@@ -85,13 +87,13 @@ impl Taps {
         lock(&self.captures).iter().rfind(is_it).cloned()
     }
 
-    /// Returns all non-empty captures, oldest first.
+    /// Returns the recorded traffic of every connection that carried data, oldest connection first.
     pub(crate) fn captures(&self) -> Vec<Capture> {
         lock(&self.captures).iter().filter(|capture| !capture.chunks.is_empty()).cloned().collect()
     }
 
-    /// Isolates a server: drops all its traffic without closing its connections, and refuses new ones. Data
-    /// that it sends is still recorded.
+    /// Isolates a server: drops all its traffic without closing its connections, and refuses new connections.
+    /// Data that the server sends is still recorded.
     pub(crate) fn isolate(&self, server: u8) {
         for (&(dialler, acceptor, _), proxy) in &self.proxies {
             if dialler == server || acceptor == server {
@@ -101,14 +103,14 @@ impl Taps {
         }
     }
 
-    /// Restores traffic to and from isolated servers. Their existing connections are closed, because they
-    /// have lost data.
+    /// Restores traffic to and from isolated servers. Their existing connections are closed, because data on
+    /// those connections was dropped during the isolation.
     pub(crate) fn heal(&self) {
         self.proxies.values().for_each(Proxy::heal);
     }
 }
 
-/// Adds `capture` to `captures` and returns a proxy hook that appends the data of one connection to it.
+/// Adds `capture` to `captures`, and returns a proxy hook that appends one connection's data to that capture.
 fn record(captures: Arc<Mutex<Vec<Capture>>>, capture: Capture) -> impl FnMut(Direction, &[u8]) -> Verdict {
     let index = {
         let mut captures = lock(&captures);

@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::tap::{Capture, Port, Side, Taps};
 use crate::transcript::{self, Line};
 
-/// Timeout for `wait_for`.
+/// How long `wait_for` polls before it fails with a timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An ensemble whose servers communicate through proxies.
@@ -56,12 +56,13 @@ impl TappedEnsemble {
         })
     }
 
-    /// Returns the capture of a learner's last connection to its leader.
+    /// Returns the traffic recorded on a learner's most recent connection to its leader.
     pub(crate) fn last_capture_of(&self, learner: u8) -> Option<Capture> {
         self.taps.last(Port::Quorum, learner)
     }
 
-    /// Waits until a learner's last connection contains a message of type `what` that satisfies `test`.
+    /// Waits until the traffic on a learner's most recent connection to its leader contains a message of type
+    /// `what` that satisfies `test`.
     pub(crate) fn wait_for_message(
         &self,
         learner: u8,
@@ -73,7 +74,7 @@ impl TappedEnsemble {
         wait_for(what, || self.last_capture_of(learner).filter(|capture| said(capture)).map(drop))
     }
 
-    /// Returns the sync method used on a learner's last connection: DIFF, TRUNC or SNAP.
+    /// Returns how the leader synchronized a learner on their most recent connection: DIFF, TRUNC or SNAP.
     pub(crate) fn sync_of(&self, learner: u8) -> Result<String, Failure> {
         let capture =
             self.last_capture_of(learner).ok_or("no quorum connection was captured for the learner")?;
@@ -84,7 +85,8 @@ impl TappedEnsemble {
     }
 }
 
-/// Polls `poll` until it returns a value. `what` names the awaited event in the timeout error.
+/// Calls `poll` repeatedly until it returns a value. `what` describes the awaited event for the timeout
+/// error.
 pub(crate) fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> Result<T, Failure> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while Instant::now() < deadline {

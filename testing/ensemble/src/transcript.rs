@@ -21,7 +21,8 @@ pub(crate) struct Line {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Splits a capture into messages, in order of completion. Incomplete trailing data is omitted.
+/// Splits a connection's recorded traffic into messages, ordered by when each message was complete. An
+/// incomplete message at the end is omitted.
 pub(crate) fn lines(capture: &Capture) -> Result<Vec<Line>, String> {
     let mut sides = [DirectionParser::default(), DirectionParser::default()];
     let mut lines = Vec::new();
@@ -41,7 +42,7 @@ struct DirectionParser {
     pending: Vec<u8>,
     /// Whether the next bytes in the stream are the snapshot that follows a SNAP packet.
     database: bool,
-    /// Number of pending bytes already searched for the end of the snapshot.
+    /// The number of buffered bytes that have already been searched for the snapshot's end marker.
     searched: usize,
     /// Whether the election handshake has been parsed.
     greeted: bool,

@@ -59,7 +59,8 @@ fn read_requests(path: &str) -> [RawRequest; 3] {
     ]
 }
 
-/// Checks that two named trees are equal, and fails at the first znode that differs.
+/// Checks that two data trees are equal, and fails at the first znode that differs. Each tree is paired with
+/// a name for the error message.
 pub(crate) fn expect_same(here: (&str, &Tree), there: (&str, &Tree)) -> Result<(), Failure> {
     for path in here.1.keys().chain(there.1.keys()) {
         let (one, other) = (here.1.get(path), there.1.get(path));

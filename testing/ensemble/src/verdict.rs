@@ -1,4 +1,5 @@
-//! Reports the impact of a migration on clients and checks that they lost nothing.
+//! Reports how a migration between ZooKeeper and Zabra affected clients, and checks that they lost no writes
+//! or sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -23,7 +24,7 @@ pub(crate) struct MigrationStep {
     pub(crate) took: Duration,
 }
 
-/// All reports from one load generator.
+/// The client library of one load generator, and all reports from that generator.
 type Outcome = (Library, Vec<Report>);
 
 /// Prints, for each step, how long clients stalled and how many of their writes failed.
@@ -86,8 +87,9 @@ pub(crate) fn now_ms() -> u64 {
     since.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
-/// Checks that every acknowledged write exists, that nothing exists that was never written, and that every
-/// session and its ephemeral znode (with the owner given in `alive`) survived to the end.
+/// Checks that every acknowledged write exists, that every znode found was written by a client, and that
+/// every session and its ephemeral znode survived to the end. `alive` gives the owners of those ephemeral
+/// znodes.
 pub(crate) fn verify(
     outcomes: &[Outcome],
     alive: &[Vec<String>],

@@ -12,11 +12,11 @@ const REQUIRES: &str = " requires ";
 /// The compatibility rules for one public interface, such as the CLI or the HTTP API.
 #[derive(Clone, Copy)]
 pub(crate) struct Rules {
-    /// Returns whether an entry recorded for a release may be missing from the current interface without
-    /// breaking compatibility.
+    /// Returns whether `entry`, an interface element of an earlier release, may be missing from the current
+    /// interface without breaking compatibility.
     pub(crate) may_be_absent: fn(current: &Entries, entry: &str) -> bool,
-    /// Returns whether an interface element that the release did not have, such as a new mandatory argument,
-    /// breaks programs written for that release.
+    /// Returns whether adding `entry` to an interface breaks programs written for an earlier release, as a
+    /// new mandatory argument would.
     pub(crate) addition_breaks: fn(released: &Entries, entry: &str) -> bool,
 }
 
@@ -38,8 +38,8 @@ impl Rules {
     };
 }
 
-/// Compares the current interface with that of every release. Returns a summary, or an error that lists the
-/// breaking changes.
+/// Compares the current version of a public interface with the version in each earlier release. Returns a
+/// summary, or an error that lists the breaking changes.
 pub(crate) fn with_releases(
     releases: &BTreeMap<String, Entries>,
     current: &Entries,

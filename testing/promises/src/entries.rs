@@ -10,7 +10,8 @@ use std::fmt;
 pub(crate) struct Entries(BTreeSet<String>);
 
 impl Entries {
-    /// Parses one entry per line. `#` starts a comment line, except in a Rust attribute.
+    /// Parses an interface description with one entry per line. A line that starts with `#` is a comment,
+    /// unless it is a Rust attribute.
     pub(crate) fn parse(text: &str) -> Self {
         let is_entry = |line: &&str| !line.is_empty() && (!line.starts_with('#') || line.starts_with("#["));
         text.lines().map(str::trim).filter(is_entry).map(str::to_owned).collect()
@@ -36,7 +37,7 @@ impl Entries {
         self.0.iter().map(String::as_str)
     }
 
-    /// Returns the text after `prefix` of each line that starts with `prefix`.
+    /// Finds the lines that start with `prefix`, and returns the rest of each line.
     pub(crate) fn after<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.range(prefix.to_owned()..).map_while(move |entry| entry.strip_prefix(prefix))
     }

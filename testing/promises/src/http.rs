@@ -1,4 +1,5 @@
-//! A minimal HTTP/1.0 client for loopback servers, which keeps this crate quick to compile.
+//! A minimal HTTP/1.0 client for loopback servers. Using it instead of an HTTP library keeps this crate quick
+//! to compile.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -26,7 +27,7 @@ impl Client {
         self.request("GET", path)
     }
 
-    /// Sends a request. Methods other than GET carry an empty JSON object.
+    /// Sends an HTTP request. For methods other than GET, the request body is an empty JSON object.
     pub(crate) fn request(&self, method: &str, path: &str) -> Result<Response> {
         Ok(self.exchange(method, path).map_err(|error| format!("{method} {path} failed: {error}"))?)
     }

@@ -52,7 +52,7 @@ impl Program {
         self.run_with(arguments, "", &[])
     }
 
-    /// Runs the binary with standard input and environment variables.
+    /// Runs the binary with the given standard input and environment variables.
     pub(crate) fn run_with(
         &self,
         arguments: &str,
@@ -78,7 +78,7 @@ impl Program {
         Ok(Output { command, code: status.code(), stdout: contents(stdout)?, stderr: contents(stderr)? })
     }
 
-    /// Starts a long-running command and waits until `is_ready`.
+    /// Starts a long-running command and waits until the `is_ready` callback reports that it is ready.
     pub(crate) fn start(
         &self,
         arguments: &str,
@@ -97,7 +97,7 @@ impl Program {
         Ok(process)
     }
 
-    /// Returns the standard output so far of the most recently started process.
+    /// Returns everything that the most recently started process has written to standard output so far.
     pub(crate) fn printed(&self) -> Result<String> {
         Ok(fs::read_to_string(self.directory().join("stdout"))?)
     }
@@ -133,7 +133,8 @@ impl Output {
         }
     }
 
-    /// Returns the only JSON document of a successful command.
+    /// Returns the JSON document that a command printed. Fails unless the command succeeded and printed
+    /// exactly one.
     pub(crate) fn json(self) -> Result<Value> {
         let command = self.command.clone();
         Ok(serde_json::from_str(&self.success()?)
@@ -154,8 +155,8 @@ impl Drop for Process {
     }
 }
 
-/// Calls `attempt` until it returns a value or the timeout expires. `event` names what is awaited in the
-/// timeout error.
+/// Calls `attempt` until it returns a value or the timeout expires. `event` describes the awaited event for
+/// the timeout error.
 pub(crate) fn wait_for<T>(event: &str, attempt: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     poll(event, Duration::from_millis(50), attempt)
 }

@@ -1,4 +1,5 @@
-//! Reads and writes `records/RELEASE/SURFACE.txt` and reads `accepted.txt`.
+//! Reads and writes the recorded public interfaces of each release (`records/RELEASE/SURFACE.txt`), and reads
+//! the list of accepted breaking changes (`accepted.txt`).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,8 +21,8 @@ impl Records {
         Self { home: home.into() }
     }
 
-    /// Reads the recorded entries of one public interface, keyed by release. A missing file is an error,
-    /// because it would hide a breaking change.
+    /// Reads the recorded elements of one public interface, keyed by release. A missing record file is an
+    /// error, because skipping that release could hide a breaking change.
     pub(crate) fn read(&self, surface: &str) -> Result<BTreeMap<String, Entries>> {
         let mut releases = BTreeMap::new();
         for release in fs::read_dir(self.home.join("records"))? {
@@ -34,8 +35,8 @@ impl Records {
         Ok(releases)
     }
 
-    /// Writes the entries of one public interface for a release. Refuses to overwrite an existing file,
-    /// because that would hide a breaking change.
+    /// Records the elements of one public interface for a release. Refuses to overwrite an existing file,
+    /// because replacing a release's record could hide a breaking change.
     pub(crate) fn write(&self, release: &str, surface: &str, entries: &Entries) -> Result<()> {
         let directory = self.home.join("records").join(release);
         let file = directory.join(format!("{surface}.txt"));

@@ -1,4 +1,5 @@
-//! Lists the field paths and types that a JSON Schema describes. Names of definitions are not part of the result.
+//! Lists the field paths and types that a JSON Schema describes. The names of the schema's type definitions
+//! are left out of the list.
 
 use serde_json::Value;
 
@@ -28,7 +29,8 @@ struct Walker<'a> {
     entries: &'a mut Entries,
     document: &'a Value,
     direction: Direction,
-    /// The references being expanded, to stop at recursive types.
+    /// The `$ref` references that are currently being expanded. Used to avoid endless expansion of recursive
+    /// types.
     references: Vec<&'a str>,
 }
 
@@ -70,7 +72,8 @@ impl<'a> Walker<'a> {
     }
 }
 
-/// Treats a keyword's value as a list, since JSON Schema allows a single value in place of many lists.
+/// Returns the value of a JSON Schema keyword as a list. Many keywords accept either a list or a single
+/// value.
 fn list(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],

@@ -1,5 +1,5 @@
-//! A simulated client. It holds a session, sends requests and switches to another server when its connection
-//! goes silent.
+//! A simulated client that keeps a session open and sends requests. It switches to another server when its
+//! current server stops responding.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -40,8 +40,8 @@ pub(crate) enum ClientPhase {
 pub(crate) struct Client {
     index: usize,
     session: Option<SessionId>,
-    /// Whether the client is connected to a read-only server, in which case its session ends with the
-    /// connection.
+    /// Whether the client is connected to a read-only server. If so, the client's session ends when the
+    /// connection does.
     read_only: bool,
     /// The highest zxid seen in a reply.
     last_zxid_seen: Zxid,
@@ -57,7 +57,8 @@ pub(crate) struct Client {
     turn: u64,
     written: u64,
     pub(crate) phase: ClientPhase,
-    /// The path and state of the shared znode that was last read, used for a conditional write.
+    /// The path and state of the shared znode that this client read most recently. The client uses them for
+    /// its next conditional write.
     last_read: Option<(String, NodeView)>,
     /// Sequential znodes that this client created and may delete.
     created: Vec<String>,
@@ -141,7 +142,8 @@ impl Client {
         self.on_connection_lost();
     }
 
-    /// Resets the state after a lost connection. The outcome of pending requests is now unknown.
+    /// Resets the client's state after its connection is lost. The client can no longer learn the outcome of
+    /// its pending requests.
     fn on_connection_lost(&mut self) {
         self.conn = None;
         self.attached = false;
@@ -347,7 +349,8 @@ impl Client {
         Ok(())
     }
 
-    /// Returns whether this read returned the value that the client wrote to verify recovery.
+    /// Returns whether a read of `path` returned the value that this client wrote to check that the ensemble
+    /// has recovered from the faults.
     fn confirms_recovery(&self, path: &str, view: &NodeView) -> bool {
         self.phase == ClientPhase::Verifying
             && path == format!("/p{}", self.index)
@@ -363,8 +366,8 @@ impl Client {
     }
 }
 
-/// Checks a read-only server's reply. It must serve reads from its local state, committed or not, and reject
-/// writes and syncs.
+/// Checks a reply from a read-only server. Such a server must reject writes and syncs, and must serve reads
+/// from its local state, even if that state is not committed.
 fn check_read_only(op: &Op, answer: &OpResult) -> Result<(), Violation> {
     let is_refused = *answer == OpResult::Error(KeeperError::NotReadOnly.code());
     let is_served = matches!(op, Op::Get(_) | Op::Children(_) | Op::Close);
@@ -375,8 +378,8 @@ fn check_read_only(op: &Op, answer: &OpResult) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Returns whether the reply was produced without a transaction. This happens when a local session is closed,
-/// or when its attempt to create an ephemeral znode is rejected.
+/// Returns whether the server produced this reply without a transaction. It does so when it closes a local
+/// session, or when it rejects a local session's attempt to create an ephemeral znode.
 fn is_local_session_reply(env: &Env, session: SessionId, op: &Op, answer: &OpResult) -> bool {
     let is_unknown = env.properties.ground_truth().model.session(session).is_none();
     env.scenario.local_sessions

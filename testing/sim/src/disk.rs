@@ -1,4 +1,5 @@
-//! The layout of a server's disk, and the transactions on it that would survive a power failure.
+//! The directory layout of a simulated server's disk, and a function that finds the transactions that would
+//! survive a power failure.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -41,8 +42,8 @@ pub(crate) fn shared(disk: &FaultDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
 
-/// Returns the transactions that would survive a power failure now: the snapshot's zxid and the log entries
-/// after it.
+/// Returns the data on `disk` that would survive a power failure at this moment: the snapshot's zxid, and the
+/// transactions logged after that zxid.
 pub(crate) fn survivors(disk: &FaultDisk) -> Option<(Zxid, Vec<TxnId>)> {
     let copy = disk.duplicate();
     copy.crash(Loss::Unsynced, 0);

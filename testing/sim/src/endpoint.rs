@@ -11,7 +11,7 @@ pub(crate) enum Node {
     Client(usize),
 }
 
-/// The ends of a connection.
+/// Identifies one of the two ends of a simulated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Dialler,

@@ -65,7 +65,7 @@ impl Ensemble {
         2 * won.count() > heavy.count()
     }
 
-    /// Returns an ensemble with the same servers, but with the voters, groups and weights of the
+    /// Returns a copy of this ensemble that takes its voters, quorum groups and weights from the
     /// configuration `members`. Non-voters belong to no quorum group.
     pub(crate) fn with_quorum_of(&self, members: &Members) -> Self {
         let mut groups: Vec<Vec<usize>> = members

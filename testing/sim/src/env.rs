@@ -18,7 +18,8 @@ use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::violation::Violation;
 
-/// On average, one in this many acknowledged writes is checked against the actual disk contents.
+/// The sampling interval for durability checks: on average, one in this many acknowledged writes is checked
+/// against the simulated disks' actual contents.
 const DISKS_READ_EVERY: usize = 16;
 
 /// The reason a simulated server process stops.
@@ -59,8 +60,8 @@ pub(crate) struct Env {
     pub(crate) ledgers: Vec<Ledger>,
     /// Crashes that are scheduled for a specific point in the protocol and have not been triggered yet.
     pub(crate) ambushes: Vec<Ambush>,
-    /// Scheduled crashes that have been triggered but not yet carried out. Each holds the server that
-    /// triggered it and the servers to crash.
+    /// Scheduled crashes that have been triggered but not yet carried out. Each entry is the server that
+    /// triggered the crash and the servers to crash.
     pub(crate) triggered: Vec<(usize, Victims)>,
     /// The quorum oracle, which lets one of two voters continue without the other.
     pub(crate) oracle: Oracle,
@@ -77,8 +78,8 @@ pub(crate) struct Env {
 pub(crate) struct Oracle {
     /// The one voter that the quorum oracle allows to continue without the other voter, if any.
     pub(crate) chosen: Option<usize>,
-    /// Whether the quorum oracle has let one voter continue without the other since both voters were last in
-    /// sync.
+    /// Whether the quorum oracle has allowed one of the two voters to continue alone. Reset when both voters
+    /// are in sync again.
     pub(crate) has_granted: bool,
 }
 
@@ -109,7 +110,7 @@ pub struct Counts {
     pub relayed: u64,
     /// Number of times the quorum oracle allowed one of two voters to continue without the other.
     pub granted: u64,
-    /// The longest time from the end of faults to full recovery.
+    /// The longest time that the ensemble needed to recover fully after fault injection ended.
     pub recovery: Duration,
 }
 
@@ -210,8 +211,8 @@ impl Env {
         self.lines.take().unwrap_or_default()
     }
 
-    /// Mixes `what` and the current simulated time into the hash that is used to check whether two runs
-    /// behaved identically.
+    /// Mixes `what` and the current simulated time into the run's fingerprint, a hash that shows whether two
+    /// runs behaved identically.
     pub(crate) fn add_to_fingerprint(&mut self, what: u64) {
         let time = self.schedule.now().micros();
         self.fingerprint = fnv(fnv(self.fingerprint, &time.to_le_bytes()), &what.to_le_bytes());
@@ -228,7 +229,8 @@ impl Env {
         self.properties.observe(seen)
     }
 
-    /// Triggers a crash if one is scheduled for this point in the protocol on this server.
+    /// Reports that `server` has reached the protocol step `moment`, and triggers a crash if one is scheduled
+    /// for that step.
     pub(crate) fn reach_crash_point(&mut self, server: usize, moment: CrashPoint) -> Result<(), StopReason> {
         let Some(at) = self.ambushes.iter_mut().position(|ambush| ambush.is_due(server, moment)) else {
             return Ok(());

@@ -11,12 +11,12 @@ pub(crate) enum FaultKind {
     Crash,
     /// A process crashes at a chosen point in the protocol, possibly together with others.
     Ambush,
-    /// One server crashes and stays down for a long time. The server that was taken down by the previous
-    /// `RotatingCrash` restarts.
+    /// A fault that crashes one server and keeps it down for a long time. It also restarts the server that
+    /// the previous `RotatingCrash` took down.
     RotatingCrash,
-    /// The leader crashes while it is synchronizing a server that has fallen behind, and the remaining
-    /// servers must continue without the leader. To set this up, the lagging server restarts just as another
-    /// server crashes.
+    /// The leader crashes while it is synchronizing a lagging server, and the remaining servers must continue
+    /// without it. To set this up, the simulator restarts the lagging server and crashes another server at
+    /// the same moment.
     LeaderCrashDuringSync,
     /// All machines lose power.
     Outage,
@@ -36,7 +36,8 @@ pub(crate) enum FaultKind {
     SlowDisk,
     /// A disk fails.
     FailDisk,
-    /// A machine crashes and restarts with an empty disk. The server knows that data may be missing.
+    /// A machine crashes and restarts with an empty disk. The restarted server is configured to treat the
+    /// empty disk as possible data loss.
     ReplaceDisk,
     /// The leader is forced to step down.
     StepDown,
@@ -66,7 +67,7 @@ impl FaultKind {
 /// A temporary fault that is healed later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// These directed links deliver nothing.
+    /// Blocked network links, as `(from, to)` pairs. They deliver nothing in that direction.
     Blocked(Vec<(Node, Node)>),
     /// Some network links are slow. Healing this fault restores the speed of all links.
     SlowLinks,
@@ -77,13 +78,14 @@ pub(crate) enum Fault {
 /// The way in which a process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Crash {
-    /// The effect on data that was not fsynced.
+    /// What the crash does to data that was written but not yet fsynced.
     pub(crate) loss: Loss,
-    /// Whether the machine dies too, so that peers do not see their connections close.
+    /// Whether the whole machine dies with the process. If so, peers are not notified that their connections
+    /// to it have closed.
     pub(crate) silent: bool,
 }
 
 impl Crash {
-    /// Only the process dies.
+    /// A crash of the process only, as with SIGKILL: the machine stays up and no written data is lost.
     pub(crate) const KILL: Self = Self { loss: Loss::Nothing, silent: false };
 }

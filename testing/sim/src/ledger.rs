@@ -14,8 +14,8 @@ pub(crate) struct Ledger {
     base: Zxid,
     /// Hashes of the transactions logged after `base`, by zxid.
     entries: BTreeMap<Zxid, u64>,
-    /// Whether the server's disk was replaced by an empty one. If so, the transactions recorded here are
-    /// those of the old disk.
+    /// Whether the server's disk was replaced by an empty one. If so, this record of durable transactions
+    /// still describes the old disk.
     replaced: bool,
 }
 
@@ -48,8 +48,8 @@ impl Ledger {
         self.replaced
     }
 
-    /// Records the state that a restarted server recovered. Returns the zxid of a transaction that was
-    /// reported as durable but is now missing, if any.
+    /// Records the state that a restarted server recovered from disk. If the server had reported a
+    /// transaction as durable and no longer has it, returns that transaction's zxid.
     pub(crate) fn recovered(&mut self, snapshot: Zxid, replayed: &[TxnId], last: Zxid) -> Option<Zxid> {
         if self.replaced {
             return None;

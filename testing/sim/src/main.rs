@@ -20,8 +20,8 @@ use zabra_sim::{Counts, Outcome, Sabotage, Settings, run};
 /// Number of seeds in a `--night` run.
 const NIGHTLY_SEEDS: u64 = 1_000_000;
 
-/// Number of random seeds that `--prove` tries for each deliberately reintroduced bug before it reports the
-/// bug as undetected.
+/// The number of random seeds that `--prove` tries for each deliberately injected bug. If none of them
+/// detects the bug, it is reported as undetected.
 const PROOF_SEEDS: u64 = 2000;
 
 /// Interval between progress messages.
@@ -48,7 +48,8 @@ struct Args {
     /// Change the membership while faults are injected.
     #[arg(long)]
     reconfig: bool,
-    /// Change the membership, including groups and weights, also while disks are lost.
+    /// Change the membership, including quorum groups and weights, in runs where servers may also lose their
+    /// disks.
     #[arg(long)]
     regroup: bool,
     /// Connect observers to followers instead of the leader.
@@ -176,7 +177,8 @@ fn run_many(args: &Args) -> io::Result<ExitCode> {
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Adds an outcome to the totals and prints failures and progress. Returns whether to continue.
+/// Adds one simulation run's outcome to the totals, and prints failures and progress. Returns whether to
+/// continue with more seeds.
 fn record_outcome(totals: &Mutex<(Totals, Instant)>, outcome: &Outcome, args: &Args, seeds: u64) -> bool {
     let mut guard = totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let (totals, last_progress) = &mut *guard;
@@ -247,7 +249,7 @@ fn threads(args: &Args) -> usize {
     args.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(2, usize::from))
 }
 
-/// Returns a range of seeds derived from the current time, which no other nightly run uses.
+/// Returns a range of seeds derived from the current time, so that each nightly run tests different seeds.
 fn nightly_seed_range() -> (u64, u64) {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let from = since.as_secs() * NIGHTLY_SEEDS;

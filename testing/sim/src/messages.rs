@@ -1,4 +1,4 @@
-//! Messages between simulated clients and servers, and the metadata that the checks need.
+//! Messages between simulated clients and servers, and the metadata that the invariant checks need.
 
 use bytes::Bytes;
 use zabra_proto::OpCode;
@@ -72,7 +72,7 @@ pub(crate) enum ServerMessage {
 pub(crate) enum Op {
     /// Creates a znode.
     Create {
-        /// The path, without any sequence number.
+        /// The path of the znode to create, without the suffix that the server appends to a sequential znode.
         path: String,
         data: String,
         mode: CreateMode,

@@ -1,5 +1,5 @@
-//! A simple, independent model of the committed history as a map of znodes. Client responses are checked
-//! against it.
+//! A simple reference model that applies the committed transactions to a map of znodes, independently of the
+//! server's code. The simulator checks responses to clients against this model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,8 @@ pub(crate) struct Model {
     nodes: BTreeMap<String, Vec<(Zxid, Option<NodeView>)>>,
     /// Every session, with the zxid that closed it, if any.
     sessions: BTreeMap<SessionId, Option<Zxid>>,
-    /// The expected response to each transaction, with the session and xid of its request.
+    /// For each transaction, by zxid: the session and xid of the request that caused it, and the response
+    /// that the client should get.
     responses: BTreeMap<Zxid, (SessionId, Xid, OpResult)>,
 }
 
@@ -175,13 +176,14 @@ impl Model {
         OpResult::Names(names.map(str::to_owned).collect())
     }
 
-    /// Returns the expected response to a transaction, with the session and xid of its request.
+    /// Returns the session and xid of the request that caused transaction `zxid`, and the response that the
+    /// client should get.
     pub(crate) fn expected_response(&self, zxid: Zxid) -> Option<&(SessionId, Xid, OpResult)> {
         self.responses.get(&zxid)
     }
 
-    /// Returns `None` for an unknown session, `Some(None)` for an open one, and otherwise the zxid that
-    /// closed it.
+    /// Looks up a session. Returns `None` if it is unknown, `Some(None)` if it is open, and
+    /// `Some(Some(zxid))` if transaction `zxid` closed it.
     pub(crate) fn session(&self, session: SessionId) -> Option<Option<Zxid>> {
         self.sessions.get(&session).copied()
     }

@@ -73,14 +73,14 @@ impl CrashPoint {
         (2, Self::SentCommit),
     ];
 
-    /// Returns the point in the protocol that a server reaches by requesting storage operation `op`, if the
-    /// simulator can crash it there.
+    /// Returns the crash point (a protocol step at which the simulator can crash a server) for the moment
+    /// when storage operation `op` is requested, if there is one.
     pub(crate) fn of_store_request(op: &StoreOp) -> Option<Self> {
         matches!(op, StoreOp::CurrentEpoch(_)).then_some(Self::CurrentEpochRequested)
     }
 
-    /// Returns the point in the protocol that a server reaches when storage operation `op` completes. The
-    /// simulator can crash the server there.
+    /// Returns the crash point (a protocol step at which the simulator can crash a server) for the moment
+    /// when storage operation `op` completes.
     pub(crate) fn of_store(op: &StoreOp) -> Self {
         match op {
             StoreOp::AcceptedEpoch(_) => Self::AcceptedEpochStored,
@@ -117,24 +117,24 @@ impl CrashPoint {
     }
 }
 
-/// The servers to crash when one server reaches the point in the protocol that an [`Ambush`] waits for.
+/// Selects which servers crash when an [`Ambush`] (a crash scheduled for a specific protocol step) is
+/// triggered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Victims {
     /// Only the server that reached the chosen point in the protocol is crashed.
     Here,
     /// All servers are crashed, except the one that reached the chosen point in the protocol.
     Others,
-    /// All servers.
+    /// All servers are crashed.
     All,
-    /// The leader.
+    /// The current leader is crashed.
     Leader,
     /// The server that reached the chosen point in the protocol is crashed, and so is the leader.
     HereAndLeader,
     /// Each server is crashed with a probability of one half.
     Some,
-    /// Crashes both the server that reached the chosen point in the protocol and the leader. That server
-    /// comes back soon, and the leader stays down for a long time. The server with the given index is
-    /// restarted.
+    /// Crashes the leader, which stays down for a long time, and the server that triggered the crash, which
+    /// restarts soon. Also restarts the server with the given index.
     HereAndLeaderFor(usize),
 }
 
@@ -151,8 +151,7 @@ pub(crate) struct Ambush {
     /// server can.
     server: Option<usize>,
     moment: CrashPoint,
-    /// The number of times that the chosen point in the protocol is still to be skipped before it triggers
-    /// the crash.
+    /// How many more times a server may pass the chosen protocol step before the crash is triggered.
     passes: usize,
     pub(crate) victims: Victims,
 }
@@ -174,8 +173,8 @@ impl Ambush {
         }
     }
 
-    /// Schedules a crash of `server` and its leader during their synchronization, after which server `back`
-    /// restarts.
+    /// Schedules `server` and its leader to crash while the leader is synchronizing `server`. Server `back`
+    /// restarts after that crash.
     pub(crate) fn during_synchronization(rng: &mut Rng, server: usize, back: usize) -> Self {
         let moment = rng.weighted(&[
             (1, CrashPoint::SyncFlushed),

@@ -17,7 +17,7 @@ use crate::endpoint::{ConnId, Node, Side};
 use crate::messages::{ClientMessage, Database, ServerMessage};
 use crate::schedule::{Event, Schedule, between};
 
-/// The range of connect timeouts for an unreachable machine.
+/// The minimum and maximum time after which a connection attempt to an unreachable machine times out.
 const DIAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(2000));
 
 /// The purpose of a connection.
@@ -95,8 +95,8 @@ pub(crate) enum Reachability {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Endpoint {
     pub(crate) node: Node,
-    /// The number of times the machine had started a process when this end was opened. It distinguishes the
-    /// owning process from earlier and later ones on the same machine.
+    /// The start count of the server process that opened this end of the connection. It distinguishes that
+    /// process from earlier and later processes on the same machine.
     pub(crate) boot: u64,
     alive: bool,
 }
@@ -131,7 +131,8 @@ pub(crate) struct Network {
     latency: (Duration, Duration),
     /// Latency spikes, as `(n, max)`: one in `n` messages is delayed by up to `max`.
     spikes: (usize, Duration),
-    /// Whether in-flight data may be lost when a connection ends.
+    /// Whether the network may drop messages that are still in flight when their connection is closed or
+    /// reset.
     lossy: bool,
 }
 
@@ -252,7 +253,8 @@ impl Network {
         self.conns.get(&id).map(|conn| conn.ends[1].node)
     }
 
-    /// Sends a message to the other side. If votes are queued on a blocked link, only the newest is kept.
+    /// Sends a message to the other side of a connection. If several election votes are queued on a blocked
+    /// link, only the newest is kept.
     pub(crate) fn send(&mut self, schedule: &mut Schedule, id: ConnId, from: Side, wire: Wire) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let to = from.other();
@@ -294,7 +296,8 @@ impl Network {
         end.alive.then_some((end, item))
     }
 
-    /// Closes one side. The peer sees the close after the in-flight data, a suffix of which may be lost.
+    /// Closes one side of a connection. The peer first receives the messages in flight and then sees the
+    /// close. The last of those messages may be lost.
     pub(crate) fn close(&mut self, schedule: &mut Schedule, id: ConnId, side: Side) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         conn.ends[side as usize].alive = false;
@@ -325,8 +328,8 @@ impl Network {
         Some((conn.kind, conn.ends[0].node, conn.ends[1].node))
     }
 
-    /// Handles the death of a machine's process. Its peers see their connections close, unless the whole
-    /// machine died (`silently`).
+    /// Handles the death of the process on `node`. Peers see their connections to it close, unless `silently`
+    /// is set, which means that the whole machine died.
     pub(crate) fn process_died(&mut self, schedule: &mut Schedule, node: Node, silently: bool) {
         self.set_reach(node, if silently { Reachability::Off } else { Reachability::Refusing });
         for (id, side) in self.ends_of(node) {
@@ -349,7 +352,7 @@ impl Network {
         }
     }
 
-    /// Handles a machine's restart by resetting the stale connections that peers still hold to it.
+    /// Handles a machine's restart by resetting the connections that its peers still consider open.
     pub(crate) fn machine_came_back(&mut self, schedule: &mut Schedule, node: Node) {
         for (id, side) in self.ends_of(node) {
             let Some(conn) = self.conns.get(&id) else { continue };
@@ -367,7 +370,8 @@ impl Network {
         self.conns.iter().filter_map(|(&id, conn)| Some((id, side_of(conn)?))).collect()
     }
 
-    /// Queues a close event for `side`, after possibly dropping the tail of the data in flight to it.
+    /// Queues a "connection closed" event for `side`. The newest messages in flight to that side may be
+    /// dropped first.
     fn cut(&mut self, schedule: &mut Schedule, id: ConnId, side: Side) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let [here, there] = [conn.ends[side as usize].node, conn.ends[side.other() as usize].node];

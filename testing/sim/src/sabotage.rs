@@ -7,36 +7,42 @@ use clap::ValueEnum;
 pub enum Sabotage {
     /// ZOOKEEPER-3911: a follower acknowledges NEWLEADER while the history it received is only in memory.
     AckNewLeaderBeforeLogging,
-    /// ZOOKEEPER-4646: NEWLEADER is acknowledged while the history and epoch are queued for writing but not
-    /// yet durable.
+    /// Injects ZOOKEEPER-4646: a follower acknowledges NEWLEADER while its history and epoch are queued for
+    /// writing but not yet durable.
     AckNewLeaderBeforeFlush,
-    /// ZOOKEEPER-4785: NEWLEADER is acknowledged when the epoch is durable but its history is not.
+    /// Injects ZOOKEEPER-4785: a follower acknowledges NEWLEADER when the new epoch is on disk but the
+    /// transactions received from the leader are not.
     AckNewLeaderBeforeHistory,
-    /// ZOOKEEPER-4643: `currentEpoch` is written before the history of that epoch.
+    /// Injects ZOOKEEPER-4643: a follower writes `currentEpoch` before it has logged the transactions
+    /// received from that epoch's leader.
     EpochBeforeHistory,
-    /// ZOOKEEPER-4685: a proposal is acknowledged before NEWLEADER.
+    /// Injects ZOOKEEPER-4685: a follower acknowledges a proposal before it acknowledges NEWLEADER.
     AckProposalBeforeNewLeader,
-    /// ZOOKEEPER-4925: transactions received during synchronization are missing from the history that the
-    /// server later sends as leader.
+    /// Injects ZOOKEEPER-4925: a server omits the transactions that it received during synchronization from
+    /// the history that it later sends to learners as leader.
     GapInWindow,
-    /// ZOOKEEPER-1783: the initial membership gets no version, so it does not take precedence over a new
-    /// server's own configuration.
+    /// Injects ZOOKEEPER-1783: the ensemble's initial configuration gets no version number, so it does not
+    /// override the configuration that a joining server starts with.
     FirstMembersWithoutVersion,
     /// ZOOKEEPER-1784 and 2172: a reconfiguration committed during synchronization is not activated.
     ActivateOnlyInBroadcast,
-    /// Transactions are acknowledged before they are durable.
+    /// An injected bug: servers acknowledge transactions before they are durable.
     AckBeforeFlush,
-    /// Elections compare server ids before histories.
+    /// An injected bug: leader election compares the candidates' server ids before comparing how recent their
+    /// data is.
     WrongVoteOrder,
-    /// A transaction is committed as soon as a quorum has it, even if earlier ones are not committed.
+    /// An injected bug: a transaction is committed as soon as a quorum has it, even if earlier transactions
+    /// are not committed.
     CommitOutOfOrder,
-    /// An observer is counted towards a quorum.
+    /// An injected bug: an observer is counted towards a quorum.
     CountNonVoter,
-    /// A log truncation leaves the truncated transactions in the snapshots and in the in-memory tree.
+    /// An injected bug: truncating the log leaves the truncated transactions in the snapshots and in the
+    /// in-memory tree.
     TruncateKeepsSnapshots,
-    /// `acceptedEpoch` is acknowledged but not written to disk.
+    /// An injected bug: a server acknowledges a new epoch without writing `acceptedEpoch` to disk.
     ForgetAcceptedEpoch,
-    /// A new leader needs a quorum of the active membership only, ignoring a pending reconfiguration.
+    /// An injected bug: a new leader requires a quorum only in the active configuration, and not also in a
+    /// pending new configuration.
     IgnoreProposedMembers,
     /// A server continues without persisting a pending reconfiguration, as ZooKeeper does when it cannot
     /// write the file.
@@ -44,8 +50,8 @@ pub enum Sabotage {
     /// A server continues without persisting any reconfiguration, as ZooKeeper does when it cannot write the
     /// files.
     ForgetMembers,
-    /// A follower forwards a session's requests from an observer that the session has since left, as
-    /// ZooKeeper does.
+    /// An injected bug that ZooKeeper also has: a follower keeps forwarding a session's requests from an
+    /// observer after the session has moved to another server.
     RelayForMovedSessions,
     /// A server caches the quorum oracle's permission to continue without the other voter, instead of asking
     /// the oracle again.
@@ -53,7 +59,8 @@ pub enum Sabotage {
 }
 
 impl Sabotage {
-    /// Returns the corresponding bug in the Zab core, if this bug is injected there.
+    /// Returns the equivalent `zabra_zab::Sabotage` if this bug is injected inside the Zab state machine, and
+    /// `None` otherwise.
     pub(crate) fn of_peer(self) -> Option<zabra_zab::Sabotage> {
         match self {
             Self::WrongVoteOrder => Some(zabra_zab::Sabotage::WrongVoteOrder),

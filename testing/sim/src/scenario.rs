@@ -21,7 +21,7 @@ pub(crate) struct Scenario {
     pub(crate) clients: usize,
     /// The servers' tick time.
     pub(crate) tick: Duration,
-    /// The number of recent transactions kept in memory.
+    /// The number of recent transactions that each server keeps in memory for synchronizing learners.
     pub(crate) history_len: usize,
     /// Whether learners may be synchronized from the transaction log.
     pub(crate) log_sync: bool,
@@ -62,7 +62,8 @@ pub(crate) struct Scenario {
     pub(crate) regroup: bool,
     /// Whether followers act as observer masters.
     pub(crate) observer_masters: bool,
-    /// The bytes of recent transactions that an observer master keeps for its observers.
+    /// The maximum total size, in bytes, of the recent transactions that an observer master keeps for its
+    /// observers.
     pub(crate) observer_master_bytes: usize,
     /// The maximum time that an observer waits before it reconnects to the leader or an observer master.
     pub(crate) observer_reconnect_delay: Duration,

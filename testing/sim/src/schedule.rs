@@ -17,7 +17,7 @@ pub(crate) enum Event {
     ConnectRequest(ConnId),
     /// The oldest in-flight message or close event reaches this side of a connection.
     Arrive(ConnId, Side),
-    /// A timer of a server's process may have expired.
+    /// A server process wakes up to check whether any of its timers has expired.
     Wake { server: usize, boot: u64 },
     /// A server's log thread finishes its current batch.
     LogDone { server: usize, boot: u64, job: u64 },
@@ -37,7 +37,7 @@ pub(crate) enum Event {
     Resume { server: usize, stop: u64 },
     /// The next fault is injected.
     Fault,
-    /// Server `back` restarts and server `gone` crashes, as the second step of
+    /// Restarts server `back` and crashes server `gone`. This is the second step of the fault
     /// `FaultKind::LeaderCrashDuringSync`.
     Changeover { back: usize, gone: usize },
     /// A temporary fault is healed.

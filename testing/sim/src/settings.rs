@@ -1,11 +1,11 @@
-//! The options of a run.
+//! The options of a simulation run.
 
 use crate::sabotage::Sabotage;
 
-/// The options of a run, other than its seed.
+/// The options of a simulation run, other than its random seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// A bug to inject.
+    /// A known bug to inject deliberately, to test that the simulator detects it.
     pub sabotage: Option<Sabotage>,
     /// Whether to record a trace of all events.
     pub traced: bool,
@@ -22,7 +22,7 @@ pub struct Settings {
 }
 
 impl Sabotage {
-    /// Returns settings that inject this bug and enable the features needed to trigger it.
+    /// Returns simulation settings that inject this bug and enable the features needed to trigger it.
     pub fn settings(self) -> Settings {
         let plain = Settings { sabotage: Some(self), ..Settings::default() };
         match self {

@@ -50,13 +50,13 @@ const MILLION: u64 = 1_000_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     offset: Duration,
-    /// The clock's speed in millionths of simulated time. 1,000,000 means no drift.
+    /// The clock's speed relative to simulated time, in parts per million. 1,000,000 means no drift.
     rate_ppm: u64,
 }
 
 impl Clock {
-    /// Creates a clock that reads `offset` at the start of the run and advances at `rate_ppm` millionths of
-    /// simulated time.
+    /// Creates a clock that reads `offset` at the start of the run. `rate_ppm` is its speed relative to
+    /// simulated time, in parts per million.
     pub(crate) const fn new(offset: Duration, rate_ppm: u64) -> Self {
         Self { offset, rate_ppm }
     }
@@ -66,7 +66,8 @@ impl Clock {
         Now::new(self.offset + Duration::from_micros(scale(time.micros(), self.rate_ppm, MILLION)))
     }
 
-    /// Returns the earliest simulated time at which the clock reads at least `now`.
+    /// Converts a reading of this clock to simulated time: returns the earliest time at which the clock reads
+    /// at least `now`.
     pub(crate) fn when(&self, now: Now) -> Time {
         let shown = now.since(Now::new(self.offset));
         // Round up in both conversions, so that the clock never reads less than `now` at the returned time.

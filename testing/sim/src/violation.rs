@@ -1,4 +1,4 @@
-//! The report of a violated property.
+//! The report that the simulator produces when an invariant is violated.
 
 use std::fmt;
 

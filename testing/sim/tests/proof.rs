@@ -55,8 +55,9 @@ fn injected_bugs_are_detected() {
     }
 }
 
-/// Regression test: with seed 632, a pending reconfiguration gives voting weight to a server that had none,
-/// and some voters have not received it.
+/// Regression test for a leader election that must use the voting weights of a pending reconfiguration. With
+/// seed 632, that reconfiguration gives weight to a server that had none, and some voters have not received
+/// it.
 #[test]
 fn election_uses_weights_of_pending_reconfiguration() {
     assert_eq!(run(632, Settings { regroup: true, ..Settings::default() }).violation, None);

@@ -22,18 +22,18 @@ pub enum Received {
     TimedOut,
 }
 
-/// A blocking connection that handles only framing.
+/// A blocking connection to a server that sends and receives length-prefixed frames.
 #[derive(Debug)]
 pub struct RawClient {
     stream: TcpStream,
     inbox: Vec<u8>,
-    /// The number of bytes of `inbox` already consumed.
+    /// The number of bytes at the start of the receive buffer `inbox` that have already been consumed.
     taken: usize,
     next_xid: i32,
 }
 
 impl RawClient {
-    /// Opens a connection without sending a handshake.
+    /// Opens a TCP connection to a server without sending the session handshake.
     ///
     /// # Errors
     /// Fails if the connection cannot be established.
@@ -109,7 +109,7 @@ impl RawClient {
         self.send_frame(&payload)
     }
 
-    /// Sends requests in one write, so that they arrive together.
+    /// Sends several requests in a single socket write, so that they reach the server together.
     ///
     /// # Errors
     /// See [`RawClient::send_bytes`].
@@ -233,7 +233,7 @@ impl RawClient {
         }
     }
 
-    /// Shuts down the write half, so that the server sees end of stream.
+    /// Shuts down the write half of the socket, so that the server sees the end of the stream.
     ///
     /// # Errors
     /// Fails if the connection is already closed.
@@ -242,7 +242,7 @@ impl RawClient {
     }
 }
 
-/// Appends a request frame.
+/// Encodes a request as a length-prefixed frame and appends it to `out`.
 fn put_request(out: &mut Vec<u8>, xid: i32, request: &RawRequest) {
     let frame = begin_frame(out);
     out.put_i32(xid);
@@ -251,7 +251,7 @@ fn put_request(out: &mut Vec<u8>, xid: i32, request: &RawRequest) {
     end_frame(out, frame);
 }
 
-/// Returns the handshake of a new read-write client that has no session and has seen no zxid.
+/// Returns the connect request of a new read-write client, which has no session yet and has seen no zxid.
 pub fn new_session_request(timeout_ms: i32) -> ConnectRequest<'static> {
     ConnectRequest {
         protocol_version: 0,

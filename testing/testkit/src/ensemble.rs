@@ -13,8 +13,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The configuration of an ensemble.
 #[derive(Clone, Debug)]
 pub struct EnsembleSpec {
-    /// The settings shared by all members. Each member also gets `dataDir`, `clientPort` and the member list,
-    /// and by default `initLimit`, `syncLimit` and a one-second tick.
+    /// The settings shared by all members. The harness adds `dataDir`, `clientPort` and the member list, and
+    /// supplies defaults for `initLimit`, `syncLimit` and the tick time (one second).
     pub server: ServerSpec,
     /// The number of voters. Their ids start at 1.
     pub voters: u8,
@@ -88,7 +88,8 @@ impl EnsembleSpec {
     }
 }
 
-/// A member of an ensemble. Its directory, ports and id are kept across restarts and program changes.
+/// A member of a test ensemble. It keeps its directory, ports and id when it restarts or switches between
+/// Zabra and ZooKeeper.
 #[derive(Debug)]
 pub struct Member {
     id: u8,
@@ -129,18 +130,20 @@ impl Member {
         &mut self.server
     }
 
-    /// Sets the program that the member runs from its next start.
+    /// Sets the program (Zabra or ZooKeeper) that the member will run the next time it starts.
     pub fn set_program(&mut self, program: Program) {
         self.server.spec_mut().program = program;
     }
 
-    /// Returns the member's `server.N` value for the given ports, which may be its own or a proxy's.
+    /// Returns the value of this member's `server.N` line, using the given ports. They may be the member's
+    /// real ports or those of a proxy in front of it.
     pub fn address(&self, quorum_port: u16, election_port: u16) -> String {
         let role = if self.observer { ":observer" } else { "" };
         format!("127.0.0.1:{quorum_port}:{election_port}{role}")
     }
 
-    /// Sets the address that this member uses for member `id` from its next start.
+    /// Sets the address at which this member will contact member `id`. Takes effect the next time this member
+    /// starts.
     pub fn set_address_of(&mut self, id: u8, address: &str) {
         self.server.spec_mut().config.set_server(id, address);
     }
@@ -217,8 +220,8 @@ impl Ensemble {
         running.into_iter().try_for_each(|member| member.server.wait_serving())
     }
 
-    /// Returns the id of the running member that reports itself as leader. If a member is paused, this blocks
-    /// for several seconds until the query to it times out.
+    /// Returns the id of the running member that reports itself as leader. If any member is paused, this call
+    /// blocks for several seconds, until the query to that member times out.
     pub fn leader(&self) -> Option<u8> {
         let mut running = self.members.iter().filter(|member| member.server.pid().is_some());
         running.find(|member| member.server.mode().as_deref() == Some("leader")).map(Member::id)

@@ -24,7 +24,8 @@ pub enum LabError {
         /// The cause.
         source: io::Error,
     },
-    /// Adding or removing a network fault, such as a blocked route or a bandwidth limit, had no effect.
+    /// A command to add or remove a network fault, such as a blocked route or a bandwidth limit, had no
+    /// effect.
     #[error("{0}")]
     NoEffect(String),
 }
@@ -40,7 +41,8 @@ impl fmt::Display for Host {
     }
 }
 
-/// A private test network: one network namespace per server, joined by a bridge. Both are removed on drop.
+/// A private test network: one network namespace per server, joined by a bridge. The namespaces and the
+/// bridge are removed on drop.
 ///
 /// The namespace and bridge names derive from the process id, so a process can have only one `Lab` at a time.
 #[derive(Debug)]
@@ -51,7 +53,8 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Creates `hosts` namespaces and a bridge through which this process reaches them.
+    /// Creates the test network: `hosts` network namespaces, and a bridge that connects them to each other
+    /// and to this process.
     ///
     /// # Errors
     /// The process is not root, or iproute2 is not installed.
@@ -128,7 +131,7 @@ impl Lab {
         }
     }
 
-    /// Returns whether `from` has no route to `to`.
+    /// Returns whether the route from host `from` to host `to` is blocked.
     fn is_cut(&self, from: Host, to: Host) -> Result<bool, LabError> {
         let address = self.address(to).to_string();
         Ok(!run("ip", &["-n", &self.namespace(from), "route", "get", &address])?.status.success())

@@ -6,12 +6,13 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-/// The range from which test ports are chosen. It is below the ephemeral range, so an outgoing connection
-/// never takes the port of a server that is restarting.
+/// The range from which test ports are chosen. It is below the kernel's ephemeral port range, so an outgoing
+/// connection can never occupy a server's port while that server restarts.
 const PORTS: Range<u16> = 10_000..32_000;
 const ATTEMPTS: usize = 100;
 
-/// The port reservations of this process. The operating system releases them when the process exits.
+/// The UDP sockets with which this process reserves its test ports. The operating system releases them when
+/// the process exits.
 static CLAIMS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
 /// Returns an unused loopback TCP port and reserves it until this process exits.

@@ -26,7 +26,7 @@ impl fmt::Debug for Blob {
 pub enum Shape {
     /// No body.
     Nothing,
-    /// No body, and the server then closes the connection.
+    /// The reply has no body, and the server closes the connection after sending it.
     Close,
     /// A path.
     Path,
@@ -44,7 +44,7 @@ pub enum Shape {
     NamesStat,
     /// A 32-bit integer.
     Number,
-    /// The identities of a whoAmI reply.
+    /// The list of client identities in a whoAmI reply.
     Identities,
     /// Results of a multi or multiRead.
     Results,
@@ -94,12 +94,12 @@ pub struct ClientInfo {
     pub user: Blob,
 }
 
-/// One result of a multi. The last result is a terminator without a body.
+/// The result of one operation in a multi reply. The reply's last entry is a terminator without a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MultiResult {
     /// The result's opcode.
     pub op: i32,
-    /// The `done` flag, which is nonzero in the terminator.
+    /// The `done` flag of a multi result's header. It is nonzero only in the entry that terminates the list.
     pub done: u8,
     /// The error code in the result's header.
     pub err: i32,
@@ -112,7 +112,7 @@ pub struct MultiResult {
 pub struct Event {
     /// The event type.
     pub kind: i32,
-    /// The keeper state, always 3 (`SyncConnected`).
+    /// The connection state (ZooKeeper's `KeeperState`) in the watch event. Always 3 (`SyncConnected`).
     pub state: i32,
     /// The path.
     pub path: Blob,
@@ -141,7 +141,7 @@ pub enum Body {
     Number(i32),
     /// The identities of a whoAmI reply.
     Identities(Option<Vec<ClientInfo>>),
-    /// The results of a multi, including the terminator.
+    /// The per-operation results of a multi request, including the entry that terminates the list.
     Results(Vec<MultiResult>),
     /// A SASL token.
     Token(Blob),
@@ -154,7 +154,8 @@ pub enum Body {
 /// A reply or watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// The request's xid, or a reserved xid.
+    /// The xid of the request being answered, or a reserved xid for special replies such as watch events and
+    /// pings.
     pub xid: i32,
     /// The last transaction the server has processed.
     pub zxid: i64,
@@ -209,7 +210,8 @@ impl Connected {
 }
 
 impl Reply {
-    /// Decodes a frame's payload, expecting `shape` if the header reports success.
+    /// Decodes a reply from a frame's payload. If the header reports success, the body is expected to have
+    /// the layout `shape`.
     ///
     /// An error reply may still contain results, because a multiRead that fails partway returns those it has
     /// already produced. Watch events are recognised by their xid. A body that does not match `shape` becomes
@@ -243,7 +245,7 @@ impl Reply {
         }
     }
 
-    /// Returns the Stat of a reply that carries exactly one.
+    /// Returns the reply's `Stat`, if the reply is of a kind that carries exactly one.
     pub fn stat(&self) -> Option<&Stat> {
         match &self.body {
             Body::PathStat(_, stat)
@@ -265,8 +267,9 @@ impl Reply {
         }
     }
 
-    /// Sorts the lists whose order is unspecified: children, ephemeral znodes, identities, and runs of ACL
-    /// entries with the same scheme and permissions, which `auth` expansion produces in any order.
+    /// Sorts the lists in a reply whose order is unspecified: children, ephemeral znodes and identities. Also
+    /// sorts adjacent ACL entries with the same scheme and permissions, because the server expands an `auth`
+    /// entry into such entries in any order.
     pub fn sort_unordered(&mut self) {
         match &mut self.body {
             Body::Results(results) => results.iter_mut().for_each(|result| result.body.sort_unordered()),
@@ -358,7 +361,8 @@ fn results(reader: &mut Reader<'_>) -> Result<Body, DecodeError> {
     }
 }
 
-/// Decodes a vector. Negative counts other than -1 are rejected, so that equal values imply equal bytes.
+/// Decodes a length-prefixed list. Negative lengths other than -1 (null) are rejected, so that two different
+/// encodings never decode to the same value.
 fn vector<'a, T>(
     reader: &mut Reader<'a>,
     mut element: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,

@@ -42,7 +42,8 @@ pub fn open_acl() -> Vec<AclEntry<'static>> {
     }]
 }
 
-/// Appends an ACL, encoding `None` as null. Null schemes and ids stay null.
+/// Encodes an ACL and appends it to `out`. `None` is encoded as a null list, and null schemes and ids as null
+/// strings.
 pub fn put_acl_vector(out: &mut Vec<u8>, acl: Option<&[AclEntry<'_>]>) {
     let Some(entries) = acl else { return out.put_i32(-1) };
     out.put_count(entries.len());
@@ -67,7 +68,8 @@ pub struct RawRequest {
 /// lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchLists {
-    /// The data, exist, child, persistent and persistent recursive watches. `None` is a null vector.
+    /// The watched paths, in this order: data, exist, child, persistent and persistent recursive watches.
+    /// `None` is encoded as a null list.
     pub lists: [Option<Vec<Blob>>; 5],
 }
 
@@ -83,7 +85,7 @@ impl RawRequest {
         Self { op: op.code(), body }
     }
 
-    /// Builds any of the four create requests. `ttl_ms` is only sent with createTTL.
+    /// Builds a create, create2, createContainer or createTTL request. `ttl_ms` is only sent with createTTL.
     pub fn create_with<'a>(
         op: OpCode,
         path: impl Into<Text<'a>>,
@@ -186,7 +188,8 @@ impl RawRequest {
         })
     }
 
-    /// Builds a setWatches request (the first three lists) or a setWatches2 request (all five).
+    /// Builds a setWatches request, which sends the data, exist and child watch lists, or a setWatches2
+    /// request, which also sends the two persistent watch lists.
     pub fn set_watches(op: OpCode, relative_zxid: i64, watches: &WatchLists) -> Self {
         let sent = if op == OpCode::SetWatches { 3 } else { 5 };
         Self::build(op, |body| {
@@ -215,7 +218,8 @@ impl MultiBuilder {
         Self::default()
     }
 
-    /// Appends an operation, using its opcode as the type in the multi header.
+    /// Appends an operation to the multi request. The operation's opcode becomes the type field of its multi
+    /// header.
     pub fn push(&mut self, op: &RawRequest) -> &mut Self {
         MultiHeader { op: op.op, done: false, err: -1 }.encode(&mut self.0);
         self.0.extend_from_slice(&op.body);
@@ -229,7 +233,8 @@ impl MultiBuilder {
         request
     }
 
-    /// Returns a malformed request that lacks the terminating header.
+    /// Returns a deliberately malformed multi request that lacks the header marking the end of its
+    /// operations.
     pub fn unfinished(&self, op: OpCode) -> RawRequest {
         RawRequest { op: op.code(), body: self.0.clone() }
     }

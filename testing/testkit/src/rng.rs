@@ -38,7 +38,8 @@ impl Rng {
         &items[self.below(items.len())]
     }
 
-    /// Returns a random item according to its weight: `[(3, a), (1, b)]` gives `a` three times in four.
+    /// Picks a random item from `(weight, item)` pairs. For example, `[(3, a), (1, b)]` gives `a` three times
+    /// in four.
     ///
     /// # Panics
     /// Panics if the weights add up to zero.

@@ -1,7 +1,8 @@
 //! Iteration counts for probabilistic tests.
 
-/// Returns the number of iterations for a test of an intermittent failure: `usual`, multiplied by
-/// `ZABRA_TEST_ROUNDS` if that is set. `usual` should be small enough for a full test run on a busy machine.
+/// Returns how many times to repeat a test for an intermittent failure: `usual`, multiplied by the
+/// environment variable `ZABRA_TEST_ROUNDS` if it is set. Keep `usual` small enough that the full test suite
+/// stays quick on a busy machine.
 ///
 /// # Panics
 /// Panics if `ZABRA_TEST_ROUNDS` is not a positive integer, so that a short run is not mistaken for a long

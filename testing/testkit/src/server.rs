@@ -14,7 +14,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// The time limit for a server to start serving. `STOP_TIMEOUT` is the limit for it to exit.
+/// The time limit for a server to start serving clients. `STOP_TIMEOUT` is the time limit for a server to
+/// exit.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The polling interval while a server starts or stops.
@@ -65,15 +66,15 @@ impl HarnessError {
 /// A server's command line. The path of the zoo.cfg is appended to the arguments.
 #[derive(Clone, Debug)]
 pub enum Program {
-    /// A native program. Java system properties are passed in `SERVER_JVMFLAGS`, as an operator would pass
-    /// them.
+    /// A native executable such as `zabra`. The harness passes Java system properties to it in
+    /// `SERVER_JVMFLAGS`, as an operator would.
     Native(Vec<OsString>),
     /// A Java program. System properties are inserted as `-D` options between the JVM options and the class
     /// path.
     Java {
-        /// `java` and its options.
+        /// The start of the command line: the `java` executable and its JVM options.
         before_properties: Vec<OsString>,
-        /// Class path and main class.
+        /// The end of the command line: the class path and the main class.
         after_properties: Vec<OsString>,
     },
 }
@@ -195,13 +196,13 @@ impl ServerProcess {
         self.home.path()
     }
 
-    /// Returns the program and configuration that the server uses at its next start, so that a test can
-    /// change them while keeping the data.
+    /// Gives mutable access to the program and configuration for the server's next start. A test can change
+    /// them while keeping the server's data.
     pub fn spec_mut(&mut self) -> &mut ServerSpec {
         &mut self.spec
     }
 
-    /// Keeps the directory when the server is dropped, and returns its path.
+    /// Prevents the server's directory from being deleted on drop, and returns the directory's path.
     pub fn keep_home(&mut self) -> &Path {
         self.home.disable_cleanup(true);
         self.home.path()

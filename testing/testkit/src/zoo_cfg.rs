@@ -4,7 +4,8 @@ use std::fmt::{self, Display};
 use std::path::Path;
 use std::{fs, io};
 
-/// The contents of a `zoo.cfg`: settings in the order they were first set, followed by literal lines.
+/// The contents of a `zoo.cfg`: key-value settings in the order they were first set, followed by lines that
+/// are written verbatim.
 ///
 /// Values are neither validated nor escaped, so a test can also build an invalid file.
 ///
@@ -39,7 +40,8 @@ impl ZooCfg {
         self.with("dataDir", dir.as_ref().display())
     }
 
-    /// Serves clients on `port` of 127.0.0.1 only. Port 0 lets the server choose.
+    /// Configures the server to serve clients on `port` of 127.0.0.1 only. Port 0 lets the server choose a
+    /// port.
     #[must_use]
     pub fn with_loopback_client_port(self, port: u16) -> Self {
         self.with("clientPort", port).with("clientPortAddress", "127.0.0.1")
@@ -63,14 +65,14 @@ impl ZooCfg {
         self.with("tickTime", tick_ms).with("initLimit", init_limit).with("syncLimit", sync_limit)
     }
 
-    /// Enables dynamic reconfiguration, down to an ensemble of one server.
+    /// Enables dynamic reconfiguration, and allows the ensemble to shrink to one server.
     #[must_use]
     pub fn with_reconfig(self) -> Self {
         self.with("reconfigEnabled", true).with("standaloneEnabled", false)
     }
 
-    /// Appends lines that are written to the file verbatim. They follow all key-value settings, so they
-    /// override a setting with the same key.
+    /// Appends lines that are written to the file verbatim. These lines come after all key-value settings, so
+    /// they override a setting with the same key.
     #[must_use]
     pub fn with_lines(mut self, lines: &str) -> Self {
         self.literal.push_str(lines);
@@ -80,7 +82,8 @@ impl ZooCfg {
         self
     }
 
-    /// Adds all settings and literal lines of `other`. Its values take precedence.
+    /// Adds all settings and verbatim lines of `other`. If both configurations set a key, the value from
+    /// `other` wins.
     #[must_use]
     pub fn with_all(self, other: &Self) -> Self {
         other.settings().fold(self, |all, (key, value)| all.with(key, value)).with_lines(&other.literal)

@@ -35,7 +35,8 @@ pub struct ZooKeeperInstall {
 }
 
 impl ZooKeeperInstall {
-    /// Finds the jars that `testing/interop/install jars` puts in its cache (`$INTEROP_CACHE`, if set).
+    /// Finds the ZooKeeper jars that `testing/interop/install jars` has put in its cache directory.
+    /// `$INTEROP_CACHE`, if set, overrides the location of that cache.
     ///
     /// # Errors
     /// Fails if the jars are not installed.
@@ -43,8 +44,9 @@ impl ZooKeeperInstall {
         Self::installed("jars")
     }
 
-    /// Finds the jars of another release, such as `3.6.4`, installed by `testing/interop/install 3.6.4`.
-    /// These are only for running a server; use [`ZooKeeperInstall::find`] for client programs.
+    /// Finds the jars of a specific ZooKeeper release, such as `3.6.4`, as installed by
+    /// `testing/interop/install 3.6.4`. These jars are only for running a server; use
+    /// [`ZooKeeperInstall::find`] for client programs.
     ///
     /// # Errors
     /// Fails if the jars are not installed.
@@ -93,7 +95,8 @@ impl ZooKeeperInstall {
         &self.jars
     }
 
-    /// Returns the Python interpreter that has kazoo, installed by `testing/interop/install kazoo`.
+    /// Returns the path of a Python interpreter with the kazoo client library, as installed by
+    /// `testing/interop/install kazoo`.
     pub fn kazoo_python(&self) -> PathBuf {
         self.jars.with_file_name("venv").join("bin/python")
     }
@@ -108,7 +111,8 @@ impl ZooKeeperInstall {
         python
     }
 
-    /// Compiles a Java program against the jars into the folder `classes`, and returns the class path to run it with.
+    /// Compiles a Java program against ZooKeeper's jars into the directory `classes`, and returns the class
+    /// path for running the program.
     ///
     /// # Errors
     /// Fails if `javac` is missing or reports errors, which it prints to stderr.

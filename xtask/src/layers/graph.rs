@@ -9,7 +9,7 @@ use super::scan::Import;
 #[derive(Debug)]
 pub(super) struct Cycle<'a> {
     modules: BTreeSet<&'a str>,
-    /// The imports among these modules, by importing and imported module.
+    /// The imports among the modules of this cycle, keyed by (importing module, imported module).
     edges: BTreeMap<(&'a str, &'a str), Vec<&'a Import>>,
 }
 

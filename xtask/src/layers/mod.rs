@@ -1,4 +1,4 @@
-//! Checks that no top-level modules of a crate import each other in a cycle. Test code is not checked.
+//! Checks that there are no import cycles among a crate's top-level modules. Test code is not checked.
 
 mod graph;
 mod scan;

@@ -22,7 +22,7 @@ pub(super) struct Import {
     pub(super) line: usize,
 }
 
-/// Reads a source file.
+/// A callback that returns the contents of the source file at a path.
 pub(super) type Read<'a> = &'a dyn Fn(&Path) -> io::Result<String>;
 
 /// Scans the crate whose root file is `root`, following its `mod` declarations.
@@ -57,8 +57,8 @@ struct Index {
     aliases: BTreeMap<String, Vec<String>>,
     /// The modules that the crate root glob-imports, as in `use module::*`.
     globs: Vec<String>,
-    /// The unresolved references found so far. Their `to` field is the first path segment after `crate::`,
-    /// which may be an alias rather than a module.
+    /// The cross-module references found so far, not yet resolved. The `to` field of each is the first path
+    /// segment after `crate::`, which may be an alias rather than a module.
     references: Vec<Import>,
 }
 
@@ -107,13 +107,13 @@ struct Scanner<'a> {
     read: Read<'a>,
     index: &'a mut Index,
     pending: &'a mut Vec<Source>,
-    /// Whether the syntax node being visited has `#[cfg(test)]`. Attributes are visited before the rest of a
-    /// node, and the flag is cleared after it.
+    /// Whether the syntax node being visited has `#[cfg(test)]`. The flag is set when the node's attributes
+    /// are visited, which happens first, and cleared when the visitor leaves the node.
     test_only: bool,
 }
 
-/// Defines visitor methods that skip test-only code, for the kinds of syntax node that can have
-/// `#[cfg(test)]`.
+/// Defines visitor methods that skip test-only code. There is one method for each kind of syntax node that
+/// can have `#[cfg(test)]`.
 macro_rules! conditional_nodes {
     ($($method:ident($node:ident)),*) => {$(
         fn $method(&mut self, node: &syn::$node) {
@@ -246,8 +246,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// Records `path` as a possible reference to another top-level module if it starts at the crate root,
-    /// through `crate::` or a chain of `super::`.
+    /// Records `path` as a possible reference to another top-level module. Only paths that start at the crate
+    /// root, through `crate::` or a chain of `super::`, are recorded.
     fn refer(&mut self, path: &[String], line: usize) {
         let Some(from) = self.source.module.first().filter(|_| !self.test_only) else { return };
         let path = path.strip_prefix(&["self".to_owned()]).unwrap_or(path);
@@ -285,7 +285,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// Finds the paths in the arguments of a macro or an attribute, which need not be valid Rust.
+    /// Finds module paths in the arguments of a macro or an attribute. It works on raw tokens, because such
+    /// arguments need not be valid Rust.
     fn scan_tokens(&mut self, tokens: TokenStream, in_attribute: bool) {
         let tokens = Vec::from_iter(tokens);
         let mut rest = &tokens[..];
@@ -336,8 +337,8 @@ impl Scanner<'_> {
     }
 }
 
-/// Returns whether the attribute restricts an item to test builds. `#[cfg(doc)]` counts too, because it marks
-/// imports that only doc links need.
+/// Returns whether the attribute restricts an item to test builds. `#[cfg(doc)]` is treated the same way,
+/// because it marks imports that exist only for links in doc comments.
 fn is_test_only(attribute: &Attribute) -> bool {
     attribute.path().is_ident("cfg")
         && attribute.parse_args().is_ok_and(|condition| requires_test(&condition))

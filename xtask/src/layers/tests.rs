@@ -15,8 +15,8 @@ fn report(files: &[(&str, &str)]) -> Result<String> {
     Ok(graph::cycles(&imports).iter().map(ToString::to_string).collect())
 }
 
-/// Returns whether `code` in module `a` counts as an import of module `b`. Module `b` imports `a`, so such an
-/// import creates a cycle.
+/// Returns whether the import cycle check treats `code`, placed in module `a`, as an import of module `b`. In
+/// the test crate `b` imports `a`, so such an import shows up as a cycle.
 fn imports_b(root: &str, code: &str) -> bool {
     let root = format!("mod a; mod b; {root}");
     let b = "use crate::a::A; pub struct B; #[macro_export] macro_rules! exported { () => {} }";

@@ -11,7 +11,7 @@ use zabra_testkit::{ServerProcess, ServerSpec};
 /// The warm-up time for a Zabra server. It is short because there is no JIT compiler, and the server only
 /// needs to fault in its memory.
 const WARM_UP_NATIVE: Duration = Duration::from_millis(500);
-/// The time at the start of each load run that is excluded from the measurement.
+/// The unmeasured warm-up time at the start of each benchmark run.
 const LEAD_IN: Duration = Duration::from_millis(300);
 /// The servers' `globalOutstandingLimit`, set above the largest number of connections measured. With the
 /// default of 1000, a run with 5,000 connections would measure request throttling instead of the cost of the
@@ -36,7 +36,7 @@ impl Bench {
         Ok(spec.with_property("zookeeper.globalOutstandingLimit", OUTSTANDING_MAX))
     }
 
-    /// Returns the warm-up time per operation for this server.
+    /// Returns how long to run each kind of operation on this server before measuring it.
     pub(crate) fn warm_up(&self, side: Side) -> Duration {
         if side == Side::ZooKeeper { self.warm_up } else { WARM_UP_NATIVE }
     }

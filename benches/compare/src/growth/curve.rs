@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 
-/// The tolerance for calling a cost linear. At each size, the cost per unit may be at most this multiple of
-/// the lowest cost per unit at any smaller size. The margin allows for noise and cache misses.
+/// The tolerance of the linear scaling check. A benchmark counts as linear while its cost per unit stays
+/// within this multiple of the lowest cost measured at any smaller size. The margin allows for noise and
+/// cache misses.
 const LINEAR_FACTOR: f64 = 1.5;
 
-/// The way in which a metric is checked for linearity.
+/// The kind of a benchmark metric, which determines how it is checked for linear scaling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetricKind {
     /// The metric is displayed but not checked for linear scaling.
@@ -18,7 +19,7 @@ pub(crate) enum MetricKind {
     Rate,
 }
 
-/// A metric measured at each size.
+/// A metric that a scaling benchmark reports, shown as one column of its results table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Column {
     /// The metric's name, including its unit.
@@ -75,7 +76,8 @@ pub(crate) enum Bend {
 }
 
 impl Curve {
-    /// Returns the unit cost at each size that has a value.
+    /// Returns each measured size with its cost per unit for the metric at index `column`. Sizes without a
+    /// value are skipped.
     fn costs(&self, column: usize) -> impl Iterator<Item = (u64, f64)> {
         let kind = self.columns[column].kind;
         self.points.iter().filter_map(move |point| {
@@ -109,7 +111,7 @@ impl Curve {
         most.map_or(Bend::Unknown, |most| Bend::Nowhere { most })
     }
 
-    /// Returns all points and linearity results as JSON.
+    /// Returns the measurements at all sizes, and the results of the linear scaling checks, as JSON.
     pub(crate) fn json(&self) -> Value {
         let points = self.points.iter().map(|point| {
             let figures = self.columns.iter().enumerate().map(|(at, column)| {

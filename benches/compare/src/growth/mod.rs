@@ -46,7 +46,7 @@ pub(crate) struct Args {
     /// The servers to measure, each started fresh: genuine (ZooKeeper), zabra.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "zabra")]
     servers: Vec<Side>,
-    /// The dimensions to measure.
+    /// The quantities to scale up, such as the number of connections.
     #[arg(
         long,
         value_enum,
@@ -54,7 +54,7 @@ pub(crate) struct Args {
         default_value = "connections,nodes,values,watches,servers"
     )]
     only: Vec<DimensionName>,
-    /// The number of rounds at each size. The median is reported.
+    /// How many times to repeat the measurement at each size. The median is reported.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     /// The measurement time per metric and round, in seconds.
@@ -63,7 +63,7 @@ pub(crate) struct Args {
     /// The warm-up time per operation for ZooKeeper, in seconds.
     #[arg(long, default_value_t = 10.0)]
     warm_up: f64,
-    /// Use smaller sizes and one short round.
+    /// Use smaller sizes, and measure each only once and briefly.
     #[arg(long)]
     quick: bool,
     /// Also measure 10 million znodes, for which ZooKeeper gets an 11 GiB heap.
@@ -72,7 +72,7 @@ pub(crate) struct Args {
     /// The directory for the servers' data.
     #[arg(long)]
     data_root: Option<PathBuf>,
-    /// Write all results to this file, updating it after each dimension.
+    /// Write all results to this file, updating it after each scaling benchmark.
     #[arg(long)]
     json: Option<PathBuf>,
 }
@@ -122,7 +122,7 @@ fn dimension(name: DimensionName) -> Box<dyn Dimension> {
     }
 }
 
-/// Measures the requested dimensions and prints the results.
+/// Runs the selected scaling benchmarks and prints the results.
 pub(crate) fn growth(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     let data_root = args.data_root.clone().unwrap_or_else(std::env::temp_dir);
     let (mut rounds, mut bench) = (

@@ -5,7 +5,8 @@ use super::curve::{Bend, Curve, MetricKind};
 use crate::side::Side;
 use std::io::{self, Write};
 
-/// The CPU use by other programs above which results are flagged as unreliable.
+/// The number of CPUs that unrelated programs may keep busy before benchmark results are flagged as
+/// unreliable.
 const FOREIGN_CPUS_MAX: f64 = 0.1;
 
 /// Prints a table for each server, followed by a linearity verdict for each metric.
@@ -95,7 +96,7 @@ fn verdicts(dimension: &dyn Dimension, curve: &Curve) -> Vec<String> {
         .collect()
 }
 
-/// Formats a factor, with more decimal places for small values.
+/// Formats a ratio, with more decimal places for small values.
 fn times(factor: f64) -> String {
     if factor >= 0.095 { format!("{factor:.2}") } else { format!("{factor:.4}") }
 }

@@ -13,8 +13,8 @@ use zabra_testkit::ServerProcess;
 /// The maximum number of watching connections, subject to the open file limit. A connection has at most one
 /// watch per znode.
 const WATCHERS_MAX: usize = 10_000;
-/// The target number of watch events per measurement. With few watches, the write is repeated up to
-/// `REPEATS_MAX` times to get a measurable total.
+/// The number of watch events that one measurement should produce. If one write triggers fewer, it is
+/// repeated up to `REPEATS_MAX` times to get a measurable total.
 const EVENTS: u64 = 20_000;
 const REPEATS_MAX: u64 = 500;
 pub(super) struct Watches;
@@ -25,8 +25,8 @@ struct Measured {
     repeats: u64,
 }
 
-/// Distributes `watches` over at most `connections_max` connections. Returns the number of connections and
-/// the number of znodes that each one watches.
+/// Distributes `watches` watches over at most `connections_max` connections. Returns the number of
+/// connections, and the number of znodes watched per connection.
 fn spread(watches: usize, connections_max: usize) -> (usize, usize) {
     let nodes = watches.div_ceil(WATCHERS_MAX.min(connections_max)).max(1);
     (watches / nodes, nodes)

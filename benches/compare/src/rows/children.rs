@@ -21,7 +21,7 @@ use zabra_load::{
 };
 use zabra_proto::Request;
 
-/// The benchmark table entries for listing children.
+/// The group of benchmarks that list the children of a znode.
 pub(super) const PART: TablePart =
     TablePart { name: "Lists of children, writes beside", rows: &[6], takes: estimated_duration, run };
 
@@ -38,8 +38,8 @@ const BACKGROUND_NODES: usize = 1000;
 /// The rate of `getChildren` requests while the background readers' latency is measured, expressed as child
 /// names returned per second. ZooKeeper can sustain this rate.
 const CHILDREN_RATE: f64 = 2e6;
-/// The target for how much concurrent `getChildren` requests may slow down other clients: at most this
-/// multiple of their p99 read latency without them.
+/// The performance target for clients that read while others send `getChildren` requests. Their p99 read
+/// latency may grow by at most this factor.
 const SLOWDOWN_MAX: f64 = 2.0;
 
 /// A znode with many children, and the load that lists it.
@@ -47,7 +47,8 @@ const SLOWDOWN_MAX: f64 = 2.0;
 struct ListingCase {
     count: usize,
     connections: usize,
-    /// The target factor by which Zabra's CPU time per listing is lower than ZooKeeper's.
+    /// The performance target for CPU time per `getChildren` request: ZooKeeper's time divided by Zabra's
+    /// should be at least this value.
     cpu: f64,
 }
 
@@ -171,7 +172,8 @@ impl ListingCase {
     }
 }
 
-/// Returns the CPU time per listing in microseconds, excluding the time spent on the background load.
+/// Returns the CPU time per `getChildren` request in microseconds, excluding the time spent on the background
+/// load.
 fn cpu_us_per_list(lists: &Row, idle: &Row) -> Option<f64> {
     let idle_cpus = idle.cpu_per_op?.as_secs_f64() * idle.throughput;
     Some(micros_exact(lists.cpu_per_op?) - idle_cpus / lists.throughput * 1e6)

@@ -1,5 +1,5 @@
-//! Benchmark table rows 13 and 4 on three-server ZooKeeper and Zabra ensembles, with load sent through the
-//! leader and through a follower. CPU time is the total of all three servers.
+//! Benchmarks three-server ZooKeeper and Zabra ensembles (rows 13 and 4 of the comparison table). Requests
+//! are sent to the leader and to a follower. CPU time is the total of all three servers.
 
 use super::TablePart;
 use super::load::Load;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use zabra_load::{Op, Process, RunConfig, drive, drive_on, op_name, prepare, workload};
 use zabra_testkit::{Ensemble, EnsembleSpec};
 
-/// The benchmark table entries for a three-server ensemble.
+/// The group of benchmarks that run on a three-server ensemble.
 pub(super) const PART: TablePart = TablePart {
     name: "Three servers, processor time of all",
     rows: &[4, 13],

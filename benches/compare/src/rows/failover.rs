@@ -8,7 +8,7 @@ use crate::table::{Case, Round, RunSettings, Runner, Target};
 use serde_json::json;
 use std::time::Duration;
 
-/// The benchmark table entries for leader failover.
+/// The group of benchmarks that measure leader failover.
 pub(super) const PART: TablePart =
     TablePart { name: "A leader killed", rows: &[12], takes: estimated_duration, run };
 

@@ -1,4 +1,5 @@
-//! A single-operation load and its performance targets, for a standalone server or an ensemble.
+//! A benchmark workload that repeats one kind of operation on a standalone server or an ensemble, with its
+//! performance targets.
 
 use crate::Failure;
 use crate::table::{Case, Round, RunSettings, Target};
@@ -20,9 +21,11 @@ pub(super) struct Load {
     pub(super) depth: usize,
     /// The throughput target.
     pub(super) throughput: Target,
-    /// The target factor by which CPU time per operation is lower than ZooKeeper's.
+    /// The performance target for CPU time per operation: ZooKeeper's time divided by Zabra's should be at
+    /// least this value.
     pub(super) cpu: Option<f64>,
-    /// The target factor by which p99 read latency is lower than ZooKeeper's.
+    /// The performance target for p99 read latency: ZooKeeper's latency divided by Zabra's should be at least
+    /// this value.
     pub(super) read_p99: Option<f64>,
 }
 
@@ -51,8 +54,8 @@ impl Load {
         }
     }
 
-    /// Returns the load's display name. `through` names the server that receives the load (leader or
-    /// follower), and is appended if given.
+    /// Returns the workload's display name. If `through` is given, it is appended to show which server
+    /// (leader or follower) receives the requests.
     fn name(&self, through: Option<&str>) -> String {
         let what = match self.op {
             Op::Churn => "ephemeral create, delete".to_owned(),

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zabra_load::{Op, RunConfig, WorkloadSpec, drive, op_name, prepare};
 
-/// The benchmark table entries for basic operations on a standalone server.
+/// The group of benchmarks that measure basic operations on a standalone server.
 pub(super) const PART: TablePart =
     TablePart { name: "One server, its operations", rows: &[1, 2, 3, 4, 5], takes: estimated_duration, run };
 
-/// The number of connections of the warm-up load. Together with `WARM_DEPTH`, it keeps the requests in flight
-/// below ZooKeeper's limit.
+/// The number of connections used to warm up a server. This number times `WARM_DEPTH` (requests in flight per
+/// connection) stays below ZooKeeper's limit on outstanding requests.
 pub(super) const WARM_CONNECTIONS: usize = 16;
 pub(super) const WARM_DEPTH: usize = 8;
 

@@ -12,7 +12,7 @@ use zabra_load::{Engine, Handshake, Process, connect, micros_exact, require_conn
 use zabra_testkit::ServerProcess;
 use zabra_types::SessionId;
 
-/// The benchmark table entries for sessions.
+/// The group of benchmarks that measure the cost of many sessions.
 pub(super) const PART: TablePart =
     TablePart { name: "Sessions", rows: &[8, 14], takes: estimated_duration, run };
 
@@ -63,8 +63,8 @@ fn process(server: &ServerProcess) -> Result<Process, Failure> {
     Ok(Process::new(server.pid().ok_or("the server is not running")?))
 }
 
-/// Measures connecting and reconnecting. Each round uses a fresh server, so that no earlier sessions expire
-/// during it.
+/// Measures many clients connecting and reconnecting at once. Each repetition uses a fresh server, so that
+/// sessions from earlier repetitions cannot expire during the measurement.
 fn connect_and_reconnect(runner: &mut Runner<'_>) -> Result<(), Failure> {
     let effort = runner.effort();
     let sessions = effort.sessions;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use zabra_load::{Op, Percentiles, Process, RandomAccess, RunConfig, WorkloadSpec, drive_on, fill};
 use zabra_testkit::{ServerProcess, ServerSpec};
 
-/// The benchmark table entries for snapshots under write load.
+/// The group of benchmarks that measure snapshots under write load.
 pub(super) const PART: TablePart =
     TablePart { name: "Snapshots amid writes", rows: &[11], takes: estimated_duration, run };
 
@@ -31,7 +31,8 @@ const SHARE_OF_PEAK: f64 = 0.5;
 const RATE_MAX: f64 = 40_000.0;
 /// The intended interval between snapshots.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The log bytes per `setData` transaction: header, path, data, version, digest, length and checksum.
+/// The size in bytes of one `setData` transaction in the log, including its header, path, data, version,
+/// digest, length and checksum.
 const TXN_LEN: f64 = 106.0 + DATA_LEN as f64;
 /// The average fraction of the configured snapshot threshold at which a snapshot starts. Servers pick a
 /// random point between 50% and 100% of the threshold.

@@ -13,7 +13,8 @@ use std::time::Duration;
 use zabra_load::{Op, Process, Row, RunConfig, WorkloadSpec, drive, micros_exact, prepare};
 use zabra_testkit::{ServerProcess, ServerSpec, free_port};
 
-/// The benchmark table entries for fsync and metrics, each enabled and disabled.
+/// The group of benchmarks that measure the overhead of fsync and of metrics, by running with each one
+/// enabled and disabled.
 pub(super) const PART: TablePart =
     TablePart { name: "Syncs and metrics, on and off", rows: &[14], takes: estimated_duration, run };
 
@@ -24,8 +25,8 @@ const METRICS_MAX: f64 = 2.0;
 /// The interval between metrics scrapes. `SCRAPE_TIMEOUT` limits each scrape.
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The number of times, in each repetition of the benchmark, that the server without metrics and then the
-/// server with metrics are measured.
+/// The number of measurement pairs in each repetition of the benchmark. A pair measures the server without
+/// metrics, then the server with metrics.
 const TURNS: usize = 2;
 
 /// Two servers of the same implementation that differ in one setting.

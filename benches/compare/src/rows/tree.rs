@@ -14,14 +14,15 @@ use zabra_load::requests::get;
 use zabra_load::{Engine, Layout, Queue, StopCondition, fill_as, renew_after_restart};
 use zabra_types::SessionId;
 
-/// The benchmark table entries for a large tree.
+/// The group of benchmarks that measure memory use and startup time with a large tree.
 pub(super) const PART: TablePart =
     TablePart { name: "A large tree", rows: &[9, 10], takes: estimated_duration, run };
 
-/// The target resident memory per znode in bytes, excluding that of an empty server.
+/// The performance target for resident memory per znode, in bytes. The memory that an empty server uses is
+/// not counted.
 const BYTES_MAX: f64 = 220.0;
-/// The target factor by which Zabra is faster than ZooKeeper from process start to the first read.
-/// `START_SECONDS_MAX` is the absolute limit in seconds.
+/// The performance target for startup time (process start to first read): Zabra should be this many times
+/// faster than ZooKeeper. `START_SECONDS_MAX` is the absolute limit in seconds.
 const START_TIMES: f64 = 10.0;
 const START_SECONDS_MAX: f64 = 0.5;
 const SESSION_TIMEOUT_MS: i32 = 30_000;

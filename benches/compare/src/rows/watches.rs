@@ -16,12 +16,12 @@ use zabra_load::{
     put_request,
 };
 
-/// The benchmark table entries for watches.
+/// The group of benchmarks that measure watches.
 pub(super) const PART: TablePart = TablePart { name: "Watches", rows: &[7], takes: estimated_duration, run };
 
 /// The number of clients that watch one znode, as a multiple of the benchmark's configured session count.
 const WATCHERS_PER_SESSION: usize = 2;
-/// The number of connections that hold the watches when memory per watch is measured.
+/// The number of connections that set watches in the benchmark of memory use per watch.
 const HOLDERS: usize = 10;
 
 fn estimated_duration(effort: &RunSettings) -> Duration {

@@ -1,4 +1,4 @@
-//! One line of the table: a metric and its target.
+//! A benchmark metric and its performance target, shown as one line of the results table.
 
 /// A metric that is compared between the servers.
 #[derive(Clone, Debug)]
@@ -46,8 +46,8 @@ impl Case {
         Self { row, name: name.into(), unit, better: Better::Less, target }
     }
 
-    /// Returns how many times better Zabra is, so a ratio below 1 means worse. Returns `None` if a value is
-    /// missing or zero.
+    /// Returns how many times better Zabra's result is than ZooKeeper's. A ratio below 1 means that Zabra is
+    /// worse. Returns `None` if either result is missing or zero.
     pub(crate) fn ratio(&self, zookeeper: Option<f64>, ours: Option<f64>) -> Option<f64> {
         let (zookeeper, ours) = (zookeeper?, ours?);
         let ratio = match self.better {
@@ -57,7 +57,8 @@ impl Case {
         (ratio.is_finite() && ratio > 0.0).then_some(ratio)
     }
 
-    /// Returns whether the target is met, or `None` if there is no target or a required value is missing.
+    /// Returns whether Zabra's result meets the performance target, or `None` if there is no target or a
+    /// required result is missing.
     pub(crate) fn reached(&self, zookeeper: Option<f64>, ours: Option<f64>) -> Option<bool> {
         match self.target {
             Target::Times(times) => Some(self.ratio(zookeeper, ours)? >= times),

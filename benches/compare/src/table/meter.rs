@@ -23,8 +23,8 @@ impl ForeignCpuMeter {
         Ok(Self { begun: Instant::now(), own: Process::own().cpu()?, all: busy()? })
     }
 
-    /// Returns the number of CPUs that other programs have kept busy since the start, given the servers' CPU
-    /// time.
+    /// Returns the average number of CPUs that unrelated programs have used since measuring began. `servers`
+    /// is the CPU time of the benchmarked servers, which is not counted.
     pub(crate) fn foreign_cpus(&self, servers: Duration) -> io::Result<f64> {
         let own = Process::own().cpu()?.saturating_sub(self.own);
         let all = busy()?.saturating_sub(self.all);

@@ -10,8 +10,8 @@ pub(crate) struct CaseResult {
     pub(crate) zookeeper: Medians,
     pub(crate) ours: Medians,
     pub(crate) floor: Medians,
-    /// Whether to show CPU time per operation. When several metrics are measured together, only the first
-    /// shows it.
+    /// Whether this line of the results table shows CPU time per operation. When several metrics are measured
+    /// together, only the first metric's line shows it.
     pub(crate) with_cpu: bool,
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn head() -> String {
 }
 
 impl CaseResult {
-    /// Returns whether the target is met, if known.
+    /// Returns whether Zabra met this metric's performance target, or `None` if that cannot be determined.
     pub(crate) fn reached(&self) -> Option<bool> {
         self.case.reached(self.zookeeper.value, self.ours.value)
     }

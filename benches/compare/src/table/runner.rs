@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The number of times each measurement is repeated on the minimal baseline server. Its results vary little,
 /// so it needs fewer repetitions than ZooKeeper and Zabra.
 const FLOOR_ROUNDS: usize = 2;
-/// The number of failures after which a comparison is abandoned.
+/// The number of failed measurements after which a benchmark is abandoned.
 const FAILURES_MAX: usize = 2;
 
 /// Runs the measurements, prints the table and stores the results.
@@ -62,7 +62,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Returns the run's settings.
+    /// Returns the settings of this benchmark run.
     pub(crate) const fn effort(&self) -> &'a RunSettings {
         self.effort
     }
@@ -152,7 +152,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Prints a note under the table and stores it.
+    /// Prints a note under the benchmark results table, and keeps a copy of the note.
     ///
     /// # Errors
     /// Fails if the note cannot be printed.

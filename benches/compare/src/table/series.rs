@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// The CPU use by unrelated programs, in CPUs, above which a measurement counts as noisy.
+/// The number of CPUs that unrelated programs may keep busy before a benchmark measurement counts as noisy.
 pub(crate) const FOREIGN_CPUS_MAX: f64 = 0.1;
 /// The minimum number of undisturbed repetitions of a benchmark. Repetitions during which other programs used
 /// the CPU are discarded only if at least this many others remain.
@@ -16,7 +16,8 @@ pub(crate) struct Round {
     pub(crate) values: Vec<f64>,
     /// The servers' CPU time per operation, in microseconds.
     pub(crate) cpu_us_per_op: Option<f64>,
-    /// The number of CPUs that other programs kept busy, or `None` if it was not measured.
+    /// The average number of CPUs that unrelated programs used during the measurement, or `None` if this was
+    /// not measured.
     pub(crate) foreign_cpus: Option<f64>,
     /// Additional data for the JSON results file.
     pub(crate) details: Value,

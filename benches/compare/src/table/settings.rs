@@ -56,7 +56,7 @@ impl RunSettings {
         Self { rounds: rounds.map_or(usual.rounds, |rounds| rounds as usize), ..usual }
     }
 
-    /// Returns the warm-up time per operation for this server.
+    /// Returns how long to run each kind of operation on this server before measuring it.
     pub(crate) fn warm_up_of(&self, side: Side) -> Duration {
         if side == Side::ZooKeeper { self.warm_up } else { self.settle }
     }

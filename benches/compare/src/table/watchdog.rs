@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-/// The interval at which child processes are killed again after a timeout, since the benchmark may start new
-/// ones before it notices the timeout.
+/// The interval at which the watchdog kills child processes after a timeout. Killing is repeated because the
+/// benchmark may start new processes before it notices the timeout.
 const KILL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns the timeout for a group of benchmarks with the estimated duration `takes`.

@@ -1,5 +1,5 @@
-//! Hypervisor calls that change the state of a VM. Each runs in its own task, so a call that hangs stalls
-//! only its VM.
+//! Hypervisor calls that change the state of a VM. Each call runs in its own task, so a hung call does not
+//! block other VMs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use crate::error::Error;
 /// first shutdown request.
 pub(crate) const CALL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// How long a hypervisor call may be pending before the user is told that the VM probably hangs.
+/// How long a hypervisor call may be pending before the user is warned that the VM is probably hung.
 const CALL_OVERDUE_AFTER: Duration = Duration::from_secs(10);
 
 /// The maximum number of concurrent VM starts, not counting those that appear to hang. It is low because

@@ -20,7 +20,7 @@ use crate::wiring::Wiring;
 /// The hypervisor of this host.
 #[derive(Debug)]
 pub(crate) enum HypervisorDriver {
-    /// QEMU or the test driver, through libvirt's daemon.
+    /// A driver that uses the libvirt daemon to run VMs, with either QEMU or libvirt's test driver.
     Libvirt(Libvirt),
     /// Simulated VMs, which have states but run no code.
     Simulated(SimulatedHypervisor),
@@ -44,7 +44,8 @@ impl HypervisorDriver {
         }
     }
 
-    /// Returns the running VMs among `vms`. A hung VM outside that set cannot block this call.
+    /// Returns the running VMs among `vms`. Other VMs are not queried, so this call does not block if one of
+    /// them is hung.
     pub(crate) async fn running_among(
         &mut self,
         vms: &BTreeSet<VmId>,
@@ -100,7 +101,7 @@ impl HypervisorDriver {
         }
     }
 
-    /// Returns a future that gives a running VM exactly the NICs `nics`.
+    /// Returns a future that attaches and detaches NICs until a running VM's NICs match `nics`.
     pub(crate) fn set_nics(&mut self, vm: VmId, nics: &[GuestNic]) -> Work {
         match self {
             Self::Libvirt(libvirt) if libvirt.options.is_real() => libvirt.set_nics(vm, nics.to_vec()),

@@ -164,7 +164,7 @@ impl Libvirt {
         })
     }
 
-    /// Returns a future that attaches and detaches NICs until a running VM has `nics`.
+    /// Returns a future that attaches and detaches NICs until a running VM's NICs match `nics`.
     pub(crate) fn set_nics(&self, vm: VmId, nics: Vec<GuestNic>) -> Work {
         let connection = self.connection_for_call();
         Box::pin(async move {

@@ -1,4 +1,5 @@
-//! Network namespaces that stand in for the guests of simulated VMs, so that tests can send real traffic without QEMU.
+//! Network namespaces that act as the guest systems of simulated VMs, so that tests can send real traffic
+//! without QEMU.
 //!
 //! All hosts of such a test share `/run/netns`. Each boot of a VM is the namespace `guest-VM-EPOCH`, and each NIC is a bridge
 //! in it. A host plugs a veth into that bridge in place of a tap. A migration swaps the veth and keeps the namespace, so the
@@ -11,8 +12,8 @@ use tokio::process::Command;
 use crate::error::Error;
 use crate::guest::GuestNic;
 
-/// Returns whether simulated VMs are network namespaces on the kernel's bridges. Only `corral/testing/network` asks
-/// for this.
+/// Returns whether each simulated VM gets a network namespace that is connected to real kernel bridges. Only
+/// the tests in `corral/testing/network` enable this.
 pub fn has_namespace_guests() -> bool {
     std::env::var_os("CORRAL_TEST_NAMESPACE_GUESTS").is_some_and(|value| value == "1")
 }
@@ -92,8 +93,9 @@ impl NamespaceGuest {
         links.iter().filter_map(move |link| link.strip_prefix(&self.port("")))
     }
 
-    /// Returns the network namespace of the guest's most recent boot whose epoch is not higher than this one,
-    /// with the names of its interfaces.
+    /// Finds the network namespace that simulates this guest, and returns its name and interface names. Each
+    /// boot has its own namespace. This picks the latest one whose epoch (boot number) is at most this
+    /// guest's epoch.
     async fn find(self) -> Result<Option<(String, Vec<String>)>, Error> {
         #[derive(Deserialize)]
         struct Link {

@@ -45,7 +45,8 @@ pub(crate) struct ComputeReconciler {
     tried: Saved<BTreeMap<VmId, Epoch>>,
     /// The VMs that were running at the last hypervisor query, plus those started since.
     seen: BTreeMap<VmId, RunningGuest>,
-    /// The NICs that each running VM is known to have, or is being given, with the VM's epoch.
+    /// For each running VM, its epoch (start number) and its NICs, including any that are still being
+    /// attached.
     nics: BTreeMap<VmId, (Epoch, BTreeSet<NicId>)>,
     calls: Calls,
     transfers: Transfers,
@@ -181,7 +182,8 @@ impl ComputeReconciler {
         self.calls.begin(guest.vm, guest.epoch, Call::Start, work);
     }
 
-    /// Returns the running VMs whose NICs may differ from the plan and can be changed now.
+    /// Returns the running VMs whose NICs may differ from those that the controller has assigned, and that
+    /// are ready for a NIC update.
     pub(crate) fn outdated_nics(&self, plan: &HostPlan) -> Vec<VmId> {
         let (now, transfers) = (Instant::now(), self.transfers.in_progress());
         let outdated = plan.network.nics.iter().filter(|&(vm, nics)| {
@@ -198,7 +200,8 @@ impl ComputeReconciler {
         outdated.map(|(&vm, _)| vm).collect()
     }
 
-    /// Gives a running VM the NICs `nics` in the background, or reports why they could not be prepared.
+    /// Starts a background update that makes a running VM's NICs match `nics`. If `nics` is an error, reports
+    /// that error instead.
     pub(crate) fn update_nics(&mut self, vm: VmId, nics: Result<Vec<GuestNic>, Error>, wiring: &Wiring) {
         let Some(epoch) = self.seen.get(&vm).map(|guest| guest.epoch) else { return };
         let work = match nics {
@@ -226,8 +229,8 @@ impl ComputeReconciler {
         true
     }
 
-    /// Begins to live-migrate a VM from this host to `to`. `own` holds the VM's epoch and file paths on this
-    /// host, which the destination replaces with its own.
+    /// Begins to live-migrate a VM from this host to `to`. `own` contains the VM's epoch and file paths on
+    /// this host, which are replaced with the destination host's values.
     pub(crate) fn send(&mut self, vm: VmId, to: Destination, own: HostSpecifics) -> Result<(), Error> {
         self.transfers.begin(TransferSide { vm, from: Some(own.epoch), to }, |wanted| {
             self.driver.send(
@@ -312,7 +315,8 @@ impl ComputeReconciler {
         recorded.chain(self.calls.overdue(now)).collect()
     }
 
-    /// Waits for the stop events of VMs that should be running but have disappeared since the last report.
+    /// Waits for the hypervisor's stop events for VMs that should be running, but have disappeared since the
+    /// agent's last status report.
     ///
     /// A VM leaves libvirt's list shortly before its event arrives. If no event comes, it stopped while no
     /// agent was connected.
@@ -377,9 +381,10 @@ impl ComputeReconciler {
     }
 }
 
-/// Wraps `work`, which creates the tap devices of `nics`, so that it first waits for their networks and
-/// afterwards connects the taps. The guest may already run before the taps are connected, but an unconnected
-/// tap carries no traffic. If the agent is killed in between, the network task still finds the taps.
+/// Adds network setup around `work`, a hypervisor call that creates the tap devices of `nics`. The result
+/// waits for the NICs' networks, runs `work`, and then connects the taps. The guest may already run before
+/// that, but an unconnected tap carries no traffic. If the agent is killed in between, the network task still
+/// finds the taps.
 fn wired(work: Work, nics: Vec<GuestNic>, wiring: Wiring) -> Work {
     Box::pin(async move {
         wiring.await_networks(&nics).await?;

@@ -1,5 +1,5 @@
-//! The live migration protocol between the agents of two hosts. They take turns and exchange messages through
-//! the ensemble.
+//! The live migration protocol between the agents of the source and destination hosts. The agents exchange
+//! messages in turn through znodes.
 //!
 //! | Source host | Message | Destination host |
 //! |---|---|---|
@@ -24,8 +24,8 @@ use crate::guest::{GuestNic, HostSpecifics};
 use crate::wiring::Wiring;
 use crate::xml;
 
-/// How long each host in a live migration waits for the other host to start its side. The VM keeps running in
-/// the meantime.
+/// How long each host in a live migration waits for the other host to begin. The VM keeps running in the
+/// meantime.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The timeout for sending the VM's memory.
@@ -35,12 +35,12 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// VM. The VM is paused in the meantime.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The interval between requests to libvirt to abort a migration. The first request may come before the
-/// migration has begun.
+/// The interval at which a request to abort a live migration is repeated. libvirt may receive the first
+/// request before the migration has begun.
 const ABORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The first QEMU version (9.0) in which an emulated VM can keep running while it is sent. Earlier versions
-/// miss some of the guest's writes during the transfer, which would corrupt its memory.
+/// The first QEMU version (9.0) that can migrate an emulated (non-KVM) VM without pausing it. Earlier
+/// versions miss some of the guest's writes during the transfer, which would corrupt the guest's memory.
 const LIVE_EMULATION_MIN_VERSION: u64 = 9_000_000;
 
 #[derive(Serialize, Deserialize)]
@@ -67,8 +67,8 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    /// Live-migrates a VM to the destination host. On success the VM has arrived there, and the copy on this
-    /// host was stopped without being resumed.
+    /// Live-migrates a VM to the destination host. On success, the destination has the VM, and the paused
+    /// copy on this host has been stopped.
     pub(crate) async fn send(
         &self,
         libvirt: &Connection,

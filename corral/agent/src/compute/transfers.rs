@@ -52,8 +52,8 @@ impl SavedTransfers {
     }
 }
 
-/// The live migration tasks of a host. They outlive the agent that spawned them, so that each can still
-/// resume its VM or record that the VM has moved.
+/// The live migration tasks of a host. They keep running after the agent that spawned them stops, because
+/// each task must still either resume its VM or record that the VM has moved.
 #[derive(Clone, Debug, Default)]
 pub struct TransferTasks(watch::Sender<()>);
 

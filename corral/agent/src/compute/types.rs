@@ -14,8 +14,8 @@ pub(crate) type Work = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RunningGuest {
     pub(crate) epoch: Epoch,
-    /// Whether the VM was paused by a disk error or an outgoing live migration, rather than manually. The
-    /// agent may resume such a VM.
+    /// Whether the VM was paused by a disk error or an outgoing live migration, rather than by an operator.
+    /// The agent may resume such a VM.
     pub(crate) is_stuck: bool,
     /// Whether the VM is paused for any reason.
     pub(crate) is_paused: bool,

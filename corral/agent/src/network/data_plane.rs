@@ -37,7 +37,8 @@ pub(super) struct DataPlane {
 }
 
 impl DataPlane {
-    /// Takes over the namespaces that an earlier agent has left. `has_peers` says whether to use VXLAN.
+    /// Creates the data plane, adopting any network namespaces left by a previous agent. `has_peers` enables
+    /// VXLAN for traffic to other hosts.
     pub(super) fn new(names: Names, has_peers: bool) -> Self {
         Self {
             segments: names.networks().into_iter().map(|id| (id, Segment::new(names.network(id)))).collect(),
@@ -51,8 +52,8 @@ impl DataPlane {
         }
     }
 
-    /// Applies the differences between `view` and the known state of the kernel, and looks for new devices of the
-    /// networks in `rescans`. Obsolete networks are removed before the others change.
+    /// Updates the kernel's network configuration to match the cluster state in `view`. For the networks in
+    /// `rescans`, also checks for newly created devices. Obsolete networks are removed first.
     pub(super) async fn apply(&mut self, view: &View, rescans: &BTreeSet<NetworkId>) -> NetworkStatus {
         let obsolete = self.plan(view, rescans);
         if self.segments.is_empty() {
@@ -122,9 +123,10 @@ impl DataPlane {
             .collect()
     }
 
-    /// Updates the fence, the nftables table that filters incoming VXLAN packets. If the table is already
-    /// loaded and `may_overlap` is set, the networks are updated concurrently, which shortens the pause of a
-    /// migration. Either order is safe, because the table drops packets from unknown senders.
+    /// Updates the nftables table that filters incoming VXLAN packets. If the table is already loaded and
+    /// `may_overlap` is set, the host's networks are updated concurrently, which shortens a VM's pause during
+    /// live migration. It is safe for either update to finish first, because the table drops packets from
+    /// unknown senders.
     async fn apply_fence(&mut self, may_overlap: bool) -> Result<(), Error> {
         if self.is_fence_current {
             return Ok(());

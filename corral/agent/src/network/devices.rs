@@ -9,8 +9,8 @@ use super::mac::Mac;
 use super::names::{BRIDGE, HOST_INTERFACE, HOST_PORT, NAT_INTERFACE, NAT_PORT, VXLAN, VXLAN_PORT};
 use crate::xml::NETWORK;
 
-/// The bridge's own address. Without a fixed one, the bridge takes the address of a new port, and the kernel then
-/// drops all neighbor entries.
+/// The fixed MAC address of a network's bridge. Without a fixed address, the bridge would adopt the MAC
+/// address of a newly added port, and the kernel would then drop all neighbor entries.
 const BRIDGE_MAC: &str = "02:00:00:00:00:01";
 
 /// Three batches of `ip` commands, to be run in this order.
@@ -27,8 +27,9 @@ pub(super) struct DeviceChanges {
     pub(super) attached: BTreeSet<String>,
     /// The attached ports whose forwarding entries remain in the kernel after the commands have run.
     pub(super) kept: BTreeSet<String>,
-    /// Whether another round of changes must follow. Taps leave libvirt's bridge only once the network's tables are loaded
-    /// and the two bridges are joined, so that running VMs lose as few packets as possible.
+    /// Whether these device changes are incomplete, so that another batch must follow. Tap devices are moved
+    /// off libvirt's bridge only after the network's tables are loaded and its bridge is joined to libvirt's,
+    /// so that running VMs lose as few packets as possible.
     pub(super) is_partial: bool,
 }
 
@@ -37,12 +38,12 @@ pub(super) struct Observed<'a> {
     pub(super) namespace: &'a str,
     pub(super) inner: &'a Links,
     pub(super) outer: &'a Links,
-    /// The id of the agent's process, which identifies the host's namespace.
+    /// The agent's process id, used to refer to the host's network namespace.
     pub(super) process: u32,
 }
 
 impl Observed<'_> {
-    /// Returns the commands that empty the namespace.
+    /// Returns the `ip` commands that remove Corral's devices from the network namespace.
     pub(super) fn teardown(&self) -> String {
         self.removals(|_| false)
     }
@@ -109,7 +110,8 @@ impl Observed<'_> {
         }
     }
 
-    /// Returns the commands that bring a port into the namespace, or `None` if its device does not exist yet.
+    /// Returns the `ip` commands that add a bridge port's device to the network namespace, or `None` if the
+    /// device does not exist yet.
     fn addition(&self, layout: &Layout, name: &str, port: Option<&Port>) -> Option<String> {
         let (namespace, mtu) = (self.namespace, layout.mtu);
         let Some(port) = port else {

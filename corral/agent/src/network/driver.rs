@@ -30,8 +30,8 @@ impl NetworkDriver {
         self.has_dns
     }
 
-    /// Returns the zone's libvirt network. It is created if there is none, or if an unused one belongs to
-    /// another cloud. `has_guests` says whether VMs of this zone run on the host.
+    /// Returns the zone's libvirt network, creating it if it is missing. An unused network left by another
+    /// cloud is replaced. `has_guests` says whether VMs of this zone run on the host.
     pub(crate) async fn ensure_network(&self, has_guests: bool) -> Result<Network, Error> {
         let Some(network) = self.connection.network(NETWORK).await? else { return self.create().await };
         if network.uuid == *self.spec.zone.as_bytes() {
@@ -68,7 +68,7 @@ impl NetworkDriver {
         self.create().await
     }
 
-    /// Returns the libvirt network if it exists and serves this zone's addresses.
+    /// Returns the libvirt network if it exists and uses this zone's IP address range.
     pub(super) async fn own_network(&self) -> Result<Option<Network>, Error> {
         let Some(network) = self.connection.network(NETWORK).await? else { return Ok(None) };
         let is_ours = network.uuid == *self.spec.zone.as_bytes();

@@ -8,8 +8,8 @@ use super::fence::Fence;
 use super::{gateway, program};
 use crate::error::Error;
 
-/// Checks for the privileges, programs and kernel features that networks and gateways need. The check leaves nothing
-/// behind.
+/// Checks whether this host has the privileges, programs and kernel features that multi-host networks and
+/// gateways need. The check makes no lasting changes.
 pub async fn detect_network_facts() -> NetworkFacts {
     let overlay_problem = overlay_problem().await;
     let gateway_problem = match &overlay_problem {

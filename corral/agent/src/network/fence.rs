@@ -1,5 +1,5 @@
-//! The fence: an nftables table that accepts a NIC's VXLAN frames only from the host on which the cluster
-//! state places that NIC.
+//! An nftables table that filters incoming VXLAN frames. A frame from a VM's NIC is accepted only if it comes
+//! from the host to which the cluster state assigns that NIC.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -17,7 +17,8 @@ const TABLE: &str = "inet corral_fence";
 /// packet.
 const INNER: &str = "@th,96,24 . @th,176,48";
 
-/// A host's permission to send frames with one source address into one network.
+/// An entry in the VXLAN filter that allows one host to send frames with one source MAC address into one
+/// network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Speaker {
     pub(super) vni: u32,
@@ -44,7 +45,8 @@ impl Fence {
         Some(Self { needs_rules: true, speakers: parse_speakers(&listing) })
     }
 
-    /// Returns the script that turns `old` into this fence. Without `old`, the script replaces the whole table.
+    /// Returns the nftables script that updates the VXLAN filter table from `old` to these contents. If `old`
+    /// is `None`, the script replaces the whole table.
     pub(super) fn script(&self, old: Option<&Self>) -> String {
         let mut script = if old.is_none() { removal() } else { String::new() };
         if old.is_none_or(|old| old.needs_rules) {

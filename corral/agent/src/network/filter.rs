@@ -7,7 +7,7 @@ use super::layout::{Layout, Port, Role};
 use super::mac::Mac;
 use super::names::{NAT_PORT, TUNNEL_PORT, VXLAN, VXLAN_PORT};
 
-/// The client's MAC address in a DHCP message.
+/// The nftables expression that selects the client's MAC address in a DHCP message.
 const DHCP_CLIENT: &str = "@th,288,48";
 
 /// Returns the script that replaces the filter. `ports` are the ports that may carry traffic.
@@ -74,13 +74,15 @@ table bridge corral {{
     )
 }
 
-/// Returns the rules for frames from the router. DHCP replies become unicast, because the bridge floods nothing.
+/// Returns the nftables rules for frames sent by the network's router. DHCP replies are rewritten to unicast,
+/// because the bridge does not forward broadcasts.
 fn from_router(layout: &Layout) -> String {
     let router = layout.router;
     format!("    ip saddr {router} udp sport 67 udp dport 68 @ll,0,48 set {DHCP_CLIENT}\n    accept\n")
 }
 
-/// Returns the rules for frames from a port with one address.
+/// Returns the anti-spoofing rules for frames from a bridge port that may use only one address, such as a
+/// VM's NIC.
 ///
 /// The bridge answers ARP requests itself. Requests for the sender's own address are dropped, because a DHCP client
 /// would take the answer for a conflict. A DHCP request must name its sender, or a guest could decline the address

@@ -13,7 +13,7 @@ use crate::error::Error;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Forwarding {
-    /// The bridge port of each address.
+    /// The name of the bridge port that leads to each MAC address.
     ports: BTreeMap<Mac, String>,
     /// The VXLAN destination of each remote address, and whether the entry is permanent.
     hosts: BTreeMap<Mac, (IpAddr, bool)>,
@@ -61,7 +61,8 @@ impl Forwarding {
         tables
     }
 
-    /// Forgets the entries that the kernel has dropped together with their port.
+    /// Removes the recorded forwarding entries of the bridge ports for which `is_kept` returns false. The
+    /// kernel has already dropped those entries along with the ports.
     pub(super) fn retain_ports(&mut self, is_kept: impl Fn(&str) -> bool) {
         self.ports.retain(|_, port| is_kept(port));
         if !is_kept(VXLAN) {

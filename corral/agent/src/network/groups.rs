@@ -1,5 +1,5 @@
-//! Security groups. They are tables of the `ip` family in the shared network's namespace, which see bridged packets
-//! through `br_netfilter`.
+//! Implements security groups as nftables tables of the `ip` family in the shared network's namespace.
+//! `br_netfilter` passes bridged packets to these tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -211,7 +211,7 @@ fn accept(rule: &GroupRule, remote: &str) -> Option<String> {
     Some(format!("    ip {remote} {addresses}{traffic} accept\n"))
 }
 
-/// Makes the bridged packets of `namespace` pass through its `ip` tables.
+/// Enables filtering of bridged packets by the nftables tables of the `ip` family in `namespace`.
 pub(super) async fn enable(namespace: &str) -> Result<(), Error> {
     if !Path::new("/proc/sys/net/bridge").exists() {
         program::run("modprobe", &["br_netfilter"], "").await.map_err(|error| {
@@ -228,14 +228,14 @@ pub(super) async fn enable(namespace: &str) -> Result<(), Error> {
     program::sysctl(Some(namespace), "net/bridge/bridge-nf-call-iptables", "1").await
 }
 
-/// Makes connection tracking accept sequence numbers that it has not seen. A VM that migrates back to this host
-/// would otherwise lose the connections that the host still remembers.
+/// Makes connection tracking accept unexpected TCP sequence numbers. Otherwise, when a VM migrates away and
+/// back, this host's stale tracking entries would break the VM's connections.
 pub(super) async fn relax_tracking(namespace: &str) -> Result<(), Error> {
     program::sysctl(Some(namespace), "net/netfilter/nf_conntrack_tcp_be_liberal", "1").await
 }
 
-/// Deletes the tracked connections of an address. A UDP exchange with the address's previous owner would otherwise pass
-/// the new owner's groups for as long as the other side keeps sending.
+/// Deletes the connection tracking entries of an IP address. Otherwise, after the address is reassigned, a
+/// peer of the previous VM could bypass the new VM's security groups by continuing to send UDP packets.
 pub(super) async fn forget_connections(namespace: &str, lease: Lease) {
     if let Some(advice) = program::missing(&["conntrack"]) {
         let address = lease.0;

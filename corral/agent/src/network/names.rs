@@ -10,10 +10,10 @@ pub(super) const VXLAN_PORT: u16 = 8096;
 /// The UDP port of WireGuard.
 pub(super) const TUNNEL_PORT: u16 = 8097;
 
-/// The bridge in a network's namespace.
+/// The name of the bridge device in a network's namespace.
 pub(super) const BRIDGE: &str = "br0";
 
-/// The bridge port that leads to other hosts.
+/// The name of the VXLAN device that connects a network's bridge to other hosts.
 pub(super) const VXLAN: &str = "vx";
 
 /// The bridge port of the shared network that leads to libvirt's `corral0`.

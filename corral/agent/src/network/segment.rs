@@ -18,14 +18,15 @@ use super::{filter, host_address, program};
 use crate::error::Error;
 use crate::xml::NETWORK;
 
-/// The known contents of a namespace. Tables that are `None` are unknown, and are replaced as a whole.
+/// The configuration that is known to be applied in a network namespace. If a table is `None`, its contents
+/// are unknown and the next update replaces it entirely.
 #[derive(Debug, Default)]
 struct Applied {
     forwarding: Forwarding,
     filter: Option<String>,
     groups: Option<Groups>,
-    /// The desired device settings at the time when the devices were last read, or `None` if the devices must
-    /// be read again.
+    /// The device settings that were wanted when the namespace's devices were last listed, or `None` if the
+    /// devices must be listed again.
     scanned_for: Option<ScanKey>,
     attached: BTreeSet<String>,
     /// The address of libvirt's bridge, which is the shared network's router.
@@ -62,8 +63,8 @@ impl Segment {
         }
     }
 
-    /// Updates the desired state. `is_host_changed` says whether records other than the network's own have changed.
-    /// Returns whether the layout has changed.
+    /// Recomputes the network's desired state on this host, and returns whether it changed. `is_host_changed`
+    /// says whether any cluster state outside this network's own records has changed.
     pub(super) fn plan(
         &mut self,
         view: &View,

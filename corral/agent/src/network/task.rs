@@ -26,8 +26,8 @@ use crate::wiring::{NetworkStatus, Rescan, Wiring};
 /// The interval at which the kernel's network configuration is compared with the cluster state.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum time for which changes of the cluster state may postpone the periodic check of the kernel's
-/// network configuration.
+/// The longest time that the periodic check of the kernel's network configuration may be postponed while
+/// cluster state changes are being applied.
 const AUDIT_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The delay before a failed change is tried again.
@@ -308,8 +308,8 @@ impl NetworkHandle {
         }
     }
 
-    /// Returns the bytes that each VM of `plan` has received and sent. libvirt cannot count them, because the taps are
-    /// in other namespaces.
+    /// Returns the bytes that each VM in `plan` has received and sent. libvirt cannot count this traffic,
+    /// because the VMs' tap devices are in other network namespaces.
     pub(crate) async fn traffic(&self, plan: &HostNetworkPlan) -> BTreeMap<VmId, (u64, u64)> {
         match &self.names {
             Some(names) => links::traffic(names, plan).await,

@@ -16,14 +16,15 @@ pub(super) struct View {
     pub(super) plan: HostNetworkPlan,
     /// The VMs that are migrating to this host, or have migrated to it.
     pub(super) arrivals: BTreeSet<VmId>,
-    /// The networks that this host needs and whose records have been loaded. An address in them never reverts
-    /// to an older instance (a lower epoch) of its owner.
+    /// The loaded records of the networks that this host needs. Once an address is known to belong to a newer
+    /// run (higher epoch) of its VM or gateway, it never reverts to an older run.
     pub(super) networks: BTreeMap<NetworkId, Arc<NetworkEntry>>,
     pub(super) peers: Arc<BTreeMap<HostId, Peer>>,
-    /// The gateways for which this host has seen a higher epoch than the one in the cluster state.
+    /// For each network whose gateway record is outdated, the higher gateway epoch that this host has already
+    /// seen.
     pub(super) newer_gateways: BTreeMap<NetworkId, Epoch>,
-    /// The VMs for which this host has seen a newer instance than the one in the networks' address records,
-    /// each with that instance's epoch and host.
+    /// The VMs whose network address records are outdated, each with the newer epoch (start number) and host
+    /// that this host has already seen.
     pub(super) newer_vms: BTreeMap<VmId, (Epoch, HostId)>,
     /// The networks whose namespace and bridge exist on this host.
     pub(super) ready: BTreeSet<NetworkId>,
@@ -46,7 +47,8 @@ impl View {
         }
     }
 
-    /// Returns whether `other` has the same records, without comparing the contents of networks.
+    /// Returns whether two snapshots of the cluster state contain the same records. The contents of each
+    /// network are not compared.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         (&self.networking, &self.plan, &self.ready) == (&other.networking, &other.plan, &other.ready)
             && self.newer_gateways == other.newer_gateways

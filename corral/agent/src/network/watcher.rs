@@ -89,8 +89,8 @@ impl Watcher {
         view.clone()
     }
 
-    /// Returns a report which says that the last view is fully applied. Simulated hosts send it, because they
-    /// have nothing to configure.
+    /// Returns a status report that claims the latest network configuration is fully applied. Simulated hosts
+    /// send this report, because they have nothing to configure.
     pub(super) fn all_applied(&self) -> HostNetworkReport {
         HostNetworkReport::all_applied(&self.cache.world(), &self.view.plan)
     }

@@ -24,7 +24,7 @@ use crate::storage::seed;
 /// How long an image copy from another host may make no progress before it is abandoned.
 const COPY_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum length of a backing file name in a qcow2 file, in bytes.
+/// The maximum length in bytes of the backing file name stored in a qcow2 header.
 const BACKING_NAME_MAX: u32 = 1023;
 
 /// The storage directory of a host. It holds template images in `images`, and VM disks in `disks` (or in
@@ -208,7 +208,7 @@ impl Disks {
         !self.is_real || self.image(template).exists()
     }
 
-    /// Copies the image of a template from a host that shares it at this address.
+    /// Copies a template's image from the host that exports it at `address`.
     pub(crate) async fn copy_image(&self, template: TemplateId, address: &str) -> Result<(), Error> {
         let image = self.image(template);
         let next = image.with_extension("next");
@@ -235,9 +235,9 @@ impl Disks {
         ids(&self.directory.join("images"))
     }
 
-    /// Deletes the template images that are not in `templates` and that no local disk uses as its backing
-    /// file. Deletes nothing while a local disk belongs to a VM that is not in `vms`, because the cluster
-    /// state may have been restored from a backup and such a disk is useless without its image.
+    /// Deletes the template images that are not in `templates`, unless a local disk uses them as its backing
+    /// file. If any local disk belongs to a VM that is not in `vms`, nothing is deleted: the cluster state
+    /// may have been restored from a backup, and that disk would be useless without its image.
     pub(crate) fn prune_images(
         &self,
         templates: &BTreeSet<TemplateId>,
@@ -263,8 +263,8 @@ impl Disks {
         Ok(())
     }
 
-    /// Whether a local disk has this image as its backing file. The VM's record may name another template if
-    /// it was restored from a backup.
+    /// Returns whether any local disk uses this image as its backing file. VM records are not reliable for
+    /// this, because a record restored from a backup may refer to a different template.
     fn is_used(&self, image: &Path) -> Result<bool, Error> {
         for disks in
             ["disks", "volumes"].map(|name| self.directory.join(name)).iter().filter(|disks| disks.exists())

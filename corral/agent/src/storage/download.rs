@@ -21,11 +21,12 @@ use self::url::Url;
 use crate::error::Error;
 use crate::storage::import::{ImportError, Limits};
 
-/// The maximum number of HTTP redirects in a download that is restricted by an `AddressFilter`, as for
-/// non-administrators.
+/// The maximum number of HTTP redirects in a download that is restricted by an `AddressFilter`. Downloads for
+/// non-administrators are restricted in this way.
 const RESTRICTED_REDIRECTS_MAX: usize = 10;
 
-/// The maximum number of HTTP redirects in a download without an `AddressFilter`, as for administrators.
+/// The maximum number of HTTP redirects in an unrestricted download (one without an `AddressFilter`).
+/// Downloads for administrators are unrestricted.
 const REDIRECTS_MAX: usize = 50;
 
 /// The timeout for the DNS lookup, and separately for the TCP, proxy and TLS handshakes.

@@ -1,5 +1,5 @@
-//! NBD exports of a storage pool's volumes and of the images that other hosts need. `qemu-storage-daemon`
-//! serves both. Like the VMs that use it, it keeps running when Corral exits.
+//! Exports a storage pool's volumes and the template images that other hosts need over NBD, using
+//! `qemu-storage-daemon`. The daemon keeps running when Corral exits, as do the VMs that depend on it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -34,8 +34,8 @@ struct Daemon {
     qmp: Option<Qmp>,
 }
 
-/// Returns the NBD export name of a volume. The name includes the VM epoch and the host that may write to it,
-/// so an outdated VM cannot connect.
+/// Returns the NBD export name of a volume. The name includes the VM's epoch (start number) and the host that
+/// may write to the volume, so a stale copy of the VM cannot connect.
 pub(crate) fn volume_name(volume: VolumeId, grant: WriteGrant) -> String {
     format!("{volume}@{grant}")
 }
@@ -104,8 +104,8 @@ impl Exports {
         }
     }
 
-    /// Makes the daemon close a volume's file, which it would otherwise keep using after the file is
-    /// replaced. Fails while the volume is exported.
+    /// Makes `qemu-storage-daemon` close a volume's file. Otherwise the daemon would keep using the old file
+    /// after it is replaced. Fails while the volume is exported.
     pub(crate) async fn release(&self, volume: VolumeId) -> Result<(), Error> {
         let ExportBackend::Daemon(daemon) = &mut *self.0.lock().await else { return Ok(()) };
         let node = node(volume.as_bytes());
@@ -276,8 +276,8 @@ fn node(id: &[u8; 16]) -> String {
     id[..15].iter().fold("n".into(), |name, byte| format!("{name}{byte:02x}"))
 }
 
-/// Returns the id that `qemu-storage-daemon` uses for a volume's export. It encodes the volume and the VM
-/// epoch and host that may write to it.
+/// Returns the id that `qemu-storage-daemon` uses for a volume's export. The id encodes the volume id and the
+/// permitted writer (a host and a VM epoch).
 fn id(volume: VolumeId, grant: WriteGrant) -> String {
     let host = grant.host.map(|host| host.to_string()).unwrap_or_default();
     format!("v{volume}.{}.{host}", grant.epoch)

@@ -20,10 +20,10 @@ use crate::storage::import::{Import, Lane, Queue, Temporary, verify_checksum};
 const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// The pause between scans of the cluster state for needed images, as a multiple of the last scan's duration.
-/// A scan locks the state cache, which delays the controller.
+/// Scans are spaced out because each one locks the state cache and delays the controller.
 const SCAN_PAUSE_FACTOR: u32 = 50;
 
-/// The delay before retrying after images could not be shared.
+/// The delay before retrying after this host failed to export its images to other hosts.
 const SHARE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The URL prefix of an image that is a local file on the host where it was added.
@@ -266,7 +266,8 @@ impl Images {
     }
 }
 
-/// Returns the addresses at which storage pools and hosts share their images, pools first.
+/// Returns the addresses from which template images can be copied: first those of storage pools, then those
+/// of hosts.
 fn addresses(world: &World) -> impl Iterator<Item = String> {
     let pools = world.pools.values().filter_map(|entry| Some(entry.pool.as_ref()?.address.clone()));
     pools.chain(world.hosts.values().filter_map(|entry| entry.facts.as_ref()?.exports.clone()))

@@ -1,4 +1,5 @@
-//! The storage pool agent's control loop: observe the volumes, decide who may write to them, report, act.
+//! The control loop of a storage pool's agent. It observes the volumes, decides which host may write to each,
+//! reports their state and applies the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -45,8 +46,8 @@ pub struct PoolSetup {
     pub is_simulated: bool,
 }
 
-/// The fencing state that a storage pool keeps on disk: for each volume, the host and VM epoch that may write
-/// to it.
+/// The write permissions that a storage pool saves on disk: for each volume, the host and the VM epoch (start
+/// number) that may write to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredGrants {
     volumes: BTreeMap<VolumeId, WriteGrant>,

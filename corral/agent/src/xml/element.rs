@@ -7,7 +7,8 @@ use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesStart, BytesText, Event};
 use quick_xml::{Reader, Writer, XmlVersion};
 
-/// The deepest nesting that is read. This is twice the limit of libvirt's parser, and bounds the recursion over a tree.
+/// The maximum nesting depth of XML elements when parsing. This is twice the limit of libvirt's parser, and
+/// bounds the recursion depth.
 const DEPTH_MAX: usize = 512;
 
 /// An XML element. Its attribute values and texts are stored unescaped, and `Display` writes it as XML.
@@ -124,7 +125,8 @@ impl Element {
         })
     }
 
-    /// Changes every attribute `name` in the tree from `old` to `new`. Returns whether there was one.
+    /// Changes the value of every attribute called `name` in the XML tree from `old` to `new`. Returns
+    /// whether any attribute was changed.
     pub(super) fn replace_attribute(&mut self, name: &str, old: &str, new: &str) -> bool {
         let mut found = false;
         for (_, value) in self.attributes.iter_mut().filter(|(known, value)| known == name && value == old) {

@@ -1,4 +1,5 @@
-//! The XML of NICs in networks that span hosts. libvirt only creates their taps, and the agent connects them.
+//! The libvirt XML for NICs in multi-host networks. libvirt only creates their tap devices, which the agent
+//! then connects to the networks.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -12,7 +13,8 @@ use crate::guest::{GuestNic, TAP_PREFIX};
 /// restart.
 const EXTRA_BUSES: RangeInclusive<u8> = 8..=14;
 
-/// Returns the interfaces of a new domain, and PCIe ports for hot-plugging more if `is_pc` is set.
+/// Returns the XML elements for the network interfaces of a new libvirt domain. If `is_pc` is set, also
+/// returns PCIe ports for hot-plugging more NICs.
 pub(super) fn devices(nics: &[GuestNic], is_pc: bool) -> Vec<Element> {
     let Some((first, others)) = nics.split_first() else { return Vec::new() };
     let port = |index| {
@@ -61,7 +63,8 @@ fn is_interface_of(interface: &Element, nic: &GuestNic) -> bool {
     }
 }
 
-/// Turns the interfaces on libvirt's network into plain taps, without a change that the guest could see.
+/// Rewrites a domain's XML so that its interfaces on libvirt's network become plain tap devices. The change
+/// is invisible to the guest.
 pub(super) fn leave_libvirt_network(domain: &mut Element, nics: &[GuestNic]) {
     let interfaces = domain.find_mut("devices").flat_map(|devices| devices.find_mut("interface"));
     for interface in interfaces.filter(|interface| is_libvirts(interface)) {

@@ -87,7 +87,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     filtered("account", rows, request.parameters)
 }
 
-/// Returns the role requested for a new account, which must not be higher than the caller's.
+/// Returns the role requested for a new account. Fails if that role has more privileges than the caller's.
 fn chosen_role(request: &Request<'_>) -> Result<Role, ApiError> {
     let (number, id) = (request.parameters.read::<u8>("accounttype")?, request.parameters.text("roleid")?);
     let fits = |role: &&Role| {
@@ -148,8 +148,8 @@ fn with_account(world: &World, id: AccountId, account: &Account) -> World {
     World { domains: world.domains.clone(), accounts: [(id, account)].into(), ..World::default() }
 }
 
-/// Looks up the account given by ID, or by name and domain. Rejects the caller's own account and accounts
-/// with a higher role.
+/// Looks up the account that the request specifies by ID, or by name and domain. Fails if it is the caller's
+/// own account or has a more privileged role than the caller.
 fn target_account<'a>(request: &Request<'a>) -> Result<(AccountId, &'a Versioned<Account>), ApiError> {
     let id = match request.parameters.id("id")? {
         Some(id) => id,

@@ -125,8 +125,8 @@ fn name_of<T: PartialEq>(choices: &[(&'static str, T)], value: &T) -> &'static s
     choices.iter().find(|(_, known)| known == value).map_or("", |(name, _)| name)
 }
 
-/// Rejects combinations that the gateway cannot provide. It balances UDP in the kernel, which does not check or count
-/// connections.
+/// Rejects load balancer settings that the gateway cannot implement. UDP is balanced in the kernel, which can
+/// neither run health checks nor count connections.
 pub(super) fn check_supported(balancer: &Balancer) -> Result<(), ApiError> {
     if balancer.protocol == BalancerProtocol::Udp && balancer.health_check.is_some() {
         return Err(ApiError::parameter("a UDP load balancer cannot have a health check policy"));
@@ -356,8 +356,8 @@ fn list_members(request: &Request<'_>) -> Result<Answer, ApiError> {
     }))
 }
 
-/// Returns `up` if a load balancer member receives new connections, and otherwise the state that explains why
-/// it does not.
+/// Returns the state of a VM behind a load balancer: `up` if the VM receives new connections, or else a state
+/// that gives the reason.
 fn member_state(world: &World, found: &Found<'_, Balancer>, vm: VmId) -> &'static str {
     let address = address_in(world, vm, found.network.id);
     let endpoint =

@@ -1,4 +1,5 @@
-//! Fixed responses: capabilities, hypervisors, OS types, and the resource kinds that Corral does not have.
+//! API commands with constant responses: capabilities, hypervisors, OS types, and empty lists for resource
+//! kinds that Corral does not have.
 
 use serde::Serialize;
 

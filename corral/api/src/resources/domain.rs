@@ -145,8 +145,8 @@ struct DomainAnswer {
 }
 
 impl DomainAnswer {
-    /// Builds the response for a domain. The domain may be newer than the cached state in `world`, so its
-    /// path is built from its parent's path.
+    /// Builds the API response for a domain. The domain may not be in the cached cluster state `world` yet,
+    /// so its path is derived from its parent's path.
     fn new(world: &World, id: DomainId, domain: &Domain) -> Self {
         let path = match domain.parent.filter(|parent| world.domains.contains_key(parent)) {
             Some(parent) => format!("{}/{}", domain_path(world, parent), domain.name),

@@ -1,4 +1,5 @@
-//! Events: the jobs of VMs, changes to their settings, actions taken by the controller, and changes to networks.
+//! The event log in the API. It lists VM jobs, changes to VM settings, actions taken by the controller, and
+//! changes to networks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -189,8 +190,8 @@ fn of_receipt<'a>(world: &World, role: Role, id: JobId, receipt: &'a Receipt) ->
     })
 }
 
-/// Returns the state, level and description of the event for an `action` that `job` performs. An action without a job is
-/// complete.
+/// Returns the state, level and description to show in the event log for `action`, based on the progress of
+/// its `job`. If `job` is `None`, the action is shown as completed.
 fn progress(role: Role, job: Option<&Job>, action: String) -> (&'static str, &'static str, String) {
     let Some(job) = job else { return ("Completed", "INFO", action) };
     match (job.outcome.as_ref().map(|outcome| &outcome.failure), job.begun) {

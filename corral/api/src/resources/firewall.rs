@@ -107,8 +107,8 @@ fn have_common_range(one: &[Cidr], other: &[Cidr]) -> bool {
 }
 
 /// Builds the error for a rule that conflicts with an existing one. The message must contain
-/// `conflicts with rule`, because the Kubernetes Cluster API provider ignores such errors when it creates its
-/// rules again.
+/// `conflicts with rule`: the Kubernetes Cluster API provider resubmits existing rules, and relies on that
+/// text to ignore the resulting errors.
 fn conflict(new: Traffic, id: RuleId, existing: Traffic) -> ApiError {
     ApiError::conflict(format_args!(
         "the rule for {} conflicts with rule {id}, which already covers {} for the same addresses; delete that rule first",

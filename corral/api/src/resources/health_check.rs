@@ -16,7 +16,8 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::Page;
 
-/// The characters that a path may have in addition to letters and digits. None is special in HAProxy's configuration.
+/// The punctuation characters allowed in a health check's URL path, in addition to letters and digits. None
+/// of them has a special meaning in HAProxy's configuration.
 const PATH_PUNCTUATION: &str = "/._~?=&%+,:@-";
 
 pub(super) const COMMANDS: &[Command] = &[

@@ -25,8 +25,8 @@ use crate::request::Request;
 use crate::rows::{Page, period};
 use crate::time::time;
 
-/// How long `queryAsyncJobResult` waits for the job to finish. Clients poll at intervals of a second or more,
-/// and this lets a fast job finish within the first poll.
+/// How long `queryAsyncJobResult` waits for the job to finish before responding. Clients poll at intervals of
+/// a second or more, so this wait lets them get a fast job's result on the first poll.
 const JOB_WAIT: Duration = Duration::from_millis(300);
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -121,8 +121,8 @@ pub(super) fn is_vm_type(kind: &str) -> bool {
     ["VirtualMachine", "UserVm"].iter().any(|name| name.eq_ignore_ascii_case(kind))
 }
 
-/// Returns whether a receipt (the stored outcome of an API command) should be shown as a finished job. This
-/// is false if the receipt belongs to a real job or holds only an event.
+/// Returns whether a receipt (the stored outcome of an API command) should be shown as a finished job.
+/// Returns false if the command has a separate job record, or if the receipt only stores an event log entry.
 fn is_finished_job(receipt: &Receipt) -> bool {
     !receipt.has_job && !receipt.result.is_null()
 }

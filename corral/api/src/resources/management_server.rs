@@ -1,4 +1,5 @@
-//! Management servers. Every host with the `api` role serves the same state, so the cloud appears as one server.
+//! The API commands that list CloudStack management servers. All hosts with the `api` role serve the same
+//! state, so they are shown as a single server.
 
 use corral_model::ZoneId;
 use serde::Serialize;
@@ -12,8 +13,8 @@ use crate::rows::{filtered, keep, to_rows};
 
 const FILTERS: &[Parameter] = &[id("id"), text("name"), text("version"), flag("peers")];
 
-/// The commands for management servers. Every role may call them, because CloudStack's Kubernetes provider
-/// does not start until it has read the version from them.
+/// The API commands for management servers. Every role may call them, because CloudStack's Kubernetes
+/// provider needs them to read the server version at startup.
 pub(super) const COMMANDS: &[Command] = &[
     Command::read(
         "listManagementServers",

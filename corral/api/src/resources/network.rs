@@ -229,7 +229,8 @@ fn check_whole_range(request: &Request<'_>, range: Cidr, router: Ipv4Addr) -> Re
     )))
 }
 
-/// Chooses a range and router that no other network of `account` uses, so that one VM can join all those networks.
+/// Chooses a CIDR range and router address that no other network of `account` uses. Avoiding overlap lets one
+/// VM join all of the account's networks.
 fn unused_range(world: &World, account: AccountId) -> Result<(Cidr, Ipv4Addr), ApiError> {
     let own = NetworkView::all_isolated(world).filter(|network| network.account == Some(account));
     let used: Vec<_> = own.map(|network| network.range).collect();
@@ -338,7 +339,8 @@ fn operation(
     }
 }
 
-/// Returns the reason why a network is not ready. The full reason can name hosts, which only root administrators see.
+/// Returns the reason why a network is not ready. Only root administrators get the full reason, because it
+/// can contain host names.
 fn obstacle(request: &Request<'_>, network: NetworkId) -> Option<String> {
     let reason = network_obstacle(request.world, network)?;
     let summary = "The network is not ready. A root administrator can see the reason.";

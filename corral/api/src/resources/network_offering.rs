@@ -1,4 +1,4 @@
-//! The network offerings, which are built in.
+//! The built-in network offerings, which are the CloudStack presets from which networks are created.
 
 use corral_model::NetworkId;
 use serde::Serialize;
@@ -107,7 +107,8 @@ impl NetworkOffering {
         if self.is_default { "Required" } else { "Optional" }
     }
 
-    /// Returns the services of the offering's networks, by CloudStack's names.
+    /// Returns the services that networks created from this offering provide, using CloudStack's service
+    /// names.
     pub(super) fn services(&self, overlay: bool) -> Vec<Service> {
         let own = if self.is_isolated { "SourceNat" } else { "SecurityGroup" };
         let names = ["Dhcp", "Dns", "Firewall", "Lb", "PortForwarding", "StaticNat", own];

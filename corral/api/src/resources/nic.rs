@@ -1,4 +1,4 @@
-//! The NICs of VMs.
+//! The API commands and responses for the network interfaces (NICs) of VMs.
 
 use std::net::Ipv4Addr;
 
@@ -53,7 +53,8 @@ fn nics(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(Page::from_parameters(request.parameters)?.of("nic", rows))
 }
 
-/// Reads the networks of a deployment from `networkids` or `iptonetworklist`, each with its requested address.
+/// Reads the networks that a new VM should join from the `networkids` or `iptonetworklist` parameter, each
+/// with the IP address requested in it, if any.
 fn requested_networks<'a>(
     request: &Request<'a>,
 ) -> Result<Vec<(NetworkView<'a>, Option<Ipv4Addr>)>, ApiError> {
@@ -87,8 +88,8 @@ fn requested_networks<'a>(
     Ok(networks)
 }
 
-/// Returns the NICs that a deployment requests for the VM `vm` of `account`, and a transaction that fails if one of their
-/// networks is deleted concurrently.
+/// Returns the NICs requested for the new VM `vm` of `account`. Also returns a transaction that fails if one
+/// of the NICs' networks is deleted concurrently.
 pub(super) fn for_deployment(
     request: &Request<'_>,
     account: AccountId,
@@ -110,7 +111,8 @@ pub(super) fn for_deployment(
     Ok((nics, transaction))
 }
 
-/// Fails unless a VM of `account` that has the NICs `existing` can get another one in `network`.
+/// Checks that a VM may get an additional NIC in `network`. The VM belongs to `account` and already has the
+/// NICs in `existing`.
 fn check_new_nic(
     world: &World,
     account: AccountId,
@@ -157,7 +159,7 @@ fn check_new_nic(
     }
 }
 
-/// Looks up the VM whose NICs are to change, and returns it with its requested NICs.
+/// Looks up the VM that a NIC command applies to, and returns it with the NICs currently listed in its spec.
 fn changeable_vm<'a>(request: &Request<'a>) -> Result<(VmId, &'a Versioned<Vm>, Vec<NicRequest>), ApiError> {
     request.require_overlay("additional NICs")?;
     let (id, vm) = request.vm("virtualmachineid")?;
@@ -245,7 +247,8 @@ pub(super) struct NicAnswer {
 }
 
 impl NicAnswer {
-    /// Describes the NICs in a VM's `allocation`, except those whose network is not in the cluster state.
+    /// Builds the API representation of each NIC in a VM's `allocation`. Skips NICs whose network is not in
+    /// the cluster state.
     pub(super) fn all(world: &World, vm: VmId, allocation: &VmAllocation) -> Vec<Self> {
         let nics = world.zone().into_iter().flat_map(|(zone, _)| allocation.allocated_nics(zone, vm));
         let described = nics.enumerate().filter_map(|(index, nic)| {

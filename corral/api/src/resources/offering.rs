@@ -60,8 +60,8 @@ pub(super) const COMMANDS: &[Command] = &[
 /// The minimum memory of an offering in MiB, as in CloudStack.
 const MEMORY_MIN: u32 = 32;
 
-/// The service offering parameters that the API stores and returns but does not act on. They tune CloudStack
-/// features, and ignoring them does not change any guarantee to the guest.
+/// The service offering parameters that the API stores and returns but does not act on. They only tune
+/// CloudStack features, so a VM still gets the resources it was promised.
 const RECORDED: &[Parameter] = &[
     text("cachemode"),
     flag("diskofferingstrictness"),

@@ -1,4 +1,4 @@
-//! Port forwarding rules, which send the connections to ports of a public address to one VM.
+//! Port forwarding rules, which forward connections from ports of a public IP address to one VM.
 
 use std::net::Ipv4Addr;
 
@@ -22,9 +22,9 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
 
-/// The maximum number of ports that one account may forward, in one network, with ranges whose private ports
-/// differ from the public ones. The gateway needs a table entry for each such port, and all accounts share
-/// the gateway of the shared network.
+/// The maximum number of ports, per account and network, that port range rules may forward to different port
+/// numbers. The limit exists because the gateway needs a table entry for each such port, and all accounts use
+/// the same gateway in the shared network.
 const SHIFTED_PORTS_MAX: usize = 4096;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -102,8 +102,8 @@ fn private_ports(parameters: &Parameters, public: Ports) -> Result<Option<Ports>
     }
 }
 
-/// Fails if giving the rule `id` the parameters `action` would exceed the account's limit on ports that are
-/// forwarded to different port numbers.
+/// Checks the account's limit on ports that are forwarded to different port numbers, assuming that rule `id`
+/// is set to `action`.
 fn check_shifted_ports(address: &Address<'_>, id: RuleId, action: &ForwardRule) -> Result<(), ApiError> {
     let shifted = |rule: &ForwardRule| {
         let Ports { first, last } = rule.public;

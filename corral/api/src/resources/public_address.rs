@@ -24,13 +24,15 @@ use crate::request::Request;
 use crate::rows::{Page, id_filter, keep, search, to_rows};
 use crate::time::time;
 
-/// The maximum number of addresses of an account that is not a root administrator. This is CloudStack's default.
+/// The maximum number of public IP addresses per account. It does not apply to root administrators. The value
+/// is CloudStack's default.
 const ACCOUNT_ADDRESSES_MAX: usize = 20;
 
-/// The maximum number of addresses of one network. They are stored in one znode.
+/// The maximum number of public IP addresses per network. The limit exists because they are all stored in one
+/// znode.
 const NETWORK_ADDRESSES_MAX: usize = 1000;
 
-/// The maximum number of free addresses in a list.
+/// The maximum number of free IP addresses that a list command returns.
 const FREE_LISTED_MAX: usize = 256;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -152,8 +154,9 @@ fn unused_addresses(network: NetworkView<'_>) -> impl DoubleEndedIterator<Item =
     all.filter(move |&ip| network.is_assignable(ip) && !network.is_in_use(ip))
 }
 
-/// Iterates over the public addresses that can be acquired, each with its range. If `network.uplink` is not
-/// set, they come from the shared network, highest first, because VMs get the lowest ones.
+/// Iterates over the free public IP addresses, each with the range that contains it. If the `network.uplink`
+/// setting is unset, addresses come from the shared network, starting with the highest because VMs get the
+/// lowest.
 fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<PublicRangeId>)> {
     let addresses = &world.public_addresses;
     let requested = addresses.specs().filter_map(|(_, spec)| spec.requested);
@@ -170,7 +173,7 @@ fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<Publi
     on_uplink.chain(on_shared).filter(move |(ip, _)| !used.contains(ip)).skip(waiting.count())
 }
 
-/// Fails if an account that is not a root administrator cannot have another address.
+/// Fails if the account has reached its limit of public IP addresses. Root administrators have no limit.
 fn check_quota(world: &World, account: AccountId) -> Result<(), ApiError> {
     let own = || world.public_addresses.specs().map(|(_, spec)| spec).filter(|spec| spec.account == account);
     if own().filter(|spec| is_held(world, spec)).count() >= ACCOUNT_ADDRESSES_MAX {
@@ -188,14 +191,15 @@ fn check_quota(world: &World, account: AccountId) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Derives the ID of a free public address from its IP address. The ID stays the same if a client acquires
-/// that specific address, because the Kubernetes Cluster API provider reads the ID beforehand. Two concurrent
-/// requests for one address also use the same ID, so only one succeeds.
+/// Derives the resource ID of a free public address from its IP address. The ID does not change when a client
+/// acquires that specific address, because the Kubernetes Cluster API provider reads the ID beforehand. Two
+/// concurrent requests for one address also get the same ID, so only one succeeds.
 fn id_of_free(zone: ZoneId, ip: Ipv4Addr) -> PublicAddressId {
     derived_id(&format!("{zone} public address {ip}")).into()
 }
 
-/// Builds the request for a new address of `account` in `network`. The parameter `name` may ask for a specific address.
+/// Builds the record that requests a new public IP address for `account` in `network`. `name` is the API
+/// parameter in which the client may specify the address.
 pub(super) fn new(
     request: &Request<'_>,
     account: AccountId,

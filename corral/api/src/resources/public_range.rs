@@ -1,4 +1,4 @@
-//! Ranges of public addresses on the hosts' uplink. CloudStack calls them VLAN IP ranges.
+//! Ranges of public IP addresses on the hosts' external network. CloudStack calls them VLAN IP ranges.
 
 use std::net::Ipv4Addr;
 

@@ -1,5 +1,5 @@
-//! Settings that the API only stores and returns. Clients such as Ansible compare them with the values they
-//! requested.
+//! Resource settings that have no effect, but that the API stores and returns because clients such as Ansible
+//! compare them with the values they requested.
 
 use corral_model::Notes;
 use serde_json::Value;

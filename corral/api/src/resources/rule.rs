@@ -36,7 +36,8 @@ pub(super) struct Address<'a> {
 }
 
 impl<'a> Address<'a> {
-    /// Looks up the address whose ID is in parameter `name`. Rejects a `networkid` parameter that names another network.
+    /// Looks up the public IP address whose ID is in parameter `name`. Fails if the request's `networkid`
+    /// parameter differs from the address's network.
     pub(super) fn requested(request: &Request<'a>, name: &str) -> Result<Self, ApiError> {
         let address = Self::find(request, name, request.parameters.required_id(name)?)?;
         match request.parameters.id::<NetworkId>("networkid")? {
@@ -48,7 +49,7 @@ impl<'a> Address<'a> {
         }
     }
 
-    /// Looks up an address. `name` is the parameter to name in an error.
+    /// Looks up a public IP address by ID. `name` is the API parameter's name, used in error messages.
     pub(super) fn find(request: &Request<'a>, name: &str, id: PublicAddressId) -> Result<Self, ApiError> {
         let addresses = &request.world.public_addresses;
         let spec = addresses
@@ -74,9 +75,9 @@ impl<'a> Address<'a> {
         NetworkSpec::rule_path(self.network.zone, self.network.id, id)
     }
 
-    /// Returns a transaction that replaces the address's record with `spec`, and creates and deletes rules of
-    /// the address. The transaction fails if, at commit time, the address has a rule that is missing from
-    /// [`rules`](Self::rules).
+    /// Returns a transaction that replaces a public IP address's record with `spec`, and creates and deletes
+    /// rules for that address. The transaction fails if the address has meanwhile gained a rule that is not
+    /// in [`rules`](Self::rules).
     pub(super) fn write(
         &self,
         mut spec: PublicAddress,
@@ -105,13 +106,15 @@ impl<'a> Address<'a> {
         Ok(self.write(self.spec.record.clone(), rules, &BTreeSet::new()))
     }
 
-    /// Returns a transaction that deletes a rule, and the firewall rule that `openfirewall` created for it.
+    /// Returns a transaction that deletes a rule, together with any firewall rule that was automatically
+    /// created for it by the `openfirewall` parameter.
     pub(super) fn delete_rule(&self, id: RuleId) -> Transaction {
         let deleted = self.opened_by(id).map(|(opening, ..)| opening).chain([id]).collect();
         self.write(self.spec.record.clone(), &[], &deleted)
     }
 
-    /// Iterates over the firewall rules that `openfirewall` created for the rule `id`.
+    /// Iterates over the firewall rules that were automatically created for rule `id` by the `openfirewall`
+    /// parameter.
     pub(super) fn opened_by(
         &self,
         id: RuleId,
@@ -147,7 +150,8 @@ impl<'a> Address<'a> {
         self.check_ports_free(id, &rule.action, self.create_rules(&rules)?)
     }
 
-    /// Returns the firewall rule that opens the public ports of the rule `id` to `sources`, or to everyone if there are none.
+    /// Builds a firewall rule that opens the public ports of rule `id` to the address ranges in `sources`. If
+    /// `sources` is empty, the ports are opened to everyone.
     pub(super) fn opening(&self, id: RuleId, action: &RuleAction, sources: &[Cidr]) -> Option<FirewallRule> {
         let (transport, ports) = public_ports(action)?;
         Some(FirewallRule {
@@ -158,7 +162,8 @@ impl<'a> Address<'a> {
         })
     }
 
-    /// Fails if static NAT or a rule other than `id` uses one of the public ports of `action`.
+    /// Fails if a public port that `action` needs is already used by static NAT, or by a rule other than
+    /// `id`.
     pub(super) fn check_ports_free(
         &self,
         id: RuleId,
@@ -189,9 +194,9 @@ impl<'a> Address<'a> {
         Ok(transaction)
     }
 
-    /// Looks up a VM that is to receive connections to this address, and extends `transaction` so that it fails if the VM
-    /// changes concurrently. `name` is the parameter to name in an error, and `guest_ip` is the VM's address according to
-    /// the client.
+    /// Looks up the VM to which this public IP address will forward connections, and makes `transaction` fail
+    /// if the VM changes concurrently. `name` is the API parameter's name, used in error messages. `guest_ip`
+    /// is the VM's IP address as given by the client.
     pub(super) fn check_target(
         &self,
         request: &Request<'a>,
@@ -235,7 +240,8 @@ impl<'a> Address<'a> {
         self.check_target(request, ("virtualmachineid", vm), guest_ip, transaction)
     }
 
-    /// Returns the VM's address in this address's network, if the VM can receive forwarded connections.
+    /// Returns the VM's private IP address in the network that this public address belongs to, or `None` if
+    /// the VM cannot receive forwarded connections.
     pub(super) fn target_address(&self, world: &World, id: VmId, vm: &Vm) -> Option<Ipv4Addr> {
         let is_usable = vm.account == self.spec.account
             && !matches!(VmState::of(world, id), VmState::Destroyed | VmState::Expunging | VmState::Error)
@@ -271,7 +277,7 @@ pub(super) fn new_rule(account: AccountId, action: RuleAction) -> Rule {
     Rule { account, action, created_ms: now_ms(), notes: Notes::default() }
 }
 
-/// Fails if `account` cannot have `added` more rules in `network`.
+/// Fails if adding `added` rules would exceed the limit on the rules that `account` may have in `network`.
 pub(super) fn check_rule_count(
     network: &NetworkView<'_>,
     account: AccountId,
@@ -289,7 +295,8 @@ pub(super) fn public_ip(world: &World, id: PublicAddressId) -> Option<Ipv4Addr> 
     Some(world.public_addresses.status(id)?.address)
 }
 
-/// A rule with its network and the parameters of its kind, `T`.
+/// The result of looking up a gateway rule: the rule, its network, and its kind-specific parameters of type
+/// `T`.
 pub(super) struct Found<'a, T> {
     pub(super) id: RuleId,
     pub(super) network: NetworkView<'a>,
@@ -297,7 +304,8 @@ pub(super) struct Found<'a, T> {
     pub(super) action: &'a T,
 }
 
-/// Selects the rules of one kind, and returns their parameters.
+/// A function that returns a rule's parameters if the rule is of one particular kind, such as a firewall
+/// rule, and `None` otherwise.
 pub(super) type Kind<T> = fn(&RuleAction) -> Option<&T>;
 
 impl<'a, T> Found<'a, T> {
@@ -355,8 +363,8 @@ impl<'a, T> Found<'a, T> {
     }
 }
 
-/// The API's name for the state of a rule that the gateway has applied. A rule in a job's result is always in
-/// this state, because the job waits for the gateway.
+/// The API state of a rule that the gateway has applied. Job results always show rules in this state, because
+/// a job finishes only after the gateway has applied its rule.
 pub(super) const ACTIVE: &str = "Active";
 
 #[cfg(test)]

@@ -120,8 +120,8 @@ fn find_by_name<'a>(world: &'a World, account: AccountId, name: &str) -> Result<
     found.ok_or_else(|| ApiError::parameter(format_args!("there is no security group named {name}")))
 }
 
-/// Returns whether the group has this name, ignoring case as CloudStack does. Ansible relies on that when it
-/// compares a VM's groups.
+/// Returns whether the security group is called `name`. Case is ignored, as in CloudStack, because Ansible
+/// relies on this when it compares a VM's groups.
 fn has_name(group: &SecurityGroup, name: &str) -> bool {
     group.name.eq_ignore_ascii_case(name)
 }
@@ -143,8 +143,8 @@ fn requested<'a>(request: &Request<'a>, [id, name]: [&str; 2]) -> Result<FoundGr
     Ok((id, group))
 }
 
-/// Resolves the `securitygroupids` or `securitygroupnames` of a VM of `account`, and extends `transaction` so that it fails
-/// if one of the groups has been deleted.
+/// Looks up the security groups requested for a VM of `account` in the `securitygroupids` or
+/// `securitygroupnames` parameter. Makes `transaction` fail if one of the groups has been deleted.
 pub(super) fn for_vm(
     request: &Request<'_>,
     account: AccountId,
@@ -178,7 +178,7 @@ pub(super) fn for_vm(
     Ok(groups)
 }
 
-/// Fails if a VM has security groups but no NIC that they would filter.
+/// Fails if a VM has security groups but no NIC in the shared network, the only network in which they apply.
 pub(super) fn check_applicable(zone: ZoneId, id: VmId, vm: &Vm) -> Result<(), ApiError> {
     let shared = NetworkId::default_of(zone);
     if vm.security_groups.is_empty() || vm.requested_nics(zone, id).any(|nic| nic.network == shared) {
@@ -280,7 +280,8 @@ fn members(world: &World, id: SecurityGroupId) -> impl Iterator<Item = (VmId, &V
     world.vms.specs().filter(move |(_, vm)| vm.security_groups.contains(&id))
 }
 
-/// Reads `cidrlist` and `usersecuritygrouplist`. Account names are looked up in the domain of `owner`.
+/// Reads the peers that a security group rule allows from the `cidrlist` and `usersecuritygrouplist`
+/// parameters. Account names are looked up in the domain of `owner`.
 fn requested_remotes(request: &Request<'_>, owner: AccountId) -> Result<Vec<Remote>, ApiError> {
     let world = request.world;
     let mut remotes: Vec<_> =

@@ -36,11 +36,12 @@ struct Setting {
     /// A description of the accepted values, for error messages.
     accepted_values: &'static str,
     get: fn(&Zone, &World) -> String,
-    /// Returns the change that gives the setting a value, or `None` if the value is invalid.
+    /// A function that converts a new value for this setting into an update of the zone's record. It returns
+    /// `None` if the value is invalid.
     set: fn(Placement, &str) -> Option<Update>,
 }
 
-/// The change to a zone's record that a new value of a setting requires.
+/// The update to apply to a zone's record when a setting is changed.
 enum Update {
     Placement(Placement),
     Network(NetworkSetting),
@@ -141,7 +142,8 @@ fn percent(factor: &str) -> Option<u32> {
     (0.1..=100.0).contains(&factor).then(|| (factor * 100.0).round() as u32)
 }
 
-/// Returns the zone, which is the only scope for settings. Rejects any other `zoneid`.
+/// Returns the ID of the cloud's only zone, to which all settings apply. Fails if the `zoneid` parameter
+/// specifies a different zone.
 fn scope(request: &Request<'_>) -> Result<ZoneId, ApiError> {
     let (zone, _) = request.zone()?;
     match request.parameters.id::<ZoneId>("zoneid")? {

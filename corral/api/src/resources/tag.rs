@@ -58,7 +58,8 @@ fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(Page::from_parameters(request.parameters)?.of("tag", rows))
 }
 
-/// Iterates over the owner, resource type, ID and notes of all networking resources.
+/// Iterates over all networking resources, yielding the owner, resource type, ID and API metadata (such as
+/// tags) of each.
 fn networking_notes(world: &World) -> impl Iterator<Item = (Option<AccountId>, &'static str, Uuid, &Notes)> {
     let networks = || world.nets.keys().filter_map(|&id| NetworkView::find(world, id));
     let own = networks()

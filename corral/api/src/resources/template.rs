@@ -195,7 +195,8 @@ fn image_format(name: &str) -> Result<ImageFormat, ApiError> {
     }
 }
 
-/// Rejects unknown zones, and returns whether the request specifies all zones.
+/// Validates the zone IDs in the request. Fails if one is unknown, and otherwise returns whether the request
+/// applies to all zones.
 fn check_zones(request: &Request<'_>) -> Result<bool, ApiError> {
     let zone = request.zone()?.0.to_string();
     let named = [request.parameters.list("zoneids"), request.parameters.list("zoneid")].concat();

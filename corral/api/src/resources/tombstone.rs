@@ -1,12 +1,12 @@
-//! Tombstones, which keep the names of deleted templates and offerings. VM responses must still contain these
-//! names, or clients such as Terraform recreate the VM.
+//! Tombstones, which store the names of deleted templates and offerings. API responses for a VM must still
+//! include these names. Otherwise clients such as Terraform would recreate the VM.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{OfferingId, TemplateId, Tombstone, Transaction, Versioned, Vm, World, path};
 
-/// How long an unused tombstone is kept, in milliseconds. It is not deleted at once because a deployment or
-/// restore in progress may still need it.
+/// How long the tombstone of a deleted template or offering is kept even if no VM refers to it, in
+/// milliseconds. A deployment or restore in progress may still need it.
 const RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// The maximum number of old tombstones to prune when a template or offering is deleted. Keeps the

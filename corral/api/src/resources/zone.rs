@@ -105,7 +105,7 @@ impl Capacity {
     }
 }
 
-/// The memory and CPU time that the zone's hosts may allocate, and how much of it is allocated.
+/// Returns the zone's total allocatable memory and CPU capacity, and how much of each is allocated.
 fn capacities(world: &World) -> Vec<Capacity> {
     let placement = world.zone().map(|(_, zone)| zone.placement).unwrap_or_default();
     let facts = || world.hosts.values().filter_map(|entry| entry.facts.as_deref());

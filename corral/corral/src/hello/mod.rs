@@ -64,7 +64,7 @@ const UNPACKERS: [(&str, &str); 3] = [("xz", "xz"), ("zst", "zstd"), ("gz", "gzi
 const BUSYBOX: [&str; 4] =
     ["/bin/busybox", "/usr/bin/busybox", "/usr/lib/initramfs-tools/bin/busybox", "/usr/lib/initcpio/busybox"];
 
-/// Whether a cloud has an image for its first VM.
+/// The result of ensuring that a cloud has a disk image from which its first VM can be created.
 #[derive(Debug)]
 pub(crate) enum FirstImage {
     /// The built-in `hello` image is registered as a template, although its import may still be in progress.

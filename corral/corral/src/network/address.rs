@@ -50,16 +50,17 @@ pub(crate) enum Command {
         /// The public address
         address: Ipv4Addr,
     },
-    /// Adds addresses on the hosts' uplink to the pool of public addresses (administrators only)
+    /// Adds a range of IP addresses in the hosts' external network to the pool of public addresses
+    /// (administrators only)
     Range {
         /// The lowest address of the range
         first: Ipv4Addr,
         /// The highest address of the range
         last: Ipv4Addr,
-        /// The uplink's subnet
+        /// The subnet of the hosts' external network
         #[arg(long, value_name = "ADDRESS/BITS", value_parser = exact_range)]
         subnet: Cidr,
-        /// The router of that subnet
+        /// The IP address of the external subnet's router
         #[arg(long, value_name = "ADDRESS")]
         router: Ipv4Addr,
     },

@@ -36,7 +36,7 @@ pub(crate) enum Command {
     Add(Members),
     /// Removes VMs from a load balancer
     Drop(Members),
-    /// Deletes a load balancer. You keep its public address until `corral ip rm`
+    /// Deletes a load balancer. Its public IP address stays allocated until you run `corral ip rm`
     Rm {
         /// The load balancer's name or ID
         name: String,

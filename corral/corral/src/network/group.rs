@@ -48,10 +48,11 @@ pub(crate) struct Allow {
     /// The address ranges that may connect, or with --out the allowed destinations (default: all)
     #[arg(long, visible_alias = "to", value_name = "ADDRESS/BITS", value_parser = exact_range, value_delimiter = ',')]
     from: Vec<Cidr>,
-    /// Allows the VMs of this security group instead of a range
+    /// Allows traffic with the VMs of this security group, instead of with an address range
     #[arg(long, value_name = "NAME", conflicts_with = "from")]
     group: Option<String>,
-    /// Allows outgoing connections. The first such rule blocks all other outgoing connections
+    /// Makes the rule apply to outgoing connections. Once a group has such a rule, outgoing connections that
+    /// match no rule are blocked
     #[arg(long)]
     out: bool,
 }
@@ -111,7 +112,8 @@ fn allow(client: &Client, options: &Allow) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns one row for each rule, and one for each group that has no rules.
+/// Returns the table rows for listing security groups: one for each rule, and one for each group that has no
+/// rules.
 fn rules(client: &Client) -> Result<Vec<Value>, Failure> {
     let mut rows = Vec::new();
     for group in groups(client)? {

@@ -187,7 +187,7 @@ pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints the reason for each of a VM's networks that is not ready.
+/// For each of a VM's networks that is not ready, prints the reason.
 pub(crate) fn explain_problems_of(client: &Client, vm: &Value) -> Result<(), Failure> {
     for nic in vm["nic"].as_array().into_iter().flatten() {
         let network = &client.call("listNetworks", &[("id", field(nic, "networkid"))])?["network"][0];

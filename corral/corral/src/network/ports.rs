@@ -26,7 +26,8 @@ impl PortSpec {
         parameters
     }
 
-    /// Formats the protocol and ports of a rule in an API response. The API has ports as numbers or as strings.
+    /// Formats the protocol and ports of a rule from an API response, in which ports may be JSON numbers or
+    /// strings.
     pub(super) fn describe(rule: &Value, first: &str, last: &str) -> String {
         let protocol = rule["protocol"].as_str().unwrap_or("tcp").to_lowercase();
         let port = |field: &str| rule[field].as_u64().or_else(|| rule[field].as_str()?.parse().ok());
@@ -75,7 +76,7 @@ impl fmt::Display for PortSpec {
     }
 }
 
-/// Borrows owned parameter values in the form that the API client takes.
+/// Converts parameters with `String` values to the `&str` pairs that the API client expects.
 pub(super) fn borrowed<'a>(parameters: &'a [(&'static str, String)]) -> Vec<(&'a str, &'a str)> {
     parameters.iter().map(|(name, value)| (*name, value.as_str())).collect()
 }

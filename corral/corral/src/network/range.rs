@@ -2,8 +2,8 @@
 
 use corral_model::Cidr;
 
-/// Parses an address range or a single address. `10.0.0.5/24` is rejected, because it may mean one address or
-/// 256, and a wrong guess would let too many addresses through a firewall.
+/// Parses a CIDR range or a single IP address. Input with host bits set, such as `10.0.0.5/24`, is rejected:
+/// it may mean one address or 256, and a wrong guess would open a firewall too widely.
 pub(super) fn exact_range(text: &str) -> Result<Cidr, String> {
     let range: Cidr = text.parse()?;
     let address = text.split('/').next().unwrap_or_default().trim();

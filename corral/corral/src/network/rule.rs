@@ -23,7 +23,7 @@ pub(crate) enum Command {
         address: Ipv4Addr,
         /// The ports, such as 80, 8000-8010 or 53/udp; or icmp
         ports: PortSpec,
-        /// The ranges that may connect (default: all)
+        /// The source address ranges that may connect (default: all)
         #[arg(long, value_name = "ADDRESS/BITS", value_parser = exact_range, value_delimiter = ',')]
         from: Vec<Cidr>,
     },
@@ -160,7 +160,7 @@ fn forwarded_ports(ports: PortSpec, to_port: Option<u16>) -> Result<Vec<(&'stati
     ])
 }
 
-/// Returns the caller's rules of all kinds, with the same fields for each kind.
+/// Returns the caller's firewall, port forwarding and egress rules, converted to a common set of fields.
 fn list(client: &Client) -> Result<Vec<Value>, Failure> {
     let networks = all(client, "listNetworks", "network", &[])?;
     let mut rows = Vec::new();

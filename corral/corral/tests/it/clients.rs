@@ -23,7 +23,8 @@ pub(crate) fn run_client(client: &mut Command, cloud: &Cloud) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-/// Runs a playbook of `corral/testing/ansible` with one `NAME=VALUE` variable, and returns Ansible's output.
+/// Runs an Ansible playbook from `corral/testing/ansible` with one `NAME=VALUE` variable, and returns the
+/// output.
 pub(crate) fn play(cloud: &Cloud, data: &Path, playbook: &str, variable: &str) -> String {
     let program = installed("ansible-playbook");
     let home = program.parent().unwrap().parent().unwrap();

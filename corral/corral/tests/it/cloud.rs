@@ -50,8 +50,8 @@ impl Cloud {
         Self::spawn(data, change).ready()
     }
 
-    /// Starts a cloud or one of its hosts without waiting, because it may not become ready until other hosts
-    /// start.
+    /// Starts a Corral process without waiting for it to be ready, because it may have to wait for other
+    /// hosts that are started later.
     pub(crate) fn spawn(data: &Path, change: impl FnOnce(&mut Command) -> &mut Command) -> Self {
         Self::spawn_binary(crate::corral_bin(), data, change)
     }

@@ -14,7 +14,7 @@ use zabra_testkit::{free_port, free_ports};
 
 use crate::cloud::{Cloud, corral};
 
-/// A cloud key in the format that earlier releases generated, which does not imply TLS.
+/// A cloud key in the format of earlier releases, without the prefix that indicates TLS support.
 const OLD_KEY: &str = "0123456789ab4def0123456789abcdef0123456789ab4def0123456789abcdef";
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,8 +23,8 @@ pub(crate) fn pem(file: PathBuf) -> StoreOptions {
     StoreOptions { location: Some(file), ..StoreOptions::default() }
 }
 
-/// Connects to an embedded ensemble with the certificate in a host's data directory, or in plaintext if an
-/// earlier release wrote that directory.
+/// Connects to an embedded ensemble, using the TLS certificate in a host's data directory. Uses plaintext if
+/// the directory was written by a release without TLS support.
 pub(crate) async fn connect(data: &Path, server: &str, key: &str) -> Store {
     let mut client = Client::builder();
     if data.join("tls").exists() {
@@ -74,7 +74,7 @@ impl Site {
         Cloud::spawn(&self.file(name), |up| self.options(up, arguments))
     }
 
-    /// Runs a `corral up` that must exit, and returns its stderr.
+    /// Runs `corral up`, expects it to refuse to start, and returns its stderr.
     fn refusal(&self, name: &str, arguments: &[&str]) -> String {
         let mut up = Command::new("timeout");
         up.args(["60", crate::corral_bin(), "up", "--port", "0"]).env("CORRAL_DATA", self.file(name));

@@ -16,8 +16,8 @@ use crate::cloud::{Cloud, corral};
 /// seconds.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns a loopback address whose port is the first of five consecutive free ports, because each Corral
-/// host listens on five.
+/// Returns a loopback address and port such that this port and the next four are free. Each Corral host
+/// listens on five consecutive ports.
 fn free_address() -> String {
     format!("127.0.0.1:{}", free_ports(5).unwrap().start)
 }
@@ -116,8 +116,8 @@ fn vms_of_lost_host_restart_elsewhere_exactly_once() {
     );
 }
 
-/// A test cloud in which the host named `records` runs the server for the cluster state, and the other hosts
-/// connect with `--join`.
+/// A test cloud in which one host, named `records`, stores the cluster state, and the other hosts connect to
+/// it with `--join`.
 struct JoinedCloud {
     data: tempfile::TempDir,
     address: String,

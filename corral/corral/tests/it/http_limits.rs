@@ -43,7 +43,7 @@ fn post(user: &User, path: &str, body: &str) -> (u16, String) {
     response(send(user, path, &length(body.len()), body))
 }
 
-/// Asserts that a response is an error in the JSON form of the routes below `/client/v1`.
+/// Asserts that a response is an error in the JSON format that the `/client/v1` endpoints use.
 fn assert_error((status, body): (u16, String), expected: u16, reason: &str) {
     let error: Value = serde_json::from_str(&body).unwrap_or_else(|_| panic!("not JSON: {body}"));
     assert!(status == expected && text(&error["error"]).contains(reason), "{status} {body}");

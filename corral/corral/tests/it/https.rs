@@ -1,5 +1,5 @@
-//! Tests of the API and the console over HTTPS. They ask for TLS on loopback, so that no port is open to other
-//! machines.
+//! Tests of the API and the console over HTTPS. The servers use TLS on the loopback interface, so that the
+//! tests open no port to other machines.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -13,7 +13,7 @@ use zabra_tls::{TlsContext, TlsOptions};
 use crate::cloud::{Cloud, corral};
 use crate::encryption::pem;
 
-/// Runs `corral ls` as on another machine, with only these environment variables.
+/// Runs `corral ls` with only these environment variables, to simulate a client on another machine.
 fn remote_ls<'a>(environment: impl IntoIterator<Item = &'a (String, String)>) -> Result<(), String> {
     let mut ls = corral(Path::new("/"));
     ls.env_remove("CORRAL_DATA").env_remove("CLOUDSTACK_VERIFY").env("NO_PROXY", "*");
@@ -26,7 +26,8 @@ fn address(cloud: &Cloud) -> String {
     format!("127.0.0.1:{}", endpoint.rsplit(':').next().unwrap().trim_end_matches("/client/api"))
 }
 
-/// Posts a form to the API, and returns the response. Fails unless the CA in `authority` certifies the server.
+/// Posts a form to the API over HTTPS, and returns the response. Fails unless the server's certificate was
+/// issued by the CA in `authority`.
 fn post(cloud: &Cloud, authority: &Path, form: &str) -> std::io::Result<String> {
     let options = TlsOptions { trust_store: pem(authority.into()), ..TlsOptions::client() };
     let config = TlsContext::load(options).unwrap().client_config();

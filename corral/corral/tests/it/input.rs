@@ -16,7 +16,8 @@ const FINGERPRINT: &str = "b1:80:eb:8f:d5:f5:c8:e8:7e:a3:d9:ac:4a:23:40:63";
 /// An ECDSA public key generated for these tests. The private key was discarded.
 const ECDSA_KEY: &str = "ecdsa-sha2-nistp256 AAAAE2VjZHNhLXNoYTItbmlzdHAyNTYAAAAIbmlzdHAyNTYAAABBBJjvZ8AUyCVC2qKF+SJzemwdQK5gX0oHdJZYp/8KizIw7q1xGr8DkSo/MGgHcZSHuVhnmqxPquUqU1BrE8TLR5E= test";
 
-/// Registers a key and removes it again. Returns its fingerprint, or the reason why it was refused.
+/// Tries to register an SSH public key, then deletes it. Returns the key's fingerprint, or the error message
+/// if it was rejected.
 fn try_key(user: &User, key: &str) -> Result<String, String> {
     let pair =
         user.call("registerSSHKeyPair", &[("name", "key"), ("publickey", key)]).map_err(|(_, text)| text)?;

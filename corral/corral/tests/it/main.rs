@@ -29,8 +29,8 @@ use std::time::Duration;
 use cloud::{Cloud, corral};
 use serde_json::{Value, json};
 
-/// Returns the path of the binary under test. `cargo xtask test` sets `CORRAL_BIN` to a normal build, because
-/// the binary that Cargo builds for tests also has the features that dev-dependencies enable.
+/// Returns the path of the binary under test. `cargo xtask test` sets `CORRAL_BIN` to a regular build,
+/// because a binary built by `cargo test` includes extra features enabled by dev-dependencies.
 fn corral_bin() -> &'static str {
     static PATH: std::sync::OnceLock<String> = std::sync::OnceLock::new();
     PATH.get_or_init(|| {

@@ -11,7 +11,8 @@ use crate::user::{User, text};
 /// An ID that matches no resource.
 const UNKNOWN: &str = "11111111-1111-4111-8111-111111111111";
 
-/// Parameters of list commands that select fields or include more results, and so never filter out rows.
+/// The parameters of list commands that are not filters. They only select fields or add results, and never
+/// remove rows.
 const NOT_FILTERS: &[&str] = &[
     "accumulate",
     "allocatedonly",
@@ -69,9 +70,9 @@ fn declared(admin: &User, command: &str) -> Vec<Value> {
     admin.ok("listApis", &[("name", command)])["api"][0]["params"].as_array().unwrap().clone()
 }
 
-/// Returns values to send for an API parameter in order to check that it is not ignored. The values are
-/// chosen to match no resource. For a boolean parameter, both `true` and `false` are returned, because one of
-/// them should match nothing.
+/// Returns test values for checking that an API parameter is not ignored. The values are chosen to match no
+/// resource. For a boolean parameter, returns both `true` and `false`, because one of them should match
+/// nothing.
 fn probes(name: &str, kind: &str) -> Vec<Vec<(String, &'static str)>> {
     let values = match kind {
         "map" => {

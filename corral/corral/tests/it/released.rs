@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::cloud::Cloud;
 
-/// Fields that describe the machine or the binary running the test, not the stored data.
+/// Response fields whose values depend on the machine or binary that runs the test, rather than on the stored
+/// data.
 const LOCAL_FIELDS: [&str; 4] = [".hostname", ".host[0].name", ".disksizetotal", ".hypervisorversion"];
 
 /// Known errors in the recorded responses of earlier releases. Each entry has the suffix of the field's JSON
@@ -101,7 +102,8 @@ fn assert_answers(cloud: &Cloud, answers: &[(&String, &Value)]) {
     }
 }
 
-/// Removes the settings that were added after the release from a `listConfigurations` response.
+/// Filters a `listConfigurations` response, removing settings that did not exist in the release whose
+/// responses were recorded.
 fn without_new_settings(recorded: &Value, mut found: Value) -> Value {
     if let (Some(known), Some(Value::Array(rows))) =
         (recorded["configuration"].as_array(), found.get_mut("configuration"))

@@ -88,7 +88,7 @@ impl TestCloud {
             .unwrap_or_default()
     }
 
-    /// Returns those of `hosts` on which an instance of the VM is running.
+    /// Returns the hosts in `hosts` that are running the VM.
     fn hosts_of<'a>(&self, vm: &str, hosts: &[&'a str]) -> Vec<&'a str> {
         hosts.iter().copied().filter(|host| self.guests(host).contains_key(vm)).collect()
     }
@@ -158,9 +158,8 @@ fn inventory(api: &Cloud) -> Value {
     ])
 }
 
-/// Runs a VM through its lifecycle in a cloud that has one API server and one host running the old Corral
-/// version, and one of each running the new version. The arguments select the versions of the controller and
-/// the storage pool.
+/// Tests a VM's lifecycle in a mixed-version cloud, in which the old and new Corral versions each run one API
+/// server and one host. The arguments select the versions of the controller and the storage pool.
 fn life_cycle_in_a_mixed_cloud(controller: Version, storage: Version) {
     let site = TestCloud::new(1);
     // Earlier releases cannot join a cloud that this version has created.

@@ -12,8 +12,8 @@ use corral_model::{
 use super::round::Round;
 use super::volume;
 
-/// How long a host keeps its VMs after an orderly shutdown of its agent, in milliseconds: five minutes. The guests still run,
-/// and the agent is expected back.
+/// How long the controller leaves VMs assigned to a host whose agent has shut down cleanly, in milliseconds
+/// (five minutes). The VMs keep running, and the agent is expected to restart.
 const AWAY_GRACE_MS: i64 = 5 * 60 * 1000;
 
 pub(super) fn plan(round: &mut Round<'_>) {
@@ -73,9 +73,9 @@ fn remove_departed_guests(round: &mut Round<'_>) {
     }
 }
 
-/// Stops running VM instances that have no record in the cluster state, if their storage pool has given the
-/// volume to a newer instance. Other unknown instances keep running, because the cluster state may have been
-/// restored from an older backup.
+/// Stops running VM instances that the cluster state does not list, but only if the storage pool has given
+/// their volume to a newer instance. Other unlisted instances are left running, because the cluster state may
+/// have been restored from an older backup.
 fn stop_fenced_strays(round: &mut Round<'_>) {
     let world = round.world;
     for (&host, entry) in world.hosts.iter().filter(|(_, entry)| entry.alive && !entry.is_quiet()) {

@@ -59,7 +59,7 @@ impl<C: JobCommand> CurrentJob<'_, C> {
         self.write(round, transaction, &begun);
     }
 
-    /// Returns whether the job's deadline is still ahead.
+    /// Returns whether the job's deadline has not passed yet.
     pub(super) fn is_in_time(&self, round: &mut Round<'_>) -> bool {
         self.record.deadline_ms.is_some_and(|deadline_ms| round.is_before(deadline_ms))
     }

@@ -34,8 +34,8 @@ pub use network::network_obstacle;
 use round::Round;
 pub use vm::{destinations, obstacle};
 
-/// The planners that run in each planning round, in order. Earlier ones get host capacity first. Load
-/// balancing is last because it runs only if no other planner made a change.
+/// The planners that run in each planning round, in order. Earlier planners have priority for host capacity.
+/// Balancing VMs across hosts comes last, because it runs only if no other planner made a change.
 const PASSES: &[fn(&mut Round<'_>)] =
     &[vm::plan, host::plan, network::plan, peer::plan, nic::plan, job::plan, vm::balance];
 
@@ -53,7 +53,8 @@ pub struct Exclusions {
 pub struct Plan {
     /// The transactions to commit, in order.
     pub transactions: Vec<Transaction>,
-    /// The time at which a wait ends, so that the controller must plan again even if nothing has changed.
+    /// The time of the next timeout, at which the controller must plan again even if the cluster state has
+    /// not changed.
     pub wake_ms: Option<i64>,
 }
 

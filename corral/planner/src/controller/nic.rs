@@ -17,11 +17,12 @@ use corral_model::{
 
 use super::round::Round;
 
-/// The reason why a NIC gets no address.
+/// The reason why no IP address could be allocated for a NIC.
 pub(super) struct Refusal {
     pub(super) nic: NicId,
     pub(super) failure: Failure,
-    /// A transaction whose checks fail if the refusal was based on outdated cached state.
+    /// A transaction of version checks that fails if the decision to refuse an IP address was based on
+    /// outdated cached state.
     pub(super) guard: Transaction,
 }
 
@@ -108,8 +109,8 @@ fn check_requested_page(round: &Round<'_>, transaction: Transaction, request: Ni
     key.into_iter().filter(is_stored).fold(transaction, |all, key| round.addresses.check_page(all, key))
 }
 
-/// Extends the transaction being planned for a VM with the resulting changes to address records and host
-/// plans. Does nothing if no change is being planned.
+/// Adds to a VM's planned change the updates that it requires in the IP address records and host plans. Does
+/// nothing if no change is being planned for the VM.
 ///
 /// The new allocation is taken from the decision's writes, so no planner can move a VM without its addresses.
 pub(super) fn follow(round: &mut Round<'_>, id: VmId) {
@@ -147,7 +148,7 @@ pub(super) fn follow(round: &mut Round<'_>, id: VmId) {
     round.push(transaction);
 }
 
-/// Frees an address. It can be allocated again from the next round on.
+/// Frees an IP address. It becomes available for allocation in the next planning round.
 pub(super) fn release(
     round: &mut Round<'_>,
     transaction: Transaction,
@@ -211,8 +212,9 @@ pub(super) fn plan(round: &mut Round<'_>) {
     }
 }
 
-/// Removes the records of addresses that their VM no longer has. Such records remain if an earlier version of
-/// Corral expunged the VM. `owned` is the number of address records that are known to match their VM.
+/// Removes the records of IP addresses that are no longer assigned to the VM listed as their owner. Earlier
+/// versions of Corral leave such records behind when they expunge a VM. `owned` is the number of address
+/// records already known to be valid.
 fn remove_orphans(round: &mut Round<'_>, owned: usize) {
     let world = round.world;
     let of_vms = || {
@@ -273,8 +275,8 @@ fn endpoint(
     }
 }
 
-/// Returns the only host that may send the VM's frames. Like the permission to write to the VM's disk, this
-/// permission ends as soon as the VM is to be powered off.
+/// Returns the only host that is allowed to send network traffic from the VM's addresses. As with write
+/// access to the VM's disk, this permission is revoked as soon as the VM is told to power off.
 fn sending_host(round: &Round<'_>, id: VmId, allocation: &VmAllocation) -> Option<HostId> {
     let guest = |host: &HostId| round.ledger.host_plan(*host)?.guests.get(&id);
     allocation.host.filter(|host| guest(host).is_some_and(Assignment::needs_network))

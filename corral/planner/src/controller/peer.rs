@@ -93,7 +93,8 @@ fn assign_addresses(round: &mut Round<'_>) {
     }
 }
 
-/// Frees the addresses of hosts that were removed, or whose plans no longer name them.
+/// Frees a host's own IP address in the shared network if the host was removed, or if its plan no longer
+/// includes that address.
 fn release_addresses(round: &mut Round<'_>) {
     let shared = round.shared_network();
     for (lease, endpoint) in round.world.nets.get(&shared).into_iter().flat_map(|entry| entry.endpoints()) {

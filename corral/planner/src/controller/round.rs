@@ -18,9 +18,9 @@ use corral_model::{
 use crate::address_book::{AddressBook, PageKey};
 use crate::ledger::Ledger;
 
-/// The size in bytes at which a batch of planned changes becomes a transaction and a new batch starts. It is
-/// well below the server's 1 MB request limit, because the last change in a batch may add the large record of
-/// a full storage pool.
+/// The size in bytes at which a batch of planned changes is closed and a new one starts. Each batch becomes
+/// one transaction. The value is well below the server's 1 MB request limit, because the last change in a
+/// batch may add a large storage pool record.
 const BATCH_BYTES: usize = 400_000;
 
 /// The approximate size in bytes of one VM or volume entry in the desired state of a host or pool. Also used
@@ -48,7 +48,7 @@ pub(super) struct Round<'a> {
     /// Whether networks span hosts. Only then does the controller write address records and the hosts'
     /// network plans.
     pub(super) has_overlay: bool,
-    /// The VMs about which this round has made a decision.
+    /// The VMs for which a change has already been planned in this planning round.
     pub(super) followed: BTreeSet<VmId>,
     /// The earliest time at which a timeout expires, so that another planning round is needed even if the
     /// cluster state has not changed.
@@ -61,7 +61,8 @@ pub(super) struct Round<'a> {
     pub(super) users_of_traced_path: Vec<Target>,
     /// The writes planned so far for the current resource. They are all committed in the same transaction.
     decision: Vec<Transaction>,
-    /// Whether the change being planned uses the page of address records at `traced_path`.
+    /// Whether the change being planned reads or writes the znode at `traced_path`, when that znode is a page
+    /// of IP address records.
     uses_traced_page: bool,
     batch: Batch,
     /// The finished transactions of this planning round, in the order in which they must be committed.
@@ -129,7 +130,8 @@ impl<'a> Round<'a> {
         NetworkId::default_of(self.zone)
     }
 
-    /// Returns whether `deadline_ms` is in the future, and if so asks for another round at that time.
+    /// Returns whether `deadline_ms` is in the future. If it is, also schedules another planning round for
+    /// that time.
     pub(super) fn is_before(&mut self, deadline_ms: i64) -> bool {
         if self.now_ms < deadline_ms {
             self.wake_ms = Some(self.wake_ms.map_or(deadline_ms, |wake_ms| wake_ms.min(deadline_ms)));
@@ -162,7 +164,7 @@ impl<'a> Round<'a> {
         !self.decision.is_empty()
     }
 
-    /// Returns the last write of the current decision that modifies the znode at `path`.
+    /// Returns the last write to the znode at `path` among the writes planned for the current resource.
     pub(super) fn planned_write(&self, path: &str) -> Option<&Write> {
         let mut writes = self.decision.iter().flat_map(|transaction| &transaction.writes);
         writes.rfind(|write| write.path() == path && !matches!(write, Write::Check { .. }))
@@ -331,15 +333,15 @@ impl<'a> Round<'a> {
     }
 }
 
-/// Adds a version check on `plan`, the desired state of a host or pool, unless `transaction` is empty. The
-/// check is needed because the cached record may be stale even though it required no change. An empty
-/// transaction stays empty, so that an idle cloud writes nothing.
+/// Adds a version check for `plan` (the desired state of a host or pool) to `transaction`. Even an unchanged
+/// plan must be checked, because the cached copy may be stale. Does nothing if `transaction` is empty, so
+/// that an idle cloud writes nothing.
 fn check_unless_empty<T>(transaction: Transaction, path: String, plan: &Versioned<T>) -> Transaction {
     if transaction.writes.is_empty() { transaction } else { transaction.check(path, plan) }
 }
 
-/// Removes from a host's plan the NICs of VMs that may no longer use them, and then sets the plan's list of
-/// networks to those that the host still needs.
+/// Updates the network part of a host's plan. Removes the NICs of VMs that no longer need networking on the
+/// host, then recomputes which networks the host needs.
 fn derive_networks(HostPlan { guests, network }: &mut HostPlan, shared: NetworkId) {
     network.nics.retain(|vm, _| guests.get(vm).is_some_and(Assignment::needs_network));
     // A gateway may have public addresses from the shared network.

@@ -28,8 +28,8 @@ pub(super) fn reporting_pool(world: &World, id: VolumeId) -> Option<PoolId> {
     reports(world, id).last().map(|(pool, _)| pool)
 }
 
-/// Returns a storage pool that has fenced off the VM instance with this `epoch` by granting the volume to a
-/// later one, if there is such a pool.
+/// Returns a storage pool that has revoked write access for the VM instance with this `epoch` (start number)
+/// by granting the volume to a newer instance. Returns `None` if no pool has.
 pub(super) fn pool_that_fenced(world: &World, id: VolumeId, epoch: Epoch) -> Option<PoolId> {
     let has_fenced = |report: &VolumeReport| {
         !matches!(report.state, VolumeState::Failed(_)) && report.promise.epoch > epoch
@@ -52,7 +52,7 @@ pub(super) fn choose_pool(round: &Round<'_>, id: VolumeId, size_mib: u64) -> Res
     }
 }
 
-/// Fails with an explanation if the volume is in a pool whose agent has no session.
+/// Returns an error message if the volume is in a storage pool whose agent has no ZooKeeper session.
 pub(super) fn check_reachable(world: &World, volume: &Volume) -> Result<(), String> {
     match volume.pool().and_then(|pool| world.pools.get(&pool)) {
         Some(entry) if !entry.alive => {
@@ -75,8 +75,9 @@ pub(super) fn check_room(round: &Round<'_>, volume: &Volume, size_mib: u64) -> R
     }
 }
 
-/// Gives write access to a volume to the host and epoch in `grant`, or to no host if `grant` names none. This
-/// cancels any pending migration or disk replacement. Does nothing for a local volume.
+/// Gives write access to a volume to the VM instance (host and epoch) in `grant`. If `grant` has no host, no
+/// instance may write. Also cancels any pending migration or disk replacement. Does nothing for a volume on a
+/// host's local disk.
 pub(super) fn grant(
     round: &mut Round<'_>,
     transaction: Transaction,

@@ -55,8 +55,8 @@ pub(crate) struct Cloud {
     rules: Rules,
     pub(crate) fences: Fences,
     pub(crate) issued: Issued,
-    /// The cached cluster state of each of two controllers. One of them may have lost leadership without
-    /// knowing it.
+    /// The cached cluster state of each of the two simulated controllers. One controller may have lost
+    /// leadership without noticing.
     views: [World; 2],
     pub(crate) now_ms: i64,
     count: u64,
@@ -329,7 +329,8 @@ impl Cloud {
         self.ensemble.commit(&forged).expect("there are no concurrent writers");
     }
 
-    /// Gives the agent of the host with this index a new session, in which it has not reported yet.
+    /// Gives a new session to the agent of the host with this index. The agent has not yet written a status
+    /// report in the new session.
     pub(crate) fn renew_session(&mut self, number: usize) {
         self.partition_host(number);
         self.heal_partitions();
@@ -410,7 +411,8 @@ impl Cloud {
         self.control_from(&self.ensemble.snapshot());
     }
 
-    /// Commits the changes that a controller plans from `view`, until one is refused.
+    /// Runs the controller's planner on the cluster state `view`, and commits the resulting transactions
+    /// until one fails.
     pub(crate) fn control_from(&mut self, view: &World) {
         let mut view = Cow::Borrowed(view);
         if !self.fences.awaits_previous {

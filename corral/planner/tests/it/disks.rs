@@ -35,8 +35,8 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    /// Records that a disk was replaced. The same job may replace it again only while no guest has written to
-    /// the new disk, and no guest that used the old disk may resume.
+    /// Records that a restore job replaced a VM's disk. The oracle allows the same job to replace the disk
+    /// again only until a guest writes to the new disk. A guest that used the old disk must never resume.
     pub(crate) fn replace(&mut self, at: DiskLocation, vm: VmId, job: JobId) {
         let writer = self.latest.get(&(at, vm)).copied();
         if *self.restorations.entry(job).or_insert(writer) != writer {
@@ -68,8 +68,8 @@ pub(crate) struct Rules {
     pub(crate) syncs: bool,
     /// Whether a migrated VM stays paused on the destination until the controller hands it over to that host.
     pub(crate) pauses: bool,
-    /// Whether a migration counts as successful only once the VM has ended on the source, rather than as soon
-    /// as it arrives on the destination.
+    /// Whether a live migration counts as successful only after the VM has stopped on the source host. If
+    /// false, the VM's arrival on the destination host is enough.
     pub(crate) confirms: bool,
 }
 

@@ -62,8 +62,9 @@ pub(crate) struct HostEnvironment<'a> {
 }
 
 impl ModelHost {
-    /// Runs one step of the host's agent, and returns its new report and whether it acted. An agent that is
-    /// partitioned from the ensemble does nothing if its report would change.
+    /// Runs one step of the host's agent. Returns the agent's new status report and whether the agent
+    /// performed any action. While partitioned from the ensemble, the agent skips any step that would change
+    /// the report.
     pub(crate) fn step(
         &mut self,
         id: HostId,

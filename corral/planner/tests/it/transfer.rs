@@ -19,11 +19,11 @@ pub(crate) struct Transfer {
 pub(crate) enum TransferStep {
     /// The host waits for the guest's memory.
     Receives,
-    /// The source host is copying the VM's memory while the VM, identified by this epoch (start number),
-    /// keeps running.
+    /// The source host is copying the VM's memory while the VM keeps running. The value is the VM's epoch
+    /// (start number).
     Sends(Epoch),
-    /// The source host has sent all memory and paused the VM, identified by this epoch (start number). It
-    /// waits for the destination to confirm the arrival.
+    /// The source host has sent all memory, has paused the VM, and is waiting for the destination to confirm
+    /// the arrival. The value is the VM's epoch (start number).
     HasSent(Epoch),
 }
 

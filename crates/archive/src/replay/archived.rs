@@ -53,8 +53,8 @@ impl Archived {
         self.base_at(zxid).map(|base| base.owner_rules)
     }
 
-    /// Applies the archived transactions that follow `tree`, which comes from a server's disk. This works even
-    /// if the archive has no snapshot for them.
+    /// Brings `tree`, which was loaded from a server's disk, up to date by applying the later transactions
+    /// from the archive. No archived snapshot is needed.
     ///
     /// # Errors
     /// Fails if the archive does not contain the tree's last transaction, which may then be uncommitted.

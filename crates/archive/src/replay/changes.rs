@@ -30,8 +30,8 @@ impl Selection<'_> {
     }
 }
 
-/// What is known about a znode. A field is `None` if its value was set before the history starts and the
-/// snapshot does not have it.
+/// The known state of a znode. A field is `None` if the value was set before the available history starts and
+/// is missing from the snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeState {
     /// The data, which is `Some(None)` if it is null.
@@ -146,8 +146,8 @@ struct Context<'a> {
 struct Tracker<'a> {
     selection: Selection<'a>,
     nodes: BTreeMap<String, NodeState>,
-    /// The selected ephemeral znodes of each session, for transactions that close a session without listing
-    /// its znodes.
+    /// The selected ephemeral znodes, grouped by owning session. Needed because some `closeSession`
+    /// transactions do not list the znodes that they delete.
     ephemerals: BTreeMap<SessionId, BTreeSet<String>>,
     report: &'a mut dyn FnMut(Event<'_>) -> ControlFlow<()>,
     flow: ControlFlow<()>,

@@ -1,5 +1,5 @@
-//! Finds the sequence counters that parents reached after the point of a restore, so that no sequential name
-//! is assigned twice.
+//! Finds the sequence counter values that parent znodes reached after the restore point, so that a restored
+//! ensemble never reuses a sequential znode name.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::Continue;

@@ -66,9 +66,9 @@ impl LocalFiles {
         (1..RECORD_HEAD_LEN).contains(&rest).then_some(LogNotice::TornTail { file: file.path, offset, last })
     }
 
-    /// Returns the zxid of a snapshot which shows that transactions are missing between the consecutive log
-    /// entries `last` and `next`. A learner that received a leader's whole database has such a gap. If `next`
-    /// starts an epoch, the two zxids do not reveal the gap.
+    /// Detects a gap between the consecutive log entries `last` and `next`, and returns the zxid of the
+    /// snapshot that reveals the gap. Such a gap occurs when a learner receives a full snapshot from the
+    /// leader. If `next` starts a new epoch, the two zxids alone do not show that transactions are missing.
     fn snapshot_between(&self, last: Zxid, next: Zxid) -> Option<Zxid> {
         if last.next() == Some(next) {
             return None;

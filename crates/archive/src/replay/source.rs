@@ -57,7 +57,8 @@ pub trait Source {
     /// Fails with [`ReplayError::Interrupted`] where transactions are missing or damaged.
     fn read(&self, after: Zxid, visit: &mut Visit<'_>) -> Result<(), ReplayError>;
 
-    /// Returns the index of a snapshot such that no transaction before the snapshot is later than `time`.
+    /// Returns the index of a snapshot from which to start searching for `time`. All transactions before that
+    /// snapshot have timestamps at or before `time`.
     fn base_before(&self, _time: WallTime) -> usize {
         0
     }
@@ -122,8 +123,8 @@ pub enum ReplayError {
 
 /// One item of a [`scan`].
 pub(super) enum Step<'a> {
-    /// The transactions that follow continue from the snapshot at `index`. `missing_after` is the last
-    /// transaction before a gap, or `None` at the start of the scan.
+    /// The scan starts or resumes from the snapshot at `index`. `missing_after` is the last zxid before the
+    /// gap that was skipped, or `None` at the start of the scan.
     Base {
         index: usize,
         missing_after: Option<Zxid>,

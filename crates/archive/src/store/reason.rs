@@ -1,7 +1,7 @@
 //! Turns a store's error into one line that is safe to log.
 
-/// Returns `text` on one line. Of an S3 error document, only the code and the message are kept, because Amazon
-/// S3 repeats the access key and the session token in other elements.
+/// Condenses an error message to one line. From an S3 error document, keeps only the error code and message,
+/// because Amazon S3 includes the access key and session token in other XML elements.
 pub(super) fn summarize(text: &str) -> String {
     let start = ["<?xml", "<Error"].into_iter().filter_map(|tag| text.find(tag)).min();
     let (before, document) = text.split_at(start.unwrap_or(text.len()));

@@ -12,11 +12,12 @@ use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::reader::Archive;
 
-/// The state of replaying a timeline's log in memory. Each base snapshot is loaded when the replay reaches
-/// its first zxid, and is compared with the previously replayed tree at its last zxid.
+/// The state of an in-memory replay of a timeline's log. Each base snapshot is loaded when the replay reaches
+/// the snapshot's first zxid. At the snapshot's last zxid, the resulting tree is compared with the tree
+/// replayed so far.
 pub(super) struct Replay<'a> {
     archive: &'a Archive,
-    /// The bases that the log has not reached.
+    /// The base snapshots that the replay has not reached yet.
     waiting: VecDeque<&'a Base>,
     /// The exact tree, once a base has been loaded.
     exact: Option<Tree>,
@@ -35,7 +36,7 @@ impl<'a> Replay<'a> {
         self.reach(after)
     }
 
-    /// Drops the trees, and the bases before `zxid`.
+    /// Discards the replayed data trees, and skips the base snapshots that are older than `zxid`.
     pub(super) fn discard(&mut self, zxid: Zxid) {
         (self.exact, self.fuzzy) = (None, None);
         self.waiting.retain(|base| base.zxid >= zxid);
@@ -60,7 +61,8 @@ impl<'a> Replay<'a> {
         Ok(matches!(check, Some(DigestCheck::Match)))
     }
 
-    /// Loads and compares bases, given that all transactions up to `zxid` have been applied.
+    /// Loads or compares each base snapshot that the replay has now reached. All transactions up to `zxid`
+    /// must have been applied.
     fn reach(&mut self, zxid: Zxid) -> Result<()> {
         loop {
             if let Some((base, tree)) = self.fuzzy.take_if(|(base, _)| base.last_zxid <= zxid) {

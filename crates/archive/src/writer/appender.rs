@@ -18,7 +18,7 @@ use crate::layout::{self, Claim, Place};
 use crate::log::{expiry_records, list_objects, object_key, read_head};
 use crate::piece::{self, Head, Predecessor};
 
-/// While nothing is pending, the store is checked this many times less often.
+/// The multiplier for the archive's poll interval while no transactions are waiting to be archived.
 const IDLE_POLL_FACTOR: u32 = 12;
 const CHECKPOINT_LOG_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -28,7 +28,8 @@ struct View {
     place: Place,
     claim: Claim,
     head: Option<Head>,
-    /// Whether this server wrote `head` or has compared it with its log.
+    /// Whether the archive's last log piece (`head`) is known to match this server's history, because this
+    /// server wrote the piece or compared it with its own log.
     is_checked: bool,
 }
 
@@ -54,13 +55,13 @@ pub(super) struct Appender {
     is_store_checked: bool,
     /// Whether this follower is archiving in place of the leader.
     is_standing_in: bool,
-    /// The time since which the archive has lagged behind this server without making progress.
+    /// When the archive stopped making progress while lagging behind this server.
     stalled_since: Option<Instant>,
-    /// The time since which the store has been reachable but this server has lacked the transactions that the
-    /// archive needs next.
+    /// When this server started lacking the transactions that the archive needs next. Only time during which
+    /// the store is reachable counts.
     lacking_since: Option<Instant>,
-    /// The starting zxid of an epoch that has no transactions yet, if the log was found to have nothing left
-    /// to archive at that zxid.
+    /// The starting zxid of the current epoch, if that epoch has no transactions yet and nothing is left to
+    /// archive. Remembering it avoids reading the log again.
     idle_at: Option<Zxid>,
     last_write: Option<Instant>,
     checkpoint_logged: Option<Instant>,
@@ -246,8 +247,8 @@ impl Appender {
             .update(|status| (status.timeline, status.archived, status.checkpoint) = (None, None, None));
     }
 
-    /// Compares the newly read state of the archive with this server's data. If the archive holds this
-    /// server's history, publishes how far it has progressed.
+    /// Compares the freshly read state of the archive with this server's data. If the archive contains this
+    /// server's history, publishes the last archived zxid.
     fn examine(&mut self, role: Role, applied: Zxid) -> Result<()> {
         let Some(view) = self.view.clone() else { return Ok(()) };
         if applied.epoch() < view.claim.epoch() {
@@ -480,7 +481,8 @@ impl Appender {
         Ok(Next::Now)
     }
 
-    /// Stores a piece. Returns `false` if another server has taken its number.
+    /// Uploads a log piece (a batch of transactions). Returns `false` if another server has already uploaded
+    /// a piece with the same number.
     fn put(&mut self, place: &Place, head: Head, bytes: Bytes) -> Result<bool> {
         let (number, len) = (head.header.number, bytes.len() as u64);
         if !place.store.create(&object_key(place, number, number), bytes)? {

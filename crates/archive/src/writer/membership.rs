@@ -20,7 +20,7 @@ use crate::piece::Header;
 /// elections never do.
 const EPOCH_STEP: u32 = 1 << 16;
 
-/// Returns whether a restore lies between two epochs.
+/// Returns whether the epoch jump from `old` to `new` is large enough to indicate a restore.
 pub(super) fn is_restored(old: Epoch, new: Epoch) -> bool {
     new.get().saturating_sub(old.get()) >= EPOCH_STEP
 }
@@ -99,8 +99,8 @@ impl Membership {
         }
     }
 
-    /// Returns the error for a server that cannot show that the archive is its own, either from its
-    /// transaction log or from its state file.
+    /// Returns the error reported when neither the server's transaction log nor its state file proves that
+    /// the archive contains this server's history.
     pub(super) fn unproven(&self, place: &Place) -> Error {
         Error::Foreign(format!(
             "cannot tell whether {} belongs to this ensemble, because this server's log does not have the \

@@ -26,7 +26,8 @@ pub struct ArchiverOptions {
     /// How long a transaction may remain unarchived before a follower archives it in place of the leader. The
     /// default is 30 seconds.
     pub takeover: Duration,
-    /// The time between two checks of the archive's end while clients write. The default is 5 seconds.
+    /// How often to check the archive for its last stored transaction while clients are writing. The default
+    /// is 5 seconds.
     pub poll: Duration,
     /// The maximum time between two base snapshots, provided that the data has changed. The default is 24
     /// hours.
@@ -34,8 +35,8 @@ pub struct ArchiverOptions {
     /// The minimum time between base snapshots that are taken because the log has grown larger than the data
     /// tree. The default is 10 minutes.
     pub base_spacing: Duration,
-    /// The size in bytes up to which the log can grow without triggering a new base snapshot, even if the
-    /// data tree is smaller. The default is 64 MiB.
+    /// The minimum log growth in bytes that triggers a new base snapshot. It applies when the data tree is
+    /// smaller than this value. The default is 64 MiB.
     pub base_log_len: u64,
     /// The time between two cleanups, which combine small log pieces and delete expired data. The default is
     /// 1 hour.

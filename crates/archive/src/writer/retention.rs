@@ -22,7 +22,8 @@ use crate::store::Object;
 const JOINED_LEN_MAX: u64 = 16 << 20;
 /// The maximum size of a log piece that is combined with others. Larger pieces are not worth copying.
 const JOINABLE_LEN_MAX: u64 = 1 << 20;
-/// Chunks without a manifest are deleted after this time. Until then their base may still be uploading.
+/// The age at which snapshot chunks without a manifest are deleted. Younger chunks may belong to an upload
+/// that is still in progress.
 const UNFINISHED_BASE_AGE: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) fn age(time: WallTime) -> Duration {
@@ -90,8 +91,8 @@ fn join_run(place: &Place, run: &[&LogObject]) -> Result<()> {
     place.store.delete(&keys(run.iter().copied()))
 }
 
-/// Deletes the duplicate log objects that an interrupted or concurrent [`join`] left behind. First reads the
-/// combined object that replaces them.
+/// Deletes the duplicate log objects left behind by an interrupted or concurrent [`join`]. Before deleting
+/// them, verifies that the merged object that replaces them is intact.
 fn remove_duplicates(log: &Log) -> Result<()> {
     let duplicates: Vec<_> = log.redundant.iter().filter(|object| object.last >= log.start).collect();
     for joined in &log.objects {
@@ -107,8 +108,9 @@ fn remove_duplicates(log: &Log) -> Result<()> {
     Ok(())
 }
 
-/// Deletes everything before the newest base that is older than `retention`. That base stays, with all the
-/// log after it. `current` is the timeline being written.
+/// Deletes expired data from the archive. Finds the newest base snapshot that is older than `retention`,
+/// keeps that snapshot and the log after it, and deletes everything earlier. `current` is the timeline being
+/// written.
 pub(super) fn expire(current: &Place, retention: Option<Duration>, signer: &Signer) -> Result<()> {
     let epochs =
         layout::timelines(&current.store)?.into_iter().rev().filter(|&epoch| epoch <= current.timeline);
@@ -147,7 +149,8 @@ pub(super) fn expire(current: &Place, retention: Option<Duration>, signer: &Sign
     Ok(())
 }
 
-/// Reads a base that is about to become the oldest point from which a restore can start.
+/// Verifies that a base snapshot's chunks are intact. Called before the snapshot becomes the oldest point
+/// from which a restore can start.
 fn check_base(place: &Place, base: &Base) -> Result<()> {
     Chunks::new(place, base).try_for_each(|chunk| chunk.map(drop))
 }

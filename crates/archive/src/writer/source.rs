@@ -13,7 +13,8 @@ use crate::entry::Entry;
 pub enum Role {
     /// A standalone server. It archives at once.
     Standalone,
-    /// The leader. It archives at once, but gives followers time to supply transactions that it lacks.
+    /// The leader. It archives new transactions immediately. If it lacks transactions that the archive needs,
+    /// it first gives the followers time to upload them.
     Leader,
     /// A follower or observer. It archives only when the archive falls behind.
     Follower,
@@ -46,8 +47,9 @@ pub trait Source: Send + Sync + 'static {
     /// Returns the server's role and progress. Called about ten times a second.
     fn position(&self) -> Position;
 
-    /// Returns about `max_bytes` of the applied transactions that directly follow `after`, and at least one
-    /// if there is one. Returns `None` if the server does not have them. The same `after` can be asked again.
+    /// Returns about `max_bytes` of applied transactions, starting right after the zxid `after`. Returns at
+    /// least one transaction if any follows. Returns `None` if the server does not have these transactions.
+    /// The archiver may call this repeatedly with the same `after`.
     ///
     /// # Errors
     /// Fails if the log cannot be read.
@@ -115,11 +117,11 @@ pub struct Status {
     pub oldest_pending: Option<WallTime>,
     /// The zxid and time of the newest base. Known only to a server that has written to the archive.
     pub last_base: Option<(Zxid, WallTime)>,
-    /// The number of pieces written.
+    /// The number of log pieces (batches of transactions) uploaded.
     pub pieces: u64,
-    /// The number of bytes written as pieces and bases.
+    /// The number of bytes uploaded as log pieces and base snapshots.
     pub bytes: u64,
-    /// The number of bases written.
+    /// The number of base snapshots uploaded.
     pub bases: u64,
     /// The number of gaps recorded.
     pub gaps: u64,

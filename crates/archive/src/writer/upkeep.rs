@@ -20,9 +20,9 @@ use crate::piece::Header;
 /// are expensive, because each one traverses the whole tree.
 const BACKOFF_POLLS_MAX: u32 = 60;
 
-/// The join interval divided by this number is the minimum age at which a log piece is combined with others
-/// and deleted. By then every other writer has reread the end of the log, so none will reuse the piece's
-/// number.
+/// Determines how old a log piece must be before it is merged into a larger object and deleted: the cleanup
+/// interval divided by this number. By that age, every other writer has reread the end of the log, so none
+/// will reuse the deleted piece's number.
 const JOIN_AGE_DIVISOR: u32 = 12;
 
 pub(super) struct Upkeep {

@@ -19,7 +19,7 @@ pub(crate) fn join(site: &Site, server: &mut Server) {
     server.options.join_interval = usual;
 }
 
-/// Runs the server until it has sent a base of its current tree.
+/// Runs the server until it has uploaded a base snapshot of its current data tree.
 pub(crate) fn send_base(server: &mut Server) {
     let usual = std::mem::replace(&mut server.options.base_interval, Duration::ZERO);
     server.start();

@@ -67,7 +67,8 @@ impl Site {
         self.dir.path().join("archive").join(key)
     }
 
-    /// Returns the path of an unjoined piece of timeline 0.
+    /// Returns the path of the file that stores a single log piece of timeline 0, before it is merged with
+    /// other pieces.
     pub(crate) fn piece(&self, number: u64) -> PathBuf {
         self.path(&format!("0000000000/log/{number:012}"))
     }
@@ -79,7 +80,7 @@ impl Site {
         files
     }
 
-    /// Returns a server with short intervals that neither joins pieces nor lets them expire.
+    /// Returns a test server that archives at short intervals, and never merges or expires log pieces.
     pub(crate) fn server(&self, name: &str) -> Server {
         let signer = Signer::read_or_create(&self.dir.path().join(format!("{name}.key")), name).unwrap();
         let mut options = ArchiverOptions::new(signer, self.dir.path().join(format!("{name}.state")));
@@ -130,7 +131,7 @@ impl Server {
         self.archiver = Some(Archiver::start(self.store.clone(), source, self.options.clone()).unwrap());
     }
 
-    /// Starts the archiver, and waits for a base.
+    /// Starts the archiver and waits until it has uploaded a base snapshot.
     pub(crate) fn begin(&mut self) {
         self.start();
         self.wait("there is a base", |status| status.last_base.is_some());
@@ -198,7 +199,8 @@ impl Server {
     }
 }
 
-/// Returns an archive whose pieces 1 to 5 hold the zxids 1 to 15, three each, and its stopped server.
+/// Returns an archive and the stopped server that wrote it. Log pieces 1 to 5 contain the zxids 1 to 15,
+/// three per piece.
 pub(crate) fn five_pieces(prepare: impl FnOnce(&mut Site, &mut Server)) -> (Site, Server) {
     let mut site = Site::new();
     let mut server = site.server("one");

@@ -1,4 +1,4 @@
-//! Verification names the first zxid that was altered, dropped or reordered.
+//! Tests that archive verification reports the first zxid that was altered, dropped or reordered.
 
 use std::fs;
 use std::path::Path;
@@ -32,7 +32,8 @@ fn flip_last_byte(path: &Path) {
     edit(path, |bytes| *bytes.last_mut().unwrap() ^= 1);
 }
 
-/// Removes the pieces from `number` on, and lets `name` archive other transactions in their place.
+/// Deletes the log pieces from `number` onwards, and makes the server called `name` archive different
+/// transactions in their place.
 fn rewrite(site: &Site, number: u64, name: &str) {
     (number..=5).for_each(|number| fs::remove_file(site.piece(number)).unwrap());
     let mut forger = site.server(name);

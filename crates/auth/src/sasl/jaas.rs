@@ -27,8 +27,8 @@ pub struct LoginModule {
     pub class: String,
     /// The module's options, by name.
     pub options: BTreeMap<String, String>,
-    /// The names of the options whose unquoted value was cut off at a `/`. Java treats the `/` as the start
-    /// of a comment, which the file's author rarely intends.
+    /// The names of the options whose unquoted value was truncated at a `/`. Java treats an unquoted `/` as
+    /// the start of a comment, which is usually not intended.
     pub truncated: Vec<String>,
 }
 
@@ -127,8 +127,8 @@ fn expand(value: &str, property: impl Fn(&str) -> Option<String>) -> Option<Stri
     (!text.is_empty() || value.is_empty()).then_some(text)
 }
 
-/// The login modules of a syntactically valid JAAS section, or an error if the section refers to an unset
-/// system property. The error is reported only if that section is requested.
+/// The result of parsing one JAAS section: the login modules, or an error if the section refers to an unset
+/// system property. That error is reported only if the caller asks for this section.
 type Section = Result<Vec<LoginModule>, JaasError>;
 
 struct Parser<'a> {
@@ -173,8 +173,8 @@ impl Parser<'_> {
         Ok(unset.map_or(Ok(modules), Err))
     }
 
-    /// Parses a JAAS login module's control flag (such as `required`) and options. If an option refers to an
-    /// undefined system property, stores the first such error in `unset`.
+    /// Parses a JAAS login module's control flag (such as `required`) and options. The first reference to an
+    /// undefined system property is recorded as an error in `unset`.
     fn module(&mut self, class: String, unset: &mut Option<JaasError>) -> Result<LoginModule, JaasError> {
         const FLAGS: [&str; 4] = ["REQUIRED", "REQUISITE", "SUFFICIENT", "OPTIONAL"];
         const FLAG: &str = "required, requisite, sufficient or optional after the class name";

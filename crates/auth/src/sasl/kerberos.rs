@@ -80,7 +80,8 @@ enum Rule {
         /// The rule's format string, such as `$1@$0`, which builds a candidate user name from the principal's
         /// components.
         format: Vec<FormatSegment>,
-        /// The rule's `(regex)` filter. The rule applies only if it matches the whole formatted principal.
+        /// The `(regex)` filter of an `auth_to_local` rule. The rule applies only if the regex matches the
+        /// entire string produced by the rule's format.
         matches: Option<JavaRegex>,
         /// The rule's `s/pattern/replacement/`, applied after the principal's components are formatted.
         substitution: Option<Box<Substitution>>,
@@ -144,8 +145,8 @@ impl PrincipalNames {
         Ok(Self { rules: read, default_realm: default_realm.into(), removes_host, removes_realm })
     }
 
-    /// Returns the user name for a principal. This is the full principal if the rules do not yield a simple
-    /// name, one without `/` or `@`.
+    /// Returns the user name for a Kerberos principal. Falls back to the full principal if the
+    /// `auth_to_local` rules do not produce a name without `/` and `@`.
     ///
     /// # Errors
     /// Fails if the principal has too many components or a rule fails on it. The login must then be rejected.
@@ -199,8 +200,9 @@ impl Rule {
         Ok((Self::Custom { parts, format: parse_format(format)?, matches, substitution: change }, behind))
     }
 
-    /// Returns the short user name for a principal, or `None` if the rule does not apply. On failure, returns
-    /// the end of an error message; the caller puts "a rule of security.auth_to_local" in front of it.
+    /// Applies this rule to a Kerberos principal and returns the short user name, or `None` if the rule does
+    /// not match. An error is a sentence fragment, which the caller prefixes with "a rule of
+    /// security.auth_to_local".
     fn apply(&self, principal: &Principal<'_>, default_realm: &str) -> Result<Option<String>, String> {
         let Self::Custom { parts, format, matches, substitution: change } = self else {
             return Ok((principal.realm == default_realm).then(|| principal.name.to_owned()));

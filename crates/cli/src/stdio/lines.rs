@@ -14,8 +14,8 @@ pub struct Line {
     pub is_utf8: bool,
 }
 
-/// An iterator that yields each line as soon as it arrives. UTF-16 input, which comes from files, is read
-/// completely first.
+/// An iterator that yields each input line as soon as it arrives. The exception is UTF-16 input, which is
+/// assumed to come from a file and is read to the end first.
 pub struct Lines<'a> {
     input: Box<dyn BufRead + 'a>,
     count: usize,

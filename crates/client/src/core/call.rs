@@ -10,15 +10,15 @@ use zabra_types::{WatcherType, Zxid};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct CallId(pub(crate) u64);
 
-/// The number of times the client's session has been replaced by a new one. `Client::pinned` stores it to
-/// detect that its session has ended.
+/// A counter of how many times the client has replaced its session with a new one. A client created by
+/// `Client::pinned` stores the value to detect when the original session has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Incarnation(pub(crate) u64);
 
 /// A request to send as soon as the client is connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
-    /// The id under which the result is reported.
+    /// The id that matches this request to its result.
     pub(crate) id: CallId,
     /// The operation.
     pub(crate) op: OpCode,
@@ -39,7 +39,7 @@ pub(crate) enum WatchEffect {
     None,
     /// Registers a watcher for the watch that the request set on the server.
     Add(Box<WatchRegistration>),
-    /// Removes the watchers of one type, because the server has removed those watches.
+    /// Removes the client's watchers of one type, after the server has removed the corresponding watches.
     Remove(Box<WatchRemoval>),
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct WatchRemoval {
 pub(crate) struct Reply {
     /// The zxid of the last transaction that the server had processed.
     pub(crate) zxid: Zxid,
-    /// 0, or the code of a `KeeperError`.
+    /// The reply's error code: 0 for success, or the code of a `KeeperError`.
     pub(crate) err: i32,
     /// The encoded reply body, without the reply header. Usually empty if `err` is not 0.
     pub(crate) body: Bytes,

@@ -10,8 +10,8 @@ use zabra_types::{Now, Xid};
 #[derive(Debug)]
 pub(crate) struct InFlightRequest {
     pub(crate) xid: Xid,
-    /// The position in the connection's outgoing byte stream at which this request ends. After a connection
-    /// loss, it shows whether the request was fully written.
+    /// The offset of the end of this request in the connection's outgoing byte stream. After a connection
+    /// loss, the client uses it to determine whether the request was fully written.
     pub(crate) end: u64,
     pub(crate) purpose: RequestPurpose,
 }
@@ -82,7 +82,7 @@ impl Calls {
         self.in_flight.front().is_some_and(|flight| matches!(flight.purpose, RequestPurpose::SetWatches))
     }
 
-    /// Returns whether any unsent or in-flight request will set the watch of `watcher` when it succeeds.
+    /// Returns whether an unsent or in-flight request would register `watcher` on success.
     pub(crate) fn will_register(&self, watcher: WatcherId) -> bool {
         let asks = |effect: &WatchEffect| matches!(effect, WatchEffect::Add(ask) if ask.watcher == watcher);
         let waiting = self.waiting.iter().any(|waiting| asks(&waiting.call.effect));

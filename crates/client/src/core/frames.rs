@@ -17,8 +17,8 @@ use zabra_types::{KeeperError, Now, Xid, Zxid};
 /// The maximum size of a frame from a server, in bytes. Servers do not limit reply sizes, and a long list of
 /// children can exceed the request size limit.
 const REPLY_LEN_MAX: usize = 256 << 20;
-/// Frames up to this size are copied out of the receive buffer, so that holding one does not keep the whole
-/// buffer alive.
+/// The maximum size of a frame that is copied out of the receive buffer rather than referenced. Copying
+/// prevents a small frame from keeping the whole buffer allocated.
 const COPY_LEN_MAX: usize = 4096;
 
 /// A protocol violation by the server.
@@ -43,7 +43,7 @@ impl From<DecodeError> for ProtocolViolation {
 }
 
 impl Reply {
-    /// Returns an empty success reply, for operations that complete without a reply record from the server.
+    /// Returns an empty success reply. Used for operations whose result does not come from a server reply.
     pub(crate) const fn empty_success() -> Self {
         Self { zxid: Zxid::ZERO, err: 0, body: Bytes::new() }
     }

@@ -10,8 +10,9 @@ use std::time::Duration;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The initial upper limit of the random delay before reconnecting, which keeps clients from reconnecting all
-/// at once. The limit doubles, up to `PAUSE_MAX`, each time a connection drops soon after it was established.
+/// The initial upper bound of the random delay before reconnecting. The delay keeps clients from all
+/// reconnecting at once. The bound doubles, up to `PAUSE_MAX`, each time a connection drops soon after being
+/// established.
 const RECONNECT_SPREAD: Duration = Duration::from_millis(100);
 
 /// A server entry of the connect string. The name is resolved again for each connection attempt.
@@ -55,7 +56,8 @@ pub(crate) struct CurrentServer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NextServer {
     pub(crate) host: Host,
-    /// The delay before connecting. Zero until every server has been tried since the last connection.
+    /// The delay before connecting to this server. It is zero unless every server has already been tried
+    /// since the last successful connection.
     pub(crate) pause: Duration,
 }
 
@@ -73,22 +75,22 @@ pub(crate) struct Hosts {
     round_start: Option<usize>,
     /// The number of times that every server has been tried without success since the last connection.
     rounds: u32,
-    /// The number of consecutive connections that dropped soon after they were established. It increases the
-    /// reconnect delay.
+    /// The number of consecutive connections that dropped soon after being established. A higher count means
+    /// a longer reconnect delay.
     short_connections: u32,
     /// A server that is known to be usable and is tried next.
     preferred: Option<Host>,
     rebalance: Option<Rebalance>,
 }
 
-/// The servers left to try after the server list was replaced, split into previously known and newly added
-/// ones. Round-robin order resumes once they are used up.
+/// The servers that the client has yet to try after its server list was replaced, split into old and newly
+/// added servers. Once all of them have been tried, the client returns to round-robin order.
 #[derive(Debug)]
 struct Rebalance {
     old: Vec<Host>,
     new: Vec<Host>,
-    /// The probability that the next server to try is picked from `new` rather than `old`, while both lists
-    /// are non-empty.
+    /// The probability of picking the next server from the newly added servers (`new`) rather than the old
+    /// ones (`old`). Applies while both lists are non-empty.
     new_share: f32,
 }
 
@@ -171,8 +173,8 @@ impl Hosts {
         self.preferred = Some(host);
     }
 
-    /// Records that the client has established its session on the server it tried last. After a disconnect,
-    /// all other servers are tried before that server is tried again.
+    /// Records that the last connection attempt succeeded. After a disconnect, the client tries all other
+    /// servers before returning to this one.
     pub(crate) fn connected(&mut self) {
         self.round_start = self.at;
         self.rounds = 0;
@@ -257,8 +259,8 @@ mod tests {
         assert_eq!(ports(&mut list, &mut random, 1), [(1, true)]);
     }
 
-    /// Returns the number of clients on each port after updating the server list from `before` to `after`.
-    /// The clients start evenly spread.
+    /// Simulates changing the server list from `before` to `after` (both given as port ranges), and returns
+    /// the resulting number of clients per server. The clients start out evenly distributed.
     fn spread(before: std::ops::Range<u16>, after: std::ops::Range<u16>, clients: u64) -> Vec<u64> {
         let mut load = vec![0; usize::from(before.end.max(after.end))];
         for seed in 0..clients {

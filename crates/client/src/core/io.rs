@@ -58,12 +58,12 @@ pub(crate) enum Input {
     Submit(Call),
     /// Adds credentials to send on the current connection and all later ones.
     AddAuth(CallId, Credentials),
-    /// Removes a watcher whose receiver was dropped.
+    /// Unregisters a watcher after the application has dropped the receiver for its events.
     RemoveWatcher(WatcherId),
     /// Replaces the server list.
     UpdateServers(Vec<Host>),
-    /// Closes the session after all earlier requests. The call id is `None` if no caller waits for the
-    /// result.
+    /// Closes the session after all earlier requests have completed. The call id is `None` if no caller is
+    /// waiting for the result.
     Close(Option<CallId>),
     /// Disconnects after all earlier requests, without closing the session.
     Detach(CallId),
@@ -81,17 +81,17 @@ pub(crate) enum Input {
     Probed(bool),
 }
 
-/// An action that the state machine asks the I/O task to perform. Actions must be performed in order. A new
-/// [`Output::Resolve`], [`Output::Dial`] or [`Output::Hangup`] cancels any of these three that is still in
-/// progress. The bytes to send come from [`super::Core::take_outbox`].
+/// An action that the client's state machine asks the I/O task to perform. Actions must be performed in
+/// order. Only one of [`Output::Resolve`], [`Output::Dial`] and [`Output::Hangup`] runs at a time: a new one
+/// cancels the one in progress. Bytes to send are obtained separately, from [`super::Core::take_outbox`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Output {
     /// Resolve the host name and respond with [`Input::Resolved`].
     Resolve(Host),
     /// Connect and respond with [`Input::Dialled`].
     Dial(Host, SocketAddr),
-    /// Close the connection or cancel the attempt. If there was a connection, respond immediately with
-    /// [`Input::Closed`].
+    /// Asks the I/O task to close the connection or cancel the connection attempt. If a connection was open,
+    /// the task must respond immediately with [`Input::Closed`].
     Hangup,
     /// Check on a separate connection whether a server is read-only (`isro`), and respond with
     /// [`Input::Probed`].

@@ -9,10 +9,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use zabra_types::Now;
 
-/// A connection that lasts at least this long counts as stable and resets the reconnect backoff.
+/// The minimum time that a connection must stay up to count as stable. A stable connection resets the
+/// reconnect backoff.
 const STABLE_CONNECTION_MIN: Duration = Duration::from_millis(100);
-/// The initial and maximum interval at which a client on a read-only server probes for a read-write one. The
-/// interval doubles after each probe, as in the Java client.
+/// The initial and maximum interval between probes for a read-write server while the client is connected to a
+/// read-only server. The interval doubles after each probe, as in the Java client.
 const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
@@ -58,7 +59,8 @@ pub(crate) struct LiveConnection {
     draining: bool,
     /// The SASL exchange in progress, if any. Nothing else is sent until it completes.
     pub(crate) sasl: Option<Box<dyn SaslConversation>>,
-    /// The search for a read-write server. Set only while connected to a read-only one.
+    /// The state of the search for a read-write server. Set only while the client is connected to a read-only
+    /// server.
     rw_search: Option<ReadWriteSearch>,
 }
 
@@ -66,7 +68,7 @@ pub(crate) struct LiveConnection {
 /// one.
 #[derive(Debug)]
 struct ReadWriteSearch {
-    /// The server to which an `isro` query is in progress, to check whether it accepts writes.
+    /// The server that is currently being asked, with the `isro` command, whether it accepts writes.
     probing: Option<Host>,
     next: Now,
     pause: Duration,
@@ -121,7 +123,8 @@ impl Link {
         }
     }
 
-    /// Stops sending new requests on this connection. If the client is waiting to reconnect, ends the wait.
+    /// Prepares to switch servers by no longer sending new requests on the current connection. If the client
+    /// is waiting to reconnect, it reconnects immediately.
     pub(crate) fn move_away(&mut self, now: Now) {
         match self {
             Self::Live(live) => live.draining = true,
@@ -297,9 +300,8 @@ impl Core {
         self.link = Link::Terminated;
     }
 
-    /// Closes the connection if it is being drained and all replies have arrived. A connection is drained,
-    /// meaning that no new requests are sent on it, before the client switches servers or detaches from its
-    /// session.
+    /// Closes a draining connection once all outstanding replies have arrived. The client drains a connection
+    /// (stops sending new requests) before switching servers or detaching from the session.
     pub(crate) fn disconnect_if_drained(&mut self, out: &mut Vec<Output>) {
         let idle = self.calls.in_flight.is_empty();
         match &self.link {

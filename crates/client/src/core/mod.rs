@@ -54,7 +54,8 @@ use zabra_types::Now;
 
 /// The size in bytes of the header that precedes every request body.
 const HEADER_LEN: usize = 8;
-/// How long a disconnected client tries to reconnect in order to close its session.
+/// How long a client that is closed while disconnected keeps trying to reconnect, so that it can close its
+/// session on the server.
 const DISCONNECTED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The client's state machine. See the module documentation.
@@ -76,7 +77,7 @@ pub(crate) struct Core {
     terminated: Option<Failure>,
     /// The session status that was last reported to the I/O task, kept to avoid reporting it twice.
     last_status: Option<Status>,
-    /// The SASL exchange for the next connection, if it had to be started before connecting.
+    /// A SASL exchange that was started in advance, for use on the next connection.
     prepared_sasl: Option<Box<dyn SaslConversation>>,
 }
 
@@ -99,8 +100,8 @@ enum ShutdownMode {
 }
 
 impl Core {
-    /// Creates the state machine. It starts connecting at once, so [`Core::next_deadline`] returns `now`.
-    /// `hosts` must not be empty.
+    /// Creates the client's state machine. The first connection attempt is due immediately, so
+    /// [`Core::next_deadline`] returns `now`. `hosts` must not be empty.
     pub(crate) fn new(options: CoreOptions, hosts: Vec<Host>, seed: u64, now: Now) -> Self {
         let mut random = Rng::with_seed(seed);
         let hosts = Hosts::new(hosts, options.shuffle, &mut random);
@@ -173,7 +174,7 @@ impl Core {
         [waiting, leave, link, self.expiry()].into_iter().flatten().min()
     }
 
-    /// Returns the time at which the client treats the session as expired unless it reaches a server. Returns
+    /// Returns the deadline for reconnecting, after which the client treats the session as expired. Returns
     /// `None` while connected.
     fn expiry(&self) -> Option<Now> {
         if self.link.is_live() { None } else { self.session.expiry() }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use zabra_proto::{ConnectRequest, ConnectResponse, OpCode, Request};
 use zabra_types::{Now, SessionId, SessionPassword, Xid, Zxid};
 
-/// The margin by which the ping interval is shortened, to allow for a slow response. The Java client uses the
-/// same value.
+/// The amount subtracted from the ping interval to allow for a slow response. The Java client uses the same
+/// value.
 const PING_MARGIN: Duration = Duration::from_secs(1);
 /// The maximum interval between pings. Same as in the Java client.
 const PING_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-/// The client's session state: the id and password, the timeouts and the last zxids seen. It also exists
-/// before a server has created the session.
+/// The client's session state: the id and password, the timeouts and the last zxids seen. This state is
+/// created before a server has established the session.
 #[derive(Debug)]
 pub(crate) struct Session {
     ticket: SessionTicket,
@@ -28,18 +28,19 @@ pub(crate) struct Session {
     /// Whether the caller supplied the id and password of a session to resume, and no server has accepted
     /// them yet.
     foreign: bool,
-    /// Whether no read-write server has seen the session yet. A session created by a read-only server exists
-    /// only on that server and cannot be resumed elsewhere.
+    /// Whether the session has not yet been connected to a read-write server. A session created by a
+    /// read-only server exists only on that server and cannot be resumed elsewhere.
     local: bool,
     read_only: bool,
     /// The time of the last contact with a server.
     last_contact: Now,
-    /// The highest zxid seen in a reply, sent as `relativeZxid` when watches are restored after a reconnect.
-    /// Watch events do not advance it: one transaction can cause two events, and the second may be lost with
-    /// the connection. Replies that arrive before all watches are restored do not advance it either.
+    /// The highest zxid seen in a reply. The client sends it as `relativeZxid` when restoring watches after a
+    /// reconnect. Watch events do not advance this zxid, because one transaction can cause two events and a
+    /// disconnect may lose the second. Replies received before all watches are restored do not advance it
+    /// either.
     replied: Zxid,
-    /// The highest zxid seen in any reply or watch event. It is sent in the connect request, so that a server
-    /// that lags behind it rejects the client.
+    /// The highest zxid seen in any reply or watch event. The client sends it in the connect request, so that
+    /// a server that has not yet reached this zxid rejects the connection.
     seen: Zxid,
 }
 
@@ -98,8 +99,8 @@ impl Session {
         early.min(PING_INTERVAL_MAX)
     }
 
-    /// Returns the time at which the client considers the session expired unless it reaches a server. As in
-    /// the Java client, this is 4/3 of the session timeout after the last contact.
+    /// Returns the deadline for reaching a server, after which the client considers the session expired. As
+    /// in the Java client, this is 4/3 of the session timeout after the last contact.
     pub(crate) fn expiry(&self) -> Option<Now> {
         (!self.is_none()).then(|| self.last_contact + self.timeout * 4 / 3)
     }
@@ -109,15 +110,15 @@ impl Session {
         self.last_contact = now;
     }
 
-    /// Records the zxid of a server reply. It advances both the last seen zxid, which is sent in connect
-    /// requests, and the `relativeZxid` with which watches are restored after a reconnect.
+    /// Records the zxid of a server reply. Updates both the last seen zxid (sent in connect requests) and the
+    /// `relativeZxid` (sent when restoring watches after a reconnect).
     pub(crate) fn replied_at(&mut self, zxid: Zxid) {
         self.replied = self.replied.max(zxid);
         self.seen_at(zxid);
     }
 
-    /// Advances the last seen zxid, which is sent in connect requests, for example after a watch event. Does
-    /// not advance the `relativeZxid` with which watches are restored.
+    /// Updates the last seen zxid, for example after a watch event. The client sends this zxid in connect
+    /// requests. Does not update the `relativeZxid` that is sent when restoring watches.
     pub(crate) fn seen_at(&mut self, zxid: Zxid) {
         self.seen = self.seen.max(zxid);
     }
@@ -168,10 +169,11 @@ impl Session {
 #[derive(Debug)]
 pub(crate) struct Auth {
     known: Vec<Credentials>,
-    /// One entry per auth reply expected on this connection, in order. An entry holds the id of the
-    /// `add_auth` call that waits for the reply, if any.
+    /// The auth replies that are still expected on this connection, in order. Each entry is the id of the
+    /// `add_auth` call waiting for that reply, or `None` if no call is waiting.
     in_flight: VecDeque<Option<CallId>>,
-    /// The `add_auth` calls that complete once a new connection has accepted all stored credentials.
+    /// The `add_auth` calls that are waiting for a new connection. They complete once the server has accepted
+    /// all stored credentials on that connection.
     waiting: VecDeque<CallId>,
 }
 

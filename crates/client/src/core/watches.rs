@@ -33,9 +33,8 @@ impl WatchKind {
     const ALL: [Self; 5] =
         [Self::Data, Self::Exists, Self::Children, Self::Persistent, Self::PersistentRecursive];
 
-    /// Returns the watcher type for a `removeWatches` request that removes only this kind of watch. Returns
-    /// `None` for one-shot watches: the client does not remove those from the server, because they end when
-    /// they fire.
+    /// Returns the `WatcherType` to send in a `removeWatches` request to remove only this kind of watch.
+    /// Returns `None` for one-shot watches, which the client leaves on the server until they fire.
     pub(crate) const fn removal(self) -> Option<WatcherType> {
         match self {
             Self::Data | Self::Exists | Self::Children => None,
@@ -44,7 +43,7 @@ impl WatchKind {
         }
     }
 
-    /// Returns the watch kinds that a `removeWatches` request with the watcher type `watches` removes.
+    /// Returns the kinds of watches that are removed by a `removeWatches` request of type `watches`.
     const fn of(watches: WatcherType) -> &'static [Self] {
         match watches {
             WatcherType::Children => &[Self::Children],
@@ -79,7 +78,7 @@ pub(crate) enum WatchNotification {
 pub(crate) struct Watches {
     paths: BTreeMap<(WatchKind, Arc<str>), BTreeSet<WatcherId>>,
     watchers: BTreeMap<WatcherId, (WatchKind, Arc<str>)>,
-    /// Watchers that were dropped before the reply to the request that sets their watch.
+    /// Watchers that the application dropped before the server confirmed their watch.
     orphans: BTreeSet<WatcherId>,
 }
 
@@ -91,8 +90,8 @@ impl Watches {
         self.watchers.insert(registration.watcher, (registration.kind, path));
     }
 
-    /// Returns the watchers that an event triggers, each with a flag that is `true` if it was one-shot and
-    /// has been removed.
+    /// Returns the watchers triggered by a watch event. Each comes with a flag that is `true` for a one-shot
+    /// watcher, which this call also removes.
     ///
     /// Follows the Java client (`ZKWatchManager.materialize`): recursive watches never receive
     /// `NodeChildrenChanged`, even if the server sent it for another watch.
@@ -135,7 +134,8 @@ impl Watches {
         self.watchers.contains_key(&watcher)
     }
 
-    /// Removes a watcher. Returns its kind and path if it was the last watcher of that kind on the path.
+    /// Removes a watcher. If no other watcher of the same kind remains on the path, returns that kind and
+    /// path.
     pub(crate) fn forget(&mut self, watcher: WatcherId) -> Option<(WatchKind, Arc<str>)> {
         let key = self.watchers.remove(&watcher)?;
         let others = self.paths.get_mut(&key)?;
@@ -158,7 +158,8 @@ impl Watches {
         self.orphans.remove(&watcher)
     }
 
-    /// Removes the watches that the server has removed from a path, and returns their watchers.
+    /// Removes the client's watchers on a path after the server has removed the corresponding watches.
+    /// Returns the removed watchers.
     pub(crate) fn remove(&mut self, removal: WatchRemoval) -> BTreeSet<WatcherId> {
         let path: Arc<str> = removal.path.into();
         let mut gone = BTreeSet::new();
@@ -217,7 +218,7 @@ impl Watches {
     }
 }
 
-/// Returns the size in bytes of a `SetWatches` request for this single path.
+/// Returns the size in bytes of a `SetWatches` request that contains only `path`.
 pub(crate) const fn restore_request_len(path: &str) -> usize {
     SET_WATCHES_FIXED_LEN + 4 + path.len()
 }

@@ -10,8 +10,8 @@ use tokio::io::AsyncReadExt;
 /// The initial and maximum read buffer size. The buffer grows when reads fill it.
 const READ_SIZE_MIN: usize = 4 << 10;
 const READ_SIZE_MAX: usize = 256 << 10;
-/// The write buffer capacity that is kept between writes. Any excess is freed, because most sessions are idle
-/// most of the time.
+/// The maximum capacity that the write buffer keeps between writes. Excess capacity is freed, because most
+/// sessions are idle most of the time.
 const OUTBOX_CAPACITY_MAX: usize = 256 << 10;
 
 /// A connection to a server.
@@ -23,7 +23,8 @@ pub(super) struct Connection {
     outbox: Vec<u8>,
     /// The number of bytes of `outbox` that have been written to the stream.
     sent: usize,
-    /// The number of bytes written on this connection before `outbox` was last refilled.
+    /// The number of bytes written to this connection before the current contents of the write buffer
+    /// (`outbox`).
     sent_before: u64,
     flushed: bool,
 }
@@ -87,7 +88,8 @@ impl Connection {
         self.outbox.len() - self.sent
     }
 
-    /// Clears the outbox and returns it for refilling. Call this only after all of it has been written.
+    /// Clears the write buffer and returns it for refilling. Call this only after the whole buffer has been
+    /// written to the stream.
     pub(super) fn fresh_outbox(&mut self) -> &mut Vec<u8> {
         self.sent_before += self.sent as u64;
         self.sent = 0;

@@ -33,16 +33,16 @@ use zabra_types::Now;
 
 /// The maximum number of commands received in one batch.
 const COMMANDS_MAX: usize = 1024;
-/// The number of unsent bytes above which the I/O task stops accepting new requests from client handles, as
-/// backpressure.
+/// The backpressure threshold. While more than this many bytes are unsent, the client's I/O task accepts no
+/// new requests.
 const OUTBOX_LEN_MAX: usize = 1 << 20;
 
 /// The maximum sleep time of the I/O task's timer. Later deadlines are capped so that `Instant` cannot
 /// overflow.
 const TIMER_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The I/O task that runs a client's state machine until the client has shut down and all its handles have
-/// been dropped.
+/// The I/O task that runs a client's state machine. The task ends once the client has shut down and all
+/// client handles have been dropped.
 pub(crate) struct Driver {
     core: Core,
     dial: Arc<dyn Dial>,
@@ -52,8 +52,8 @@ pub(crate) struct Driver {
     /// polls.
     taken: Vec<Command>,
     handles_dropped: bool,
-    /// Whether the I/O task has yielded to the runtime since its last socket write. It yields once before
-    /// each write, so that other tasks can queue more requests for that write.
+    /// Whether the I/O task has yielded to the runtime since its last socket write. The task yields once
+    /// before each write, so that other tasks can queue more requests to be sent in the same write.
     yielded: bool,
     replies: PendingReplies,
     watchers: HashMap<WatcherId, mpsc::UnboundedSender<WatchNotification>>,
@@ -81,7 +81,7 @@ struct Dialled {
 }
 
 impl Driver {
-    /// Creates the I/O task. `make` builds the client's state machine from the start time.
+    /// Creates the client's I/O task. `make` receives the start time and builds the client's state machine.
     pub(crate) fn new(
         make: impl FnOnce(Now) -> Core,
         dial: Arc<dyn Dial>,

@@ -4,8 +4,9 @@ use crate::core::{CallId, Failure, Reply};
 use crate::handle::ReplySender;
 use std::collections::VecDeque;
 
-/// The reply channels of outstanding requests, indexed by request id. Ids are sequential and replies arrive
-/// almost in order, so the channels are kept in a queue, with `None` for requests that completed early.
+/// The reply channels of outstanding requests, indexed by request id. The channels are stored in a queue
+/// because ids are sequential and replies arrive almost in order. A request that completes out of order
+/// leaves a `None` in the queue.
 #[derive(Debug, Default)]
 pub(super) struct PendingReplies {
     /// The call id of the first entry of `waiting`.

@@ -45,9 +45,9 @@ impl Tls {
         TlsContext::load(options).map(|context| Self(Arc::new(context)))
     }
 
-    /// Creates the transport from Java system properties, which `value` looks up by name. Returns `None`
-    /// unless `zookeeper.client.secure` is `true`. The stores and other settings come from the
-    /// `zookeeper.ssl.*` properties.
+    /// Creates a TLS transport from Java system properties. The `value` callback looks up a property by name.
+    /// Returns `None` unless `zookeeper.client.secure` is `true`. The key store, trust store and other
+    /// settings come from the `zookeeper.ssl.*` properties.
     ///
     /// # Errors
     /// Returns the same errors as [`Tls::new`].
@@ -86,8 +86,8 @@ impl Dial for Tls {
     }
 }
 
-/// Runs a handshake on a dedicated thread, because it may block on a revocation check with the CA. The
-/// handshake is cancelled if this future is dropped.
+/// Runs a TLS handshake on a dedicated thread, because checking certificate revocation with the CA may block.
+/// Dropping this future cancels the handshake.
 async fn handshake_on_thread(handshake: Connect<TcpStream>) -> io::Result<TlsStream<TcpStream>> {
     let (mut sender, receiver) = oneshot::channel();
     let runtime = Handle::current();
@@ -101,8 +101,8 @@ async fn handshake_on_thread(handshake: Connect<TcpStream>) -> io::Result<TlsStr
     receiver.await.map_err(io::Error::other)?
 }
 
-/// A stream wrapper that turns TLS errors into readable messages. With TLS 1.3, a server's rejection of the
-/// client arrives after the handshake.
+/// A stream wrapper that turns TLS errors into readable messages. It is needed after the handshake too,
+/// because with TLS 1.3 the client only learns then that the server rejected it.
 struct ExplainedTlsStream(TlsStream<TcpStream>);
 
 fn explained(error: io::Error) -> io::Error {

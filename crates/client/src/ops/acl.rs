@@ -50,7 +50,8 @@ impl Client {
 }
 
 impl SetAcl {
-    /// Sets the ACL only if its version matches. This is the node's `aversion`, not its data version.
+    /// Sets the ACL only if the node's current ACL version (`aversion`) equals the given value. The node's
+    /// data version is not checked.
     pub const fn version(mut self, aversion: i32) -> Self {
         self.version = aversion;
         self

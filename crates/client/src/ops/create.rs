@@ -16,8 +16,8 @@ use zabra_types::{KeeperError, parent_of};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Created {
-    /// The actual path of the node, including the suffix of a sequential node and the prefix of a protected
-    /// one.
+    /// The actual path of the created node. It includes the sequence number of a sequential node and the GUID
+    /// prefix of a protected node.
     pub path: String,
     /// The `Stat` of the new node.
     pub stat: Stat,
@@ -28,8 +28,9 @@ pub struct Created {
 #[derive(Debug)]
 pub struct Create(CreateParams);
 
-/// The parameters of a create request, kept apart from the public builder so that they can be cloned. The
-/// builder must not be `Clone`, because two protected creates would then share one GUID.
+/// The parameters of a create request. They are separate from the public builder so that they can be cloned.
+/// The builder itself must not be `Clone`, because a cloned protected create would reuse the GUID that
+/// identifies its node.
 #[derive(Clone, Debug)]
 struct CreateParams {
     client: Client,
@@ -147,10 +148,10 @@ impl Create {
         self
     }
 
-    /// Marks the create as idempotent, so that it is retried if the connection breaks before the reply. If
-    /// the retry finds an unmodified node with the same data, the first attempt counts as successful. Has no
-    /// effect on sequential nodes, which get a new name on each attempt. Use [`protected`](Self::protected)
-    /// for those.
+    /// Marks the create as idempotent, so that the client retries it if the connection breaks before the
+    /// reply arrives. If the retry finds that an unmodified node with the same data exists, the create
+    /// succeeds. This has no effect on sequential nodes, because each attempt would create a new node; use
+    /// [`protected`](Self::protected) for those.
     pub const fn idempotent(mut self) -> Self {
         self.0.idempotent = true;
         self
@@ -228,8 +229,8 @@ impl CreateParams {
         Ok(self.client.call(&path, &request, created))
     }
 
-    /// If the first attempt failed because a parent is missing, creates the parents as requested and tries
-    /// again.
+    /// Retries a create that failed because a parent node is missing, after creating the parents. Applies
+    /// only if the caller asked for parents to be created.
     async fn with_parents(&self, first: Result<Created, Error>) -> Result<Created, Error> {
         let (Some(mode), Err(error)) = (self.parents, &first) else { return first };
         let Some(parent) = parent_of(&self.path).filter(|_| error.is_no_node()) else { return first };
@@ -237,7 +238,7 @@ impl CreateParams {
         self.send().await
     }
 
-    /// Retries the create after an attempt with an unknown outcome.
+    /// Retries the create when it is unknown whether the server applied the previous attempt.
     async fn send_again(&self) -> Result<Created, Error> {
         if let Some(guid) = self.protection
             && let Some(found) = protect::find(&self.client, &self.path, guid, self.mode.ephemeral).await?
@@ -252,8 +253,9 @@ impl CreateParams {
         }
     }
 
-    /// Handles `NodeExists` on a retry. Returns the existing node if its data, version and owner show that an
-    /// earlier attempt created it. Otherwise returns the error `refusal`.
+    /// Handles a `NodeExists` error on a retried create. If the existing node's data, version and owner show
+    /// that an earlier attempt created it, returns that node. Otherwise returns the original error,
+    /// `refusal`.
     async fn recover_earlier_create(&self, refusal: Error) -> Result<Created, Error> {
         let (data, stat) = self.client.get(&self.path).or_null().send().await?;
         let owner = if self.mode.ephemeral { self.client.session.session_id().raw() } else { 0 };

@@ -34,8 +34,8 @@ impl Delete {
         self
     }
 
-    /// Marks the delete as idempotent, so that it is retried if the connection breaks before the reply. If
-    /// the retry finds no node, the first attempt counts as successful.
+    /// Marks the delete as idempotent, so that the client retries it if the connection breaks before the
+    /// reply arrives. If the retry finds that the node no longer exists, the delete succeeds.
     pub const fn idempotent(mut self) -> Self {
         self.idempotent = true;
         self

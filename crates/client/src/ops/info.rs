@@ -45,7 +45,7 @@ impl Client {
         WhoAmI { client: self.clone() }
     }
 
-    /// Lists the sorted paths of this session's ephemeral nodes that start with `prefix`. Pass `/` to list
+    /// Lists this session's ephemeral nodes whose paths start with `prefix`, sorted by path. Pass `/` to list
     /// all of them. Requires server version 3.6 or later.
     pub fn ephemerals(&self, prefix: impl Into<String>) -> Ephemerals {
         Ephemerals { client: self.clone(), prefix: prefix.into() }

@@ -71,8 +71,8 @@ pub(crate) trait Operation: Sized + Send + Sync + 'static {
         false
     }
 
-    /// Returns whether a server error in response to a retry proves that the earlier attempt, whose reply was
-    /// lost, had no effect.
+    /// Returns whether this server error, received for a retry, proves that the previous attempt had no
+    /// effect. The previous attempt's reply was lost, so its outcome is otherwise unknown.
     fn is_settled_by(&self, _refusal: KeeperError) -> bool {
         false
     }

@@ -1,4 +1,5 @@
-//! Protected nodes, whose names carry a GUID so that the creator can find them after a connection loss.
+//! Protected nodes. Their names contain a GUID, which lets a client find the node that it created even if the
+//! reply was lost with the connection.
 //!
 //! The prefix is the same as Curator's (`ProtectedUtils`): `_c_`, a GUID and `-`.
 
@@ -16,8 +17,8 @@ fn protection_prefix(guid: Uuid) -> String {
     format!("_c_{guid}-")
 }
 
-/// Finds the znode that an earlier protected create of `path` made, if any, by searching the parent's
-/// children for `guid`.
+/// Checks whether an earlier attempt to create the protected node `path` succeeded, by searching the parent's
+/// children for a name that contains `guid`. Returns the node if found.
 ///
 /// Syncs first, because the create may have reached the leader through a different server than the current
 /// one. Ignores an ephemeral node of an earlier session, because it is about to be deleted.

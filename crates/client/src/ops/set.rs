@@ -113,8 +113,8 @@ impl Operation for Set {
 }
 
 impl Set {
-    /// Handles `BadVersion` on a retry. Returns the node's `Stat` if its version and data show that an
-    /// earlier attempt was applied. Otherwise returns the error `refusal`.
+    /// Handles a `BadVersion` error on a retried write. If the node's version and data show that an earlier
+    /// attempt was applied, returns the node's `Stat`. Otherwise returns the original error, `refusal`.
     async fn recover_earlier_set(&self, refusal: Error) -> Result<Stat, Error> {
         let (data, stat) = self.client.get(&self.path).or_null().send().await?;
         let is_own = stat.version == self.version.wrapping_add(1) && data == self.data;

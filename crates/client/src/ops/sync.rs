@@ -14,9 +14,9 @@ pub struct SyncRequest {
 }
 
 impl Client {
-    /// Waits until the connected server has applied everything that the leader had committed when it received
-    /// the request. A read sent after the sync sees all those changes, even if the sync is not awaited first.
-    /// Current servers ignore the path.
+    /// Waits until the connected server has caught up with everything committed at the time the leader
+    /// received this request. A read sent after the sync sees all those changes, even if the sync is not
+    /// awaited first. Current servers ignore the path.
     ///
     /// # Errors
     /// `NotReadOnly` if the server is read-only because it has no leader.

@@ -130,7 +130,7 @@ impl Transaction {
         self.step(path, Action::Set { data: Some(Bytes::copy_from_slice(data.as_ref())), version })
     }
 
-    /// Makes the most recently added operation store null instead of its data, if it is a create or a set.
+    /// Makes the most recently added operation store null data, if that operation is a create or a set.
     /// ZooKeeper distinguishes null from empty data.
     pub fn null(mut self) -> Self {
         if let Some(Action::Create { data, .. } | Action::Set { data, .. }) =

@@ -1,4 +1,5 @@
-//! Operations on paths and subtrees, which take several requests.
+//! Client operations that need several requests, such as creating a path with its ancestors or deleting a
+//! subtree.
 
 use crate::core::Reply;
 use crate::ops::create::kind_of;
@@ -166,8 +167,8 @@ async fn descendants(client: &Client, path: &str) -> Result<Vec<String>, Error> 
     }
 }
 
-/// Deletes `nodes` in reverse order. Returns the number deleted, and whether any node remains because it
-/// gained children in the meantime.
+/// Deletes `nodes` in reverse order, so that children are deleted before their parents. Returns the number of
+/// nodes deleted, and whether any node could not be deleted because a child was added to it concurrently.
 async fn delete_leaves_first(client: &Client, mut nodes: Vec<String>) -> Result<(u64, bool), Error> {
     let (mut gone, mut left) = (0, false);
     let mut deletes = VecDeque::new();

@@ -50,8 +50,8 @@ impl Client {
     }
 
     /// Removes all of this client's watches of the given type from a node, both on the server and locally.
-    /// Each receives an [`EventType::Removed`](crate::EventType::Removed) event. To cancel a single watch,
-    /// drop its `OneShot` or `WatchStream`.
+    /// Each removed watch receives an [`EventType::Removed`](crate::EventType::Removed) event. To cancel a
+    /// single watch, drop its `OneShot` or `WatchStream`.
     ///
     /// # Errors
     /// `NoWatcher` if there is no such watch.

@@ -28,15 +28,16 @@ const HOST: &str = "_HOST";
 pub struct Kerberos {
     account: Arc<Account>,
     servers: Servers,
-    /// Held during a KDC request, so that an unresponsive KDC does not tie up a growing number of threads.
+    /// A lock that allows only one KDC request at a time, so that an unresponsive KDC cannot block a growing
+    /// number of threads.
     kdc_lock: Arc<Mutex<()>>,
 }
 
 /// The rule for deriving a server's principal.
 #[derive(Clone, Debug)]
 enum Servers {
-    /// A Kerberos service name, such as `zookeeper`, that is combined with each server's host name to form
-    /// its principal.
+    /// A Kerberos service name, such as `zookeeper`. Each server's principal is formed from this name and the
+    /// server's host name.
     OfHosts(String),
     /// An explicit principal, in which `_HOST` is replaced by the server's host name.
     Principal(String),
@@ -77,7 +78,8 @@ impl Kerberos {
         self
     }
 
-    /// Sets the Kerberos service name that is combined with each server's host name to form its principal.
+    /// Sets the Kerberos service name. Each server's principal is formed from this name and the server's host
+    /// name.
     pub(super) fn service_name(mut self, name: String) -> Self {
         self.servers = Servers::OfHosts(name);
         self
@@ -110,8 +112,8 @@ impl SaslMechanism for Kerberos {
     }
 }
 
-/// A Kerberos (GSSAPI) login in progress and the first token to send to the server, or the error that
-/// prevented the login from starting.
+/// The result of starting a Kerberos (GSSAPI) login: either the login state and the first token to send to
+/// the server, or an error.
 #[derive(Debug)]
 struct Ticket(Result<(ClientLogin, Vec<u8>), GssError>);
 

@@ -43,9 +43,10 @@ pub enum LoginConfigError {
     },
 }
 
-/// Returns the SASL mechanism that a Java client would use with these system properties, which `value` looks
-/// up by name. Reads the `Client` section of the JAAS file named by `java.security.auth.login.config`.
-/// Returns `None` if no file is configured, the file has no such section, or `zookeeper.sasl.client=false`.
+/// Returns the SASL mechanism that a Java client would use, given its system properties. The `value` callback
+/// looks up a property by name. The mechanism comes from the `Client` section of the JAAS file at
+/// `java.security.auth.login.config`. Returns `None` if no file is configured, the file has no such section,
+/// or `zookeeper.sasl.client=false`.
 ///
 /// With Kerberos, a server's principal defaults to the host-based service `zookeeper`, whose canonical host
 /// name and realm are determined by `krb5.conf`. `zookeeper.server.principal`,

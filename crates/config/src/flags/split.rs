@@ -31,7 +31,8 @@ pub(super) fn script_variable(text: &str) -> Vec<String> {
     words
 }
 
-/// Splits a variable that Java reads itself, such as `JAVA_TOOL_OPTIONS`: quotes group words, and a backslash is literal.
+/// Splits an environment variable that the JVM reads directly, such as `JAVA_TOOL_OPTIONS`, into flags.
+/// Quoted text stays in one flag, and a backslash has no special meaning.
 ///
 /// An unclosed quote is an error, as in Java. The error does not show the text, which may contain a password.
 pub(super) fn java_variable(text: &str) -> Result<Vec<String>, String> {
@@ -44,8 +45,8 @@ fn is_blank(c: char) -> bool {
     c.is_ascii_whitespace()
 }
 
-/// Splits a string of JVM flags into pieces, starting a new piece at each word that begins with `-` or `@`,
-/// optionally after a quote.
+/// Splits a string of JVM flags before each word that begins with `-` or `@`. An opening quote before that
+/// character is allowed.
 fn pieces(text: &str) -> Vec<&str> {
     let starts_flag = |rest: &str| {
         let name = rest.strip_prefix(QUOTES).unwrap_or(rest).strip_prefix(['-', '@']);

@@ -48,7 +48,8 @@ fn recipients(draft: &mut Draft, value: &str) -> Result<(), InvalidValue> {
     Ok(())
 }
 
-/// Rejects an unknown key. Ignoring a misspelled `archive.recipients` would upload the data unencrypted.
+/// Rejects an unknown `archive.*` key instead of ignoring it. Otherwise a typo in `archive.recipients` would
+/// cause the data to be uploaded unencrypted.
 fn unknown(_: &mut Draft, _: &str, _: &str) -> Result<(), InvalidValue> {
     let names: Vec<_> = KEYS.iter().filter(|key| !key.is_family()).map(|key| key.name).collect();
     Err(InvalidValue::expected(format!("unknown key; expected one of {}", names.join(", "))))

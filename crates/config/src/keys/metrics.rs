@@ -36,7 +36,8 @@ fn custom_provider_key(draft: &mut Draft, name: &str, value: &str) -> Result<(),
     Ok(())
 }
 
-/// Defines a key of the Prometheus provider, for which an invalid value is an error.
+/// Defines a configuration key of the Prometheus metrics provider. An invalid value for such a key is an
+/// error.
 const fn prometheus(name: &'static str, parse: super::Parse) -> Key {
     Key::new(name, parse).file()
 }

@@ -52,7 +52,8 @@ pub(super) struct Key {
     /// The key's name in `zoo.cfg`. A name that ends in a dot, such as `server.`, matches every key with that
     /// prefix.
     pub(super) name: &'static str,
-    /// Alternative names that ZooKeeper's documentation lists but its code does not read.
+    /// Alternative names for the key, which appear in ZooKeeper's documentation although ZooKeeper itself
+    /// does not recognize them.
     pub(super) aliases: &'static [&'static str],
     /// Where the key can be set: in `zoo.cfg`, as a `-D` system property, or both.
     pub(super) reach: KeyScope,
@@ -60,11 +61,11 @@ pub(super) struct Key {
     pub(super) parse: Parse,
     /// The valid range for numeric values.
     pub(super) bound: Bound,
-    /// Whether an invalid value prevents startup instead of falling back to the default. If `None`, startup
-    /// fails only if the key is one that can be set in `zoo.cfg` but not as a system property.
+    /// Whether an invalid value prevents startup (`true`) or is replaced by the default (`false`). If `None`,
+    /// an invalid value prevents startup only for keys that cannot be set as system properties.
     strict: Option<bool>,
-    /// Whether the key's numbers must be decimal, as with Java's `Integer.parseInt`. Otherwise a system
-    /// property also accepts hexadecimal and octal numbers, as with `Integer.getInteger`.
+    /// Whether numeric values must be decimal, as with Java's `Integer.parseInt`. If false, a value given as
+    /// a system property may also be hexadecimal or octal, as with `Integer.getInteger`.
     pub(super) decimal: bool,
     /// Whether the value must be hidden in all output.
     pub(super) secret: bool,
@@ -113,21 +114,21 @@ pub(super) enum Bound {
     Any,
     /// A value below this minimum is invalid.
     Min(i64),
-    /// A value below this minimum is raised to it.
+    /// A value below this minimum is replaced by the minimum.
     Raised(i64),
 }
 
-/// The syntax of a value, with the function that stores it in the configuration being built.
+/// The expected syntax of a configuration value, together with the function that stores the parsed value.
 pub(super) enum Parse {
     /// `true` or `false`.
     Bool(fn(&mut Draft, bool)),
-    /// A boolean setting that is true unless its value is one specific word. The fields are the usual word
-    /// for true (such as `yes`), the only word for false (such as `no`), and the function that stores the
-    /// value.
+    /// A boolean setting where every value means true except one specific word. The fields are the
+    /// conventional word for true (such as `yes`), the one word that means false (such as `no`), and the
+    /// function that stores the value.
     Unless(&'static str, &'static str, fn(&mut Draft, bool)),
-    /// A boolean setting that is false unless its value is one specific word. The fields are the only word
-    /// for true (such as `yes`), the usual word for false (such as `no`), and the function that stores the
-    /// value.
+    /// A boolean setting where every value means false except one specific word. The fields are the one word
+    /// that means true (such as `yes`), the conventional word for false (such as `no`), and the function that
+    /// stores the value.
     Only(&'static str, &'static str, fn(&mut Draft, bool)),
     /// A 32-bit integer.
     Int(fn(&mut Draft, i32)),
@@ -154,7 +155,7 @@ pub(super) enum Parse {
     Ignored,
 }
 
-/// One allowed value of a key with a fixed set of values, and the function that stores it.
+/// One option of an enumerated configuration key: the accepted word, and the function that applies it.
 pub(super) type Choice = (&'static str, fn(&mut Draft));
 
 impl Key {
@@ -213,8 +214,8 @@ impl Key {
         self
     }
 
-    /// Sets a parser for a key that Zabra ignores, so that an invalid value is still rejected, as in
-    /// ZooKeeper.
+    /// Adds validation to a configuration key that Zabra otherwise ignores, so that an invalid value is
+    /// rejected as it is in ZooKeeper.
     const fn validated_as(mut self, parse: Parse) -> Self {
         self.parse = parse;
         self
@@ -289,8 +290,9 @@ pub(super) fn find(name: &str) -> Option<(&'static Key, NameMatch)> {
     all().filter(family).max_by_key(|key| key.name.len()).map(|key| (key, NameMatch::Canonical))
 }
 
-/// Returns whether the value of the key `name` must be hidden: the key is a secret, its name suggests a
-/// secret, or it is a likely misspelling of a secret key.
+/// Returns whether the value of the configuration key `name` must be hidden in output. This is the case if
+/// the key is known to be secret, if its name suggests a secret, or if it looks like a misspelling of a
+/// secret key.
 pub fn is_secret(name: &str) -> bool {
     if let Some((key, _)) = find(name) {
         return key.secret;

@@ -7,8 +7,8 @@ use crate::draft::millis;
 use crate::settings::{ClientAuth, IdentitySource, Secret};
 
 /// Defines the TLS configuration keys for either client ports or quorum ports. The arguments are the key
-/// prefix, the [`Config`](crate::Config) field that the keys set, and the documented default of
-/// `clientHostnameVerification`.
+/// prefix, the [`Config`](crate::Config) field that receives the values, and the default of
+/// `clientHostnameVerification` to show in the documentation.
 macro_rules! rows {
     ($prefix:literal, $tls:ident, $verifies_clients:literal) => {
         [
@@ -136,7 +136,8 @@ macro_rules! rows {
     };
 }
 
-/// TLS keys that exist only once, because they apply to all ports or only to client ports.
+/// The TLS configuration keys that have no separate `ssl.quorum.` variant, because they apply to all ports or
+/// only to client ports.
 pub(super) static SWITCHES: &[Key] = &[
     Key::new("client.portUnification", Bool(|d, on| d.config.listen.port_unification = on))
         .default("false")

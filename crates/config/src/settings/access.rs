@@ -14,7 +14,8 @@ pub struct Access {
     pub skip_acl: bool,
     /// Whether a learner checks ACLs before forwarding a write to the leader (`enableEagerACLCheck`).
     pub eager_acl_check: bool,
-    /// Providers in addition to `digest` and `ip` (`authProvider.N`), sorted by suffix.
+    /// The authentication providers to load in addition to `digest` and `ip` (`authProvider.N`), sorted by
+    /// `N`.
     pub providers: Vec<AuthProvider>,
     /// The `digest` scheme.
     pub digest: DigestAuth,
@@ -23,7 +24,8 @@ pub struct Access {
     /// The schemes that a session must authenticate with (`enforce.auth.*`, `sessionRequireClientSASLAuth`).
     /// `None` means that authentication is optional.
     pub enforced: Option<EnforcedAuth>,
-    /// The names of this ensemble (`ensembleAuthName`). If empty, any name is accepted.
+    /// The ensemble names that clients may send with the `ensemble` authentication scheme
+    /// (`ensembleAuthName`). If empty, any name is accepted.
     pub ensemble_names: BTreeSet<String>,
     /// Whether the admin server takes the client's address from `X-Forwarded-For`
     /// (`IPAuthenticationProvider.usexforwardedfor`).

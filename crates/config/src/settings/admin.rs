@@ -39,8 +39,9 @@ pub struct Admin {
     /// The maximum size of a snapshot that the restore command accepts, both as uploaded and after
     /// decompression (`admin.restore.maxBytes`).
     pub restore_len_max: u64,
-    /// The minimum time between restores (`admin.rateLimiterIntervalInMS`). The same setting also limits
-    /// snapshots, but there ZooKeeper reads it as microseconds; see [`Admin::snapshot_interval`].
+    /// The minimum time between `restore` commands (`admin.rateLimiterIntervalInMS`). The same setting also
+    /// limits `snapshot` commands, for which ZooKeeper treats the value as microseconds; see
+    /// [`Admin::snapshot_interval`].
     pub rate_limiter_interval: Duration,
 }
 
@@ -58,8 +59,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Returns the minimum time between snapshots. This reproduces a unit bug in ZooKeeper, which makes it a
-    /// thousandth of the configured value.
+    /// Returns the minimum time between `snapshot` admin commands. The result is a thousandth of the
+    /// configured interval, to match a unit conversion bug in ZooKeeper.
     pub fn snapshot_interval(&self) -> Duration {
         self.rate_limiter_interval / 1000
     }

@@ -10,23 +10,29 @@ use super::Secret;
 pub struct Archive {
     /// The location of the archive (`archive.url`); `None` if archiving is off.
     pub url: Option<String>,
-    /// How far back the archive can be restored (`archive.retention`); `None` to remove nothing.
+    /// How far back in time a restore from the archive must remain possible (`archive.retention`). `None`
+    /// keeps all archived data.
     pub retention: Option<Duration>,
-    /// The age public keys to which the archive is encrypted (`archive.recipients`).
+    /// The public keys, in the format of the `age` tool, with which the archive is encrypted
+    /// (`archive.recipients`).
     pub recipients: Vec<String>,
-    /// The file of the key that signs checkpoints (`archive.signingKeyFile`); `None` to generate one.
+    /// The path of the private key that signs the archive's checkpoints (`archive.signingKeyFile`). If
+    /// `None`, a key is generated.
     pub signing_key_file: Option<PathBuf>,
     /// The time between uploads while clients write (`archive.interval`).
     pub interval: Duration,
-    /// The lag at which a follower archives in the leader's place (`archive.takeover`).
+    /// How far the archive may fall behind before a follower takes over archiving from the leader
+    /// (`archive.takeover`).
     pub takeover: Duration,
-    /// The maximum size of the files that purging keeps only for the archive (`archive.keepLogBytes`).
+    /// The maximum total size of old files that are spared from purging because their transactions are not
+    /// archived yet (`archive.keepLogBytes`).
     pub kept_log_bytes_max: u64,
     /// Access to an `s3://` location.
     pub s3: S3Access,
 }
 
-/// Access to an S3 bucket. The AWS environment variables supply the values that are `None`.
+/// Settings for accessing an S3 bucket. Fields that are `None` are taken from the standard AWS environment
+/// variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct S3Access {
     /// The URL of an S3-compatible service (`archive.s3.endpoint`).

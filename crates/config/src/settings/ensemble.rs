@@ -22,8 +22,8 @@ pub struct Ensemble {
     pub init_limit_ticks: u32,
     /// Ticks that a learner may fall behind (`syncLimit`); never 0.
     pub sync_limit_ticks: u32,
-    /// Ticks that a learner may take to connect (`connectToLearnerMasterLimit`). `None` means
-    /// `init_limit_ticks`.
+    /// The time, in ticks, that a learner may take to connect (`connectToLearnerMasterLimit`). If `None`,
+    /// `init_limit_ticks` is used.
     pub connect_limit_ticks: Option<u32>,
     /// The members at startup. At run time, the Zab peer tracks the current members.
     pub members: Members,

@@ -79,11 +79,12 @@ pub struct Config {
     pub reconfig_enabled: bool,
     /// Whether read-only clients are served while the server has no quorum (`readonlymode.enabled`).
     pub read_only_mode: bool,
-    /// The Java system properties that the flags and the file correspond to, by full name
-    /// (`zookeeper.snapCount`). Unknown keys appear only here.
+    /// The Java system properties equivalent to the JVM flags and the configuration file, indexed by full
+    /// name (such as `zookeeper.snapCount`). This is the only place where unknown keys are stored.
     pub system_properties: BTreeMap<String, String>,
-    /// Values hidden from `system_properties`: `-D` flags whose names suggest a secret, and values that look
-    /// like a pasted private key. The JAAS file may still refer to them as `${NAME}`.
+    /// Secret values that are left out of `system_properties`: `-D` flags whose names suggest a secret, and
+    /// values that look like a pasted private key. They are stored here because the JAAS file may refer to
+    /// them as `${NAME}`.
     pub secret_flags: BTreeMap<String, Secret>,
 }
 
@@ -115,7 +116,8 @@ impl Source {
 }
 
 impl fmt::Display for Source {
-    /// Describes the source in a way that helps an operator identify the process.
+    /// Formats the configuration's source, such as the file's path, to help an operator tell which server
+    /// process this is.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Embedded => f.write_str("no configuration file"),
@@ -146,8 +148,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Returns the defaults for keys that a file does not set. They include no client port and no data
-    /// directory.
+    /// Returns the base configuration used when loading a file, with every key at its default. It has no
+    /// client port and no data directory.
     pub(crate) fn unset() -> Self {
         Self {
             source: Source::Embedded,

@@ -10,16 +10,17 @@ pub struct QuorumSettings {
     pub standalone_enabled: bool,
     /// Whether the quorum and election ports bind all local addresses (`quorumListenOnAllIPs`).
     pub listen_on_all_ips: bool,
-    /// Whether a server that restarts with an empty data directory must check that no ensemble exists yet
-    /// before it votes, which prevents data loss (see `zabra_server::Founding`). There is no configuration
-    /// key for this, because the check may require a restart, which the program that runs the server must
-    /// perform.
+    /// Whether a server with an empty data directory must confirm that the ensemble is new before voting.
+    /// Voting in an existing ensemble with an empty disk could lose data (see `zabra_server::Founding`). This
+    /// has no configuration key, because the check may require a restart, which the program that runs the
+    /// server must perform.
     pub guards_founding: bool,
     /// Whether observers write transaction logs and snapshots (`syncEnabled`).
     pub observer_sync: bool,
     /// The port on which followers serve observers (`observerMasterPort`). `None` disables it.
     pub observer_master_port: Option<u16>,
-    /// Bytes of recent packets that a follower keeps for observers (`observerMaster.sizeLimit`).
+    /// The maximum size in bytes of the recent packets that a follower keeps for the observers that it serves
+    /// (`observerMaster.sizeLimit`).
     pub observer_master_bytes_max: u32,
     /// The maximum delay before an observer reconnects (`observer.reconnectDelayMs`).
     pub observer_reconnect_delay: Duration,

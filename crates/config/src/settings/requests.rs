@@ -10,8 +10,8 @@ pub struct Requests {
     /// The number of bytes by which a string or buffer in a record may exceed `packet_max`
     /// (`jute.maxbuffer.extrasize`). At least 1024.
     pub extra_size: u32,
-    /// The limit on outstanding requests across all connections (`globalOutstandingLimit`). Above it, the
-    /// server stops reading from each connection that already has a request outstanding.
+    /// The limit on outstanding requests across all connections (`globalOutstandingLimit`). While the limit
+    /// is exceeded, the server stops reading from every connection that already has an outstanding request.
     pub outstanding_max: u32,
     /// The limit on large requests (`largeRequestThreshold`, `largeRequestMaxBytes`). `None` means no limit.
     pub large: Option<LargeRequests>,
@@ -106,18 +106,18 @@ pub struct ConnectionThrottle {
     /// The decrease in the drop probability when the bucket has refilled
     /// (`connection_throttle_drop_decrease`).
     pub drop_decrease: f64,
-    /// The fraction of the connection throttle's tokens that may be in use while the token bucket still
-    /// counts as refilled (`connection_throttle_decrease_ratio`). While it is refilled, the probability of
-    /// dropping new connections decreases.
+    /// The threshold below which the connection throttle lowers its probability of dropping new connections,
+    /// expressed as the fraction of the bucket's tokens that are in use
+    /// (`connection_throttle_decrease_ratio`).
     pub decrease_ratio: f64,
-    /// Whether a connection's cost in tokens depends on its kind of session, instead of always being one
-    /// (`connection_throttle_weight_enabled`).
+    /// Whether the connection throttle charges a different number of tokens for each kind of session
+    /// (`connection_throttle_weight_enabled`). If false, every connection costs one token.
     pub weighted: bool,
-    /// The number of throttle tokens that a new global session costs.
+    /// The number of tokens that the connection throttle charges for a new global session.
     pub global_session_weight: u32,
-    /// The number of throttle tokens that a new local session costs.
+    /// The number of tokens that the connection throttle charges for a new local session.
     pub local_session_weight: u32,
-    /// The number of throttle tokens that reconnecting to an existing session costs.
+    /// The number of tokens that the connection throttle charges for reconnecting to an existing session.
     pub renew_session_weight: u32,
 }
 

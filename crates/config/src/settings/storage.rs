@@ -32,9 +32,9 @@ pub struct Storage {
     /// The number of committed proposals kept in memory to sync learners that are slightly behind
     /// (`commitLogCount`). At least 500.
     pub commit_log_count: u32,
-    /// The size limit for syncing a learner from the transaction log on disk, as a fraction of the snapshot
-    /// size (`snapshotSizeFactor`). A learner that is missing more gets a snapshot. A negative value disables
-    /// syncing from the log on disk.
+    /// The maximum amount of on-disk transaction log to send when syncing a learner, as a fraction of the
+    /// snapshot size (`snapshotSizeFactor`). A learner that is further behind gets a snapshot instead. A
+    /// negative value disables syncing from the on-disk log.
     pub snapshot_size_factor: f64,
     /// Whether a write is acknowledged only after fsync (`forceSync`).
     pub force_sync: bool,
@@ -42,8 +42,8 @@ pub struct Storage {
     pub sync_warning_threshold: Duration,
     /// The maximum time a flush waits for more transactions to batch (`flushDelay`).
     pub flush_delay: Duration,
-    /// How long a delayed log flush waits for another transaction before it flushes early
-    /// (`maxWriteQueuePollTime`).
+    /// The maximum time that the log writer waits for the next transaction while delaying a flush
+    /// (`maxWriteQueuePollTime`). If none arrives, it flushes early.
     pub write_queue_poll_max: Duration,
     /// The maximum number of transactions per flush (`maxBatchSize`).
     pub batch_max: u32,

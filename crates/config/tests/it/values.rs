@@ -12,8 +12,8 @@ use zabra_types::Zxid;
 
 use super::config;
 
-/// A test case: one or more configuration lines, and a predicate that holds for the resulting `Config` only
-/// if the lines are present.
+/// A test case: one or more configuration lines, and a predicate on `Config` that must be true with those
+/// lines and false without them.
 type Case = (&'static str, fn(&Config) -> bool);
 
 /// A test case for a TLS key: the line without its `ssl.` or `ssl.quorum.` prefix, and a predicate on the

@@ -14,19 +14,19 @@ use super::ApiError;
 /// The maximum size in bytes of an API request body. It is large enough for the data of the largest znodes,
 /// escaped as JSON.
 const LEN_MAX: usize = 32 * MIB;
-/// The maximum time for a request body to arrive. Without it, a slow client could hold its share of the
-/// memory budget for ever.
+/// The timeout for receiving a request body. Without a timeout, a slow client could keep its reserved share
+/// of the console's memory indefinitely.
 const TIME_MAX: Duration = Duration::from_secs(120);
 /// Maximum number of keys and values in a body. An import of 500 znodes with 50 ACL entries each has fewer.
 const ITEMS_MAX: usize = 200_000;
 /// Maximum nesting depth of arrays and objects. An import has five levels.
 const DEPTH_MAX: usize = 32;
-/// An upper bound on the bytes that the JSON parser allocates per key or value, not counting the text itself.
-/// This includes unknown fields, which the parser also buffers.
+/// An upper bound on the JSON parser's memory overhead per key or value, in bytes, excluding the text itself.
+/// Unknown fields cost the same, because the parser buffers them too.
 const ITEM_COST: usize = 160;
 
-/// An HTTP request body that has been read into memory, together with its reservation against the console's
-/// memory limit.
+/// An HTTP request body that has been read into memory. It counts towards the console's memory limit until it
+/// is dropped.
 #[derive(Debug, Default)]
 pub(super) struct RequestBody {
     pub(super) bytes: Vec<u8>,

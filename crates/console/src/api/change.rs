@@ -1,5 +1,5 @@
-//! Handlers that change znodes. They act as an ordinary client: through the client port, with the caller's
-//! login.
+//! API handlers that change znodes. Each connects to the client port as an ordinary ZooKeeper client, using
+//! the HTTP caller's credentials.
 //!
 //! The server sees the console's client session as coming from the server's own machine, so an `ip` ACL entry
 //! may grant it more than the HTTP caller has. Each change is therefore first checked against the HTTP
@@ -24,14 +24,14 @@ use crate::Console;
 
 /// The timeout for establishing a session.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// The session timeout. Each session lasts for one request.
+/// The timeout of the ZooKeeper session that the console opens for each change request.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of znodes deleted or imported in one transaction.
 const BATCH_MAX: usize = 500;
 /// Maximum number of znodes in one recursive delete.
 const DELETED_MAX: usize = 100_000;
-/// The suffix that replaces the password hash of a `digest` ACL entry when the ACL is read without the ADMIN
-/// permission.
+/// The suffix that the server shows in place of a `digest` ACL entry's password hash if the reader lacks the
+/// ADMIN permission.
 const MASKED_HASH: &str = ":x";
 
 pub(super) async fn create(console: &Console, call: &ApiRequest) -> ApiResult {
@@ -236,7 +236,8 @@ pub(super) async fn import(console: &Console, call: &ApiRequest) -> ApiResult {
     to_json(&done)
 }
 
-/// Checks that the HTTP caller, rather than the console's own session, has the permission `want` on `path`.
+/// Checks that the HTTP caller has the permission `want` on the znode at `path`. The check uses the caller's
+/// identities, not those of the console's own ZooKeeper session.
 fn check_permission(console: &Console, call: &ApiRequest, path: &str, want: Perms) -> Result<(), ApiError> {
     let allowed = console.inspector.check(path, want, &call.caller.identities);
     allowed.map_err(|error| ApiError::of_node(error, path))

@@ -29,10 +29,11 @@ pub(crate) use budget::Budget;
 
 /// Maximum number of query parameters. No route has more than a few.
 const PARAMETERS_MAX: usize = 64;
-/// The bytes reserved against the console's memory limit for one read request: enough for a large znode or a
-/// list of paths, plus its JSON encoding.
+/// The memory to reserve for one API read request, in bytes. It is enough for a large znode or a list of
+/// paths, plus the JSON encoding.
 const READ_COST: usize = 16 * MIB;
-/// The memory reserved for one page of an export, whose 4 MiB of data can grow sixfold as JSON.
+/// The memory to reserve for one page of an export. A page has up to 4 MiB of znode data, which can become
+/// six times larger when encoded as JSON.
 const EXPORT_COST: usize = 32 * MIB;
 /// The memory reserved for the client session that makes a change.
 const SESSION_COST: usize = MIB;

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{TIMEOUT, TestServer};
 
-/// A request whose announced body never arrives.
+/// An HTTP request whose headers declare a body that is never sent.
 const STALLED: &str = "PUT /api/v1/node HTTP/1.1\r\nHost: localhost\r\nAuthorization: digest a:b\r\n\
                        Content-Length: 10\r\n\r\n";
 

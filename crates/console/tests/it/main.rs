@@ -209,8 +209,9 @@ fn traffic_report_still_lists_client_after_it_disconnects() {
     assert!(busiest["requests"].as_f64().unwrap() > 0.0, "{busiest}");
 }
 
-/// Checks that a remote caller does not gain permissions that an ACL grants to the loopback address, even
-/// though the console's own client session connects from that address.
+/// Checks that a remote HTTP caller does not get the permissions that an ACL grants to the loopback address.
+/// This is a risk because the console performs the caller's changes through a ZooKeeper session that connects
+/// from loopback.
 #[test]
 fn remote_caller_does_not_inherit_loopback_permissions() {
     let running = TestServer::start_with(|config| config.access.use_x_forwarded_for = true);
@@ -274,8 +275,8 @@ fn paginated_children_search_and_export_return_every_znode() {
     }
 }
 
-/// Checks that search and export skip subtrees that the caller may not read, even if the caller points the
-/// `after` pagination cursor into one.
+/// Checks that search and export skip subtrees that the caller may not read, even if the `after` pagination
+/// cursor is a path inside such a subtree.
 #[test]
 fn search_and_export_skip_unreadable_subtrees() {
     let running = TestServer::start(ConsoleMode::Full);

@@ -1,5 +1,5 @@
-//! A socket that closes when it is idle, or when the port is at its connection limit and another client is
-//! waiting.
+//! A socket wrapper for HTTP connections. It closes the connection after an idle timeout, or to make room for
+//! a waiting client when the port is at its connection limit.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,8 +14,8 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::transport::Stream;
 
-/// The maximum number of bytes that a vectored write copies into one buffer, so that a short HTTP response
-/// goes out in one packet.
+/// The maximum number of bytes of a vectored write that are merged into one buffer. Merging lets a short HTTP
+/// response be sent in a single packet.
 const JOINED_MAX: usize = 16 << 10;
 
 /// Tracks whether an HTTP connection is busy, idle or closed. Shared by the connection's socket, its request
@@ -29,7 +29,7 @@ struct State {
     working: usize,
     last_active: Instant,
     is_closed: bool,
-    /// Notified when the connection has to end after its current request.
+    /// Notified when the HTTP connection must close after finishing its current request.
     eviction: Arc<Notify>,
     /// The waker of the task that last polled the socket, woken when the connection is forcibly closed.
     waker: Option<Waker>,
@@ -48,7 +48,8 @@ impl Activity {
         BusyGuard(self.clone())
     }
 
-    /// Returns how long the server has been waiting for the client, or `None` while it is handling a request.
+    /// Returns how long the connection has been idle, waiting for the client. Returns `None` while the server
+    /// is handling a request.
     pub(super) fn idle_time(&self, now: Instant) -> Option<Duration> {
         let state = self.0.lock();
         (state.working == 0).then(|| now.saturating_duration_since(state.last_active))
@@ -81,8 +82,8 @@ impl Activity {
     }
 }
 
-/// A guard that suspends a connection's idle timeout while the server handles one of its requests. Do not
-/// hold the guard while waiting for the client.
+/// A guard that suspends an HTTP connection's idle timeout while the server handles a request. Do not hold
+/// the guard while waiting for data from the client.
 #[derive(Debug)]
 pub struct BusyGuard(Activity);
 
@@ -186,8 +187,8 @@ impl AsyncWrite for IdleTimeoutStream {
         self.get_mut().poll_transfer(cx, |stream, cx| stream.poll_write(cx, bytes))
     }
 
-    /// Returns true, because hyper otherwise copies each response into a per-connection buffer that no memory
-    /// budget counts.
+    /// Always returns `true`. Otherwise hyper would copy each response into a per-connection buffer, which
+    /// the HTTP memory budget does not account for.
     fn is_write_vectored(&self) -> bool {
         true
     }

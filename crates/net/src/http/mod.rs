@@ -22,7 +22,7 @@ use serve::Limits;
 pub use serve::{HostLimit, serve_once};
 use zabra_config::Endpoint;
 
-/// The maximum size of the request line and headers on the server's own ports.
+/// The maximum combined size in bytes of an HTTP request line and headers on the Zabra server's HTTP ports.
 const HEAD_LEN_MAX: usize = 64 << 10;
 
 /// Information about an HTTP client, available to handlers.
@@ -111,9 +111,9 @@ pub fn start(bound: BoundListener, service: HttpService, stop: &watch::Receiver<
     address
 }
 
-/// Serves `router` over HTTP or HTTPS for a program other than the Zabra server, with the same connection limits
-/// as Zabra's admin server. Returns once `stop` has completed and the requests in progress have been
-/// answered. Handlers can extract `ConnectInfo<`[`Peer`]`>`.
+/// Serves `router` over HTTP or HTTPS with the same connection limits as Zabra's admin server. Intended for
+/// programs other than the Zabra server. Returns once the `stop` future has completed and all requests in
+/// progress have been answered. Handlers can extract `ConnectInfo<`[`Peer`]`>`.
 pub async fn serve_http(
     listener: TcpListener,
     security: Security,

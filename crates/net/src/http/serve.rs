@@ -34,8 +34,8 @@ const CONNECTIONS_MAX: usize = 200;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 /// The time allowed for a rejected client to read the 503 response.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of refused connections that are being sent a 503 response at the same time. Further
-/// refused connections are closed without a response.
+/// The maximum number of 503 responses that may be in progress at once for refused connections. Beyond this
+/// number, refused connections are closed without a response.
 const REFUSALS_MAX: usize = 100;
 
 /// The per-connection limits of a port.
@@ -52,8 +52,8 @@ pub(super) struct Limits {
 pub struct HostLimit {
     /// The maximum number of active and queued connections from one IP address, or `None` for no limit.
     pub connections_max: Option<NonZeroUsize>,
-    /// The name of the configuration setting for the per-IP connection limit, quoted in the error sent to
-    /// refused clients.
+    /// The name of the configuration key that sets the per-IP connection limit. The error sent to refused
+    /// clients mentions this name.
     pub setting: &'static str,
 }
 
@@ -146,8 +146,8 @@ async fn serve(
     let _ = connection.await;
 }
 
-/// Answers one request on a connection that another protocol's port accepted. `received` holds the bytes that
-/// were already read from `stream`.
+/// Answers a single HTTP request that arrived on a port meant for another protocol. `received` contains the
+/// bytes that were already read from `stream`.
 pub async fn serve_once(
     stream: Stream,
     received: Vec<u8>,
@@ -164,7 +164,8 @@ pub async fn serve_once(
     let _ = builder.keep_alive(false).serve_connection(TokioIo::new(socket), service).await;
 }
 
-/// Returns the service for one connection, which tells the router's handlers who the client is.
+/// Returns the HTTP service for one connection. The service attaches the client's details to each request
+/// before passing the request to the router.
 fn service(
     router: Router,
     socket: &IdleTimeoutStream,

@@ -10,16 +10,17 @@ use tokio::time::Instant;
 use super::idle::Activity;
 use crate::budget::WAIT_MAX;
 
-/// How long an HTTP connection must be idle before it can be closed to make room for a waiting client. This
-/// applies when the two clients' hosts have about the same number of connections. The delay avoids closing
-/// connections during a burst of ordinary requests.
+/// The minimum idle time before an HTTP connection may be closed to make room for a waiting client. The
+/// minimum keeps connections from being closed during a burst of ordinary requests. It applies when the idle
+/// client's host and the waiting client's host have about the same number of connections.
 pub(super) const IDLE_MIN: Duration = Duration::from_secs(1);
 
-/// How long an HTTP connection that was asked to close may keep transferring data before it can be closed
-/// forcibly to make room for waiting clients.
+/// The grace period for an HTTP connection that was asked to close. If the connection is still transferring
+/// data after this time, it may be closed forcibly to make room for waiting clients.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The active, evicted and queued connections of an HTTP port. All lists are ordered oldest first.
+/// The connections of an HTTP port: those being served, those asked to close (evicted), and those waiting in
+/// the queue. All lists are ordered oldest first.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     served: Vec<(IpAddr, Activity)>,
@@ -28,8 +29,8 @@ pub(super) struct Slots<T> {
     evicted: Vec<(Instant, Activity)>,
     /// Accepted connections that are waiting to be served, with the time of their arrival.
     waiting: Vec<(IpAddr, (Instant, T))>,
-    /// The maximum number of active connections, and also of queued ones. Up to a quarter as many evicted
-    /// connections may still be finishing a request.
+    /// The maximum number of active connections. The same limit applies to queued connections. In addition,
+    /// up to `capacity / 4` connections that were asked to close may still be finishing a request.
     capacity: usize,
 }
 
@@ -47,9 +48,9 @@ impl<T> Slots<T> {
         self.waiting.push((host, (now, connection)));
     }
 
-    /// Removes and returns a queued connection that should be refused, if any. This is one that has waited
-    /// too long or, if the queue is over its limit, the oldest one from the host with the most queued
-    /// connections.
+    /// Removes and returns a queued connection that should be refused, if any. A connection is refused if it
+    /// has waited too long. If the queue is too long, the host with the most queued connections loses its
+    /// oldest one.
     pub(super) fn reject(&mut self, now: Instant) -> Option<T> {
         let (_, (arrived, _)) = self.waiting.first()?;
         let place = if now.saturating_duration_since(*arrived) >= WAIT_MAX {
@@ -64,9 +65,9 @@ impl<T> Slots<T> {
         Some(connection)
     }
 
-    /// Removes a host's oldest queued connection if the host has more than `max` active and queued
-    /// connections. Refusing the newest instead would let stalled clients behind a proxy lock out the proxy's
-    /// other clients.
+    /// Removes a host's oldest queued connection if the host has more than `max` connections, active and
+    /// queued combined. The oldest is chosen because many clients may share a proxy's address, and stalled
+    /// ones would otherwise lock out the rest.
     pub(super) fn reject_excess(&mut self, host: IpAddr, max: usize) -> Option<T> {
         let served = self.served.iter().filter(|(own, activity)| *own == host && !activity.is_closed());
         let count = served.count() + self.waiting.iter().filter(|(own, _)| *own == host).count();
@@ -75,8 +76,8 @@ impl<T> Slots<T> {
         Some(connection)
     }
 
-    /// Starts serving a queued connection from the host with the fewest active connections, if the port is
-    /// below its connection limit or another connection can be evicted.
+    /// Starts serving a queued connection, if the port is below its connection limit or an active connection
+    /// can be evicted. Picks the connection whose host has the fewest active connections.
     pub(super) fn admit(&mut self, now: Instant) -> Option<(T, Activity)> {
         self.served.retain(|(_, activity)| !activity.is_closed());
         let counts = count_by_host(&self.served);
@@ -102,8 +103,8 @@ impl<T> Slots<T> {
         Some((connection, activity))
     }
 
-    /// Returns whether one more connection can be evicted. If too many evicted connections are still open,
-    /// first tries to force-close one whose client has stalled or is too slow.
+    /// Returns whether another HTTP connection may be asked to close (evicted). If too many evicted
+    /// connections are still open, first tries to force-close one whose client has stalled or is too slow.
     fn make_room_to_evict(&mut self, now: Instant) -> bool {
         self.evicted.retain(|(_, activity)| !activity.is_closed());
         if self.evicted.len() < self.capacity.div_ceil(4) {

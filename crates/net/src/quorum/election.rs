@@ -40,8 +40,9 @@ use crate::transport::{ReadHalf, Stream, WriteHalf};
 const PENDING_HELLOS_MAX: usize = 1024;
 /// The id sent by an observer that has no id of its own (`QuorumPeer.OBSERVER_ID`).
 const OBSERVER_WITHOUT_ID: ServerId = ServerId::new(i64::MAX);
-/// The delays between attempts to connect back to a server's election port. A server with a smaller id asks
-/// for such a connection, because the larger id always opens it.
+/// The delays between attempts to open an election connection that another server has requested. As in
+/// ZooKeeper, the server with the larger id always opens the connection, so a server with a smaller id must
+/// ask it to connect back.
 const CALLBACK_DELAYS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_millis(100), Duration::from_millis(400)];
 /// The buffer space in bytes reserved for each read.
@@ -80,8 +81,8 @@ struct Inner {
     handle_inputs: HandleInputs,
     fail: Fail,
     slots: Mutex<Slots>,
-    /// A lock held from the moment an election connection opens or closes until the Zab state machine has
-    /// been notified, so that it sees these events in order.
+    /// A lock that ensures that the Zab state machine sees election connections open and close in the correct
+    /// order. It is held from each such event until the state machine has been notified.
     order: Mutex<()>,
     pending_hellos: Semaphore,
     /// The next temporary server id for an observer that connects without an id of its own. Counts down from
@@ -236,8 +237,8 @@ impl Inner {
         }
     }
 
-    /// Connects to a server that asked this one to connect back. Retries, because that server may not be
-    /// listening yet.
+    /// Opens an election connection to a server that has asked this server to connect back. Retries on
+    /// failure, because the other server may not be listening yet.
     async fn call(self: Arc<Self>, to: ServerId, endpoints: Vec<Endpoint>) {
         for pause in CALLBACK_DELAYS {
             if Arc::clone(&self).attempt(to, endpoints.clone()).await {
@@ -251,9 +252,10 @@ impl Inner {
         self.attempt(to, endpoints).await;
     }
 
-    /// Sends the initial message of an election connection, then authenticates if that is configured. Any
+    /// Sends the initial message on an election connection, then authenticates if SASL is configured. Any
     /// extra bytes received are left in `ahead`. The message must be sent in a single write, because
-    /// ZooKeeper expects all of its addresses to be readable once their first byte has arrived.
+    /// ZooKeeper assumes that the whole address list is available as soon as the first byte of the list
+    /// arrives.
     ///
     /// # Errors
     /// Returns a description of the failure if the connection breaks or authentication fails.
@@ -321,8 +323,9 @@ impl Inner {
         }
     }
 
-    /// Handles a request from server `to` that this server connect back to it. A server with a smaller id
-    /// must ask, because election connections are always opened by the larger id.
+    /// Handles a request from the server `to` to open an election connection to it. Election connections are
+    /// always opened by the server with the larger id, so a server with a smaller id has to send such a
+    /// request.
     fn call_back(self: &Arc<Self>, to: ServerId, remote: SocketAddr, addresses: &[String]) {
         let mut endpoints: Vec<_> = addresses
             .iter()
@@ -503,8 +506,8 @@ fn missing_in(text: &str, other: &str) -> String {
     missing.collect::<Vec<_>>().join(", ")
 }
 
-/// Returns whether two lines describe the same member. A wildcard matches any host, because operators often
-/// write 0.0.0.0 in a server's own line.
+/// Returns whether two `server.N` lines describe the same member. A wildcard address matches any host,
+/// because operators often use 0.0.0.0 for a server's own address in its configuration.
 fn is_same_member(line: &str, other: &str) -> bool {
     // Splits a line into the key, the host and the rest.
     fn parts(line: &str) -> Option<(&str, &str, &str)> {

@@ -41,8 +41,8 @@ use crate::Suspension;
 use crate::sasl::QuorumLogin;
 use crate::transport::Stream;
 
-/// The bit that distinguishes the ids of incoming quorum connections (bit set) from those of connections that
-/// this server opened (bit clear).
+/// The bit that is set in the id of every incoming quorum connection, and clear in the id of every outgoing
+/// one.
 const ACCEPTED: u64 = 1 << 63;
 
 /// A function that builds the Zab state machine's input event for a newly accepted connection.
@@ -64,16 +64,18 @@ pub struct LinkOptions {
     /// The maximum number of unsent bytes queued on one quorum connection. Exceeding it closes the
     /// connection.
     pub queue_bytes_max: usize,
-    /// How long the remote server may go without reading pending data before its quorum connection is closed.
+    /// The write timeout of a quorum connection. The connection is closed if the remote server reads none of
+    /// the pending data for this long.
     pub stall_max: Duration,
     /// The interval at which snapshot download progress is reported to the Zab state machine.
     pub progress_interval: Duration,
-    /// The SASL authentication that precedes all other traffic, or `None` if it is disabled.
+    /// The SASL settings for authenticating each quorum connection before it is used, or `None` if quorum
+    /// SASL is disabled.
     pub login: Option<Arc<QuorumLogin>>,
 }
 
-/// Access to the log and snapshots that links send to learners and receive from a leader. Methods are called
-/// on threads that may block.
+/// Storage access for syncing a learner with its leader: reads the transaction log, and writes and reads
+/// snapshots. The methods are called on threads that are allowed to block.
 pub trait HistoryStore: Send + Sync {
     /// Prevents old logs from being purged until the returned guard is dropped.
     fn suspend_purge(&self) -> Option<Suspension>;
@@ -89,14 +91,15 @@ pub trait HistoryStore: Send + Sync {
         each: &mut dyn FnMut(Zxid, &[u8]) -> io::Result<()>,
     ) -> Result<(), String>;
 
-    /// Writes the database in the format that follows a SNAP packet.
+    /// Serializes the database to `out`, in the format that a leader sends to a learner after a SNAP packet.
     ///
     /// # Errors
     /// Fails if writing to `out` fails.
     fn write_snapshot(&self, out: &mut dyn Write) -> Result<(), String>;
 
-    /// Reads the database that follows a SNAP packet with this zxid, without reading past its end. Snapshots
-    /// are suspended until the database is installed or dropped.
+    /// Reads the snapshot that the leader sends after a SNAP packet, without reading past its end. `zxid`
+    /// comes from that packet. This server takes no snapshots of its own until the received one is installed
+    /// or dropped.
     ///
     /// # Errors
     /// Fails if the data is not a valid database or if reading `input` fails.
@@ -120,7 +123,7 @@ struct Inner {
     fail: Fail,
     history: Arc<dyn HistoryStore>,
     links: Mutex<BTreeMap<LinkId, Link>>,
-    /// The send queues of the quorum connections that have new data for the next [`Links::flush`] to write.
+    /// The send queues that have new data. The next call to [`Links::flush`] writes them to their sockets.
     queues_to_flush: Mutex<Vec<Arc<Queue>>>,
     accepted: AtomicU64,
     /// Limits the number of incoming quorum connections that have not completed SASL authentication yet.
@@ -145,7 +148,7 @@ impl Drop for Links {
 pub struct LinkStatus {
     /// The remote end of the quorum connection: its socket address, or `server N` for an outgoing connection.
     pub remote: String,
-    /// The time the link was established, in milliseconds since the Unix epoch.
+    /// The time when the quorum connection was established, in milliseconds since the Unix epoch.
     pub established_ms: i64,
     /// The number of packets received.
     pub received: u64,
@@ -193,7 +196,8 @@ impl Drop for Link {
     }
 }
 
-/// The reason a quorum connection ended, when the local Zab state machine did not close it.
+/// The reason a quorum connection ended unexpectedly, that is, without the local Zab state machine closing
+/// it.
 #[derive(Debug, thiserror::Error)]
 enum LinkError {
     #[error("the connection was closed by the other server")]
@@ -362,8 +366,8 @@ impl Links {
         self.inner.links.lock().remove(&link).is_some()
     }
 
-    /// Applies a transaction to the snapshot received from the leader on `link`, before that snapshot is
-    /// installed.
+    /// Applies a transaction to the not yet installed snapshot that the leader sent over the connection
+    /// `link`.
     ///
     /// # Errors
     /// Fails if `payload` is not a valid transaction.
@@ -463,8 +467,8 @@ impl Inner {
         self.serve(link, stream, ahead, accepted(link));
     }
 
-    /// Spawns the reader and writer tasks of a quorum connection. The Zab state machine receives the input
-    /// `first` before any packet from this connection.
+    /// Spawns the reader and writer tasks of a quorum connection. The event `first` is delivered to the Zab
+    /// state machine before any packet from this connection.
     fn serve(self: &Arc<Self>, id: LinkId, stream: Stream, ahead: BytesMut, first: Input) {
         let mut links = self.links.lock();
         // The link may have been closed while it was connecting.

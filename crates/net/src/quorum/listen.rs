@@ -26,9 +26,10 @@ const BIND_PAUSE: Duration = Duration::from_secs(1);
 /// The delay after `accept` fails, for example because file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Orders a server's startup: all ports first try to bind, then the Zab state machine starts sending votes,
-/// and then the ports accept connections. Binding comes first because a server that receives a vote may
-/// connect back immediately, and would not retry soon if that connection were refused.
+/// A barrier that orders server startup: first all ports try to bind, then the Zab state machine starts
+/// sending votes, and then the ports accept connections. Ports must bind before votes are sent, because a
+/// peer that receives a vote may connect back immediately, and would not retry soon if that connection were
+/// refused.
 #[derive(Clone, Debug)]
 pub struct StartupBarrier(Arc<Barrier>);
 
@@ -70,8 +71,8 @@ pub struct PortOptions {
     pub security: Security,
     /// The TLS handshake timeout.
     pub handshake_timeout: Duration,
-    /// The ensemble members against whose host names and addresses a connecting server's certificate is
-    /// checked. `None` skips the check (`ssl.quorum.clientHostnameVerification`).
+    /// The ensemble members. A connecting server's certificate is checked against their host names and
+    /// addresses. `None` skips the check (`ssl.quorum.clientHostnameVerification`).
     pub names: Option<Directory>,
 }
 
@@ -136,8 +137,9 @@ impl Drop for Port {
     }
 }
 
-/// Checks that the client's certificate, if it presented one, matches its IP address or a host of the
-/// ensemble. The reverse DNS name is accepted only with `ssl.quorum.allowReverseDnsLookup`.
+/// Checks that the connecting server's certificate, if any, matches either the address that the connection
+/// came from or the host of an ensemble member. The reverse DNS name of that address is accepted only with
+/// `ssl.quorum.allowReverseDnsLookup`.
 fn check_name(stream: &Stream, remote: SocketAddr, members: &Directory) -> Result<(), Untrusted> {
     let Some(peer) = stream.peer() else { return Ok(()) };
     let address = remote.ip().to_canonical().to_string();
@@ -156,7 +158,7 @@ struct Listener {
 }
 
 impl Listener {
-    /// Accepts connections indefinitely, whatever the server's role.
+    /// Accepts connections indefinitely, regardless of whether this server is a leader, follower or observer.
     ///
     /// # Errors
     /// Fails if the address cannot be bound after all attempts.
@@ -214,9 +216,9 @@ impl Listener {
         }
     }
 
-    /// Returns the bound port. `first` is the result of the first bind attempt; if it is an error, binding is
-    /// retried. Retrying stops only when every address of this port has used up its attempts, because the
-    /// server may be on several networks of which just one is down.
+    /// Returns the listening socket for one address, retrying if the first bind attempt (`first`) failed.
+    /// Retrying stops only when all addresses configured for this port have used up their attempts, because
+    /// the server may be on several networks and only one of them may be down.
     async fn bind(&self, first: io::Result<ListeningPort>) -> Result<ListeningPort, String> {
         let mut tried = 0_u32;
         let mut attempt = first;
@@ -243,7 +245,8 @@ impl Listener {
         }
     }
 
-    /// Makes one bind attempt. The name is resolved each time, on a thread that may block.
+    /// Makes one attempt to bind the address. The host name is resolved again for each attempt, on a blocking
+    /// thread.
     async fn bind_once(&self) -> io::Result<ListeningPort> {
         let endpoint = self.endpoint.clone();
         tokio::task::spawn_blocking(move || port::bind(&endpoint, None)).await.map_err(io::Error::other)?

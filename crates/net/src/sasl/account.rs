@@ -17,7 +17,7 @@ pub(crate) enum Account {
     Password { user: String, password: String },
     /// A Kerberos ticket (GSSAPI).
     Ticket {
-        /// The principal and the source of its tickets.
+        /// The Kerberos principal to log in as, and the source of its tickets.
         account: Arc<zabra_gssapi::Account>,
         /// A lock held during a request to the Kerberos KDC, so that an unresponsive KDC blocks only one
         /// thread.
@@ -26,7 +26,7 @@ pub(crate) enum Account {
 }
 
 impl fmt::Debug for Account {
-    /// Formats the account without its password, so that the password cannot reach a log.
+    /// Omits the account's password from the debug output, to keep it out of logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Account").field(&self.name()).finish()
     }

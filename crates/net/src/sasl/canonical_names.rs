@@ -14,14 +14,14 @@ use crate::transport::run_blocking;
 /// How long to wait for a DNS lookup of a host's canonical name before falling back to the cached name.
 const CACHED_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Resolves canonical host names. While the resolver is failing, the last results are used so that members
-/// can still log in.
+/// A resolver for canonical host names. If DNS lookups fail, it returns the last known names so that ensemble
+/// members can still log in to each other.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CanonicalNames(Arc<Mutex<BTreeMap<String, String>>>);
 
 impl CanonicalNames {
-    /// Returns the name that the host's address resolves back to, or `host` itself if there is none. As in
-    /// Java, an IPv4 address is preferred.
+    /// Returns the canonical name of `host`, found by resolving it to an IP address and doing a reverse DNS
+    /// lookup. Returns `host` unchanged if no name is found. As in Java, an IPv4 address is preferred.
     pub(super) async fn resolve(self, host: String) -> String {
         let asked = host.trim_matches(['[', ']']).to_owned();
         let name = run_blocking(move || {

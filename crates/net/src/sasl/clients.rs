@@ -9,7 +9,7 @@ use zabra_config::{Config, Sasl};
 
 use super::{AcceptedCredentials, JaasFile, LoginFailure, SaslError, SaslIdentity, Section};
 
-/// The JAAS section for client logins, unless `sasl.serverconfig` names another.
+/// The default name of the JAAS section that configures client logins. `sasl.serverconfig` overrides it.
 const SECTION: &str = "Server";
 
 /// The SASL configuration for client logins, reloaded when the JAAS file changes.
@@ -19,8 +19,8 @@ pub struct ClientLogins(Section<ClientAuthenticator>);
 /// The credentials that clients must present, and the mapping from principals to ACL names.
 #[derive(Debug)]
 pub struct ClientAuthenticator {
-    /// The SASL mechanism that clients must use, with the passwords or Kerberos service key that their logins
-    /// are verified against.
+    /// The SASL mechanism that clients must use, and the passwords or Kerberos service key used to verify
+    /// their logins.
     pub credentials: AcceptedCredentials,
     /// Maps Kerberos principals to the names used in ACLs.
     names: Option<PrincipalNames>,
@@ -88,7 +88,7 @@ impl ClientAuthenticator {
         Ok(Self { credentials: proof, names })
     }
 
-    /// Returns the ACL name of an authenticated client.
+    /// Returns the name that identifies a SASL-authenticated client in ACLs.
     ///
     /// # Errors
     /// Fails if the principal cannot be mapped to a name.

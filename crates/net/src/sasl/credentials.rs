@@ -14,7 +14,7 @@ const USER_PREFIX: &str = "user_";
 /// ZooKeeper ignores such options.
 const SECOND_PREFIX: &str = "also_";
 
-/// The credentials that a JAAS section accepts.
+/// The credentials that this server accepts for SASL logins, as configured in a section of the JAAS file.
 #[derive(Debug)]
 pub enum AcceptedCredentials {
     /// Logins use DIGEST-MD5 and must supply the password of one of these users.
@@ -28,7 +28,7 @@ pub enum AcceptedCredentials {
 pub struct Users(pub BTreeMap<String, Vec<String>>);
 
 impl std::fmt::Debug for Users {
-    /// Formats the users without their passwords, so that the passwords cannot reach a log.
+    /// Omits the passwords from the debug output, to keep them out of logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.0.keys()).finish()
     }

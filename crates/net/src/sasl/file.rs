@@ -13,11 +13,11 @@ use zabra_tls::Secret;
 
 use super::SaslError;
 
-/// The server's JAAS file (`java.security.auth.login.config`).
+/// The server's JAAS configuration file, whose path is set by `java.security.auth.login.config`.
 #[derive(Clone, Debug)]
 pub struct JaasFile {
     pub(crate) path: PathBuf,
-    /// The properties that `${name}` references expand to.
+    /// The system properties used to expand `${name}` references in the JAAS file.
     properties: BTreeMap<String, Secret>,
 }
 
@@ -34,7 +34,7 @@ impl JaasFile {
         Some(Self { path, properties })
     }
 
-    /// Creates a file handle with no properties to expand, for tests.
+    /// Creates a `JaasFile` for tests, with no system properties for expanding `${name}` references.
     #[cfg(test)]
     pub(super) const fn at(path: PathBuf) -> Self {
         Self { path, properties: BTreeMap::new() }

@@ -58,7 +58,7 @@ pub enum SaslError {
     /// No JAAS file is configured.
     #[error("{key} needs the flag -Djava.security.auth.login.config=FILE, which names the JAAS file")]
     NoFile {
-        /// The setting that requires the file.
+        /// The configuration key that makes a JAAS file necessary.
         key: &'static str,
     },
     /// The file cannot be read.
@@ -84,7 +84,7 @@ pub enum SaslError {
         file: PathBuf,
         /// The name of the missing section.
         section: String,
-        /// The setting that requires the section.
+        /// The configuration key that makes this JAAS section necessary.
         key: &'static str,
     },
     /// A section's options are missing or invalid.

@@ -27,8 +27,8 @@ use super::{
 use crate::Directory;
 use crate::transport::Stream;
 
-/// How long to wait for a peer's first bytes when login is optional. A peer that does log in sends them
-/// immediately.
+/// How long to wait for the first bytes on an incoming connection when SASL login is optional. A peer that
+/// wants to log in sends them immediately.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This server's configuration for server-to-server SASL.
@@ -68,15 +68,15 @@ pub(crate) enum LoginError {
     /// The peer rejected this server's credentials.
     #[error("the peer refused our login; check the {what} of {name} in section {section}")]
     RefusedUs {
-        /// The item that the error message tells the operator to check: either this server's password, or the
-        /// host name in its Kerberos principal.
+        /// A hint for the error message, saying what the operator should check: this server's password, or
+        /// the host name in its Kerberos principal.
         what: &'static str,
         /// The user name or principal that this server logged in as.
         name: String,
         /// The JAAS section that defines the account.
         section: String,
     },
-    /// The peer did not reject the login, but failed to prove its own identity.
+    /// The peer did not reject this server's SASL login, but failed to prove its own identity.
     #[error("the peer sent an invalid response to our login: {0}")]
     Untrusted(String),
     /// This server could not obtain a Kerberos ticket.
@@ -138,8 +138,9 @@ impl QuorumLogin {
         Ok(Some(login))
     }
 
-    /// Logs in on an outgoing connection, if this server is configured to. `host` determines the peer's
-    /// principal. Bytes received after the login are left in `ahead`.
+    /// Performs the SASL login on an outgoing connection, if logging in to other servers is enabled. The
+    /// peer's Kerberos principal is derived from `host`. Any bytes received after the login are left in the
+    /// buffer `ahead`.
     ///
     /// # Errors
     /// Fails if the peer rejects the login or does not prove its own identity.
@@ -220,8 +221,8 @@ impl QuorumLogin {
         principal
     }
 
-    /// Authenticates the peer of an incoming connection. `ahead` holds the bytes already received and, on
-    /// return, those that follow the login.
+    /// Authenticates the peer of an incoming connection with SASL. On entry, the buffer `ahead` contains the
+    /// bytes already received. On return, it contains any bytes received after the login.
     ///
     /// # Errors
     /// Fails if a login is required and the peer did not complete one.
@@ -316,8 +317,8 @@ impl QuorumLogin {
     }
 }
 
-/// Rejects a valid Kerberos principal unless it names the host of an ensemble member. Without this check, any
-/// ticket holder could join (CVE-2023-44981).
+/// Rejects an authenticated Kerberos principal unless its host part is the host of an ensemble member.
+/// Without this check, anyone with a Kerberos ticket could join the ensemble (CVE-2023-44981).
 fn check_member(who: &SaslIdentity, hosts: &[String]) -> Result<(), LoginFailure> {
     let SaslIdentity::Principal { principal, authorization_id: wants } = who else { return Ok(()) };
     let refused = |why: &str| Err(LoginFailure { who: Some(principal.clone()), why: why.to_owned() });

@@ -86,7 +86,8 @@ impl Acceptor {
         }
     }
 
-    /// Aborts the oldest TLS handshake from the IP address that has the most handshakes in progress.
+    /// Makes room for a new TLS handshake: finds the IP address with the most handshakes in progress and
+    /// aborts its oldest one.
     fn evict_handshake(&mut self) {
         let mut counts = HashMap::new();
         for Handshake { remote, .. } in &self.handshakes {

@@ -147,8 +147,8 @@ impl WriteHalf {
         }
     }
 
-    /// Drops this half without shutting down the socket, so that dropping the read half closes both
-    /// directions at once.
+    /// Drops the write half without shutting down the socket's write direction. Both directions then close
+    /// together when the read half is dropped.
     pub fn forget(self) {
         if let Some(tls) = &self.tls {
             // Best effort: a peer that misses the `close_notify` still sees the connection close.

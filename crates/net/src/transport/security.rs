@@ -19,11 +19,12 @@ use zabra_tls::{IdentityError, TlsContext, TlsError, Untrusted, confirmed_name};
 use super::Stream;
 use super::tls::{Socket, failure, flush, would_block};
 
-/// The first byte of a TLS handshake. No plaintext ZooKeeper message or four-letter command starts with this
-/// byte.
+/// The first byte of a TLS handshake, used to distinguish TLS from plaintext connections. No plaintext
+/// ZooKeeper message or four-letter command starts with this byte.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// How long a rejected peer gets to read the TLS alert.
+/// How long to keep the socket open after a failed TLS handshake, to give the peer time to read the TLS
+/// alert.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The transport security of a port or of outgoing connections.
@@ -55,8 +56,8 @@ pub enum OpenError {
     ClosedWithoutData,
 }
 
-/// The reason no ACL identity can be derived from a client's TLS certificate, even though the certificate is
-/// trusted.
+/// An error in deriving a client's ACL identity from its TLS certificate, after the certificate was accepted
+/// as trusted.
 #[derive(Debug, Error)]
 pub enum PeerIdentityError {
     /// The certificate has no name that can be used in ACLs.
@@ -221,8 +222,8 @@ async fn exchange(
     }
 }
 
-/// Runs work that may block on a revocation check or a DNS lookup on a blocking thread. Uses at most half of
-/// the runtime's blocking threads, leaving the rest for other work.
+/// Runs `work` on a blocking thread. This is meant for certificate revocation checks and DNS lookups. These
+/// calls use at most half of the runtime's blocking threads, leaving the rest for other work.
 pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     static THREADS: Semaphore = Semaphore::const_new(256);
     let thread = THREADS.acquire().await.map_err(io::Error::other)?;
@@ -233,8 +234,8 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     done.await.map_err(io::Error::other)
 }
 
-/// Looks up the peer's host name by reverse DNS, if it presented a certificate that does not match its IP
-/// address.
+/// Looks up the peer's host name by reverse DNS. The lookup is done only if the peer presented a certificate
+/// that does not match its IP address.
 async fn name_of_peer(stream: &Stream) -> Option<String> {
     let address = stream.socket().peer_addr().ok()?.ip().to_canonical();
     stream.peer()?.check_name([address.to_string().as_str()]).err()?;

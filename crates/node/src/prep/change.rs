@@ -33,7 +33,8 @@ impl Preparer {
         Ok(())
     }
 
-    /// Prepares the deletion of a container or TTL znode that the periodic cleanup found to have no children.
+    /// Prepares a transaction that deletes a container or TTL znode, after the periodic cleanup found that
+    /// the znode has no children.
     pub(super) fn reap(
         &mut self,
         at: &PrepareContext<'_>,
@@ -139,8 +140,8 @@ fn require_valid_path(path: Option<&str>) -> Result<&str, KeeperError> {
     Ok(path)
 }
 
-/// Returns the parent of `path`, or an error for the root and system nodes. The path is not otherwise
-/// validated: a malformed one is simply not found.
+/// Returns the parent path of a znode that is to be deleted. Fails for the root and for system znodes. The
+/// path is not otherwise validated, so a malformed path later fails as not found.
 fn parent_of_deletable(path: &str) -> Result<&str, KeeperError> {
     match path {
         "/" | ZOOKEEPER_PATH | QUOTA_PATH | CONFIG_PATH => Err(KeeperError::BadArguments),

@@ -140,8 +140,9 @@ impl Preparer {
     }
 }
 
-/// Returns the number in the name of a [`SEQUENCE_MARKER`]. A subtree restore creates such a znode, because a
-/// parent that was created again would otherwise assign its old sequence numbers a second time.
+/// Parses the sequence number from the name of a [`SEQUENCE_MARKER`] znode. Restoring a subtree creates such
+/// a znode to advance the parent's sequence counter, which keeps the restored parent from reusing old
+/// sequence numbers.
 fn requested_counter(path: &str, parent: &str) -> Option<i32> {
     let name = path.get(if parent.len() > 1 { parent.len() + 1 } else { 1 }..)?;
     name.strip_prefix(SEQUENCE_MARKER)?.parse().ok()

@@ -7,7 +7,8 @@ use zabra_proto::{FieldLimit, MultiOp, OpCode, Reader, Request, read_multi};
 use zabra_tree::Tree;
 use zabra_types::{AuthSchemes, CreateMode, KeeperError, Perms};
 
-/// Returns the error for a write that must not be forwarded to the leader because its body cannot be decoded.
+/// Checks a write request before it is forwarded to the leader. Returns the error for the client if the
+/// request body cannot be decoded.
 ///
 /// The leader would reject the write too, but a ZooKeeper leader sends that rejection with the zxid of
 /// another transaction, so the forwarding learner may never reply to its client.
@@ -63,8 +64,8 @@ pub fn check_eagerly(
     }
 }
 
-/// Returns whether a write creates an ephemeral node, which a local session cannot own
-/// (`checkUpgradeSession`).
+/// Returns whether a write request creates an ephemeral znode. A local session must be upgraded to a global
+/// one before it can own such a znode (`checkUpgradeSession` in ZooKeeper).
 pub fn makes_ephemeral(op: OpCode, body: &[u8], limit: FieldLimit) -> bool {
     let is_ephemeral = |flags: i32| CreateMode::from_flags(flags).is_some_and(CreateMode::is_ephemeral);
     let mut reader = Reader::with_limit(body, limit);

@@ -47,8 +47,8 @@ pub struct Submitter<'a> {
 /// The read-only context in which requests are prepared.
 #[derive(Clone, Copy)]
 pub struct PrepareContext<'a> {
-    /// The data tree with all applied transactions. Any proposals that have not been applied to it yet must
-    /// have come from the [`Preparer`] that this context is passed to, which tracks their changes.
+    /// The data tree, with all applied transactions. This context must be passed to the same [`Preparer`]
+    /// that created any still unapplied proposals, because only that preparer knows their changes.
     pub tree: &'a Tree,
     /// The session tracker, used to check that the request's session is still open and has not moved to
     /// another server.
@@ -80,7 +80,8 @@ pub struct Proposal {
 pub enum Prepared {
     /// The request became a transaction. The client gets its reply when the transaction is applied.
     Proposal(Proposal),
-    /// A rejection without a transaction. Its reply is still sent in request order.
+    /// The request was rejected without creating a transaction. The error reply is still sent in request
+    /// order.
     Refused(KeeperError),
 }
 
@@ -118,15 +119,16 @@ pub struct Preparer {
 }
 
 impl Preparer {
-    /// Creates a preparer that continues after `last_zxid`: the last logged transaction or, for a new leader,
-    /// the start of its epoch.
+    /// Creates a request preparer that assigns zxids after `last_zxid`. Pass the zxid of the last logged
+    /// transaction or, for a new leader, the start of its epoch.
     pub fn new(options: NodeOptions, last_zxid: Zxid) -> Self {
         let outstanding = Outstanding::new(options.owner_rules, options.hash_key.into());
         let (applied, last_reconfig) = (Zxid::ZERO, Zxid::ZERO);
         Self { options, last_zxid, applied, outstanding, digest: 0, last_reconfig }
     }
 
-    /// Returns the last assigned zxid, or the initial one if none has been assigned.
+    /// Returns the last zxid assigned to a transaction. If none has been assigned yet, returns the zxid that
+    /// this preparer was created with.
     pub const fn last_zxid(&self) -> Zxid {
         self.last_zxid
     }
@@ -352,8 +354,8 @@ impl Preparer {
         parent
     }
 
-    /// Initializes the running digest of proposed changes from the data tree's current digest, unless earlier
-    /// proposals are still unapplied.
+    /// Copies the data tree's digest as the starting value for the digest that includes proposed changes.
+    /// Does nothing while earlier proposals are still unapplied.
     fn begin_digest(&mut self, at: &PrepareContext<'_>) {
         if self.outstanding.is_empty() {
             self.digest = at.tree.digest();

@@ -9,8 +9,8 @@ use zabra_types::KeeperError;
 /// The encoded size of an error sub-transaction: type, length and code.
 const ERROR_LEN: usize = 12;
 
-/// The decoding error for a null ACL in a multi. ZooKeeper rejects such a request without assigning a zxid,
-/// whereas other decoding errors in a multi produce an error transaction.
+/// The decoding error for a null ACL in a multi request. ZooKeeper rejects such a request without assigning a
+/// zxid. Any other decoding error in a multi produces an error transaction.
 const NULL_ACL: DecodeError = DecodeError { field: "acl", reason: DecodeReason::Null };
 
 impl Preparer {

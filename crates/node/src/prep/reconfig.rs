@@ -16,8 +16,8 @@ pub trait Quorum: fmt::Debug {
     /// Returns the committed and proposed membership.
     fn membership(&self) -> &Membership;
 
-    /// Returns whether enough servers to form a quorum of the configuration `members` are connected to this
-    /// leader and in sync with it.
+    /// Returns whether the servers that are connected to this leader and in sync with it form a quorum in the
+    /// configuration `members`.
     fn is_synced(&self, members: &Members) -> bool;
 }
 
@@ -165,8 +165,8 @@ fn code_of(error: &MemberError) -> KeeperError {
     }
 }
 
-/// Returns whether two servers have an endpoint in common. Loopback and wildcard addresses are ignored,
-/// because every machine has its own.
+/// Returns whether two servers are configured with the same host and port for any of their endpoints.
+/// Loopback and wildcard addresses are ignored, because they can refer to different machines.
 fn shares_port(one: &ServerSpec, other: &ServerSpec) -> bool {
     let taken = host_specific_endpoints(other);
     host_specific_endpoints(one).iter().any(|place| taken.contains(place))

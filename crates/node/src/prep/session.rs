@@ -29,8 +29,8 @@ impl Preparer {
         Ok(self.finish(at, draft, result))
     }
 
-    /// Prepares an error transaction for a forwarded request that cannot be decoded or has an unknown opcode.
-    /// The learner waits for a transaction, so the error has to be sent as one.
+    /// Prepares an error transaction for a request that a learner forwarded, if the request cannot be decoded
+    /// or has an unknown opcode. The error must be sent as a transaction, because the learner waits for one.
     ///
     /// # Errors
     /// See [`EpochExhausted`].
@@ -44,8 +44,8 @@ impl Preparer {
         Ok(self.finish(at, draft, Err(error)))
     }
 
-    /// Prepares the close of a session that has expired or is closed by an operator. The caller must mark it
-    /// as closing, so that its later requests are rejected.
+    /// Prepares a closeSession transaction for a session that has expired or that an operator is closing. The
+    /// caller must mark the session as closing, so that the session's later requests are rejected.
     ///
     /// # Errors
     /// See [`EpochExhausted`].
@@ -74,8 +74,8 @@ impl Preparer {
         Ok(self.finish(at, draft, result))
     }
 
-    /// Prepares the close of the session named in the transaction header and the deletion of its ephemeral
-    /// znodes, including those that are proposed but not yet applied.
+    /// Prepares a transaction that closes a session and deletes its ephemeral znodes, including those whose
+    /// creation is proposed but not yet applied. The session id comes from the transaction header.
     pub(super) fn end_session(
         &mut self,
         at: &PrepareContext<'_>,

@@ -30,7 +30,8 @@ impl WatchAccess for WatchTable {
     }
 }
 
-/// The minimum data length at which a reply references the node's data instead of copying it.
+/// The size threshold in bytes for avoiding copies. Znode data of at least this size is added to a reply by
+/// reference.
 pub const SHARED_LEN_MIN: usize = 16 * 1024;
 
 /// The maximum length of a multiRead reply. A request that exceeds it is rejected with `BadArguments`.
@@ -65,7 +66,8 @@ pub struct Reads<'a, S: ?Sized> {
 }
 
 impl<'a, S: AuthSchemes + ?Sized> Reads<'a, S> {
-    /// Appends the complete reply frame for a read. For setWatches, any missed events are appended first.
+    /// Appends the complete reply frame for a read request to the output buffer. For setWatches, the reply is
+    /// preceded by any watch events that the client missed.
     ///
     /// Operations that are not of class [`Read`](zabra_proto::OpClass::Read) are rejected with
     /// `Unimplemented`. An undecodable body is rejected with `MarshallingError`, and the connection stays
@@ -263,8 +265,8 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> ReplyBuilder<'a, S, W> {
         }
     }
 
-    /// Removes the references to large znode data that were collected for a reply that is being abandoned.
-    /// `start` is the offset of that reply's body in the output buffer.
+    /// Discards the references to large znode data that belong to an abandoned reply. `start` is the offset
+    /// of that reply's body in the output buffer.
     fn discard_inserts(&mut self, start: usize) {
         if let Some(inserts) = &mut self.inserts {
             let kept = inserts.iter().rposition(|insert| insert.at < start).map_or(0, |last| last + 1);

@@ -13,7 +13,7 @@ const SESSION: SessionId = SessionId::from_raw(0x77);
 const CONN: ConnId = ConnId::new(5);
 const LAST_ZXID: Zxid = Zxid::from_raw(0x59);
 
-/// A test tree whose nodes are created by one transaction each, with zxids starting at 1.
+/// A test fixture with a data tree. Each znode is created by its own transaction, and the zxids start at 1.
 struct Fixture {
     tree: Tree,
     watches: WatchTable,
@@ -109,7 +109,7 @@ fn frames(bytes: &[u8]) -> Vec<(ReplyHeader, Vec<u8>)> {
     frames
 }
 
-/// Encodes a body from strings, numbers and booleans.
+/// Encodes a request or reply body from a list of strings, numbers and booleans.
 macro_rules! body {
     ($($part:expr),*) => {{
         let mut out = Vec::new();
@@ -254,7 +254,8 @@ fn protected_znode_is_readable_only_by_a_matching_identity_or_the_super_user_unl
     assert_eq!(ask(&mut skipping), 0);
 }
 
-/// getACL requires READ or ADMIN, and hides password hashes without ADMIN.
+/// getACL requires the READ or ADMIN permission. For a client without ADMIN, the password hashes in the reply
+/// are hidden.
 #[test]
 fn get_acl_hides_password_hashes_from_clients_without_admin_permission() {
     let list = |alice: &str, bob: &str| body![3, 31, "digest", alice, 1, "digest", bob, 1, "world", "anyone"];

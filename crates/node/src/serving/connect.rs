@@ -15,7 +15,8 @@ pub struct ConnectingClient {
     pub conn: ConnId,
     /// The negotiated timeout in milliseconds.
     pub timeout_ms: i32,
-    /// Whether the client accepts read-only servers; `None` if it did not send the field.
+    /// Whether the client is willing to connect to a read-only server. `None` if its connect request omitted
+    /// this field.
     pub read_only: Option<bool>,
 }
 
@@ -30,7 +31,7 @@ pub enum ConnectOutcome {
         /// The session's previous connection, which must be closed.
         former: Option<ConnId>,
     },
-    /// The session cannot be resumed, and the response reports it as expired.
+    /// The session cannot be resumed. The connect response tells the client that its session has expired.
     Refused {
         /// The response to send to the client.
         response: ConnectResponse,
@@ -55,8 +56,8 @@ pub enum SessionRefused {
     Unknown,
     /// The password is wrong.
     WrongPassword,
-    /// The client has seen a later zxid than this server's last one, and there is no other server that the
-    /// client could try. Contains this server's last zxid.
+    /// The client has seen a newer zxid than this server has, and there is no other server for the client to
+    /// try. Contains this server's last zxid.
     ClientAhead(Zxid),
 }
 
@@ -75,8 +76,8 @@ pub enum DeclineReason {
 }
 
 impl<W> Serving<W> {
-    /// Handles a connect request (`ZooKeeperServer.processConnectRequest`). If the client has to wait for a
-    /// new session to be committed, `wait` creates the handle through which the response is sent later.
+    /// Handles a client's connect request (`ZooKeeperServer.processConnectRequest`). If a new session must be
+    /// committed first, the callback `wait` is called to create a handle for sending the response later.
     pub fn connect(
         &mut self,
         at: &Context<'_>,
@@ -114,7 +115,7 @@ impl<W> Serving<W> {
         self.resume_session(at, now, request.session, newcomer)
     }
 
-    /// Returns whether there are other servers that a declined client could try.
+    /// Returns whether the client could try another server if this one declines its connect request.
     fn has_other_servers(&self, at: &Context<'_>) -> bool {
         let is_only_member = at.peer.is_some_and(|peer| peer.membership().committed().servers.len() == 1);
         !is_only_member && !matches!(self.role, ServingRole::Standalone(_))
@@ -191,7 +192,7 @@ impl<W> Serving<W> {
         self.response(session, newcomer)
     }
 
-    /// Builds the connect response that grants `session`.
+    /// Builds the successful connect response for `session`.
     pub(super) fn response(&self, session: SessionId, newcomer: &ConnectingClient) -> ConnectResponse {
         ConnectResponse {
             timeout_ms: newcomer.timeout_ms,

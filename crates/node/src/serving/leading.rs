@@ -46,15 +46,17 @@ impl<W> Leading<W> {
     }
 }
 
-/// The result of a learner's request to revalidate a session for a client that connected to it.
+/// The result of checking whether a session is still valid. A learner asks the leader for this check when a
+/// client reconnects to the learner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revalidated {
     /// The session that was checked.
     pub session: SessionId,
     /// Whether the session is alive.
     pub valid: bool,
-    /// The session's previous connection to this leader, which must be closed. A ZooKeeper leader instead
-    /// keeps that connection open until the client's next request, and leaves that request unanswered.
+    /// The connection that the session's client previously had to this leader, if any. The caller must close
+    /// it. ZooKeeper differs here: it keeps that connection open until the client's next request, and does
+    /// not answer that request.
     pub former: Option<ConnId>,
 }
 
@@ -150,8 +152,8 @@ impl<W> Serving<W> {
         self.propose_own(at, |preparer, at| preparer.refuse(at, &from, refused));
     }
 
-    /// Completes a `sync` from one of this leader's clients and returns its reply handle. Called once all
-    /// transactions proposed before the `sync` have been applied.
+    /// Completes a `sync` request from a client connected to this leader, and returns the handle for replying
+    /// to that client. Called once all transactions proposed before the `sync` have been applied.
     pub fn synced(&mut self, token: SyncToken) -> Option<W> {
         match &mut self.role {
             ServingRole::Leading(leading) => leading.syncs.remove(&token),

@@ -21,8 +21,8 @@ const TOUCHES_MAX: usize = 50_000;
 pub struct Learning<W> {
     link: LinkId,
     pending: PendingRequests<W>,
-    /// The reply handles of `sync` requests forwarded to the leader, oldest first. The leader's replies carry
-    /// no xid, so they are matched by order.
+    /// The handles for replying to clients whose `sync` requests were forwarded to the leader, oldest first.
+    /// The leader's SYNC packets carry no xid, so each one is matched to the oldest request.
     syncs: VecDeque<W>,
     renewals: Renewals,
 }
@@ -86,8 +86,8 @@ impl<W> Learning<W> {
         self.send_request(request, Some(identities))
     }
 
-    /// Asks the leader to revalidate a reconnecting client's session. Also returns any connection that was
-    /// already waiting for the same session.
+    /// Asks the leader whether a reconnecting client's session is still valid. If an earlier connection was
+    /// already waiting for the leader's answer about this session, that connection is returned.
     pub(super) fn revalidate_session(
         &mut self,
         session: SessionId,
@@ -97,7 +97,8 @@ impl<W> Learning<W> {
         (Input::Send { link: self.link, packet }, self.renewals.insert(session, newcomer))
     }
 
-    /// Sends a request to the leader without recording it as pending, so no client gets a reply.
+    /// Sends a request to the leader without tracking it as pending. No client gets a reply when the
+    /// resulting transaction is applied.
     pub(super) fn send_request(
         &self,
         request: &ForwardedRequest<'_>,
@@ -123,7 +124,7 @@ impl<W> Learning<W> {
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub enum FromLeader<W> {
-    /// No client is affected.
+    /// The leader's packet does not affect any client of this learner.
     Nothing,
     /// The leader has answered a client's `sync`, so the reply can now be sent. Contains the request's reply
     /// handle.

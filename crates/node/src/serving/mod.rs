@@ -56,8 +56,8 @@ pub struct ServingOptions {
     /// Whether an ensemble member checks ACLs itself before passing a write to the leader
     /// (`enableEagerACLCheck`).
     pub eager_acl_check: bool,
-    /// The time without a leader after which read-only mode starts, or `None` if it is disabled
-    /// (`readonlymode.enabled`).
+    /// How long the server must be without a leader before it enters read-only mode, or `None` if read-only
+    /// mode is disabled (`readonlymode.enabled`).
     pub read_only_after: Option<Duration>,
 }
 
@@ -102,7 +102,7 @@ impl<'a> Context<'a> {
 pub enum ServingRole<W> {
     /// A standalone server.
     Standalone(Waiters<W>),
-    /// The server has had no leader since the given time, and serves no clients.
+    /// The server has no leader and serves no clients. Contains the time at which it entered this state.
     Looking(Now),
     /// The server has no leader and serves only read-only clients.
     ReadOnly,
@@ -112,8 +112,8 @@ pub enum ServingRole<W> {
     Learning(Learning<W>),
 }
 
-/// The reply handles of client requests whose transactions this server has prepared but not yet applied, in
-/// zxid order.
+/// The handles for replying to clients whose writes this server has turned into transactions but not yet
+/// applied, in zxid order.
 #[derive(Debug)]
 pub struct Waiters<W>(VecDeque<(Zxid, W)>);
 
@@ -144,8 +144,8 @@ impl<W> Waiters<W> {
     }
 }
 
-/// The state machine for a server's client sessions and writes. `W` is a "waiter": a handle that identifies
-/// the client request that is waiting for a reply.
+/// The state machine that manages a server's client sessions and writes. `W` is the type of handle that
+/// identifies a client request until its reply is sent.
 ///
 /// A write takes these steps:
 ///
@@ -160,9 +160,9 @@ pub struct Serving<W> {
     role: ServingRole<W>,
     /// The first zxid of the epoch in which this server last served clients; zero on a standalone server.
     epoch_begin: Zxid,
-    /// The time at which the current leader election began. The delay before read-only mode is measured from
-    /// it. It is `None` once a leader is elected, because syncing with the leader may replace the data tree,
-    /// and read-only mode must not start meanwhile.
+    /// The time at which the current leader election began, used to decide when to enter read-only mode.
+    /// Reset to `None` once a leader is elected, because the server must not enter read-only mode while it
+    /// syncs with the leader, which may replace the data tree.
     election_began: Option<Now>,
     /// The inputs, such as proposals and outgoing packets, that the caller must pass to the Zab state machine
     /// in order. Used only in an ensemble.
@@ -179,7 +179,7 @@ pub struct Applied<W> {
     /// The reply handle of the client request that caused the transaction, if that client is connected to
     /// this server.
     pub waiter: Option<W>,
-    /// The connection of the session that the transaction closed, if any.
+    /// If the transaction closed a session, the client connection that was using that session.
     pub ended: Option<ConnId>,
 }
 
@@ -233,8 +233,8 @@ impl<W> Serving<W> {
         &self.role
     }
 
-    /// Returns whether this server prepares writes, expires global sessions and deletes expired container and
-    /// TTL znodes, as a leader or a standalone server does.
+    /// Returns whether this server is the leader or a standalone server. Only such a server turns writes into
+    /// transactions, expires global sessions and deletes expired container and TTL znodes.
     pub const fn prepares_writes(&self) -> bool {
         matches!(self.role, ServingRole::Standalone(_) | ServingRole::Leading(_))
     }
@@ -249,7 +249,7 @@ impl<W> Serving<W> {
         self.preparer.last_zxid()
     }
 
-    /// Takes the next proposal that a standalone server must log.
+    /// Removes and returns the next proposed transaction that a standalone server must write to its log.
     #[inline]
     pub fn next_proposal(&mut self) -> Option<Proposal> {
         self.proposals.pop_front()
@@ -262,9 +262,9 @@ impl<W> Serving<W> {
         self.epoch_exhausted
     }
 
-    /// Handles a role change of the Zab state machine. If the server was serving clients, returns the reply
-    /// handles of their pending requests. The caller must then close all client connections without replying,
-    /// because the outcome of those requests is unknown.
+    /// Updates the client-serving state after this server's role in the ensemble has changed. If the server
+    /// was serving clients, returns the reply handles of their pending requests. The caller must then close
+    /// all client connections without replying, because the outcome of those requests is unknown.
     #[must_use]
     pub fn change_role(&mut self, role: Role, tree: &Tree, now: Now) -> Option<Vec<W>> {
         let left = self.leave(now);
@@ -305,8 +305,8 @@ impl<W> Serving<W> {
         self.start_from_tree(tree, tree.last_zxid(), now);
     }
 
-    /// Starts tracking the expiry of the sessions in `tree`, and makes new transactions get zxids after
-    /// `last_zxid`. The sessions' last activity is unknown, so each gets its full timeout.
+    /// Starts tracking the expiry of the sessions in `tree`, and continues zxid assignment after `last_zxid`.
+    /// Each session's timeout starts afresh, because its last activity is unknown.
     fn start_from_tree(&mut self, tree: &Tree, last_zxid: Zxid, now: Now) {
         for (session, timeout_ms) in tree.sessions() {
             self.sessions.track(session, timeout_ms, now);
@@ -314,8 +314,8 @@ impl<W> Serving<W> {
         self.preparer = Preparer::new(self.options.node, last_zxid);
     }
 
-    /// Enters read-only mode if there has been no leader for long enough (`ReadOnlyZooKeeperServer`). Returns
-    /// whether it did.
+    /// Enters read-only mode if this server has been without a leader for the configured time
+    /// (`ReadOnlyZooKeeperServer`). Returns whether the mode was entered.
     pub fn read_only_if_due(&mut self, now: Now) -> bool {
         let is_due = self.read_only_at().is_some_and(|due| due <= now);
         if is_due {
@@ -397,14 +397,16 @@ impl<W> Serving<W> {
         self.propose_own(at, |preparer, at| preparer.delete_container(at, path));
     }
 
-    /// Proposes a transaction that changes nothing, so that the last zxid moves into the current epoch.
+    /// Proposes a no-op transaction. Its only purpose is to give the server a last zxid that belongs to the
+    /// current epoch.
     pub fn propose_marker(&mut self, at: &Context<'_>) {
         let from =
             Submitter { session: SessionId::NONE, xid: Xid::default(), owner: Owner::Here, identities: &[] };
         self.propose_own(at, |preparer, at| preparer.refuse(at, &from, KeeperError::RuntimeInconsistency));
     }
 
-    /// Handles a closed connection, given the time of its last activity.
+    /// Updates a session after its client connection has closed. `last_activity` is the time at which that
+    /// connection was last active.
     pub fn disconnected(&mut self, conn: ConnId, session: SessionId, last_activity: Now) {
         self.sessions.detach(session, conn, last_activity);
         if let ServingRole::Learning(learning) = &mut self.role {

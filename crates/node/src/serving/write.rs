@@ -17,22 +17,22 @@ pub enum WriteOutcome {
     Waits,
     /// The request was rejected without a transaction. The reply is sent in request order.
     Refused(KeeperError),
-    /// The request was rejected by the local ACL check (`enableEagerACLCheck`), without involving the leader.
-    /// The reply has no zxid.
+    /// This server's own ACL check (`enableEagerACLCheck`) rejected the request before it was passed to the
+    /// leader. The reply carries no zxid.
     RefusedEagerly(KeeperError),
     /// The request closed a local session. The reply is sent in request order.
     Closed,
-    /// The request was dropped, as in ZooKeeper, because the session's closeSession transaction is in flight
-    /// and will close the connection.
+    /// The request was dropped without a reply, as in ZooKeeper, because its session is being closed. The
+    /// connection will be closed when the closeSession transaction is applied.
     Dropped,
     /// This server has lost its leader, so the connection must be closed.
     NoLeader,
 }
 
 impl<W> Serving<W> {
-    /// Handles a write or closeSession request from one of this server's clients. `wait` is called to create
-    /// the handle through which the reply is sent later. If this server prepared the transaction itself
-    /// instead of forwarding the request, `wait` is given the proposal.
+    /// Handles a write or closeSession request from a client of this server. The callback `wait` creates a
+    /// handle for sending the reply later. The callback receives the proposed transaction, unless the request
+    /// was forwarded to the leader.
     #[inline]
     pub fn write(
         &mut self,
@@ -106,8 +106,8 @@ impl<W> Serving<W> {
         None
     }
 
-    /// Upgrades a local session to a global one. The upgrade needs no reply of its own, because the request
-    /// that triggered it is queued right after it.
+    /// Upgrades a local session to a global one. The client gets no separate reply for the upgrade, only the
+    /// reply to the request that triggered it, which is queued next.
     fn upgrade(&mut self, at: &Context<'_>, session: SessionId) {
         let learns = matches!(self.role, ServingRole::Learning(_));
         let kind = if learns { SessionKind::Remote } else { SessionKind::Global };
@@ -123,8 +123,8 @@ impl<W> Serving<W> {
         }
     }
 
-    /// Handles a `sync` from a client of this ensemble member. It is answered after everything that the
-    /// leader proposed before it.
+    /// Handles a `sync` request from a client of this ensemble member. The client gets its reply once this
+    /// server has applied every transaction that the leader proposed before the `sync`.
     pub fn sync(&mut self, request: &ClientRequest<'_>, wait: impl FnOnce() -> W) -> WriteOutcome {
         let input = match &mut self.role {
             ServingRole::Leading(leading) => leading.sync(wait()),

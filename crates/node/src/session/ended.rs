@@ -3,12 +3,12 @@
 use alloc::collections::{BTreeSet, VecDeque};
 use zabra_types::SessionId;
 
-/// The number of recently closed sessions to remember, so that their late requests can be rejected. Any
-/// request that is in flight when its session closes reaches the leader long before this many more sessions
-/// have closed.
+/// The number of recently closed sessions that the leader remembers in order to reject late requests from
+/// them. The number is large enough that a request in flight reaches the leader long before its closed
+/// session is forgotten.
 const ENDED_MAX: usize = 100_000;
 
-/// The recently closed global sessions, kept by a leader whose learners may have local sessions.
+/// The set of recently closed global sessions. The leader keeps this set when local sessions are enabled.
 ///
 /// A request from a learner's local session looks the same as a late request from a closed global session,
 /// perhaps sent over a connection that the client has since left. A ZooKeeper leader executes both, so a

@@ -26,7 +26,7 @@ pub struct TimeoutBounds {
 }
 
 impl TimeoutBounds {
-    /// Returns the default bounds of 2 to 20 ticks.
+    /// Returns ZooKeeper's default session timeout range, which is 2 to 20 times `tickTime`.
     pub const fn of_tick(tick_ms: i32) -> Self {
         Self { min_ms: tick_ms.saturating_mul(2), max_ms: tick_ms.saturating_mul(20) }
     }
@@ -48,7 +48,7 @@ pub enum Owner {
     Learner(LinkId),
 }
 
-/// The scope of a session, and which server expires it.
+/// Whether a session is global or local, and which server is responsible for expiring it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionKind {
     /// A replicated (global) session that this server is responsible for expiring, because it is the leader
@@ -74,16 +74,17 @@ pub enum SessionKind {
 #[derive(Debug)]
 pub struct SessionTracker {
     sessions: HashTable<Session>,
-    /// Sessions grouped by the tick at which their expiry is next checked. Rescheduling a session leaves its
-    /// old entry behind, so an entry counts only if its tick equals the session's `bucket` field.
+    /// The sessions, grouped by the tick at which their expiry is next checked. When a session is
+    /// rescheduled, its old entry is not removed. An entry is therefore valid only if its tick equals the
+    /// session's `bucket` field.
     buckets: BTreeMap<u64, Vec<SessionId>>,
     tick_ms: u64,
     server: ServerId,
     next: SessionId,
     /// Whether other servers may have local sessions.
     local_sessions: bool,
-    /// On a learner, the sessions that were active since the last ping reply to the leader but have since
-    /// disconnected, with their timeouts.
+    /// The sessions whose clients have disconnected from this learner, but whose last activity must still be
+    /// reported to the leader in the next ping reply. Maps each session to its timeout.
     disconnected: BTreeMap<SessionId, i32>,
     /// The time at which this learner last reported its active sessions to the leader in a ping reply.
     reported: Now,
@@ -130,7 +131,8 @@ impl SessionTracker {
         self
     }
 
-    /// Removes all sessions, after this server's role has changed. The id counter is not reset.
+    /// Removes all sessions. Called when this server's role changes. The counter that generates session ids
+    /// is not reset.
     pub fn clear(&mut self) {
         self.sessions.clear();
         self.buckets.clear();
@@ -164,9 +166,9 @@ impl SessionTracker {
         id
     }
 
-    /// Starts tracking a global session that was recovered from disk or created on another server, and gives
-    /// it its full timeout. If the session is already tracked, this only renews it with the new timeout and
-    /// returns false.
+    /// Starts tracking the expiry of a global session that was recovered from disk or created on another
+    /// server. The session's timeout starts at `now`. If the session is already tracked, renews it with
+    /// `timeout_ms` and returns false.
     pub fn track(&mut self, id: SessionId, timeout_ms: i32, now: Now) -> bool {
         if self.find(id).is_some() {
             self.postpone(id, Some(timeout_ms), now);
@@ -246,8 +248,8 @@ impl SessionTracker {
         valid
     }
 
-    /// Records `owner` as the server through which the session's requests must arrive, unless one is already
-    /// recorded.
+    /// Records that the session's requests must arrive through the server `owner`. Does nothing if the
+    /// session already has an owner.
     pub fn claim(&mut self, id: SessionId, owner: Owner) {
         if let Some(session) = self.find_mut(id) {
             session.owner.get_or_insert(owner);
@@ -267,7 +269,8 @@ impl SessionTracker {
         self.find_mut(id)?.conn.take()
     }
 
-    /// Detaches `conn` if it is still the session's connection, and records its last activity.
+    /// Records that connection `conn` has closed, and saves its last activity time for the session. Does
+    /// nothing if the session has since moved to another connection.
     pub fn detach(&mut self, id: SessionId, conn: ConnId, last_activity: Now) {
         let Some(session) = self.find_mut(id).filter(|session| session.conn == Some(conn)) else { return };
         session.conn = None;
@@ -302,8 +305,8 @@ impl SessionTracker {
         touched.into_iter().collect()
     }
 
-    /// Returns whether `last_activity` has yet to be reported to the leader. Times are compared in whole
-    /// milliseconds, because connections record their activity at that precision.
+    /// Returns whether session activity at the time `last_activity` still needs to be reported to the leader.
+    /// Times are compared in whole milliseconds, because connections record their activity at that precision.
     const fn is_unreported(&self, last_activity: Now) -> bool {
         last_activity.millis() >= self.reported.millis()
     }
@@ -333,13 +336,14 @@ impl SessionTracker {
         self.find(id).is_some_and(|session| session.closing)
     }
 
-    /// Marks the session as closing, so that it can no longer be touched or renewed. Returns false if it was
-    /// already closing or is unknown.
+    /// Marks the session as closing, after which its expiry can no longer be postponed. Returns false if the
+    /// session was already closing or is unknown.
     pub fn set_closing(&mut self, id: SessionId) -> bool {
         self.find_mut(id).is_some_and(|session| !core::mem::replace(&mut session.closing, true))
     }
 
-    /// Removes a session whose close has been applied, and returns its connection.
+    /// Removes a session after its closeSession transaction has been applied, and returns the session's
+    /// connection, if any.
     pub fn remove(&mut self, id: SessionId) -> Option<ConnId> {
         self.disconnected.remove(&id);
         let session = self.forget(id)?;
@@ -367,14 +371,13 @@ impl SessionTracker {
         self.sessions.is_empty()
     }
 
-    /// Returns when [`SessionTracker::expire`] should next be called.
+    /// Returns the deadline for the next call to [`SessionTracker::expire`].
     pub fn next_deadline(&self) -> Option<Now> {
         let (&tick, _) = self.buckets.first_key_value()?;
         Some(self.time_of(tick))
     }
 
-    /// Marks the sessions whose deadline has passed as closing and returns them. Each needs a closeSession
-    /// request.
+    /// Marks the expired sessions as closing and returns them. The caller must then close each of them.
     ///
     /// For a session with a connection, the callback supplies that connection's last activity, so the session
     /// need not be touched on every request. At most `limit` sessions are examined per call; call again while
@@ -436,8 +439,8 @@ impl SessionTracker {
         Now::new(Duration::from_millis(tick.saturating_mul(self.tick_ms)))
     }
 
-    /// Sets the deadline to one timeout after `from`, optionally changing the timeout. Returns false if the
-    /// session is unknown or closing.
+    /// Moves the session's expiry deadline to `from` plus the session timeout. `new_timeout_ms`, if given,
+    /// replaces that timeout. Returns false if the session is unknown or closing.
     fn postpone(&mut self, id: SessionId, new_timeout_ms: Option<i32>, from: Now) -> bool {
         let Some(session) = self.find(id).filter(|session| !session.closing) else { return false };
         let timeout_ms = new_timeout_ms.unwrap_or(session.timeout_ms);
@@ -500,7 +503,8 @@ impl SessionTracker {
 
 /// Checks whether a session may write (`SessionTracker.checkSession`).
 pub trait LiveSessions {
-    /// Checks that the session is open and that its requests may arrive through the server `owner`.
+    /// Checks that the session is open and has not moved to a server other than `owner`, the server that the
+    /// request came through.
     ///
     /// # Errors
     /// Returns `SessionExpired` if the session is closing or unknown, and `SessionMoved` if it now has
@@ -551,8 +555,8 @@ impl LiveSessions for SessionTracker {
     }
 }
 
-/// Hashes a session id. Servers assign ids sequentially and clients cannot choose them, so simple mixing is
-/// enough.
+/// Hashes a session id. A simple hash function is enough, because servers assign ids sequentially and clients
+/// cannot choose ids that collide.
 const fn hash(id: SessionId) -> u64 {
     let spread = (id.raw() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     spread ^ spread >> 32

@@ -41,7 +41,8 @@ impl<T> PendingRequests<T> {
         self.len += 1;
     }
 
-    /// Removes and returns the pending request that `txn` responds to, if any.
+    /// Removes and returns the forwarded request that produced the transaction `txn`, if that request is
+    /// pending on this learner.
     pub fn take(&mut self, txn: &TxnHeader) -> Option<Pending<T>> {
         let waiting = self.by_session.get_mut(&txn.session)?;
         if !waiting.front().is_some_and(|first| is_response_to(first.xid, first.op, txn)) {
@@ -73,9 +74,9 @@ impl<T> PendingRequests<T> {
     }
 }
 
-/// Returns whether `txn` is the result of the forwarded request with this xid and opcode. Comparing xids is
-/// not enough, because xid 0 is used for session creation, for a session close that the leader initiates, and
-/// possibly by the client too.
+/// Returns whether `txn` is the result of the forwarded request with this xid and opcode. The xid alone is
+/// ambiguous, because 0 is used for creating a session, for closing one on the leader's initiative, and
+/// possibly for an ordinary client request.
 fn is_response_to(xid: Xid, op: OpCode, txn: &TxnHeader) -> bool {
     let kind = TxnType::from_code(txn.kind);
     xid == txn.cxid

@@ -1,4 +1,5 @@
-//! Tests each rule of the session tracker, and compares it with a simple list model.
+//! Tests the session tracker, both case by case and against a simple reference implementation based on a
+//! list.
 
 use super::*;
 use proptest::prelude::*;
@@ -34,7 +35,7 @@ fn session_ids_are_allocated_in_increasing_order_and_ids_in_use_are_skipped() {
     assert_eq!(sessions.create(1000, at(0)), first.next().next());
 }
 
-/// A session expires between its timeout and its timeout plus one tick.
+/// An idle session expires no earlier than its timeout, and at most one tick later.
 #[test]
 fn session_expires_within_one_tick_after_its_timeout() {
     for start in [0, 1, 99, 100, 101] {
@@ -66,7 +67,8 @@ fn connection_activity_extends_the_session() {
     assert_eq!(sessions.expire(at(600), 10, |_| None), [id]);
 }
 
-/// The last activity must be recorded on disconnect, because the connection cannot be queried later.
+/// The session tracker must save a connection's last activity time when the connection closes, because that
+/// time is not available afterwards.
 #[test]
 fn disconnected_session_expires_one_timeout_after_its_last_activity() {
     let mut sessions = tracker();
@@ -212,7 +214,8 @@ fn step() -> impl Strategy<Value = TrackerOp> {
     ]
 }
 
-/// A session of the model: id, timeout, deadline in milliseconds, closing.
+/// A session in the reference model. The fields are its id, its timeout, its deadline in milliseconds, and
+/// whether it is closing.
 #[derive(Clone, Debug)]
 struct ModelSession(SessionId, i32, u64, bool);
 

@@ -24,7 +24,7 @@ pub trait Deliver {
     }
 }
 
-/// Turns the changes made by transactions into watch events while they are applied.
+/// A listener that turns changes to the data tree into watch events as transactions are applied.
 ///
 /// Each change fires watches in the order that clients rely on: first the node's own, then the parent's child
 /// watches. An event is encoded once, on first use, and all connections get the same bytes. As in ZooKeeper,
@@ -39,8 +39,8 @@ pub struct Events<'a, D: ?Sized, S: ?Sized> {
 }
 
 impl<'a, D: Deliver + ?Sized, S: AuthSchemes + ?Sized> Events<'a, D, S> {
-    /// Creates a sink that fires `watches` and delivers the events to `conns`. `skip_acl` is
-    /// `zookeeper.skipACL`.
+    /// Creates a listener for tree changes. It triggers the matching watches in `watches` and delivers their
+    /// events to `conns`. `skip_acl` is the `zookeeper.skipACL` setting.
     pub fn new(watches: &'a mut WatchTable, conns: &'a mut D, schemes: &'a S, skip_acl: bool) -> Self {
         Self { watches, conns, schemes, skip_acl, frame: Vec::new() }
     }
@@ -107,7 +107,7 @@ mod tests {
     /// user, and connection 9 is closed. All others have only an IP identity.
     #[derive(Default)]
     struct Clients {
-        /// Connection, zxid, type and path of each event.
+        /// The delivered watch events, each as `(connection id, zxid, event type, path)`.
         events: Vec<(u32, i64, i32, String)>,
         fired: Vec<(EventType, usize)>,
         frames: BTreeMap<(i64, i32, String), Vec<u8>>,

@@ -1,4 +1,4 @@
-//! Interned watched paths.
+//! Interning of watched paths: each path is stored once and identified by a number.
 
 use super::sparse::SparseMap;
 use alloc::borrow::ToOwned;

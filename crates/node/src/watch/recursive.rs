@@ -1,4 +1,4 @@
-//! An index of recursive watches, searchable from a descendant's path.
+//! An index of recursive watches, used to find the watches set on the ancestors of a path.
 
 use super::sparse::SparseMap;
 use alloc::borrow::ToOwned;
@@ -79,7 +79,7 @@ fn is_ancestor(known: &str, path: &str, shared: usize) -> bool {
     shared == known.len() && (known == "/" || path.as_bytes().get(shared) == Some(&b'/'))
 }
 
-/// Returns the longest ancestor of `path` that is at most `len` bytes long.
+/// Returns the deepest ancestor of `path` whose own path is at most `len` bytes long.
 fn ancestor_within(path: &str, len: usize) -> &str {
     let end = path.len().min(len + 1);
     match path.as_bytes()[..end].iter().rposition(|&byte| byte == b'/') {

@@ -9,8 +9,8 @@ const INLINE: usize = 4;
 /// The number of entries above which a sparse map switches from a sorted array to a bitmap, because inserting
 /// into the array becomes expensive.
 const SORTED_MAX: usize = 4096;
-/// The number of entries below which a sparse map switches from a bitmap back to a sorted array. It is well
-/// below [`SORTED_MAX`], to avoid converting back and forth.
+/// The number of entries below which a sparse map switches from a bitmap back to a sorted array. This is well
+/// below [`SORTED_MAX`], the threshold for switching to a bitmap, to avoid repeated conversions.
 const WORDS_MIN: usize = 1024;
 
 /// A compact map from integer keys to values of `BITS` bits (1 or 4). A value of zero means that the key is
@@ -35,8 +35,8 @@ enum Repr {
 
 #[derive(Debug, Default)]
 struct Words {
-    /// The bitmap, by word index. Word `n` holds the values of the `64 / BITS` keys starting at
-    /// `n * (64 / BITS)`. All-zero words are not stored.
+    /// The non-zero 64-bit words of the bitmap, keyed by word index. Word `n` stores the values for
+    /// `64 / BITS` consecutive keys, starting at key `n * (64 / BITS)`.
     words: BTreeMap<u32, u64>,
     len: usize,
 }
@@ -297,8 +297,8 @@ mod tests {
     #[derive(Clone, Debug)]
     enum MapOp {
         Set(u32, u8),
-        /// Sets a run of consecutive keys, so that the map grows enough to switch to a sorted array or a
-        /// bitmap.
+        /// A test step that inserts a range of consecutive keys, to make the map grow enough to switch to a
+        /// sorted array or a bitmap.
         Fill(u32, u32, u8),
         /// A test step that clears the given bits in every value of the map.
         Mask(u8),

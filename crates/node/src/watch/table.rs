@@ -1,4 +1,4 @@
-//! The table of which connections watch which paths.
+//! The watch table, which records the paths that each connection is watching.
 
 use super::paths::Paths;
 use super::recursive::RecursiveWatches;
@@ -36,13 +36,17 @@ impl fmt::Display for ConnId {
 /// The kind of a watch, which determines the events it receives and whether it fires only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum WatchKind {
-    /// Set by exists or getData. Fires once, on creation, deletion or a data change.
+    /// A one-time watch set by exists or getData. It fires when the znode is created or deleted, or its data
+    /// changes.
     Data,
-    /// Set by getChildren. Fires once, on deletion or a change of children.
+    /// A one-time watch set by getChildren. It fires when the znode is deleted or its list of children
+    /// changes.
     Children,
-    /// Set by addWatch. Fires on every creation, deletion, data change and change of children.
+    /// A persistent watch set by addWatch. It fires whenever the znode is created or deleted, or its data or
+    /// list of children changes.
     Persistent,
-    /// Set by addWatch. Fires on every creation, deletion and data change of the node or a descendant.
+    /// A persistent recursive watch set by addWatch. It fires whenever the znode or one of its descendants is
+    /// created, is deleted or has its data changed.
     PersistentRecursive,
 }
 
@@ -231,8 +235,8 @@ impl WatchTable {
         paths.map(|(path, _)| self.paths.text(path))
     }
 
-    /// Notifies every connection that has a watch matching `path` whose kind is in the bit mask `table`, and
-    /// removes the one-time watches.
+    /// Triggers the watches that apply to `path`: notifies their connections and removes the one-time
+    /// watches. The bit mask `table` selects which kinds of watch are triggered.
     fn fire(&mut self, path: &str, table: u8, mut deliver: impl FnMut(ConnId)) -> Fired {
         let mut recipients = core::mem::take(&mut self.recipients);
         let mut fired = Fired::default();

@@ -1,4 +1,5 @@
-//! Tests each rule of the watch table, and compares it with a model of ZooKeeper's two watch managers.
+//! Tests the watch table, both case by case and against a model of ZooKeeper's two watch managers (for data
+//! and child watches).
 
 use super::*;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -114,7 +115,8 @@ fn watches_on_invalid_paths_never_fire() {
     assert!(table.is_empty());
 }
 
-/// Each watcher type except Any matches exactly one watch kind.
+/// In checkWatches and removeWatches requests, each watcher type except `Any` matches exactly one kind of
+/// watch.
 #[test]
 fn check_and_remove_watches_match_only_the_requested_watcher_type() {
     use WatcherType as T;

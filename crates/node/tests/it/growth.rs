@@ -9,7 +9,7 @@ use zabra_types::{Acl, AuthSchemes, Identity, KeeperError, Perms, SessionId, Wal
 
 use crate::{ALLOCATOR, lock_measurements};
 
-/// A session tracker for which every session is live.
+/// A mock session tracker that treats every session as live.
 struct Sessions;
 
 impl LiveSessions for Sessions {
@@ -145,7 +145,8 @@ fn large_multi_checks_a_long_acl_only_once() {
     }
 }
 
-/// Closes a session that has ten times as many ephemeral znodes as its closeSession transaction can list.
+/// Closes a session with so many ephemeral znodes that only a tenth of their paths fit in the closeSession
+/// transaction.
 #[test]
 fn close_session_deletes_more_ephemerals_than_its_transaction_can_list() {
     let _guard = lock_measurements();

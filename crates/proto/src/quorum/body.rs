@@ -12,10 +12,10 @@ use crate::{DecodeError, DecodeReason, Put, Reader};
 /// The quorum protocol version used since ZooKeeper 3.4.
 pub const PROTOCOL_VERSION: i32 = 0x1_0000;
 
-/// The protocol version that a Zabra learner announces, to signal that it discards its transaction log when
-/// it receives a snapshot. A ZooKeeper learner instead keeps its log and, on restart, replays the entries
-/// after the snapshot, so the leader must know which kind it is syncing. ZooKeeper leaders are unaffected,
-/// because they only check that the version is at least [`PROTOCOL_VERSION`].
+/// The protocol version that a Zabra learner announces to the leader. It signals that the learner discards
+/// its transaction log when it receives a snapshot. The leader needs to know this, because a ZooKeeper
+/// learner keeps its log and replays the entries after the snapshot on restart. ZooKeeper leaders accept this
+/// version, because they only check that it is at least [`PROTOCOL_VERSION`].
 pub const PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG: i32 = 0x1_0001;
 
 /// The body of FOLLOWERINFO and OBSERVERINFO, with which a learner identifies itself.
@@ -61,10 +61,10 @@ pub fn read_protocol_version(data: Option<&[u8]>) -> Result<i32, DecodeError> {
     body("protocolVersion", data)?.i32("protocolVersion")
 }
 
-/// The body of an ACKEPOCH packet, which a learner sends to accept the leader's proposed epoch. It holds the
-/// learner's current epoch, which is the epoch of the last NEWLEADER packet that the learner accepted. It is
-/// `None` if the learner had already accepted the proposed epoch earlier; the leader must then not count this
-/// learner towards the quorum.
+/// The body of an ACKEPOCH packet, with which a learner accepts the epoch that the leader proposed. Contains
+/// the learner's current epoch (the epoch of the last NEWLEADER packet it accepted). Contains `None` if the
+/// learner had accepted the proposed epoch before, in which case the leader must not count it towards the
+/// quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckEpochData(pub Option<Epoch>);
 

@@ -1,5 +1,5 @@
-//! Server-to-server authentication (`QuorumAuthPacket`). On the quorum and election ports it precedes all
-//! other traffic, except the election port's initial message.
+//! The packets of SASL authentication between servers (`QuorumAuthPacket`). On the quorum and election ports,
+//! they are exchanged before any other message except the election port's initial message.
 
 use alloc::vec::Vec;
 

@@ -69,8 +69,8 @@ packet_kinds! {
     /// Sent by the leader to start synchronizing a learner by sending only the transactions that it is
     /// missing.
     Diff = 13, "DIFF";
-    /// The learner must discard its uncommitted history after this zxid. The transactions that follow
-    /// continue from there.
+    /// Sent by the leader to make a learner discard the uncommitted transactions after this zxid. The leader
+    /// then sends its own transactions from that point on.
     Trunc = 14, "TRUNC";
     /// Sent by the leader to start synchronizing a learner with a full snapshot, which follows this packet.
     Snap = 15, "SNAP";
@@ -142,7 +142,8 @@ impl QuorumPacket {
         Self::with_data(PacketKind::NewLeader, Zxid::new(epoch, 0), membership)
     }
 
-    /// Creates a learner's ACK for NEWLEADER. The learner sends the same packet again after UPTODATE.
+    /// Creates the ACK packet with which a learner acknowledges NEWLEADER. The learner also sends this packet
+    /// after it receives UPTODATE.
     pub const fn ack_new_leader(epoch: Epoch) -> Self {
         Self::bare(PacketKind::Ack, Zxid::new(epoch, 0))
     }

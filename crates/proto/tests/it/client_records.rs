@@ -185,7 +185,8 @@ fn set_watches<'a>(p: &'a Parts, persistent: Vec<Cow<'a, str>>) -> Request<'a> {
     })
 }
 
-/// Checks that `bytes` decodes completely to `expected` and that every truncation of it fails.
+/// Checks that decoding `bytes` consumes all of them and yields `expected`, and that decoding any shorter
+/// prefix fails.
 fn check_decoding<'a, T: PartialEq + std::fmt::Debug>(
     bytes: &'a [u8],
     expected: &T,

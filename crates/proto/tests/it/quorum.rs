@@ -1,5 +1,5 @@
-//! Tests the server-to-server protocols with bytes captured from a ZooKeeper ensemble, their truncations, and
-//! random input.
+//! Tests the decoders of the server-to-server protocols with messages captured from a ZooKeeper ensemble,
+//! truncated copies of those messages, and random input.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -10,7 +10,7 @@ pub trait Format: sealed::Sealed + Send + Sync + 'static {
     /// The numeric type.
     type Number: Copy + PartialEq + Debug + Send + Sync + 'static;
 
-    /// The value of a missing or empty node.
+    /// The number to assume when the znode does not exist or has no data.
     const ZERO: Self::Number;
 
     /// Encodes a number.
@@ -39,12 +39,13 @@ pub struct Int32;
 #[derive(Debug, Clone, Copy)]
 pub struct Int64;
 
-/// An integer as decimal text, as used by kazoo's `Counter`. Python can write values beyond 64 bits, which
-/// are rejected.
+/// An integer encoded as decimal text, as used by kazoo's `Counter`. Values that do not fit in 64 bits are
+/// rejected, although Python can write them.
 #[derive(Debug, Clone, Copy)]
 pub struct DecimalInt;
 
-/// A floating-point number as decimal text, as used by kazoo's `Counter` with a float default.
+/// A floating-point number encoded as decimal text. kazoo's `Counter` uses this format when its default value
+/// is a float.
 #[derive(Debug, Clone, Copy)]
 pub struct DecimalFloat;
 

@@ -53,8 +53,8 @@ impl<F: Format> Clone for AtomicNumber<F> {
 }
 
 impl<F: Format> AtomicNumber<F> {
-    /// Creates a handle for the number at `path`. The node is created by the first update, with any missing
-    /// parents as containers.
+    /// Creates a handle for the shared number at `path`. The first update creates the znode, and creates any
+    /// missing parents as container znodes.
     #[must_use]
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         Self::from(AtomicValue::new(client, path))
@@ -64,7 +64,8 @@ impl<F: Format> AtomicNumber<F> {
         Self { value, additions: Arc::new(Mutex::new(Additions { waiting: Vec::new(), running: false })) }
     }
 
-    /// Sets how many times an update is attempted under contention.
+    /// Sets the maximum number of attempts for an update that conflicts with concurrent updates, and the
+    /// delay between attempts.
     #[must_use]
     pub fn with_tries(self, tries: Tries) -> Self {
         Self::from(self.value.with_tries(tries))
@@ -77,8 +78,8 @@ impl<F: Format> AtomicNumber<F> {
         Self::from(self.value.with_promotion(promotion))
     }
 
-    /// Makes every update also write a record of itself to the `receipt` znode, in the same transaction. If a
-    /// reply is lost, the client reads that znode to find out whether the update was applied.
+    /// Makes each update detectable after a lost reply. The update is recorded in the `receipt` znode in the
+    /// same transaction, and the client reads that znode to find out whether the update was applied.
     #[must_use]
     pub fn with_receipt(self, receipt: Receipt) -> Self {
         Self::from(self.value.with_receipt(receipt))
@@ -117,7 +118,8 @@ impl<F: Format> AtomicNumber<F> {
         self.decoded(self.value.compare_and_set(F::encode(expected), F::encode(number)).await?)
     }
 
-    /// Sets the value and reports the one it replaced, retrying on concurrent updates.
+    /// Sets the value, retrying if another client updates it concurrently. The result includes the previous
+    /// value.
     ///
     /// # Errors
     /// Returns the same errors as [`add`](Self::add).

@@ -28,8 +28,9 @@ impl Tries {
         Self { max, ..Self::default() }
     }
 
-    /// Sleeps for a randomized, exponentially growing delay after `tried` failed attempts, then returns
-    /// `true`. Returns `false` immediately if no attempts are left.
+    /// Waits before the next attempt at an update, and returns `true`. The delay is randomized and grows
+    /// exponentially with `tried`, the number of failed attempts. Returns `false` immediately if no attempts
+    /// are left.
     pub(super) async fn pause(&self, tried: u32) -> bool {
         if tried >= self.max {
             return false;

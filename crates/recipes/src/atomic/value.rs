@@ -70,8 +70,8 @@ pub struct AtomicValue {
 }
 
 impl AtomicValue {
-    /// Creates a handle for the value at `path`. The node is created by the first update, with any missing
-    /// parents as containers.
+    /// Creates a handle for the shared value at `path`. The first update creates the znode, and creates any
+    /// missing parents as container znodes.
     #[must_use]
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         Self {
@@ -83,7 +83,8 @@ impl AtomicValue {
         }
     }
 
-    /// Sets how many times an update is attempted under contention.
+    /// Sets the maximum number of attempts for an update that conflicts with concurrent updates, and the
+    /// delay between attempts.
     #[must_use]
     pub fn with_tries(mut self, tries: Tries) -> Self {
         self.tries = tries;
@@ -98,8 +99,8 @@ impl AtomicValue {
         self
     }
 
-    /// Makes every update also write a record of itself to the `receipt` znode, in the same transaction. If a
-    /// reply is lost, the client reads that znode to find out whether the update was applied.
+    /// Makes each update detectable after a lost reply. The update is recorded in the `receipt` znode in the
+    /// same transaction, and the client reads that znode to find out whether the update was applied.
     #[must_use]
     pub fn with_receipt(mut self, receipt: Receipt) -> Self {
         self.receipt = Some(Arc::new(receipt));
@@ -128,8 +129,8 @@ impl AtomicValue {
         self.write(None, value.into()).await
     }
 
-    /// Sets the value unconditionally. The write is retried after a lost reply, so it may overwrite a value
-    /// that another client set in between.
+    /// Sets the value unconditionally. If the server's reply is lost, the write is sent again, and may then
+    /// overwrite a value that another client set in the meantime.
     ///
     /// # Errors
     /// Fails if a client request fails.
@@ -171,7 +172,8 @@ impl AtomicValue {
         Ok(Change { succeeded, before, after: succeeded.then_some(value), stats })
     }
 
-    /// Sets the value and reports the one it replaced, retrying on concurrent updates.
+    /// Sets the value, retrying if another client updates it concurrently. The result includes the previous
+    /// value.
     ///
     /// # Errors
     /// See the [module documentation](super).

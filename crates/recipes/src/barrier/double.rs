@@ -1,4 +1,4 @@
-//! A double barrier, which a group enters and leaves together.
+//! A double barrier: all members of a group wait for each other both when entering and when leaving.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::{Error, Result};
 /// The name of the child znode that is created once all members have arrived at the barrier.
 const READY: &str = "ready";
 
-/// A barrier that a group of a fixed size enters together and leaves together. Equivalent to Curator's
-/// `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`.
+/// A barrier at which a fixed number of members wait for each other twice: once to enter and once to leave.
+/// Equivalent to Curator's `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`.
 ///
 /// - **Guarantee.** No member enters until the whole group has arrived. No member leaves until all others
 ///   have started to leave or are gone.
@@ -89,9 +89,9 @@ impl DoubleBarrier {
         Ok(Entered { member, ready })
     }
 
-    /// Joins the group and waits up to `time` for it to be complete. On timeout, withdraws from the group and
-    /// returns `None`. The other members may still enter if the group becomes complete just as this member
-    /// withdraws.
+    /// Registers this member at the barrier and waits up to `time` for all members to arrive. On timeout,
+    /// unregisters this member and returns `None`. If the last member arrives just as this one times out, the
+    /// others may still pass the barrier.
     ///
     /// # Errors
     /// See [`DoubleBarrier`].
@@ -162,8 +162,8 @@ impl Entered {
 /// The ephemeral znode of one barrier member. Dropping this value deletes the znode in the background.
 #[derive(Debug)]
 struct Member {
-    /// A client that is pinned to the member's session, so its requests fail instead of continuing in a new
-    /// session. The membership ends with that session.
+    /// A client that only uses the session that owns this member's znode. If that session ends, so does the
+    /// membership, and requests fail instead of moving to a new session.
     session: Client,
     barrier: String,
     path: String,
@@ -171,7 +171,8 @@ struct Member {
     style: NameStyle,
     /// Whether this member's ephemeral znode may still exist on the server, and so needs to be deleted.
     present: bool,
-    /// The runtime on which `drop` deletes the znode, so that it also works outside a runtime thread.
+    /// The tokio runtime that deletes the member's znode on drop. Storing it allows the value to be dropped
+    /// on a thread outside the runtime.
     runtime: Handle,
 }
 
@@ -240,8 +241,8 @@ impl Member {
         }
     }
 
-    /// Returns the `czxid` of the barrier's `ready` znode if it exists, or else a watch that fires when it is
-    /// created.
+    /// Checks for the `ready` znode, which signals that all members have arrived. Returns its `czxid` if it
+    /// exists, and otherwise a watch that fires when it is created.
     async fn watch_ready(&self) -> Result<Result<Zxid, OneShot>, zabra_client::Error> {
         let (stat, watch) = retry_transient(|| self.session.exists(&self.ready).watch()).await?;
         Ok(stat.map(|stat| Zxid::from_raw(stat.czxid)).ok_or(watch))
@@ -292,8 +293,8 @@ impl Member {
         self.delete_stale_ready(ready).await.map_err(to_recipe_error)
     }
 
-    /// Atomically deletes the `ready` znode and the last member's znode, so that the next use of the barrier
-    /// sees neither.
+    /// Deletes the barrier's `ready` znode and the last member's znode in one transaction, so that neither is
+    /// left over when the barrier is used again.
     async fn delete_with_ready(&mut self) -> Result<(), zabra_client::Error> {
         let mut in_doubt = false;
         let mut backoff = Backoff::default();
@@ -326,8 +327,8 @@ impl Member {
         Ok(retry_transient(|| self.session.exists(&self.path)).await?.is_none())
     }
 
-    /// Deletes the `ready` znode if the last member to leave did not. Does nothing if the znode has been
-    /// recreated by a later use of the barrier.
+    /// Deletes the barrier's `ready` znode, in case the last member left without deleting it. Does nothing if
+    /// the znode has since been recreated for a later round.
     async fn delete_stale_ready(&self, ready: Option<Zxid>) -> Result<(), zabra_client::Error> {
         let Some(ours) = ready else { return Ok(()) };
         let found = retry_transient(|| self.session.exists(&self.ready)).await?;

@@ -34,7 +34,8 @@ impl Barrier {
         Self { client: client.clone(), path: path.into() }
     }
 
-    /// Sets the barrier, unless it is already set. Missing parents are created as containers.
+    /// Sets the barrier by creating its znode, unless that znode already exists. Missing parents are created
+    /// as container znodes.
     ///
     /// # Errors
     /// Fails if a client request fails.
@@ -56,7 +57,7 @@ impl Barrier {
         Ok(deleted == Deleted::ByUs)
     }
 
-    /// Returns whether the barrier is set, according to the connected server.
+    /// Returns whether the barrier's znode exists on the server that this client is connected to.
     ///
     /// # Errors
     /// Fails if a client request fails.

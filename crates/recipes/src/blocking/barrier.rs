@@ -57,8 +57,8 @@ impl DoubleBarrier {
         Ok(self.with(self.wait_for(self.inner.enter())?))
     }
 
-    /// Joins the group and blocks for up to `time` until it is complete. On timeout, withdraws from the group
-    /// and returns `None`.
+    /// Registers this member at the barrier and blocks for up to `time` until all members have arrived. On
+    /// timeout, unregisters this member and returns `None`.
     ///
     /// # Errors
     ///

@@ -26,8 +26,8 @@ pub type SharedValue = Blocking<shared::SharedValue>;
 /// Blocking version of [`shared::SharedCount`].
 pub type SharedCount = Blocking<shared::SharedCount>;
 
-/// Opens a [`Receipt`], the znode that records which of this process's writes were applied, and blocks until
-/// it is ready for use.
+/// Opens a [`Receipt`] and blocks until it is ready for use. A receipt is a znode that records this process's
+/// writes, to determine after a lost reply whether a write was applied.
 ///
 /// # Errors
 ///

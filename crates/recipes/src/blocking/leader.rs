@@ -84,7 +84,8 @@ impl LeaderElection {
         Ok(Self::of(client, leader::LeaderElection::new(client, path)?.with_id(id)))
     }
 
-    /// Waits for leadership, runs `work` on the current thread, and then releases leadership.
+    /// Blocks until this participant is elected leader, runs `work` on the current thread, and then gives up
+    /// leadership.
     ///
     /// A thread cannot be cancelled, so `work` must check its [`Leadership`] to find out whether it is still
     /// the leader.
@@ -123,7 +124,7 @@ impl LeaderElection {
 }
 
 impl Candidate {
-    /// Blocks until this candidate is the leader and its work has started.
+    /// Blocks until this candidate has been elected leader and the work that it runs as leader has started.
     ///
     /// # Errors
     ///

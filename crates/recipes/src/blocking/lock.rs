@@ -29,8 +29,8 @@ pub type MultiLock = Blocking<lock::MultiLock>;
 pub type Guard = Blocking<lock::Guard>;
 /// Blocking version of [`lock::MultiGuard`]. Dropping it releases the locks in the background.
 pub type MultiGuard = Blocking<lock::MultiGuard>;
-/// Blocking version of [`lock::ReentrantGuard`]. Dropping it releases one acquisition of the lock in the
-/// background.
+/// Blocking version of [`lock::ReentrantGuard`]. Each guard represents one acquisition of the reentrant lock,
+/// which is released in the background when the guard is dropped.
 pub type ReentrantGuard = Blocking<lock::ReentrantGuard>;
 
 impl<L: Lock> Blocking<L> {
@@ -96,7 +96,7 @@ impl Mutex {
         Ok(Self::of(client, lock::Mutex::new(client, path)?))
     }
 
-    /// Returns the holder followed by the waiters, in order.
+    /// Returns the lock's current holder, followed by the participants waiting for the lock in queue order.
     ///
     /// # Errors
     ///
@@ -126,7 +126,7 @@ impl RwLock {
         self.with(self.inner.write())
     }
 
-    /// Downgrades a write lock to a read lock, without letting another writer in between.
+    /// Downgrades a write lock to a read lock. No other writer can acquire the lock during the downgrade.
     ///
     /// # Errors
     ///
@@ -183,8 +183,8 @@ impl MultiLock {
         Ok(self.with(self.wait_for(self.inner.acquire())?))
     }
 
-    /// Blocks for up to `time` until all locks are acquired. On timeout, returns `None` and holds none of
-    /// them.
+    /// Blocks for up to `time` until all locks are acquired. On timeout, releases any locks acquired so far
+    /// and returns `None`.
     ///
     /// # Errors
     ///
@@ -205,8 +205,8 @@ impl MultiGuard {
     }
 }
 
-/// An inter-process mutex that the holding thread can acquire again, like Curator's `InterProcessMutex`. The
-/// lock is released once all of the thread's guards have been released.
+/// An inter-process mutex that is reentrant per thread, like Curator's `InterProcessMutex`. The thread that
+/// holds the lock can acquire it again, and holds it until all of that thread's guards have been released.
 #[derive(Clone, Debug)]
 pub struct ReentrantMutex {
     mutex: Blocking<lock::ReentrantMutex>,
@@ -234,7 +234,8 @@ impl ReentrantMutex {
         Ok(self.mutex.with(self.mutex.wait_for(owner.acquire())?))
     }
 
-    /// Acquires the lock only if this thread already holds it, or it is free and has no waiters.
+    /// Tries to acquire the lock without waiting. Succeeds if this thread already holds the lock, or if the
+    /// lock is free and has no waiters.
     ///
     /// # Errors
     ///
@@ -254,8 +255,8 @@ impl ReentrantMutex {
         Ok(self.mutex.wait_for(owner.acquire_within(time))?.map(|guard| self.mutex.with(guard)))
     }
 
-    /// Returns the lock owner handle of the current thread, and discards other threads' handles that are not
-    /// in use.
+    /// Returns the handle that identifies the current thread as an owner of the reentrant lock. Also discards
+    /// the unused handles of other threads.
     fn owner(&self) -> Owner {
         let mut owners = self.owners.lock().unwrap_or_else(PoisonError::into_inner);
         let this = thread::current().id();

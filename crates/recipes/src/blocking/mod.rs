@@ -65,7 +65,8 @@ pub use present::{
 };
 pub use queue::{Consuming, KazooLockingQueue, KazooQueue, Queue, SimpleQueue, Taken};
 
-/// A wrapper that gives a recipe blocking methods. Dereferences to the recipe, for methods that do not wait.
+/// A wrapper that adds blocking methods to an async recipe, such as a lock or queue. The recipe's non-async
+/// methods remain available through `Deref`.
 #[derive(Clone)]
 pub struct Blocking<T> {
     inner: T,

@@ -217,8 +217,9 @@ impl Discovery {
         Ok(self.with(self.wait_for(self.inner.cache(name))?))
     }
 
-    /// Builds a provider and blocks until the service's instances have been loaded. Get the builder from
-    /// [`discovery::Discovery::provider`]. The provider's own methods never block.
+    /// Builds a `ServiceProvider`, which selects among a service's instances, and blocks until those
+    /// instances have been loaded. Get the builder from [`discovery::Discovery::provider`]. The returned
+    /// provider's methods never block.
     ///
     /// # Errors
     ///

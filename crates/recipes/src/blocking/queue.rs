@@ -20,8 +20,9 @@ pub type SimpleQueue = Blocking<queue::SimpleQueue>;
 pub type KazooQueue = Blocking<kazoo::Queue>;
 /// Blocking version of [`kazoo::LockingQueue`].
 pub type KazooLockingQueue = Blocking<kazoo::LockingQueue>;
-/// Blocking version of [`queue::Taken`]. If the queue's consumers lock items instead of deleting them first
-/// (the `lock_path` option), dropping this value makes the item available again in the background.
+/// Blocking version of [`queue::Taken`], an item taken from a queue. If the queue uses the `lock_path`
+/// option, the item is only locked, not yet deleted, and dropping this value unlocks it in the background for
+/// other consumers.
 pub type Taken = Blocking<queue::Taken>;
 /// Blocking version of [`queue::Consuming`].
 pub type Consuming = Blocking<queue::Consuming>;
@@ -214,7 +215,8 @@ blocking_calls! {
 }
 
 impl KazooLockingQueue {
-    /// Opens the queue at this path. Items are taken through its [`queue`](kazoo::LockingQueue::queue).
+    /// Opens the locking queue at `path`. To take items, use the underlying queue returned by
+    /// [`queue`](kazoo::LockingQueue::queue).
     ///
     /// # Errors
     ///

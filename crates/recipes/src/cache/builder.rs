@@ -33,8 +33,8 @@ impl CacheBuilder {
         Self { client: client.clone(), scope, events_max: EVENTS_MAX_DEFAULT, listeners: Vec::new() }
     }
 
-    /// Limits the depth of cached nodes: 0 is the root and 1 its children. The server still sends events for
-    /// deeper nodes.
+    /// Limits how deep the cache extends below its root: 0 caches only the root, and 1 also caches its
+    /// children. The server still sends watch events for deeper znodes.
     pub fn depth_max(mut self, depth: usize) -> Self {
         self.scope.depth_max = depth.max(self.scope.depth_min);
         self
@@ -47,8 +47,8 @@ impl CacheBuilder {
         self
     }
 
-    /// Stores only each node's `Stat`. The data is passed to listeners and then discarded. Mirrors
-    /// `dataNotCached`.
+    /// Makes the cache store only each znode's `Stat`. Znode data is passed to listeners and then discarded.
+    /// Mirrors Curator's `dataNotCached`.
     pub fn without_data(mut self) -> Self {
         self.scope.keep_data = false;
         self
@@ -102,7 +102,8 @@ impl CacheBuilder {
     }
 }
 
-/// Returns the error for a closed cache: the client error that closed it, if any.
+/// Returns the error to report when a closed cache is used. `error` is the client error that closed the
+/// cache, if any.
 pub(super) fn closed_error(error: Option<ClientError>) -> Error {
     error.map_or(Error::Closed, Error::Client)
 }

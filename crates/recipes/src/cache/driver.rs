@@ -1,5 +1,5 @@
-//! The cache's I/O task. It sends the reads that the cache's state machine (`Mirror`) requests, and passes
-//! the replies and watch events back to it.
+//! The cache's I/O task. It sends read requests on behalf of the cache's state machine (`Mirror`), and feeds
+//! the replies and watch events into that state machine.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::common::session;
 
 /// The maximum number of reads in flight.
 const READS_MAX: usize = 128;
-/// The delay before reloading after a transient read error, unless a session state change triggers the reload
-/// first.
+/// How long the cache waits before reloading after a transient read error. A change of session state can
+/// trigger the reload earlier.
 const RELOAD_DELAY: Duration = Duration::from_millis(250);
 
 /// An in-flight read. Replies arrive in request order, so it is enough to wait for the oldest read.
@@ -123,9 +123,9 @@ impl Driver {
         }
     }
 
-    /// Sets the cache's persistent watch. If the cache holds znodes from an earlier session, this also sends
-    /// a `sync`. Without it, a lagging server could return older data, which the cache would wrongly take as
-    /// a sign that the ensemble was restored from a backup.
+    /// Sets the cache's persistent watch. If the cache contains znodes from an earlier session, also sends a
+    /// `sync` to bring the server up to date. Otherwise a lagging server could return older data, and the
+    /// cache would wrongly conclude that the ensemble was restored from a backup.
     async fn try_watch(&mut self) -> Result<WatchStream, Error> {
         let watch = self.client.add_watch(&self.root, self.mode).await?;
         let has_nodes = !self.shared.lock().contents.is_empty();

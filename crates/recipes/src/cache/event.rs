@@ -26,8 +26,8 @@ pub struct CachedNode {
 pub enum CacheEvent {
     /// A node was added to the cache.
     Created(Arc<CachedNode>),
-    /// A cached node's data was set. Also sent if the node was deleted and recreated without the cache
-    /// noticing, in which case `czxid` differs.
+    /// The data of a cached znode was updated. This event is also sent if the znode was deleted and recreated
+    /// between two reads by the cache. In that case, `old` and `new` have different `czxid` values.
     Changed {
         /// The node before the change.
         old: Arc<CachedNode>,
@@ -49,7 +49,7 @@ pub enum CacheEvent {
         /// The error of the read.
         error: Error,
     },
-    /// The listener fell behind, and this many events were dropped for it. The cache's contents are not
-    /// affected.
+    /// Events were dropped because the listener did not keep up. Contains the number of dropped events. The
+    /// cache's contents are not affected.
     Missed(u64),
 }

@@ -91,7 +91,7 @@ pub(super) enum Change {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// There is no watch or no connection, so the contents may be stale.
+    /// The cache has no watch set or no connection to the server, so its contents may be stale.
     Detached,
     /// The persistent watch is set, and the cache is reading the changes that it missed while it had no
     /// watch. `full` is true if the previous load did not finish; the children of every znode must then be
@@ -107,16 +107,17 @@ struct NodeRead {
     sent: bool,
     /// Whether the node changed after the read was sent and must be read again.
     again: bool,
-    /// `Some` if the znode was deleted after the read was sent, with the zxid of the deletion if known. The
-    /// reply may then describe the deleted znode and be stale.
+    /// Set if the znode was deleted while this read was in flight, in which case the reply may be stale. The
+    /// inner value is the zxid of the deletion, if known.
     deleted_at: Option<Option<Zxid>>,
 }
 
 pub(super) struct Mirror {
     scope: Scope,
     phase: Phase,
-    /// Whether the cache holds all children of every cached znode, as of that znode's cached `cversion`. If
-    /// so, a reload needs to list the children of only those znodes whose `cversion` has changed.
+    /// Whether the cache has a complete list of children for every cached znode, valid for that znode's
+    /// cached `cversion`. If so, a reload can skip listing the children of znodes whose `cversion` is
+    /// unchanged.
     complete: bool,
     initialized_sent: bool,
     /// Whether a znode read from the server may replace a cached copy that is newer. This is needed after the
@@ -168,8 +169,8 @@ impl Mirror {
         }
     }
 
-    /// Handles the loss of the connection or the watch. Replies to earlier reads must not be passed in
-    /// afterwards.
+    /// Notifies the cache's state machine that the connection or the watch was lost. After this call, the
+    /// caller must discard the replies to any reads sent earlier.
     pub(super) fn lost(&mut self) {
         match self.phase {
             Phase::Detached => return,
@@ -294,8 +295,8 @@ impl Mirror {
         }
     }
 
-    /// Ensures that a read of the znode is sent after this call. If a read is already in flight, another one
-    /// follows its reply.
+    /// Schedules a fresh read of the znode at `path`. If a read of that znode is already in flight, the new
+    /// read is sent after its reply arrives.
     fn schedule_read(&mut self, path: String, ask: fn(String) -> CacheRead) {
         match self.node_reads.get_mut(&path) {
             Some(flight) => flight.again |= flight.sent,

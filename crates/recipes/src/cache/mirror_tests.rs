@@ -68,7 +68,7 @@ impl Tree {
     }
 }
 
-/// A listener that rebuilds the cache's contents from its events alone.
+/// A test listener that reconstructs the cache's contents using only the events it receives.
 #[derive(Default)]
 struct Listener {
     nodes: Contents,
@@ -185,8 +185,8 @@ impl Run {
         }
     }
 
-    /// Delivers the next reply, after all events that preceded it. Later events may already have been
-    /// delivered too.
+    /// Delivers the next server reply to the cache, after first delivering all watch events that the server
+    /// sent before that reply. Events sent after the reply may already have been delivered.
     fn deliver_reply(&mut self) {
         let Some((events_before, ask, answer)) = self.replies.pop_front() else { return };
         while self.events_delivered < events_before {

@@ -100,8 +100,8 @@ struct Shared {
     state: watch::Sender<CacheState>,
 }
 
-/// The cache's contents and listeners. They share one lock, so that a new listener sees every znode and every
-/// change exactly once.
+/// The cache's contents and listeners. One lock protects both, which ensures that a newly added listener sees
+/// every znode and every change exactly once.
 #[derive(Debug)]
 struct Inner {
     contents: Contents,

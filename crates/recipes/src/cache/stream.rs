@@ -29,8 +29,8 @@ pub(super) struct ListenerQueues {
 #[derive(Debug, Default)]
 struct Queue {
     events: VecDeque<CacheEvent>,
-    /// The number of events dropped because the queue was full. While it is non-zero, all new events are
-    /// dropped too, so that the listener sees a single gap.
+    /// The number of events dropped because this listener's queue was full. While the count is non-zero, new
+    /// events are dropped too, so that the listener sees one gap instead of several.
     missed: u64,
     closed: bool,
     waker: Option<Waker>,

@@ -20,8 +20,8 @@ impl Acquiring {
         Self { task: tokio::spawn(async move { callback(acquire.await) }) }
     }
 
-    /// Cancels the operation, withdrawing from the lock queue or barrier that it is waiting for. The callback
-    /// is not called, unless it is already running.
+    /// Cancels the background operation and gives up its place at the lock or barrier. The callback is not
+    /// called, unless it is already running.
     pub fn cancel(self) {
         self.task.abort();
     }

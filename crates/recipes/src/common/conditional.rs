@@ -1,4 +1,4 @@
-//! Version-checked writes that can determine whether they were applied, even if the reply is lost.
+//! Version-checked writes whose outcome the client can determine even if the server's reply is lost.
 
 use bytes::Bytes;
 use zabra_client::{Client, Error, Outcome};

@@ -30,8 +30,8 @@ pub(crate) struct ContenderSpec {
     pub(crate) acl: Option<Vec<Acl>>,
     pub(crate) mode: CreateMode,
     pub(crate) rule: Rule,
-    /// The semaphore's current maximum number of holders, or `None` for other locks. If set, it overrides
-    /// `rule` in deciding who holds the lock.
+    /// For a semaphore, the current maximum number of holders, which is used instead of `rule` to decide
+    /// whether this contender is granted a lease. `None` for other locks.
     pub(crate) leases: Option<watch::Receiver<usize>>,
     /// A fencing token to put in the guard. If `None`, the token is the `czxid` of the contender's znode.
     pub(crate) fence: Option<Fence>,
@@ -94,8 +94,8 @@ struct Held {
     /// A client that is pinned to the session that owns the lock's znode, so its requests fail instead of
     /// continuing in a new session.
     session: Client,
-    /// The stream of session state changes. It was opened before the lock was acquired, so that no disconnect
-    /// is missed.
+    /// The stream of session state changes. It is opened before the lock is acquired, so that the lock holder
+    /// cannot miss a disconnect.
     states: StateStream,
     node: CreatedNode,
 }
@@ -158,8 +158,8 @@ impl Contender {
         }
     }
 
-    /// Returns whether a new contender would have to wait. Callers that do not want to wait check this before
-    /// creating a node.
+    /// Returns whether the lock is currently unavailable. A caller that does not want to wait checks this
+    /// first, to avoid creating a znode in the lock queue.
     async fn is_taken(&self, session: &Client) -> Result<bool> {
         let children = match retry_transient(|| session.children(&self.entry.dir)).await {
             Err(error) if error.is_no_node() || error.is_session_over() => return Ok(false),
@@ -260,7 +260,8 @@ impl Contender {
     }
 }
 
-/// The result of checking whether a contender's position in the lock queue grants it the lock.
+/// The result of checking whether a contender has reached a position in the lock queue at which it holds the
+/// lock.
 enum QueueCheck {
     Granted,
     /// The lock is held by another contender. Contains a watch that fires when the lock may have become
@@ -283,7 +284,7 @@ impl From<zabra_client::Error> for Interrupted {
     }
 }
 
-/// Completes when the number of leases changes. Never completes if the number is fixed.
+/// Waits until the semaphore's maximum number of holders changes. Never completes if that number is fixed.
 async fn lease_count_changed(leases: &mut Option<watch::Receiver<usize>>) {
     if let Some(leases) = leases
         && leases.changed().await.is_ok()
@@ -373,7 +374,8 @@ impl Held {
 /// The reason a holder stopped holding its lock: the lock was either lost or released.
 enum HoldEnd {
     Lost(Loss),
-    /// The guard was released (with a channel for the result) or dropped (`None`).
+    /// The lock's guard was released or dropped. An explicit release provides a channel for reporting the
+    /// result; a drop gives `None`.
     ReleaseRequested(Option<Release>),
 }
 
@@ -393,8 +395,8 @@ const fn loss_of(error: &zabra_client::Error) -> Loss {
     }
 }
 
-/// Watches the holder's own node. Returns when the node is gone, and sets `revoked` when its data requests
-/// revocation.
+/// Watches the lock holder's znode, and returns when that znode is gone. Sets `revoked` if the znode's data
+/// is changed to the message that asks the holder to release the lock.
 async fn watch_node(session: &Client, path: &str, revoked: &watch::Sender<bool>) -> Loss {
     loop {
         match retry_until_session_ends(|| session.get(path).watch()).await {

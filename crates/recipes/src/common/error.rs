@@ -46,9 +46,8 @@ pub enum Error {
         reason: String,
     },
     /// The connection was lost while taking a queue item, so it is unknown whether this call or another
-    /// consumer took it. If the client has not reached a server since then, the item may also still be in the
-    /// queue. This error cannot occur if the queue was opened with a `Receipt`, a znode that records each
-    /// operation.
+    /// consumer took the item. If the client has not reconnected since, the item may even still be in the
+    /// queue. Opening the queue with a `Receipt` (a znode that records each operation) prevents this error.
     #[error("it is unknown whether the queue item {path} was taken by this call or by another consumer")]
     TakenOrGone {
         /// The path of the item's node.
@@ -72,8 +71,8 @@ pub enum Error {
     /// Some items that were enqueued in the background failed or have an unknown outcome.
     #[error("{} items were not enqueued, or it is unknown whether they were", .0.len())]
     NotPut(Vec<NotPut>),
-    /// Another process is using this process's receipt, which is the znode that records whether each write
-    /// was applied. It is therefore unknown whether this write was applied.
+    /// The outcome of this write is unknown, because another process is using the same receipt znode. That
+    /// znode records which writes were applied, and must be used by only one process.
     #[error(
         "it is unknown whether this change was applied, because another process is using the receipt znode {path}, which records completed changes"
     )]
@@ -102,8 +101,8 @@ impl Error {
         }
     }
 
-    /// Returns `true` if a retry cannot succeed, because the client's last session has ended or the recipe is
-    /// closed.
+    /// Returns `true` if retrying cannot succeed, because the recipe is closed or because the client's
+    /// session has ended and will not be replaced.
     pub fn is_final(&self) -> bool {
         self.is_session_over() || matches!(self, Self::Closed)
     }
@@ -121,7 +120,8 @@ impl Error {
     }
 }
 
-/// An item whose background put failed or has an unknown outcome.
+/// An item that was being added to a queue in the background, where the write failed or its outcome is
+/// unknown.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NotPut {

@@ -4,7 +4,7 @@ use core::fmt;
 
 use zabra_types::Zxid;
 
-/// A fencing token: a number that orders the successive holders of a lock, lease or leadership.
+/// A fencing token: a number that increases with each new holder of a lock, lease or leadership.
 ///
 /// A distributed lock cannot stop a holder that was paused until its session expired: when it resumes, it
 /// writes as if it still held the lock. The protected resource can stop it. Send the token with every
@@ -21,7 +21,7 @@ use zabra_types::Zxid;
 pub struct Fence(i64);
 
 impl Fence {
-    /// Creates the token for a node with this `czxid`.
+    /// Creates a fencing token from the `czxid` of a lock holder's znode.
     pub const fn from_czxid(czxid: i64) -> Self {
         Self(czxid)
     }

@@ -19,10 +19,11 @@ use super::{Error, Fence, Result};
 pub enum HoldState {
     /// The client is connected and, as far as it knows, the node exists.
     Held,
-    /// The connection is lost. The node remains until the server expires the session, which this process
-    /// would learn only later. Stop any work that requires exclusivity, or rely on the fencing token.
+    /// The connection to the server is lost, so the lock may or may not still be held. The server may expire
+    /// the session and delete the holder's znode without this process noticing. Stop any work that requires
+    /// exclusivity, or rely on the fencing token.
     InDoubt,
-    /// The node is gone or must be assumed gone. This state is final.
+    /// The holder's znode has been deleted, or must be assumed to be deleted. This state is final.
     Lost(Loss),
 }
 
@@ -34,7 +35,7 @@ pub enum Loss {
     /// The client was closed, or its authentication failed.
     SessionClosed,
     /// The client was disconnected for a whole session timeout, so the server may have expired the session.
-    /// If it has not, the node is deleted as soon as the client reconnects.
+    /// If the session survived, the client deletes the holder's znode as soon as it reconnects.
     Disconnected,
     /// The node was deleted, either by another client or because the session ended and the client has not
     /// learned that yet.
@@ -72,12 +73,12 @@ pub struct Guard {
     release: oneshot::Sender<Release>,
 }
 
-/// The channel on which the result of releasing a lock is returned. A guard sends this channel to its
-/// background task to request the release. Dropping the guard also releases the lock, but reports no result.
+/// A channel for returning the result of releasing a lock. To request a release, the lock's guard sends this
+/// channel to its background task. Dropping the guard also releases the lock, but reports no result.
 pub(crate) type Release = oneshot::Sender<Result<()>>;
 
-/// The background task's side of the channels that connect it to a lock guard. The task monitors the holder's
-/// znode, publishes the lock's state, and receives the request to release the lock.
+/// The channel endpoints through which a lock's background task communicates with the lock's guard. The task
+/// monitors the holder's znode, publishes the lock's state, and receives the release request.
 pub(crate) struct GuardMonitor {
     pub(crate) state: watch::Sender<HoldState>,
     pub(crate) revoked: watch::Sender<bool>,
@@ -160,8 +161,8 @@ impl Guard {
         }
     }
 
-    /// Returns a future that completes when another process asks the holder to release (see
-    /// [`revoke`](crate::lock::revoke)). It never completes otherwise.
+    /// Returns a future that completes when another process asks this holder to release the lock (see
+    /// [`revoke`](crate::lock::revoke)). If no process asks, the future never completes.
     pub fn revocation(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut revoked = self.revoked.clone();
         async move {

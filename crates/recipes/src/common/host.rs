@@ -5,16 +5,16 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use bytes::Bytes;
 use zabra_client::Client;
 
-/// Returns, as text, the local address through which this host reaches the server. Curator stores the local
-/// address in nodes that are given no data.
+/// Returns the local IP address through which this host reaches the server, as text. Like Curator, the
+/// recipes use this address as the default data of their znodes.
 ///
 /// Returns an empty value if the client is not connected.
 pub(crate) fn local_address(client: &Client) -> Bytes {
     client.server().and_then(address_towards).map(Bytes::from).unwrap_or_default()
 }
 
-/// Returns the local address of the route to `server`. Connecting a UDP socket only looks up the route and
-/// sends nothing.
+/// Returns the local IP address that this host would use to reach `server`. The address is found by
+/// connecting a UDP socket, which sends no packets.
 fn address_towards(server: SocketAddr) -> Option<String> {
     let any = match server {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),

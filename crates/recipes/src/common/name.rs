@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 
 use uuid::Uuid;
 
-/// The prefix that marks a znode name as containing a UUID, by which its creator can find it after a lost
-/// reply (Curator's `ProtectedUtils.PROTECTED_PREFIX`).
+/// The prefix of znode names that contain a UUID (Curator's `ProtectedUtils.PROTECTED_PREFIX`). If the reply
+/// to a create is lost, the client uses the UUID to find its znode.
 pub(crate) const PROTECTED_PREFIX: &str = "_c_";
 
 /// Returns a unique name of the form `_c_<uuid>-<base>`.
@@ -45,7 +45,8 @@ pub(crate) fn is_shared(name: &str) -> bool {
     name.contains("__READ__") || name.contains("__rlock__")
 }
 
-/// Compares contenders in the order they are served: by the text of the sequence number, ignoring the prefix.
+/// Compares the znode names of two lock contenders by queue position. Only the sequence numbers are compared,
+/// as text, and the name prefixes are ignored.
 ///
 /// Curator and kazoo also compare the text, which matters once numbers are negative, because all contenders
 /// must agree on the order. Names without a number sort first, and no contender waits for them.

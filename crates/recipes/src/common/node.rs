@@ -9,8 +9,9 @@ use super::retry::{
     Backoff, UnknownOutcome, is_retryable_in_session, retry_transient, retry_until_session_ends,
 };
 
-/// Creates `path` and any missing ancestors as container nodes (Curator's
-/// `creatingParentContainersIfNeeded`). The server deletes them some time after their last child is deleted.
+/// Creates `path` and any missing ancestors as container znodes (Curator's
+/// `creatingParentContainersIfNeeded`). The server deletes a container some time after its last child is
+/// deleted.
 pub(crate) async fn ensure_container(client: &Client, path: &str) -> Result<(), Error> {
     for prefix in prefixes(path) {
         let made = retry_transient(|| client.create(prefix, Bytes::new()).mode(CreateMode::Container)).await;
@@ -49,8 +50,8 @@ pub(crate) struct CreatedNode {
     pub(crate) stat: Stat,
 }
 
-/// A request to create a uniquely named child exactly once. After a lost reply, the parent's children are
-/// searched for a name that starts with `unique`.
+/// A request to create a uniquely named child znode exactly once. If the reply is lost, the client checks
+/// whether the create succeeded by looking for a child whose name starts with `unique`.
 pub(crate) struct UniqueCreate<'a> {
     /// A client that is pinned to one session, so its requests fail instead of continuing in a new session.
     pub(crate) client: &'a Client,
@@ -62,7 +63,7 @@ pub(crate) struct UniqueCreate<'a> {
     pub(crate) mode: CreateMode,
 }
 
-/// A create whose first request is in flight.
+/// An exactly-once znode creation whose first create request has been sent but not answered yet.
 #[must_use = "call finish() to complete the creation of the node"]
 pub(crate) struct PendingUniqueCreate<'a> {
     creation: UniqueCreate<'a>,
@@ -143,8 +144,8 @@ async fn find(client: &Client, dir: &str, unique: &str) -> Result<Option<Created
 /// The result of a delete that is retried across connection losses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deleted {
-    /// This call deleted the node, or the node was found missing after an earlier attempt whose reply was
-    /// lost and which may have deleted it.
+    /// This call deleted the znode, or may have: an earlier attempt got no reply, and the retry found the
+    /// znode missing.
     ByUs,
     /// The node was already gone.
     AlreadyGone,

@@ -14,7 +14,7 @@ pub struct Participant {
     pub path: String,
     /// The node's data. In most recipes and libraries, this identifies the contender.
     pub data: Bytes,
-    /// The contender's fencing token, which it uses once it holds the lock.
+    /// The fencing token that this contender has, or will have, while it holds the lock.
     pub fence: Fence,
     /// The session that owns the node.
     pub session: zabra_types::SessionId,

@@ -1,8 +1,9 @@
-//! The rules that decide which contender gets a lock.
+//! The rules that determine, from the znodes in a lock's queue, when a contender is granted the lock.
 
 use super::name;
 
-/// The naming scheme for a lock's contender nodes, which determines the libraries it can share a path with.
+/// The naming scheme for a lock's znodes. It determines whether the lock can be shared with Curator or kazoo
+/// clients.
 ///
 /// A lock always *reads* both styles: every child that ends in a sequence number is a contender, ordered by
 /// that number.
@@ -30,8 +31,8 @@ pub(crate) enum Rule {
     Shared,
     /// The contender does not wait for any other contender, because it has already been granted the lock.
     Granted,
-    /// The contender gets a semaphore lease once the parent znode has at most this many children. Each child
-    /// is one lease.
+    /// The contender is granted a semaphore lease once the number of lease znodes, including its own, is at
+    /// most this value.
     AtMost(usize),
 }
 
@@ -40,16 +41,19 @@ pub(crate) enum Rule {
 pub(crate) enum Verdict {
     /// The contender holds the lock.
     Granted,
-    /// The contender must wait until this child is deleted.
+    /// The contender must wait until the znode with this name, which is ahead of it in the lock queue, is
+    /// deleted.
     Behind(String),
-    /// The semaphore has more lease znodes than it allows, so the contender must wait until some are deleted.
+    /// There are more lease znodes than the semaphore has leases, so the contender must wait until some of
+    /// those znodes are deleted.
     Crowded,
     /// The contender's own znode is no longer among the lock's children.
     Missing,
 }
 
 impl Rule {
-    /// Determines the position of the contender `own` among `children`.
+    /// Determines whether the contender whose znode is named `own` holds the lock or must wait. `children`
+    /// lists the names of all znodes in the lock queue.
     ///
     /// A contender waits only for the nearest earlier contender that blocks it, so a release wakes one
     /// waiter. The exception is the readers behind a writer, which are all admitted together.
@@ -75,7 +79,7 @@ impl Rule {
         }
     }
 
-    /// Returns whether `child` would block a later contender with this rule.
+    /// Returns whether a contender that follows this rule must wait for the earlier contender named `child`.
     fn waits_for(self, child: &str) -> bool {
         let contends = name::sequence(child).is_some();
         match self {

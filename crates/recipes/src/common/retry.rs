@@ -24,7 +24,8 @@ impl Backoff {
     }
 }
 
-/// Tracks whether any failed attempt had an unknown outcome, so that the final error can report it.
+/// Records whether any failed attempt at a request may still have been applied by the server. The final error
+/// can then report that the outcome is unknown.
 #[derive(Debug, Default)]
 pub(crate) struct UnknownOutcome(Option<Error>);
 
@@ -46,9 +47,9 @@ impl UnknownOutcome {
         self.0.take()
     }
 
-    /// Returns the error to report when retrying stops. `last`, the final attempt's error, is returned
-    /// unchanged if it came from the server. If it arose in the client and an earlier attempt may have been
-    /// applied, the returned error reports an unknown outcome instead.
+    /// Returns the error to report when retrying stops. This is normally `last`, the final attempt's error.
+    /// However, if `last` did not come from the server and an earlier attempt may have been applied, the
+    /// result is an error that reports an unknown outcome.
     pub(crate) fn final_error(&mut self, last: Error) -> Error {
         let Some(doubt) = self.0.take() else { return last };
         let outcome = Outcome::Unknown;

@@ -2,8 +2,8 @@
 
 use zabra_client::{Client, Error, StateStream};
 
-/// Waits until the client is connected. Returns `false` if it never will be, because it is closed or its
-/// session ended and is not renewed.
+/// Waits until the client is connected. Returns `false` if the client can never connect again, because it was
+/// closed or its session ended and will not be replaced.
 ///
 /// `states` must be a stream of this client that was created before the event that made the caller wait.
 pub(crate) async fn connected(client: &Client, states: &mut StateStream) -> bool {

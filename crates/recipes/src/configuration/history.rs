@@ -25,7 +25,7 @@ impl Writer {
         Self { client: client.clone(), path: path.to_owned(), keep: 0 }
     }
 
-    /// Returns a writer that keeps `keep` history entries.
+    /// Returns this configuration writer, set to retain the newest `keep` history entries.
     pub(super) fn keeping(self, keep: usize) -> Self {
         Self { keep, ..self }
     }
@@ -103,8 +103,8 @@ impl Writer {
         Ok(names.iter().map(|name| path::join(&history_dir, name)).collect())
     }
 
-    /// Returns the parent of the history entries. It is a sibling of the node, so that the history survives
-    /// the node's deletion.
+    /// Returns the path of the znode under which history entries are stored. That znode is a sibling of the
+    /// configuration znode, so the history survives if the configuration znode is deleted.
     fn history_path(&self) -> String {
         format!("{}.history", self.path)
     }

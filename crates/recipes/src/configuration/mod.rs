@@ -111,7 +111,7 @@ pub enum ConfigurationState<T> {
         data: Bytes,
         /// The reason the data is invalid.
         reason: BadValue,
-        /// The node's `Stat` for the invalid version.
+        /// The znode's `Stat` at the time it contained the invalid data.
         stat: Stat,
     },
 }
@@ -200,8 +200,9 @@ impl<T: Value> Configuration<T> {
         Ok(Self { client: client.clone(), writer: Writer::new(client, path), cache, state })
     }
 
-    /// Keeps a history of the values set through this handle. Each value is stored in its own node under
-    /// `<path>.history`, in the same transaction as the write. Only the newest `keep` entries are retained.
+    /// Enables a history of the values set through this handle. Each value is also stored in a new znode
+    /// under `<path>.history`, in the same transaction as the write. Only the newest `keep` entries are
+    /// retained.
     ///
     /// Values set by writers without a history are not recorded.
     #[must_use]
@@ -280,8 +281,8 @@ impl<T: Value> Configuration<T> {
         }
     }
 
-    /// Creates the node with this value, and any missing parents, unless it already exists. Returns the value
-    /// that the node holds afterwards.
+    /// Creates the configuration znode with this value, along with any missing parents. If the znode already
+    /// exists, it is left unchanged. Returns the znode's value in either case.
     ///
     /// Retries after connection loss.
     ///
@@ -367,8 +368,8 @@ impl<T: Value> Configuration<T> {
         }
     }
 
-    /// Replaces the value with the result of applying `change` to it, retrying until no concurrent write
-    /// interferes. Returns the new value.
+    /// Updates the value to `change(current)` and returns the new value. If another client writes
+    /// concurrently, the value is read again and the update is retried.
     ///
     /// Retries after connection loss. If a reply is lost, the value may be read again and `change` applied
     /// again. A change that is not idempotent, such as an increment, may therefore be applied twice. Use

@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The policy for when an instance counts as down. Mirrors Curator's `DownInstancePolicy` and has the same
-/// defaults: two errors within thirty seconds.
+/// The policy that decides when a service instance is considered down. Mirrors Curator's
+/// `DownInstancePolicy`, including its default of two errors within thirty seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DownPolicy {
     /// The period during which an instance's errors are counted, starting at its first error.
     pub window: Duration,
-    /// The number of errors within `window` that marks an instance as down. If zero, every instance is down.
+    /// The number of errors within `window` after which a service instance is considered down. If this is
+    /// zero, all instances are considered down.
     pub errors: u32,
 }
 

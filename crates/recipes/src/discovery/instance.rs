@@ -15,14 +15,16 @@ use crate::common::local_address;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum ServiceType {
-    /// The znode is ephemeral and ends with the registering process's session.
+    /// The instance's znode is ephemeral, so it is deleted when the session of the registering process ends.
     #[default]
     Dynamic,
-    /// The znode is persistent until it is unregistered. Curator's REST server expires such instances.
+    /// The instance's znode is persistent and remains until the instance is unregistered. Unlike `Permanent`
+    /// instances, these can be expired by Curator's REST server.
     Static,
     /// The znode is persistent until it is unregistered.
     Permanent,
-    /// The znode is ephemeral, and the server appends a sequence number to the id in its name.
+    /// The instance's znode is ephemeral and sequential. Its name is the instance id followed by a sequence
+    /// number.
     DynamicSequential,
 }
 
@@ -129,8 +131,9 @@ impl ServiceInstance {
         self
     }
 
-    /// Sets the address to the local address through which this host reaches the servers. (Curator's builder
-    /// defaults to an arbitrary local address.) Does nothing if the client is not connected.
+    /// Sets the instance's address to the local IP address through which this host reaches the ZooKeeper
+    /// servers. Does nothing if the client is not connected. (Curator's builder instead defaults to an
+    /// arbitrary local address.)
     #[must_use]
     pub fn address_of_this_host(mut self, client: &Client) -> Self {
         let address = local_address(client);
@@ -236,8 +239,8 @@ mod tests {
     const TEMPLATE: &str = "{scheme}://{address}:{port}/{name}/{ id }?t={registration-time-utc}&s={service-type}\
                             &x={nothing}&{[}{]}{ssl-port}";
 
-    /// Returns JSON recorded from Curator 5.9, each with the equivalent instance.
-    /// `tests/golden/instances/README.md` explains how to record it.
+    /// Returns JSON documents recorded from Curator 5.9, each paired with the `ServiceInstance` that it
+    /// represents. `tests/golden/instances/README.md` explains how to record them.
     fn recorded() -> Vec<(&'static str, &'static str, ServiceInstance)> {
         macro_rules! golden {
             ($name:literal, $instance:expr) => {

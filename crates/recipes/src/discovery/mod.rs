@@ -78,8 +78,8 @@ impl Discovery {
         Ok(Self { client: client.clone(), base })
     }
 
-    /// Registers an instance and waits until its node exists. Replaces a node with the same id that an
-    /// earlier run of the process left behind.
+    /// Registers a service instance and waits until its znode exists. If an earlier run of the process left a
+    /// znode with the same instance id, that znode is replaced.
     ///
     /// # Errors
     ///
@@ -89,8 +89,8 @@ impl Discovery {
         Registration::new(self, instance).await
     }
 
-    /// Returns the names of all services, including those that no longer have instances but have not been
-    /// removed (`queryForNames`).
+    /// Returns the names of all services, like Curator's `queryForNames`. A service with no instances is
+    /// included as long as its znode still exists.
     ///
     /// # Errors
     ///

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 /// The key in which Jackson stores an object's class name.
 const CLASS_KEY: &str = "@class";
-/// The class name that Curator requires for a plain list.
+/// The Java class name that Curator expects when a service instance's payload is a plain JSON list.
 const LIST_CLASS: &str = "java.util.ArrayList";
 
 /// The payload of a [`ServiceInstance`](super::ServiceInstance): any JSON value, with an optional Java class

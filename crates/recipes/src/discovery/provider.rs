@@ -11,8 +11,8 @@ use super::{Candidate, Discovery, RoundRobin, ServiceCache, ServiceInstance, Str
 use crate::common::Result;
 
 type Filter = dyn Fn(&ServiceInstance) -> bool + Send + Sync;
-/// The number of callers currently using each service instance, by instance id. A caller counts until it
-/// drops its `Chosen` handle. Instances that are not in use have no entry.
+/// The number of callers currently using each service instance, keyed by instance id. A caller is counted
+/// until it drops its `Chosen` handle. Unused instances have no entry.
 type InUse = Arc<Mutex<HashMap<String, usize>>>;
 
 /// Chooses an available instance of a service. Mirrors Curator's `ServiceProvider`.
@@ -28,8 +28,9 @@ pub struct ServiceProvider {
     in_use: InUse,
 }
 
-/// An instance chosen by a provider. The instance counts as in use until this is dropped, which is how
-/// [`LeastLoaded`](super::LeastLoaded) measures load.
+/// A handle to the service instance that a provider selected. The instance is counted as in use until the
+/// handle is dropped. The [`LeastLoaded`](super::LeastLoaded) strategy uses that count as the instance's
+/// load.
 #[derive(Debug)]
 pub struct Chosen {
     instance: Arc<ServiceInstance>,
@@ -92,7 +93,8 @@ impl ServiceProviderBuilder {
 }
 
 impl ServiceProvider {
-    /// Chooses an instance for one use. Returns `None` if none is available.
+    /// Selects a service instance for the caller to use, for example for one request. Returns `None` if no
+    /// instance is available.
     pub fn instance(&self) -> Option<Chosen> {
         let instances = self.instances();
         // Choose and count under one lock, so that two threads do not both pick the same idle instance.
@@ -132,8 +134,8 @@ impl ServiceProvider {
 }
 
 impl Chosen {
-    /// Returns the service instance as an `Arc`. Holding the `Arc` does not count as using the instance for
-    /// load balancing, whereas holding this handle does.
+    /// Returns the service instance as an `Arc`. Only the `Chosen` handle marks the instance as in use for
+    /// load balancing, so keeping the `Arc` has no effect on that.
     pub fn shared(&self) -> Arc<ServiceInstance> {
         self.instance.clone()
     }

@@ -79,8 +79,9 @@ impl Registration {
         self.node.close().await
     }
 
-    /// Stops maintaining the registration without deleting its node. A static or permanent instance stays
-    /// registered, and a dynamic one stays until the session ends.
+    /// Stops the background task that keeps the service instance registered, but does not delete its znode. A
+    /// static or permanent instance stays registered. A dynamic instance stays registered until the session
+    /// ends.
     pub async fn leave(self) {
         self.node.leave().await;
     }

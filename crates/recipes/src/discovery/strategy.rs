@@ -10,8 +10,8 @@ use super::ServiceInstance;
 pub struct Candidate {
     /// The instance.
     pub instance: Arc<ServiceInstance>,
-    /// The number of callers currently using this instance. A caller counts from when the provider selects
-    /// the instance for it until it drops the returned [`Chosen`](super::Chosen) handle.
+    /// The number of callers currently using this service instance, which is the number of live
+    /// [`Chosen`](super::Chosen) handles that the provider has returned for it.
     pub in_use: usize,
 }
 
@@ -78,8 +78,8 @@ struct StickyState {
 }
 
 impl<S: Strategy> Sticky<S> {
-    /// Creates a strategy that keeps choosing the same instance, and uses the strategy `first` to pick one
-    /// initially and whenever that instance becomes unavailable.
+    /// Creates a strategy that keeps choosing the same service instance. The inner strategy `first` picks the
+    /// initial instance, and picks a replacement whenever the current one becomes unavailable.
     pub fn new(first: S) -> Self {
         Self { first, chosen: Mutex::default() }
     }
@@ -125,9 +125,9 @@ impl LeastLoaded {
         Self::default()
     }
 
-    /// Measures load with the `load` function, typically from a value that instances keep updated in their
-    /// payload. Ties go to the instance with the fewest current uses. An instance whose load is NaN is chosen
-    /// last.
+    /// Creates a strategy that chooses the instance for which `load` returns the lowest value. Typically,
+    /// `load` reads a value that each instance publishes in its payload. Ties go to the instance with the
+    /// fewest current users. An instance whose load is NaN is chosen last.
     pub fn reported(load: impl Fn(&ServiceInstance) -> f64 + Send + Sync + 'static) -> Self {
         Self { reported: Some(Box::new(load)) }
     }

@@ -99,7 +99,8 @@ impl UriSpec {
         &self.parts
     }
 
-    /// Builds the URI of an instance. `variables` adds fields and overrides the built-in ones.
+    /// Builds a service instance's URI by filling in the template's fields. `variables` supplies values for
+    /// additional fields, and can override the built-in ones.
     pub fn build(&self, instance: &ServiceInstance, variables: &BTreeMap<String, String>) -> String {
         let mut uri = String::new();
         for part in &self.parts {

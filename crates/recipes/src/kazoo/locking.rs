@@ -30,8 +30,8 @@ impl LockingQueue {
         Ok(Self { queue: builder(client, path).open_as().await? })
     }
 
-    /// Opens the queue with a `Receipt`, a znode that records each write so that the producer can tell
-    /// whether a write was applied even if its reply is lost. Items are then enqueued exactly once.
+    /// Opens the queue with exactly-once enqueuing. Each write is recorded in the `receipt` znode, which lets
+    /// the producer check whether a write was applied if its reply is lost.
     ///
     /// # Errors
     /// Fails if a client request fails.
@@ -84,7 +84,7 @@ impl LockingQueue {
         self.queue.poll_within(time).await
     }
 
-    /// Returns the underlying queue, which has the operations common to all queues.
+    /// Returns the underlying generic queue, which provides the methods shared by all queue types.
     #[must_use]
     pub fn queue(&self) -> &Queue<Entry> {
         &self.queue

@@ -1,4 +1,4 @@
-//! Recipes that are compatible with kazoo, where its znode layout differs from Curator's.
+//! Recipes with kazoo's znode layout, for the cases in which that layout differs from Curator's.
 //!
 //! kazoo's `Barrier` and `DoubleBarrier` are [the same](crate::barrier) as Curator's, and its `Counter` with
 //! `support_curator=True` is an [`AtomicInteger`](crate::atomic::AtomicInteger).

@@ -37,7 +37,7 @@ impl Queue {
 
     bare_item_calls!();
 
-    /// Returns the underlying queue, which has the operations common to all queues.
+    /// Returns the underlying generic queue, which provides the methods shared by all queue types.
     #[must_use]
     pub fn queue(&self) -> &crate::queue::Queue<Entry> {
         &self.queue

@@ -87,13 +87,15 @@ impl Leadership {
         states.current()
     }
 
-    /// Returns `true` if the task should stop, because leadership is in doubt or lost, or the candidate was
-    /// interrupted or closed. Intended for work that runs on its own thread and so cannot be cancelled.
+    /// Returns `true` if the leader's task should stop: leadership is lost or uncertain, or the candidate was
+    /// interrupted or closed. Poll this from work that runs on its own thread and therefore cannot be
+    /// cancelled.
     pub fn should_stop(&self) -> bool {
         self.state() != HoldState::Held || *self.stop.borrow()
     }
 
-    /// Creates the `Leadership` for a guard, and the sender that asks its task to stop.
+    /// Creates a `Leadership` from the guard of the election's lock. Also returns the sender used to ask the
+    /// leader's task to stop.
     pub(crate) fn of(guard: &Guard) -> (Self, watch::Sender<bool>) {
         let (stop_sender, stop) = watch::channel(false);
         (
@@ -117,7 +119,7 @@ impl LeaderElection {
         })
     }
 
-    /// Sets the id by which other participants see this one.
+    /// Sets this participant's id, which other participants see when they list the election's participants.
     #[must_use]
     pub fn with_id(self, id: impl Into<String>) -> Self {
         let id = id.into();
@@ -136,8 +138,8 @@ impl LeaderElection {
         Self { lock: self.lock.with_acl(acl), ..self }
     }
 
-    /// Sets whether the task keeps running while the client is disconnected, until the session is known or
-    /// presumed to have expired.
+    /// Sets whether the leader's task keeps running while the client is disconnected. If enabled, the task
+    /// runs until the session is known or presumed to have expired.
     #[must_use]
     pub fn stay_in_doubt(self, stay: bool) -> Self {
         Self { stay_in_doubt: stay, ..self }
@@ -170,7 +172,7 @@ impl LeaderElection {
         Ok(self.participants().await?.into_iter().next())
     }
 
-    /// Waits for leadership, runs `work`, and then releases leadership.
+    /// Waits until this participant is elected leader, runs `work`, and then gives up leadership.
     ///
     /// Dropping the future cancels `work` and leaves the election.
     ///
@@ -285,7 +287,8 @@ impl Candidacy {
         }
     }
 
-    /// Runs one term of leadership. Returns the close request if the candidate was closed during it.
+    /// Runs the leader's task for one term of leadership. If the candidate is closed during the term, returns
+    /// that close request.
     async fn lead<W, F>(
         &mut self,
         guard: &Guard,

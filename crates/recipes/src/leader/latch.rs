@@ -86,7 +86,8 @@ pub struct LatchOptions {
 }
 
 impl LatchOptions {
-    /// Sets the id by which other participants see this one. Defaults to an empty string.
+    /// Sets this participant's id, which other participants see when they list the election's participants.
+    /// Defaults to an empty string.
     #[must_use]
     pub fn id(self, id: impl Into<String>) -> Self {
         Self { id: id.into(), ..self }
@@ -210,8 +211,8 @@ impl LeaderLatch {
         });
     }
 
-    /// Returns all participants, with the leader first. Right after a change, the first may still be the
-    /// former leader.
+    /// Returns all participants in the election, with the leader first. Just after leadership has changed,
+    /// the first entry may still be the former leader.
     ///
     /// # Errors
     ///
@@ -229,9 +230,8 @@ impl LeaderLatch {
         Ok(self.participants().await?.into_iter().next())
     }
 
-    /// Leaves the election, giving up leadership or the position in the queue. If this participant is the
-    /// leader, listeners receive [`LatchChange::NotLeader`] before its node is deleted (Curator's
-    /// `CloseMode.NOTIFY_LEADER`).
+    /// Leaves the election. If this participant is the leader, it gives up leadership, and its listeners
+    /// receive [`LatchChange::NotLeader`] before its znode is deleted (Curator's `CloseMode.NOTIFY_LEADER`).
     ///
     /// # Errors
     ///

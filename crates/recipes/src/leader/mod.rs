@@ -23,8 +23,8 @@ pub(crate) use election::StopMode;
 pub use election::{Candidate, LeaderElection, Leadership};
 pub use latch::{LatchChange, LatchChanges, LatchOptions, LeaderLatch};
 
-/// Competes for leadership until it is won, retrying after every error from which the client can recover. If
-/// it gave up during an outage, the participant would silently drop out of the election.
+/// Waits until this participant wins the election, retrying after every recoverable error. Without the
+/// retries, a participant would silently drop out of the election during an outage.
 async fn acquire_leadership(lock: &Mutex) -> Result<Guard> {
     let mut backoff = Backoff::default();
     loop {

@@ -46,8 +46,8 @@ pub type Waiting<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
 
 /// A distributed lock. Equivalent to Curator's `InterProcessLock`.
 pub trait Lock: Send + Sync {
-    /// Tries to acquire the lock, waiting as long as `patience` allows. Returns `None` if the lock was not
-    /// acquired in that time.
+    /// Tries to acquire the lock, waiting at most for the time limit given by `patience`. Returns `None` if
+    /// the lock was not acquired in that time.
     ///
     /// Nothing happens until the future is first polled.
     fn enter(&self, patience: Patience) -> Waiting<Option<Guard>>;
@@ -59,8 +59,8 @@ pub trait Lock: Send + Sync {
         Box::pin(async move { entered.await?.ok_or(Error::Closed) })
     }
 
-    /// Acquires the lock only if it is free and has no waiters. Waits only for the server's replies, and for
-    /// a connection if there is none.
+    /// Acquires the lock only if it is free and has no waiters. This never waits for another holder, but it
+    /// does wait for the server's replies and, if the client is disconnected, for a connection.
     fn try_acquire(&self) -> Waiting<Option<Guard>> {
         self.enter(Patience::None)
     }

@@ -64,7 +64,8 @@ impl MultiLock {
         self.enter(Patience::Endless).await?.ok_or(Error::Closed)
     }
 
-    /// Acquires all locks if they are all available. Otherwise, returns `None` and holds none of them.
+    /// Tries to acquire all locks without waiting. If any of them is unavailable, releases those already
+    /// acquired and returns `None`.
     ///
     /// # Errors
     ///

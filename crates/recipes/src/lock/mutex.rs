@@ -71,9 +71,9 @@ impl Mutex {
         Self { config: LockConfig { style, ..self.config }, ..self }
     }
 
-    /// Sets the ACL of the contender's node, overriding the client's default ACL. Missing parents are still
-    /// created with the default ACL. Create them beforehand if that matters, because any client with the
-    /// delete permission on the parent can delete contenders.
+    /// Sets the ACL of this client's znode in the lock queue, overriding the client's default ACL. Missing
+    /// parents are still created with the default ACL. To protect the lock, create its parent znode
+    /// beforehand, because any client with the delete permission on the parent can delete the queue's znodes.
     #[must_use]
     pub fn with_acl(self, acl: impl Into<Vec<Acl>>) -> Self {
         Self { config: LockConfig { acl: Some(acl.into()), ..self.config }, ..self }
@@ -90,7 +90,7 @@ impl Mutex {
         &self.config.path
     }
 
-    /// Returns the holder followed by the waiters, in order.
+    /// Returns the lock's current holder, followed by the participants waiting for the lock in queue order.
     ///
     /// # Errors
     ///

@@ -42,13 +42,13 @@ impl ReentrantMutex {
         Self { mutex }
     }
 
-    /// Creates a new identity that can hold this lock. It can reacquire the lock while holding it, but
-    /// competes with all other owners.
+    /// Creates a new [`Owner`] for this reentrant lock. An owner that holds the lock can acquire it again,
+    /// while different owners exclude each other.
     pub fn owner(&self) -> Owner {
         Owner { mutex: self.mutex.clone(), held: Arc::default() }
     }
 
-    /// Returns the holder followed by the waiters, in order.
+    /// Returns the lock's current holder, followed by the participants waiting for the lock in queue order.
     ///
     /// # Errors
     ///
@@ -62,9 +62,9 @@ impl ReentrantMutex {
 #[derive(Clone, Debug)]
 pub struct Owner {
     mutex: Mutex,
-    /// The guard of the distributed lock, if this owner holds the lock. The surrounding in-process mutex
-    /// stays locked while the distributed lock is being acquired, so that clones of the owner wait for it
-    /// instead of each creating a lock znode.
+    /// The guard of the distributed lock, if this owner holds that lock. The local mutex around the guard
+    /// stays locked while the distributed lock is being acquired. Clones of this owner therefore wait for
+    /// that one acquisition instead of each creating a lock znode.
     held: Arc<tokio::sync::Mutex<Weak<Guard>>>,
 }
 

@@ -75,9 +75,9 @@ impl RwLock {
         Self { config: LockConfig { style, ..self.config } }
     }
 
-    /// Sets the ACL of the contender's node, overriding the client's default ACL. Missing parents are still
-    /// created with the default ACL. Create them beforehand if that matters, because any client with the
-    /// delete permission on the parent can delete contenders.
+    /// Sets the ACL of this client's znode in the lock queue, overriding the client's default ACL. Missing
+    /// parents are still created with the default ACL. To protect the lock, create its parent znode
+    /// beforehand, because any client with the delete permission on the parent can delete the queue's znodes.
     #[must_use]
     pub fn with_acl(self, acl: impl Into<Vec<Acl>>) -> Self {
         Self { config: LockConfig { acl: Some(acl.into()), ..self.config } }
@@ -93,8 +93,8 @@ impl RwLock {
         WriteLock { lock: self.clone() }
     }
 
-    /// Acquires the read lock immediately for a caller that already holds the write lock. `write` is the
-    /// guard of that write lock. The caller then holds both locks.
+    /// Acquires the read lock without waiting, for a caller that already holds the write lock and passes its
+    /// guard as `write`. The caller then holds both locks.
     ///
     /// The read guard has the writer's fencing token, because a new token would be greater than that of the
     /// next waiting writer.
@@ -119,7 +119,7 @@ impl RwLock {
         }
     }
 
-    /// Downgrades a write lock to a read lock, without letting another writer in between.
+    /// Downgrades a write lock to a read lock. No other writer can acquire the lock during the downgrade.
     ///
     /// # Errors
     ///

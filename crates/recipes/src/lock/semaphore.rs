@@ -20,7 +20,8 @@ use crate::common::{
 /// The number of leases of a semaphore.
 #[derive(Clone, Debug)]
 pub enum LeaseCount {
-    /// A fixed number. All processes must use the same value, because Curator's layout does not store it.
+    /// A fixed number of leases. All processes that use the semaphore must specify the same number, because
+    /// Curator's znode layout does not store it on the server.
     Fixed(usize),
     /// A number of leases that can change at run time, for example by following a `SharedCount`. Lowering the
     /// number does not revoke existing leases, but no new lease is granted until enough have been released.
@@ -95,8 +96,9 @@ impl Semaphore {
         Ok(Self { path, lock, leases, count: count.into() })
     }
 
-    /// Selects Curator's or kazoo's znode layout. In kazoo's layout, the number of leases is stored at the
-    /// path, and acquiring with a different fixed number fails.
+    /// Selects Curator's or kazoo's znode layout for the semaphore. kazoo's layout stores the number of
+    /// leases in the semaphore's znode, and acquiring fails if this handle's fixed number differs from the
+    /// stored one.
     #[must_use]
     pub fn with_style(self, style: NameStyle) -> Self {
         let (lock, leases) = match style {
@@ -138,8 +140,8 @@ impl Semaphore {
         holders(&self.leases.client, &self.leases.path).await
     }
 
-    /// Waits until the given number of leases is acquired. They are acquired one at a time, and dropping the
-    /// future releases those already acquired.
+    /// Waits until `leases` leases have been acquired. The leases are acquired one at a time. If the future
+    /// is dropped, any leases acquired so far are released.
     ///
     /// Two processes that each need several of the remaining leases can deadlock.
     ///

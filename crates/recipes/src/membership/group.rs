@@ -110,14 +110,14 @@ impl GroupMember {
         &self.id
     }
 
-    /// Returns the cached view of the group's members. The view omits this member whenever its node is
-    /// missing. See [`with_self`](Self::with_self).
+    /// Returns the cached list of the group's members. This process's own member is missing from the list
+    /// whenever its znode does not exist. Use [`with_self`](Self::with_self) to always include it.
     pub const fn members(&self) -> &Members {
         &self.members
     }
 
-    /// Returns all members, always including this one even if its node has not been seen
-    /// (`getCurrentMembers`).
+    /// Returns all members of the group, like Curator's `getCurrentMembers`. This process's own member is
+    /// always included, even if its znode is not in the cache.
     pub fn with_self(&self) -> BTreeMap<String, Bytes> {
         let mut members = self.members.current();
         members.entry(self.id.clone()).or_insert_with(|| self.node.data());

@@ -110,7 +110,7 @@ impl Party {
 }
 
 /// This process's membership in a kazoo-compatible group (a "party"). Call [`leave`](Self::leave) to leave
-/// the group. Dropping this value leaves it in the background.
+/// the group. If this value is dropped instead, the process leaves the group in the background.
 #[derive(Debug)]
 #[must_use = "dropping this handle removes the member from the party"]
 pub struct PartyMember {

@@ -16,7 +16,8 @@ use crate::common::{Error, Result, name, path, session};
 /// The delay before retrying after the server rejected a request.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
-/// A command from the node's handle. Dropping all senders closes the node.
+/// A command that a `PersistentNode` handle sends to its background task. If all senders are dropped, the
+/// task behaves as if the handle had been closed.
 #[derive(Debug)]
 pub(super) enum Command {
     Set(Bytes, oneshot::Sender<Result<()>>),
@@ -45,8 +46,8 @@ pub(super) struct Keeper {
     in_doubt: bool,
     /// The result channels of `set_data` calls whose data has not been written to the server yet.
     pending_writes: Vec<oneshot::Sender<Result<()>>>,
-    /// Whether the node already existed instead of being created by this task, so its data may differ from
-    /// ours.
+    /// Whether this task found an existing znode instead of creating it. If so, its data may differ from the
+    /// desired data.
     found: bool,
     /// Whether this task has ever seen the znode exist with the expected owner. If so, the znode must be
     /// deleted on close.
@@ -260,7 +261,8 @@ impl Keeper {
         }
     }
 
-    /// Handles events and commands while our node exists. Returns `None` when the node must be checked again.
+    /// Processes watch events and the handle's commands while the maintained znode exists. Returns `None`
+    /// when the znode must be checked again, or the reason to stop maintaining it.
     async fn monitor_own_node(&mut self, stat: &Stat, mut watch: OneShot) -> Option<StopReason> {
         let path = self.path.clone().unwrap_or_default();
         self.spec.take_over = false;
@@ -294,9 +296,9 @@ impl Keeper {
         }
     }
 
-    /// Reports that the maintained znode exists (`InPlace`). If the client has disconnected since `stat` was
-    /// read, reports `InDoubt` instead. This check is needed because [`report_outages`] handles each
-    /// disconnection only once, and would not correct a later, stale `InPlace`.
+    /// Publishes the state of the maintained znode after a successful check: `InPlace` (exists), or `InDoubt`
+    /// if the client has disconnected since `stat` was read. Publishing `InPlace` after a disconnect would
+    /// leave a stale state, because [`report_outages`] reacts to each disconnect only once.
     fn report_in_place(&self, path: &str, stat: &Stat) {
         let path = path.to_owned();
         self.set_state(match self.client.state() {
@@ -305,8 +307,8 @@ impl Keeper {
         });
     }
 
-    /// Handles a node at our path that another session owns: deletes it if `take_over` is set, or waits until
-    /// it is deleted.
+    /// Handles the case that another session owns a znode at the maintained path. Deletes that znode if
+    /// `take_over` is set, and otherwise waits until it is deleted.
     async fn handle_foreign_node(&mut self, stat: &Stat, mut watch: OneShot) -> Option<StopReason> {
         let path = self.path.clone().unwrap_or_default();
         if self.spec.take_over {

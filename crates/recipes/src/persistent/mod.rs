@@ -82,8 +82,8 @@ pub enum NodeState {
         /// The node's path.
         path: String,
     },
-    /// Another session owns an ephemeral znode at this path. This handle creates its own znode once the other
-    /// one is deleted.
+    /// Another session owns an ephemeral znode at this path. The `PersistentNode` is waiting for that znode
+    /// to be deleted, and will then create its own.
     Waiting {
         /// The node's path.
         path: String,
@@ -265,8 +265,9 @@ impl NodeStates {
 }
 
 impl PersistentNodeBuilder {
-    /// Sets the create mode. All modes are supported. A TTL mode also requires [`ttl`](Self::ttl), and the
-    /// TTL is not refreshed. For that, see [`PersistentTtlNode`].
+    /// Sets the znode's create mode. All modes are supported. A TTL mode also requires a call to
+    /// [`ttl`](Self::ttl). The TTL is not refreshed automatically; use [`PersistentTtlNode`] if you need
+    /// that.
     pub fn mode(mut self, mode: CreateMode) -> Self {
         self.spec.mode = mode;
         self
@@ -284,9 +285,9 @@ impl PersistentNodeBuilder {
         self
     }
 
-    /// Prefixes the name with `_c_`, a GUID and `-`, like Curator's `withProtection`. Recommended for
-    /// sequential nodes. Without the prefix, a lost reply to a create leaves a duplicate node, which remains
-    /// until the session ends if it is ephemeral.
+    /// Prefixes the znode's name with `_c_`, a GUID and `-`, like Curator's `withProtection`. Recommended for
+    /// sequential znodes: without the prefix, retrying a create whose reply was lost produces a duplicate
+    /// znode. An ephemeral duplicate remains until the session ends.
     pub fn protected(mut self) -> Self {
         self.protected = true;
         self
@@ -298,10 +299,10 @@ impl PersistentNodeBuilder {
         self
     }
 
-    /// If another session's ephemeral znode is at the path at startup, deletes it, on the assumption that a
-    /// previous process left it behind. This applies only until this handle has first created its own znode.
-    /// After that, the handle waits for another session's znode to disappear, so that two processes do not
-    /// keep deleting each other's znode.
+    /// Deletes another session's ephemeral znode if one exists at the path at startup, assuming that a
+    /// previous process left it behind. Once this handle has created its own znode, it never deletes another
+    /// session's znode again, but waits for it to disappear. This keeps two processes from repeatedly
+    /// deleting each other's znode.
     pub fn take_over(mut self) -> Self {
         self.spec.take_over = true;
         self

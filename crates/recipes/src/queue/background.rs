@@ -8,7 +8,8 @@ use super::layout::Layout;
 use super::{NotPut, Queue};
 use crate::{Error, Result};
 
-/// The number of buffered items at which producers have to wait.
+/// The capacity of the buffer for items that are enqueued in the background. Producers wait while the buffer
+/// is full.
 const WAITING_MAX: usize = 1024;
 
 /// The maximum number of items and bytes per transaction. A single item may exceed the byte limit.
@@ -23,7 +24,8 @@ pub(super) struct Background<L: Layout> {
     failed: Mutex<Vec<NotPut>>,
 }
 
-/// An item waiting to be enqueued in the background. It holds a handle that keeps its queue alive until then.
+/// An item waiting to be enqueued in the background, together with a handle that keeps the queue alive until
+/// the item is written.
 struct Put<L: Layout> {
     queue: Queue<L>,
     name: String,

@@ -19,9 +19,9 @@ use crate::receipt::Receipt;
 /// until they are processed (the `lock_path` option). Equivalent to Curator's `ErrorMode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
-    /// Put the item back at the end of the queue, or after the other items of the same priority. If its znode
-    /// holds several items, the unhandled ones are put back with it. Curator also puts back those that were
-    /// already handled.
+    /// Put the failed item back at the end of the queue or, in a priority queue, after the other items of the
+    /// same priority. If the same znode contained further items that were not handled yet, they are put back
+    /// too. Unlike in Curator, items that were already handled are not put back.
     #[default]
     Requeue,
     /// Discard the item.
@@ -56,8 +56,8 @@ impl QueueBuilder {
         }
     }
 
-    /// Uses a `Receipt`, a znode that records each write, so that items are enqueued exactly once despite
-    /// connection loss. Items are also taken exactly once, unless consumers lock them before processing (the
+    /// Makes enqueuing exactly-once despite connection loss, by recording each write in the `receipt` znode.
+    /// Taking items also becomes exactly-once, unless consumers lock items before processing them (the
     /// `lock_path` option).
     pub fn receipt(mut self, receipt: Receipt) -> Self {
         self.receipt = Some(receipt);
@@ -92,9 +92,9 @@ impl QueueBuilder {
         self
     }
 
-    /// Sets how many items a consumer may take from its cached listing of the queue before it lists the queue
-    /// again. Listing again finds new items that should be taken first, so a higher value means fewer
-    /// listings but less strict ordering. Defaults to zero. Equivalent to Curator's `minItemsBeforeRefresh`.
+    /// Sets how many items a consumer may take from its cached list of the queue's items before it reloads
+    /// that list. Only a reload reveals new items that should be taken first, so a higher value means fewer
+    /// reloads but less strict ordering. Defaults to zero. Equivalent to Curator's `minItemsBeforeRefresh`.
     pub fn refresh_after(mut self, items: usize) -> Self {
         self.refresh_after = items;
         self

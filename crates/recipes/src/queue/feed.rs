@@ -17,8 +17,8 @@ use crate::common::node::{create_with_parents, ensure_container};
 use crate::common::path::join;
 use crate::common::retry::retry_across_sessions;
 
-/// The number of upcoming queue items whose existence is checked after another consumer took an item first.
-/// The check lets this consumer skip other items that are already gone.
+/// The number of upcoming queue items that a consumer checks after it loses an item to another consumer. Any
+/// of them that no longer exist are skipped.
 const LOOK_AHEAD: usize = 16;
 
 /// A cached, ordered list of a queue's item names. It is reloaded from the server only when it is used up, or
@@ -31,16 +31,16 @@ pub(super) struct Feed<L> {
     /// The directory of the consumers' lock nodes, if the queue has one. Items that have a lock node there
     /// are skipped.
     locks: Option<String>,
-    /// The number of item names that must be returned from the cached list before a change to the queue
-    /// triggers a new listing.
+    /// The number of items that must be taken from the cached list before a change to the queue causes the
+    /// list to be reloaded.
     refresh_after: usize,
     names: VecDeque<String>,
     watches: Watches,
     /// Whether the queue has changed since it was listed.
     changed: bool,
     handed_out: usize,
-    /// A signal to list the queue again. It is notified after a failed attempt to take an item, because that
-    /// item may still be in the queue.
+    /// A signal to reload the cached list of queue items. It is sent after an attempt to take an item fails,
+    /// because that item may still be in the queue.
     relist: Arc<Notify>,
     layout: PhantomData<L>,
 }
@@ -197,7 +197,8 @@ async fn sleep(wait: Option<Duration>) {
     }
 }
 
-/// Returns the wall-clock time in milliseconds since the Unix epoch, which delayed items are compared with.
+/// Returns the wall-clock time in milliseconds since the Unix epoch. Used to decide whether a delayed item is
+/// due.
 fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

@@ -41,7 +41,8 @@ pub trait Layout: sealed::Sealed + Clone + Send + Sync + 'static {
         0
     }
 
-    /// Returns the name, without a sequence number, under which a failed item is requeued.
+    /// Returns the znode name to use when the item `name` is put back in the queue after a failure. The
+    /// server appends a new sequence number.
     #[doc(hidden)]
     fn requeue_name(name: &str) -> String;
 }
@@ -182,8 +183,8 @@ impl Layout for Entry {
     bare_items!();
 }
 
-/// Returns the name, without a sequence number, of an item with this priority. A leading digit encodes the
-/// sign, so that names sort numerically.
+/// Returns the znode name for a queue item with this priority, before the server appends a sequence number. A
+/// leading digit encodes the sign, which makes the names sort in order of priority.
 pub(crate) fn prioritized_name(priority: i32) -> String {
     let sign = if priority < 0 { '0' } else { '1' };
     format!("{CURATOR_PREFIX}{sign}{:08X}", priority as u32)
@@ -221,7 +222,7 @@ pub(crate) fn entry_name(priority: u16) -> String {
     name
 }
 
-/// Returns the bytes of a name with the id removed.
+/// Returns the bytes of a queue item's znode name, leaving out the item id that is embedded in the name.
 fn without_id(name: &str) -> impl Iterator<Item = u8> {
     let start = name.split_once(SEPARATOR).map_or(name, |(start, _)| start);
     let (start, rest) = id_and_rest(name).map_or((name, ""), |(_, rest)| (start, rest));

@@ -104,8 +104,9 @@ pub(crate) use raw::bare_item_calls;
 pub use simple::SimpleQueue;
 pub use taken::Taken;
 
-/// A handle to a distributed queue with the znode layout `L`. Clones refer to the same queue. Cancelling a
-/// `take` loses no item: if the item was already removed, the next `take` or `poll` on any clone receives it.
+/// A handle to a distributed queue with the znode layout `L`. Clones refer to the same queue. It is safe to
+/// cancel a `take`: if the item was already removed from the server, the next `take` or `poll` on any clone
+/// returns it.
 ///
 /// See the [module documentation](self) for the guarantees, and [`QueueBuilder`] for how to open a queue.
 #[derive(Debug)]
@@ -131,8 +132,8 @@ struct Shared<L: Layout> {
     room_timeout: Option<Duration>,
     on_failure: OnFailure,
     feed: Mutex<Feed<L>>,
-    /// A signal to list the queue again. It is notified after a failed attempt to take an item, because that
-    /// item may still be in the queue.
+    /// A signal to reload the cached list of queue items. It is sent after an attempt to take an item fails,
+    /// because that item may still be in the queue.
     list_again: Arc<Notify>,
     stash: Arc<Stash>,
     background: Background<L>,
@@ -175,7 +176,8 @@ impl Queue {
         self.put_named(String::from(layout::CURATOR_PREFIX), items).await
     }
 
-    /// Atomically enqueues several items that are taken individually.
+    /// Enqueues several items in one transaction. Each item gets its own znode, so different consumers can
+    /// take them.
     ///
     /// # Errors
     /// See [`put`](Self::put).
@@ -342,8 +344,8 @@ impl<L: Layout> Queue<L> {
         }
     }
 
-    /// Takes the first item, waiting up to `time` for one. If an item is being taken when the time runs out,
-    /// waits for that to finish.
+    /// Takes the first item, waiting up to `time` for one to arrive. If the timeout expires while an item is
+    /// already being removed from the queue, the call waits for that removal to finish.
     ///
     /// # Errors
     /// See [`take`](Self::take).
@@ -410,7 +412,8 @@ impl<L: Layout> Queue<L> {
         feed.next().await
     }
 
-    /// Takes the named item in a separate task, so that the item is not lost if this future is dropped.
+    /// Takes the item whose znode is called `name`. The work runs in a separate task, so the item is not lost
+    /// if the returned future is dropped.
     async fn take_named(&self, name: String) -> Result<Option<Taken>> {
         let (hand_over, handed_over) = oneshot::channel();
         let shared = Arc::clone(&self.shared);

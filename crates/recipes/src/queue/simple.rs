@@ -56,7 +56,7 @@ impl SimpleQueue {
 
     bare_item_calls!();
 
-    /// Returns the underlying queue, which has the operations common to all queues.
+    /// Returns the underlying generic queue, which provides the methods shared by all queue types.
     #[must_use]
     pub fn queue(&self) -> &Queue<Simple> {
         &self.queue

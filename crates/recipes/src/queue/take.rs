@@ -22,8 +22,8 @@ pub(super) enum TakeMode {
     /// The consumer deletes the item's znode before processing the item, so the item is lost if the consumer
     /// crashes.
     Plain,
-    /// The item is deleted and then returned. The delete is recorded in a receipt znode, so its outcome is
-    /// known even if the reply is lost.
+    /// The consumer deletes the item's znode before processing the item. The delete is recorded in a receipt
+    /// znode, which reveals its outcome even if the reply is lost.
     Receipt(Arc<Receipt>),
     /// The consumer locks the item with a znode under this path. The item is deleted after processing.
     Lock(String),
@@ -154,8 +154,8 @@ async fn claim<L: Layout>(client: &Client, item: &str, lock: &str) -> Result<Opt
     }
 }
 
-/// Returns a client that is pinned to the current session, so that its requests never run in a later one. If
-/// the current session has expired, the client is pinned to the next session.
+/// Returns a client handle whose requests run only in one session. That is the current session or, if it has
+/// already expired, the next one.
 async fn live_session(client: &Client) -> Result<Client> {
     let mut states = client.states();
     let mut state = client.state();

@@ -59,9 +59,10 @@ impl Taken {
         self.items.first().cloned().unwrap_or_default()
     }
 
-    /// Returns `true` if this consumer is known to have lost its lock on the item, so that other consumers
-    /// can take it. The client learns of a session expiry with a delay, so `false` may be out of date. Use
-    /// the item's name as a deduplication key for work that must not run twice.
+    /// Returns `true` if this consumer is known to have lost its lock on the item, in which case another
+    /// consumer may take the item. A result of `false` may be outdated, because the client learns of a
+    /// session expiry with a delay. For work that must not run twice, use the item's name as a deduplication
+    /// key.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.claim.as_ref().is_some_and(|claim| claim.session_is_over())
@@ -146,14 +147,15 @@ pub(super) struct Claim {
     pub(super) owner: SessionId,
     pub(super) lock: String,
     pub(super) item: String,
-    /// The data of the lock node, which distinguishes this claim from those of other handles in the same
-    /// session.
+    /// A unique id, stored as the data of the item's lock znode. It identifies which queue handle locked the
+    /// item when several handles share a session.
     pub(super) id: Bytes,
     pub(super) requeued_node: fn(&str, &[Bytes]) -> RequeuedNode,
     /// Whether the lock node has been deleted or its session has ended, so that `drop` does not need to
     /// delete it.
     pub(super) ended: bool,
-    /// The runtime on which `drop` deletes the lock node, so that it also works outside a runtime thread.
+    /// The tokio runtime that deletes the lock znode on drop. Storing it allows the value to be dropped on a
+    /// thread outside the runtime.
     pub(super) runtime: Handle,
 }
 
@@ -163,7 +165,8 @@ impl Claim {
         self.session.state().is_over() || self.session.session_id() != self.owner
     }
 
-    /// Deletes the lock node and the item, and creates the requeued item if one is given.
+    /// Deletes the queue item and its lock znode. If `requeued` is given, also adds that znode to the queue
+    /// as a new item.
     async fn finish(mut self, requeued: Option<RequeuedNode>) -> Result<()> {
         let parent = self
             .item
@@ -253,8 +256,8 @@ impl std::fmt::Debug for Claim {
     }
 }
 
-/// Items that were removed from the queue for a `take` future that has since been dropped. The next `take` or
-/// `poll` call receives them.
+/// A buffer for items that were removed from the queue by a `take` call that was then cancelled. The next
+/// `take` or `poll` call returns them.
 #[derive(Debug, Default)]
 pub(super) struct Stash {
     taken: Mutex<VecDeque<Taken>>,
@@ -291,9 +294,9 @@ impl Drop for Stash {
     }
 }
 
-/// A wrapper for a dequeued item on its way from the background task to the caller of `take`. It prevents the
-/// item from being lost if the caller's future has been dropped: a locked item is unlocked again, and any
-/// other item is saved for the next call.
+/// A dequeued item that is being passed from the background task to the caller of `take`. If the caller's
+/// future has been dropped, this wrapper keeps the item from being lost: a locked item is unlocked, and an
+/// already deleted item is saved for the next call.
 pub(super) struct ItemInTransit {
     taken: Option<Taken>,
     stash: Arc<Stash>,

@@ -127,8 +127,8 @@ impl SharedValue {
         Ok(())
     }
 
-    /// Sets the value, unless it has changed on the server since `previous` was read. Returns whether it was
-    /// set. If it was not, the local copy holds the newer value.
+    /// Sets the value, unless it has changed on the server since `previous` was read. Returns whether the
+    /// value was set. On a conflict, the local copy is updated to the server's newer value.
     ///
     /// # Errors
     /// See [`SharedValue`].
@@ -153,8 +153,8 @@ impl SharedValue {
         Changes { values: self.inner.current.subscribe(), followed: self.inner.watch_task_alive.clone() }
     }
 
-    /// Calls the callback for each future change, skipping those that are immediately superseded. Stops when
-    /// the returned task is aborted or all handles are dropped.
+    /// Calls `callback` with the new value after each change. If several changes happen in quick succession,
+    /// only the latest may be reported. Stops when the returned task is aborted or all handles are dropped.
     pub fn on_change(&self, mut callback: impl FnMut(Versioned<Bytes>) + Send + 'static) -> JoinHandle<()> {
         let mut changes = self.changes();
         tokio::spawn(async move {
@@ -221,10 +221,10 @@ async fn watch_value(
     }
 }
 
-/// Handles a read that returned data older than the cached value. `known` is the cached value's zxid. The
-/// usual cause is a lagging server, or a local write that completed in the meantime. If the znode is still
-/// older after a `sync`, the servers were restored from a backup, and the older value replaces the cached
-/// one.
+/// Handles a read that returned older data than the cached value, whose zxid is `known`. This usually means
+/// that the server is lagging, or that a local write completed after the read, so the znode is read again
+/// after a `sync`. If it is still older, the servers were restored from a backup, and the older value
+/// replaces the cached one.
 async fn reload_if_restored(
     client: &Client,
     path: &str,

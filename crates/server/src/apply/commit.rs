@@ -21,8 +21,8 @@ use crate::audit;
 use crate::state::{self, Conn, ConnsToFlush, Core, FeedQueue, Origin, ServingState};
 use crate::stats::{BufferedMeter, Distribution, Tally, millis};
 
-/// The work that remains after a batch of transactions is applied (writing audit lines, waking connections),
-/// to be done after all locks are released.
+/// The work to do after a batch of transactions has been applied and all locks have been released: writing
+/// audit log lines and waking connections.
 #[derive(Default)]
 pub(crate) struct DeferredWork {
     /// The connections that now have data to send.
@@ -32,8 +32,8 @@ pub(crate) struct DeferredWork {
 }
 
 impl DeferredWork {
-    /// Writes the audit lines and then wakes the connections, so that a change is audited before its reply is
-    /// sent.
+    /// Writes the audit log lines, and then wakes the connections that have replies to send. This order
+    /// ensures that a change is audited before the client sees its reply.
     pub(crate) fn run(self, core: &Core) {
         for line in self.lines {
             line.write();
@@ -65,9 +65,9 @@ pub(crate) fn apply<'a>(
     })
 }
 
-/// Locks the tree and the watch table, and runs `work` with a `Commit` context for applying transactions. To
-/// respect the lock order, the caller must already hold `serving_state`, the lock on the server's sessions
-/// and pending writes.
+/// Locks the tree and the watch table, and runs `work` with a `Commit` context for applying transactions. The
+/// caller must already hold the `serving_state` lock (for sessions and pending writes), because that lock
+/// must be taken first.
 fn with_commit<R>(
     core: &Core,
     serving_state: &mut ServingState,
@@ -122,7 +122,8 @@ struct Commit<'a> {
     watches: &'a mut WatchTable,
     touched: &'a mut ConnsToFlush,
     lines: &'a mut Vec<audit::Line>,
-    /// The archiver's queue, if archiving is on.
+    /// The queue that passes applied transactions to the archiver, or `None` if continuous archiving is
+    /// disabled.
     feed: Option<MutexGuard<'a, FeedQueue>>,
     now: Instant,
     wall: WallTime,

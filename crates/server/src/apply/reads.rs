@@ -78,8 +78,8 @@ impl Replies<'_, '_> {
         self.reply_to_read(&request, watches, latency_ms);
     }
 
-    /// Replies to the queued requests that were waiting for a write or `sync` that has now completed. Stops
-    /// at the next write or `sync` that is still in flight.
+    /// Answers the requests that were queued behind a write or `sync`, after that request has completed.
+    /// Stops at the next write or `sync` that is still in flight.
     pub(crate) fn run_released(&mut self, watches: &mut WatchTable, latency_ms: u64) {
         while let Some(released) = self.outbox.gate.pop() {
             match released {
@@ -121,8 +121,8 @@ impl Replies<'_, '_> {
 
 /// Estimates the size in bytes of the reply to a read, based on the current tree.
 pub(crate) fn expected_len(tree: &Tree, op: OpCode, body: &[u8]) -> usize {
-    /// The assumed size of a `getEphemerals` reply. The reply can be long, but computing its real size would
-    /// cost as much as building it.
+    /// The assumed size in bytes of a `getEphemerals` reply. A fixed estimate is used because computing the
+    /// real size would cost as much as building the reply.
     const EPHEMERALS_LEN: usize = 256 * 1024;
     match op {
         OpCode::GetData => path_of(body).map_or(0, |path| data_len(tree, path)),
@@ -197,8 +197,8 @@ mod tests {
     use super::*;
     use crate::testing::create_node;
 
-    /// The memory reserved for a queued read is based on `expected_len`, not on the request's size, so the
-    /// estimate must be close to the real reply size.
+    /// The server uses `expected_len` to reserve memory for the reply to a queued read, so that estimate must
+    /// be close to the actual reply size.
     #[test]
     fn estimated_size_of_a_read_reply_is_within_a_factor_of_two_of_its_actual_size() {
         let mut tree = Tree::new(TreeOptions::default());

@@ -8,8 +8,8 @@ use zabra_types::SessionId;
 use crate::state::{Conn, Connections};
 use crate::stats::ServerStats;
 
-/// The log target for this module. It is the same as the connection handshake's target, so that operators who
-/// filter connection events with `zabra_server::conn` also see these lines.
+/// The log target for this module. It reuses the target of the connection handshake, so that a log filter for
+/// `zabra_server::conn` also matches this module's messages.
 const TARGET: &str = "zabra_server::conn::handshake";
 
 /// Closes the session's previous connection.
@@ -20,7 +20,8 @@ pub(crate) fn close_previous_connection(conns: &Connections, conn: &Conn, former
     }
 }
 
-/// Sends the connect response. Attaches the session if it was accepted, and otherwise closes the connection.
+/// Sends the connect response to the client. If the session was accepted, attaches it to the connection.
+/// Otherwise, closes the connection.
 pub(crate) fn send_connect_response(stats: &ServerStats, conn: &Conn, response: &ConnectResponse) {
     let accepted = response.session != SessionId::NONE;
     let mut outbox = conn.outbox();

@@ -1,5 +1,5 @@
-//! Maps the ZooKeeper sessions that the web console opens to the IP addresses of the HTTP clients that it
-//! acts for.
+//! Tracks which HTTP client each web console session belongs to, for showing that client's IP address in the
+//! audit log.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,14 +8,15 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use zabra_types::SessionId;
 
-/// Maps each session that the web console opened to the IP address of the HTTP client that it acts for. Only
-/// code in this process can add entries, and only the audit log reads them. ACL checks never use these
-/// addresses.
+/// A map from each session that the web console opened on behalf of an HTTP client to that client's IP
+/// address. Only code in this process can add entries, and only the audit log reads them. ACL checks never
+/// use these addresses.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Callers(Arc<Mutex<HashMap<SessionId, IpAddr>>>);
 
 impl Callers {
-    /// Records that `session` acts for the HTTP client at `caller`, until the returned guard is dropped.
+    /// Records that `session` makes requests on behalf of the HTTP client with the IP address `caller`. The
+    /// record is removed when the returned guard is dropped.
     pub(crate) fn attribute(&self, session: SessionId, caller: IpAddr) -> Attribution {
         self.0.lock().insert(session, caller);
         Attribution { callers: self.clone(), session }

@@ -77,8 +77,9 @@ impl OversizedRequest {
         is_answered.then_some(AfterBatch::Skip(Self { remaining: 4 + len, xid: header.xid, op }))
     }
 
-    /// Sends the error reply, in request order. Call this only after the whole request has arrived, because
-    /// clients treat a reply to a request that they are still sending as a protocol error.
+    /// Sends the error reply for an oversized request, after the replies to earlier requests. Call this only
+    /// once the whole request has been received. A client that gets a reply while it is still sending the
+    /// request treats that as a protocol error.
     pub(super) fn refuse(&self, core: &Core, conn: &Conn) {
         debug!(
             client = %conn.remote(), session = %conn.session(), xid = %self.xid, op = self.op.tag(),
@@ -106,8 +107,8 @@ fn refuse(mut replies: Replies<'_, '_>, op: OpCode, xid: Xid, error: KeeperError
     }
 }
 
-/// Handles the complete frames at the start of `bytes`, as far as the throttler allows. `waited` is how long
-/// the throttler has already delayed them.
+/// Handles the complete request frames at the start of `bytes`, stopping early if the request throttler
+/// delays one. `waited` is how long the throttler has already delayed these requests.
 pub(super) fn handle_requests(
     core: &Arc<Core>,
     conn: &Arc<Conn>,
@@ -187,7 +188,8 @@ pub(super) fn handle_requests(
     ended
 }
 
-/// The state for handling one batch of requests: those that a connection had buffered when its task woke up.
+/// The state for handling one batch of requests. A batch consists of the requests that are in a connection's
+/// input buffer when its task wakes up.
 pub(super) struct Batch<'a> {
     pub(super) core: &'a Arc<Core>,
     pub(super) conn: &'a Arc<Conn>,
@@ -345,7 +347,8 @@ impl Batch<'_> {
         Flow::Close
     }
 
-    /// Sends an error reply ahead of any pending requests, then closes the connection.
+    /// Sends an error reply immediately, without waiting for the replies to earlier requests, and then closes
+    /// the connection.
     fn refuse_now(&self, xid: Xid, error: KeeperError) -> Flow {
         let mut outbox = self.conn.outbox();
         put_bare_reply(&mut outbox.bytes, xid, Zxid::ZERO, Some(error));
@@ -354,7 +357,7 @@ impl Batch<'_> {
         Flow::Close
     }
 
-    /// Handles an auth packet immediately. The reply may overtake those of earlier requests.
+    /// Handles an auth packet immediately. Its reply may be sent before the replies to earlier requests.
     fn authenticate(&mut self, xid: Xid, body: &[u8]) -> Result<Flow, Closed> {
         let Self { core, conn, .. } = self;
         let mut reader = Reader::with_limit(body, core.rules.field_limit());
@@ -458,8 +461,8 @@ fn record_ensemble_auth_metrics(
     }
 }
 
-/// Counts a write rejected by a quota, under the first component of its path. A multi is counted under its
-/// first operation's path.
+/// Updates the metric for writes that exceed a quota. The metric is keyed by the first component of the
+/// write's path. For a multi, the path of its first operation is used.
 fn count_quota_refusal(stats: &ServerStats, proposal: &Proposal, op: OpCode, body: &[u8]) {
     /// The size of the header before each operation in a multi: type, done flag and error code.
     const MULTI_HEADER_LEN: usize = 9;

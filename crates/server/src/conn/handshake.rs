@@ -18,8 +18,8 @@ use crate::stats::ServerStats;
 /// The usual upper bound on the duration of a leader election. New clients wait up to this long for a leader.
 const EXPECTED_ELECTION_TIME: Duration = Duration::from_millis(500);
 
-/// Returns how long a new client should wait for a leader instead of being rejected. Returns `None` if there
-/// is a leader, or if the election has already taken too long.
+/// Returns how long to delay a new client's connect request in the hope that a leader is elected. Returns
+/// `None` if there is a leader, or if the election has already taken too long.
 ///
 /// ZooKeeper rejects clients immediately. They then try the other servers, which have no leader either, and
 /// some sleep for up to a second between attempts, although an election takes a fraction of that.

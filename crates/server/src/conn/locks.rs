@@ -6,9 +6,9 @@ use zabra_tree::Tree;
 use crate::quorum;
 use crate::state::{Core, Database, ServingState};
 
-/// The locks that a connection holds while it processes a batch of requests. Each is acquired when a request
-/// first needs it. Reads need only the tree, and writes also need `serving_state`, which must be locked
-/// before the tree. A write that follows a read therefore releases the tree lock first.
+/// The locks that a connection holds while it processes a batch of requests. Each lock is acquired when a
+/// request first needs it. Reads need only the tree lock. Writes also need the `serving_state` lock, which
+/// must be taken first, so the tree lock is released and retaken when a write follows a read.
 pub(super) enum BatchLocks<'a> {
     /// No lock is held yet.
     Nothing,

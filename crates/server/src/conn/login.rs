@@ -15,7 +15,8 @@ use crate::audit;
 pub(super) type Login = Option<Box<sasl::IncomingLogin>>;
 
 impl Batch<'_> {
-    /// Handles one step of a SASL exchange immediately. The reply may overtake those of earlier requests.
+    /// Handles one step of a SASL exchange immediately. Its reply may be sent before the replies to earlier
+    /// requests.
     pub(super) fn sasl(&mut self, xid: Xid, body: &[u8]) -> Result<Flow, Closed> {
         let mut reader = Reader::with_limit(body, self.core.rules.field_limit());
         let message = match Request::decode(OpCode::Sasl, &mut reader) {

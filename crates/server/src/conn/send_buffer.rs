@@ -27,15 +27,15 @@ pub(super) struct SendBuffer {
 }
 
 impl SendBuffer {
-    /// Takes the next replies to send by swapping buffers with the caller, who gets the old empty buffers for
-    /// reuse. All earlier output must have been sent.
+    /// Loads the next replies to send by swapping this buffer's empty vectors with the caller's `bytes` and
+    /// `inserts`. The caller can then reuse the empty vectors. All earlier output must have been sent.
     pub(super) fn swap_in(&mut self, bytes: &mut Vec<u8>, inserts: &mut Vec<SharedDataInsert>) {
         std::mem::swap(&mut self.bytes, bytes);
         std::mem::swap(&mut self.inserts, inserts);
     }
 
-    /// Returns whether all buffered output has been sent. Checking the buffer `bytes` is enough: shared znode
-    /// data (`inserts`) never comes last in a reply, so it has been sent once `bytes` has.
+    /// Returns whether all buffered output has been sent. Only `bytes` needs to be checked, because a reply
+    /// always ends with data from `bytes`, never with shared znode data from `inserts`.
     pub(super) fn is_empty(&self) -> bool {
         self.sent == self.bytes.len()
     }
@@ -116,8 +116,8 @@ impl SendBuffer {
         }
     }
 
-    /// Resets the state after everything has been sent. Returns the buffer, which the caller may swap for
-    /// another empty one.
+    /// Resets the send buffer after all output has been sent. Returns its empty byte vector, which the caller
+    /// may swap for another empty one.
     pub(super) fn finish(&mut self) -> &mut Vec<u8> {
         self.bytes.clear();
         if !self.inserts.is_empty() {
@@ -128,8 +128,8 @@ impl SendBuffer {
         &mut self.bytes
     }
 
-    /// Shrinks the buffer to about the size of the unsent data, because a slow client may hold it for a long
-    /// time. Returns the old buffer if it was replaced.
+    /// Replaces the buffer with a smaller one that just fits the unsent data, to save memory while a slow
+    /// client reads it. Returns the old buffer if it was replaced.
     pub(super) fn shrink_to_unsent(&mut self) -> Option<Vec<u8>> {
         self.inserts.drain(..std::mem::take(&mut self.next_insert));
         let rest = &self.bytes[self.sent..];

@@ -34,8 +34,8 @@ const READ_CHUNK: usize = 64 * 1024;
 /// The time allowed for a closing connection to send its remaining output.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The interval between write attempts to a client that has stopped reading. The server may have paused
-/// reading from that client, and then a successful write is the only sign that the client is alive.
+/// The interval between attempts to write to a client that has stopped reading its replies. If the server has
+/// also paused reading from that client, a successful write is the only way to tell that the client is alive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum capacity of a thread's spare reply buffer.
@@ -131,8 +131,8 @@ pub(crate) async fn serve(core: Arc<Core>, stream: Stream, client: Incoming, per
     }
 }
 
-/// A guard that shares the socket's write half with other threads, so that they can send to the client
-/// directly. Dropping the guard takes the write half back, however the task ends.
+/// A guard that lets other threads write directly to a client's socket. Dropping the guard revokes that
+/// access, regardless of how the connection's task ends.
 struct SharedWriteGuard<'a>(&'a Conn);
 
 impl<'a> SharedWriteGuard<'a> {
@@ -300,8 +300,8 @@ struct Task<'a> {
     /// The output that is being written to the socket. Its buffers are swapped with those of the shared
     /// output buffer (`Outbox`), so that both are reused.
     sending: SendBuffer,
-    /// Whether the data currently being written to the socket is the last, so that the connection closes once
-    /// it is sent.
+    /// Whether the data currently being written is the connection's final output. If so, the connection is
+    /// closed once the data is sent.
     is_last: bool,
     /// The time at which the client stopped reading its pending output. `None` if all output has been
     /// written.
@@ -310,7 +310,8 @@ struct Task<'a> {
     force_next_write: bool,
     /// Whether the client has closed its sending side. It may still be reading.
     input_closed: bool,
-    /// The client's protocol violation. The connection closes once all earlier requests are answered.
+    /// A description of the client's protocol violation, if there was one. The connection is closed once all
+    /// earlier requests have been answered.
     protocol_error: Option<String>,
     /// Whether the task should read more input from the socket. Caches the last result of the `wants_input`
     /// method.
@@ -342,8 +343,9 @@ impl<'a> Task<'a> {
         }
     }
 
-    /// Returns whether to read from the socket. Reading stops while a session is being created, and while the
-    /// server is overloaded and this client already has a pending request (`globalOutstandingLimit`).
+    /// Returns whether the server should read more requests from this client's socket. Reading pauses while
+    /// the client's session is being created. It also pauses if the server has reached
+    /// `globalOutstandingLimit` and this client has a pending request.
     fn wants_input(&mut self, outbox: &Outbox) -> bool {
         match self.stage {
             Stage::AwaitingConnect => self.postponed.is_none(),
@@ -476,17 +478,17 @@ impl<'a> Task<'a> {
         Ok(())
     }
 
-    /// Returns when to retry writing to a client that has stopped reading. Returns `None` if no retry is
-    /// needed, because output is not stalled or the server is still reading the client's input.
+    /// Returns the time of the next attempt to write to a client that has stopped reading its replies.
+    /// Returns `None` if output is not stalled, or if the server is still reading requests from the client.
     fn next_probe(&self) -> Option<Instant> {
         let timeout = self.core.config.listen.sessionless_timeout;
         let is_stuck = self.stuck_since.is_some() && !self.wants_input;
         is_stuck.then(|| Instant::now() + PROBE_INTERVAL.min(timeout))
     }
 
-    /// Handles a failed read. If `closed` means that the client ended its input, records that and returns
-    /// `Ok`; any other reason is returned as an error. Pending requests are still answered after the end of
-    /// input, because the client may have closed only its sending side.
+    /// Handles a failed socket read. Returns `Ok` if `closed` means that the client ended its input, and
+    /// otherwise returns `closed` as an error. After the end of input, pending requests are still answered,
+    /// because the client may have closed only its sending side.
     fn handle_eof(&mut self, closed: Closed) -> Result<(), Closed> {
         let Closed::ByClient = closed else { return Err(closed) };
         self.input_closed = true;

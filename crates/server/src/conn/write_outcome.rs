@@ -39,8 +39,8 @@ impl Batch<'_> {
         Ok(if op == OpCode::CloseSession { Flow::Close } else { Flow::Next })
     }
 
-    /// Handles a `sync` on an ensemble member. It is answered after everything that the leader proposed
-    /// before it.
+    /// Handles a `sync` request on an ensemble member. The client gets its reply once this server has applied
+    /// every transaction that the leader proposed before the `sync`.
     pub(super) fn sync(&mut self, xid: Xid, body: &[u8]) -> Result<Flow, Closed> {
         let op = OpCode::Sync;
         if Request::decode(op, &mut Reader::with_limit(body, self.core.rules.field_limit())).is_err() {
@@ -82,8 +82,8 @@ impl Batch<'_> {
     }
 
     /// Sends an error reply with zxid 0 for a write that this server rejected without forwarding it to the
-    /// leader. Unlike ZooKeeper, sends it after the replies to earlier requests, because clients treat an
-    /// out-of-order reply as a protocol error.
+    /// leader. ZooKeeper sends such a reply immediately. Zabra sends it after the replies to earlier
+    /// requests, because clients treat an out-of-order reply as a protocol error.
     fn refuse_without_zxid(&self, xid: Xid, error: KeeperError) {
         let mut reply = Vec::new();
         put_bare_reply(&mut reply, xid, Zxid::ZERO, Some(error));

@@ -18,14 +18,15 @@ use zabra_types::Zxid;
 use super::snapshots::RateLimitedTree;
 use crate::state::Core;
 
-/// How long a backup waits for a member's log to catch up with its tree.
+/// How long a backup on an ensemble member waits until all transactions applied to the tree are also in the
+/// on-disk log.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The reason the database could not be copied.
 #[derive(Debug, Error)]
 pub(crate) enum BackupError {
-    /// Without a leader, the tree may contain transactions that were never committed.
+    /// This server has no leader, so its tree may contain uncommitted transactions and must not be backed up.
     #[error("this server has no leader; try again, or use another server")]
     NoLeader,
     #[error("cannot write a temporary file in the data directory")]
@@ -51,7 +52,7 @@ pub(crate) struct Extent {
     pub(crate) first: Zxid,
     /// The snapshot contains no transaction after this zxid.
     pub(crate) last: Zxid,
-    /// The number of znodes at `last`.
+    /// The number of znodes in the tree after transaction `last` was applied.
     pub(crate) nodes: u64,
     /// The snapshot's length in bytes.
     pub(crate) len: u64,
@@ -96,8 +97,9 @@ pub(crate) fn snapshot(core: &Core) -> Result<(Extent, Spool), BackupError> {
     Ok((Extent { first, last, nodes, len: spool.written() }, spool))
 }
 
-/// Writes a snapshot followed by the transactions that make it exact, each preceded by its length. May block
-/// for a long time.
+/// Writes a fuzzy snapshot, followed by the transactions that were applied while it was being written.
+/// Replaying them yields a consistent tree. Each transaction is preceded by its length. May block for a long
+/// time.
 ///
 /// # Errors
 /// See [`BackupError`].

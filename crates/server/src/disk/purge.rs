@@ -28,7 +28,8 @@ const SPACE_SHARE: u64 = 10;
 /// A disk with at least this many bytes free is never considered nearly full.
 const SPACE_MAX: u64 = 10 << 30;
 
-/// Logs at startup that old files are never deleted, unless the operator chose that explicitly.
+/// Logs a message at startup saying that old snapshots and logs will never be purged. The message appears
+/// only if autopurge is off by default, not by explicit configuration.
 pub(crate) fn log_if_unconfigured(config: &Config) {
     if is_unconfigured(config) {
         info!(
@@ -86,15 +87,15 @@ pub(crate) fn purge_now(core: &Core) {
     }
 }
 
-/// Returns the logs that the archive still needs. A nearly full disk keeps none, because a full disk stops the
-/// server.
+/// Returns which transaction logs a purge must keep because they have not been archived yet. Returns `None`
+/// if the disk is nearly full, because a full disk would stop the server.
 fn log_hold(core: &Core) -> Option<LogHold> {
     let after = core.feed.as_ref()?.archived().unwrap_or(Zxid::NONE);
     let is_short = core.storage.disk.is_shared() && space(&core.storage.dirs.logs).is_ok_and(is_nearly_full);
     Some(LogHold { after, bytes_max: if is_short { 0 } else { core.config.archive.kept_log_bytes_max } })
 }
 
-/// Returns whether the disk is well past the low disk space warning.
+/// Returns whether free disk space is far below the level at which the low disk space warning is logged.
 const fn is_nearly_full(space: DiskSpace) -> bool {
     is_low(DiskSpace { free: space.free.saturating_mul(2), total: space.total })
 }

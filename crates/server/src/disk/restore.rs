@@ -34,7 +34,7 @@ use crate::options;
 use crate::state::{self, Core, ExclusiveAccess, Storage};
 use crate::stats::millis;
 
-/// The reason a restore failed. The old database stays in service, unless the failure stops the server.
+/// The reason a restore failed. The server keeps serving the old database, unless the error is fatal.
 #[derive(Debug, Error)]
 pub(crate) enum RestoreError {
     /// The input is not a complete, valid snapshot.
@@ -82,7 +82,8 @@ pub(crate) enum RestoreError {
         "another server won the leader election that was meant to complete the restore; the data is unchanged, so try again"
     )]
     Outvoted,
-    /// No leader was established in time after this server switched to the restored data.
+    /// This server switched to the restored data, but the ensemble did not establish a leader before the
+    /// timeout.
     #[error(
         "this server has the restored data, but the ensemble has not confirmed it. The restore takes effect if this \
          server becomes the next leader, and is discarded otherwise; check the data once the ensemble is serving"
@@ -107,7 +108,8 @@ pub(crate) struct Restored {
     pub(crate) timeline: Timeline,
 }
 
-/// Restores a snapshot into an epoch far above `known_epoch` and the server's own. May block for a long time.
+/// Replaces this standalone server's database with an uploaded snapshot. The restored data gets a new epoch,
+/// which is far higher than both `known_epoch` and the server's current epoch. May block for a long time.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -150,13 +152,14 @@ pub(super) fn load(core: &Core, input: impl Read + 'static) -> Result<Tree, Rest
     Ok(loaded.tree)
 }
 
-/// Returns the name of the subdirectory for the files that the restore to `restored` replaces.
+/// Returns the name of the subdirectory to which a restore moves the old database's files. `restored` is the
+/// zxid of the restored database.
 pub(super) fn old_files_folder(restored: Zxid) -> String {
     format!("before-restore-{:x}", restored.raw())
 }
 
-/// Returns the highest epoch in the epoch files left by an ensemble. Damaged files are skipped, since a
-/// standalone server runs without them.
+/// Returns the highest epoch in the epoch files, which exist if this data directory once belonged to an
+/// ensemble member. Damaged files are skipped, because a standalone server does not need them.
 fn highest_stored_epoch(storage: &Storage) -> Epoch {
     let mut highest = Epoch::default();
     for file in read_epoch_files(&*storage.disk, &storage.dirs.snapshots) {
@@ -233,8 +236,8 @@ fn remove_durably(disk: &dyn Disk, file: &Path, dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes `epoch` to both epoch files. ZooKeeper refuses to start as an ensemble member if they are older
-/// than the data.
+/// Writes `epoch` to the `acceptedEpoch` and `currentEpoch` files. ZooKeeper refuses to start as an ensemble
+/// member if the epoch in those files is lower than that of the data.
 fn update_epoch_files(storage: &Storage, epoch: Epoch) {
     let (disk, dir) = (&*storage.disk, &storage.dirs.snapshots);
     let written = write_accepted_epoch(disk, dir, epoch).and_then(|()| write_current_epoch(disk, dir, epoch));

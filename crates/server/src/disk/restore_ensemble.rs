@@ -29,15 +29,17 @@ use crate::state::{self, Core, Ensemble, ExclusiveAccess};
 use crate::stats::millis;
 use crate::{options, quorum};
 
-/// The delay between sending this server's vote and disconnecting the followers, so that the vote arrives
-/// before they start their election. Followers keep an early vote for 200 ms.
+/// During an ensemble restore, how long the leader waits between sending its vote and disconnecting its
+/// followers. The delay lets the vote arrive before the followers start their election. A follower keeps such
+/// an early vote for 200 ms.
 const VOTE_HEAD_START: Duration = Duration::from_millis(50);
 /// The minimum time to wait for the outcome of the election.
 const OUTCOME_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Restores a snapshot on all servers, into an epoch far above `known_epoch` and the ensemble's own. May block
-/// for a long time.
+/// Replaces the database of all servers in the ensemble with an uploaded snapshot. The restored data gets a
+/// new epoch, which is far higher than both `known_epoch` and the ensemble's current epoch. May block for a
+/// long time.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -125,8 +127,9 @@ fn switch(
     Ok(quorum::adopt_restored(core, access.serving_state, tree, above))
 }
 
-/// Waits until the ensemble has committed a history that this server shares, and returns its last zxid and the
-/// zxid of the snapshot that this server's data builds on. Returns `None` after a timeout, or if the server stops.
+/// Waits until the ensemble has a leader and this server is in sync with the committed history. Returns the
+/// last zxid of that history, and the zxid of the snapshot on which this server's data is based. Returns
+/// `None` on timeout or if the server stops.
 fn wait_for_leader(core: &Core, ensemble: &Ensemble) -> Option<(Zxid, Zxid)> {
     let Mode::Ensemble(settings) = &core.config.mode else { return None };
     // Allow for the election, discovery and synchronization.

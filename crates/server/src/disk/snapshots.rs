@@ -19,8 +19,8 @@ use crate::stats::{ServerStats, millis};
 
 /// Minimum rate at which a snapshot is written, in bytes per second.
 const RATE_MIN: f64 = 32e6;
-/// Write rate, in bytes per second, for the snapshot taken after startup, which should finish before the next
-/// restart.
+/// The write rate, in bytes per second, for the snapshot taken right after startup. It is set high so that
+/// the snapshot is likely to finish before the server is restarted again.
 const RATE_AT_START: f64 = 128e6;
 /// Maximum fraction of the interval between snapshots that writing one may take.
 const SHARE_OF_TIME: f64 = 0.5;
@@ -28,8 +28,8 @@ const SHARE_OF_TIME: f64 = 0.5;
 const NODE_LEN: u64 = 76;
 /// The shortest sleep used to rate-limit the writing of a snapshot. Shorter sleeps are skipped.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// Maximum length of one rate-limiting sleep while a snapshot is written. It is short so that the writer soon
-/// notices when another thread waits for the snapshot to finish.
+/// The maximum duration of one sleep when rate-limiting a snapshot write. Sleeps are kept short so that the
+/// writer quickly notices if another thread starts waiting for the snapshot.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Rate-limited access to the tree, so that writing a snapshot barely affects request latency.
@@ -43,7 +43,8 @@ pub(super) struct RateLimitedTree<'a> {
 }
 
 impl<'a> RateLimitedTree<'a> {
-    /// Returns access to the tree at the higher rate that is used when a caller is waiting for the snapshot.
+    /// Returns a rate-limited view of the tree that uses the higher snapshot write rate. Used when a caller
+    /// is waiting for the snapshot.
     pub(super) fn fast(core: &'a Core) -> Self {
         Self { core, rate: RATE_AT_START, due: Cell::new(Instant::now()) }
     }
@@ -99,7 +100,8 @@ pub(crate) struct SnapshotScheduler {
 }
 
 impl SnapshotScheduler {
-    /// Creates a scheduler that starts its count with the transactions replayed during recovery.
+    /// Creates a snapshot scheduler. The transactions replayed during recovery (`replayed`) count towards the
+    /// threshold for the next snapshot.
     pub(crate) fn new(config: &Config, replayed: LogVolume) -> Self {
         let storage = &config.storage;
         let mut trigger =

@@ -72,7 +72,7 @@ fn truncate(core: &Core, ensemble: &Ensemble, log: &mut TxnLog, zxid: Zxid) -> R
     Ok(true)
 }
 
-/// Writes the database received from the leader, which is already in memory, to disk.
+/// Writes the snapshot received from the leader to disk. The snapshot has already been loaded into memory.
 fn install(core: &Arc<Core>, ensemble: &Ensemble, log: &mut TxnLog, zxid: Zxid) -> Result<(), String> {
     let start = Instant::now();
     let _no_other = core.storage.snapshotting.lock();

@@ -11,12 +11,14 @@ use zabra_types::Zxid;
 
 use crate::state::{AppliedTxn, Core, FeedState};
 
-/// A position in the log that is kept between reads.
+/// The archiver's read position in the on-disk transaction log, kept from one read to the next.
 #[derive(Debug, Default)]
 pub(super) struct LogFallback {
-    /// The last zxid of the tree when it was loaded. The other fields are reset when this changes.
+    /// The tree's last zxid at the time the tree was loaded. If the tree is loaded again with a different
+    /// zxid, the other fields are reset.
     loaded: Zxid,
-    /// The lowest zxid after which the log was found to be complete up to `loaded`.
+    /// The result of checking the on-disk log for gaps: the lowest zxid from which the log is known to
+    /// contain every later transaction up to `loaded`.
     complete_after: Option<Zxid>,
     reader: Option<LogReader>,
 }
@@ -114,7 +116,8 @@ fn take(reader: &mut LogReader, bytes_max: usize) -> Result<Option<Vec<AppliedTx
     Ok(Some(txns))
 }
 
-/// Returns whether the log that an earlier process wrote is the committed history from `after` to `loaded`.
+/// Returns whether the on-disk log, written by an earlier run of the server, contains exactly the committed
+/// transactions from `after` to `loaded`.
 ///
 /// Zxids cannot show that the end of an epoch is missing. ZooKeeper leaves such a log when it receives a
 /// leader's snapshot, which it then stores under a zxid that is not in its log.

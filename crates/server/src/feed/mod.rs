@@ -1,4 +1,5 @@
-//! The server's side of continuous archiving: committed transactions, who made them, and snapshots.
+//! The server's interface for continuous archiving. It provides committed transactions, the client that
+//! requested each one, and snapshots.
 //!
 //! The archiver lives in another crate and pulls from a [`Feed`] on its own threads. The commit path only
 //! appends to a bounded queue, so serving never waits for the archiver. Transactions that have left the queue
@@ -22,11 +23,11 @@ use crate::disk::backup;
 use crate::disk::lookup::{self, Lookup};
 use crate::state::{Actor, AppliedTxn, ArchiveProgress, Core, FeedState};
 
-/// The minimum time between two passes that discard the client identities recorded for transactions that are
-/// now archived.
+/// The minimum interval between cleanups of the recorded client identities. A cleanup discards those that
+/// belong to already archived transactions.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of transactions whose client is looked up each time the lock is held. Writes block
-/// while the lock is held.
+/// The batch size for looking up which client requested each transaction. The lookup holds a lock that blocks
+/// writes, and that lock is released between batches.
 const ACTORS_STEP_LEN: usize = 256;
 
 /// A server's role, as far as it matters for archiving.
@@ -71,7 +72,8 @@ pub struct Feed {
     core: Arc<Core>,
     state: Arc<FeedState>,
     log: Mutex<LogFallback>,
-    /// The role before shutdown began, so that a stopping leader can archive its last transactions.
+    /// This server's role just before shutdown began. It lets a leader that is shutting down still archive
+    /// its last transactions.
     last_role: Mutex<FeedRole>,
     last_sweep: Mutex<Instant>,
 }
@@ -200,7 +202,8 @@ impl Feed {
         Ok(FeedSnapshot { zxid: extent.first, last_zxid: extent.last, members })
     }
 
-    /// Records the archiver's progress for metrics, and releases the memory and logs of archived transactions.
+    /// Records the archiver's progress in the metrics. Transactions that are now archived are dropped from
+    /// memory, and their log files may be purged.
     pub fn report(&self, progress: ArchiveProgress) {
         let archived = progress.archived;
         self.state.record(progress);

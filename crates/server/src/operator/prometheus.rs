@@ -125,7 +125,7 @@ impl MetricsPage {
         self.sample(&format!("{name}_sum"), key, None, reading.summary.sum as f64);
     }
 
-    /// Writes the `HELP` and `TYPE` lines for the metrics with a `key` label that have no samples yet.
+    /// Writes the `HELP` and `TYPE` lines for each metric that uses a `key` label but has no samples yet.
     fn declare_empty_labeled_metrics(&mut self) {
         for (name, kind) in LABELED_METRICS {
             if !self.text.contains(&format!("# TYPE {name} ")) {

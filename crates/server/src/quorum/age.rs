@@ -5,8 +5,8 @@ use zabra_types::WallTime;
 /// The offset of the timestamp in a transaction header, after the session id, cxid and zxid.
 const TIME_OFFSET: usize = 20;
 
-/// Returns the milliseconds since the leader created a transaction. Returns `None` if clock skew puts that in
-/// the future, or if the payload is too short.
+/// Returns the number of milliseconds since the leader created a transaction. Returns `None` if the
+/// transaction's timestamp is in the future because of clock skew, or if the payload is too short.
 pub(crate) fn age_ms(payload: &[u8], now: WallTime) -> Option<u64> {
     let made = i64::from_be_bytes(*payload.get(TIME_OFFSET..)?.first_chunk()?);
     u64::try_from(now.millis().checked_sub(made)?).ok()

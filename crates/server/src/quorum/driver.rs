@@ -25,9 +25,9 @@ use crate::apply::commit::{self, DeferredWork};
 use crate::state::{self, Core, Ensemble, FailOnPanic, LogOp, Member, RoleSince, ServingState, Waiter};
 use crate::stats::{ServerStats, millis};
 
-/// Releases the `serving_state` lock and passes on the proposals that were queued while it was held. A
-/// standalone server queues them for the transaction log. An ensemble member hands them to the Zab peer:
-/// immediately if no other request is outstanding, and otherwise together with the next batch. The caller
+/// Releases the `serving_state` lock and submits the proposals that were queued while it was held. On a
+/// standalone server, they go to the transaction log. On an ensemble member, they go to the Zab state
+/// machine: immediately if no other request is outstanding, and otherwise with the next batch. The caller
 /// must hold no other lock.
 #[inline]
 pub(crate) fn release_and_notify(core: &Core, mut serving_state: MutexGuard<'_, ServingState>) {
@@ -75,8 +75,8 @@ pub(crate) fn handle_inputs(core: &Core, inputs: impl IntoIterator<Item = Input>
 }
 
 /// Starts sending the queued packets to the other servers, then starts writing the queued transactions to the
-/// log. The packets go first so that the other servers' disks work in parallel with this one's. The caller
-/// must hold no lock.
+/// local log. Sending first lets the other servers write to disk in parallel with this one. The caller must
+/// hold no lock.
 fn flush_queues(core: &Core) {
     if let Some(links) = core.ensemble.as_ref().and_then(Ensemble::links) {
         links.flush();
@@ -150,10 +150,10 @@ fn call_peer(core: &Core, call: impl FnOnce(&mut Member, Now, &mut Vec<Output>))
     after.run(core);
 }
 
-/// Makes `tree`, which is already on disk, this leader's history and starts an election. The next epoch will
-/// be above `epoch`. The caller must hold the `serving_state` lock, must have checked
-/// [`Peer::may_replace_history`](zabra_zab::Peer::may_replace_history), and must call [`handle_inputs`] after
-/// releasing the lock.
+/// Installs the restored `tree`, which is already on disk, as this leader's database, and starts an election
+/// for an epoch higher than `epoch`. The caller must hold the `serving_state` lock and must have checked
+/// [`Peer::may_replace_history`](zabra_zab::Peer::may_replace_history). After releasing the lock, it must
+/// call [`handle_inputs`].
 ///
 /// Returns the links to the learners, which the caller must close. If they closed at once, the followers could
 /// elect one of themselves before this server's vote arrives.
@@ -186,9 +186,9 @@ pub(crate) fn adopt_restored(
     links
 }
 
-/// Feeds the inputs from client requests to the Zab peer in batches, until the task is dropped. All requests
-/// that are ready at the same time join one batch, so that they cost one packet per server and one fsync per
-/// disk.
+/// Runs a loop that passes client requests to the Zab state machine in batches, until the task is dropped.
+/// All requests that are ready at the same time form one batch, which needs only one packet to each server
+/// and one fsync on each disk.
 pub(super) async fn run_input_batches(core: Arc<Core>) {
     let Some(ensemble) = &core.ensemble else { return };
     loop {
@@ -250,8 +250,8 @@ impl OutputExecutor<'_> {
         }
     }
 
-    /// Updates metrics and trace logs for an input to the Zab peer. `now` is set only on a follower or
-    /// observer that has synced with the leader.
+    /// Updates metrics and trace logs for an input to the Zab state machine. `now` is the current wall-clock
+    /// time on a follower or observer that has synced with the leader, and `None` on any other server.
     fn record_input(&self, input: &Input, now: Option<WallTime>) {
         let stats = &self.core.stats;
         match input {
@@ -353,8 +353,8 @@ impl OutputExecutor<'_> {
         }
     }
 
-    /// Executes a Zab output, such as sending a snapshot or changing role, that requires all previously
-    /// committed transactions to have been applied to the tree.
+    /// Executes an output of the Zab state machine, such as sending a snapshot or changing role. These
+    /// outputs require that all committed transactions have already been applied to the tree.
     fn execute_after_apply(&mut self, serving_state: &mut ServingState, output: Output) {
         let Self { core, ensemble, .. } = *self;
         match output {

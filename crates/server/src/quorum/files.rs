@@ -23,7 +23,8 @@ use zabra_config::{Config, JOINING, Mode, Source, is_same_server_address};
 use zabra_types::{Members, PeerAddress, PeerRole, ServerId, ServerSpec};
 use zabra_zab::Membership;
 
-/// The suffix added to the name of `zoo.cfg` for the file of a pending reconfig.
+/// The suffix that is appended to `zoo.cfg` to name the file that stores a proposed but uncommitted
+/// membership.
 const NEXT: &str = ".dynamic.next";
 
 /// An error from backing up the configuration file at `path`.
@@ -33,7 +34,8 @@ pub(crate) struct BackUpError {
     pub(crate) source: io::Error,
 }
 
-/// Backs up `zoo.cfg` if it still lists the members, because the first reconfig removes them from it.
+/// Makes a backup copy of `zoo.cfg` if that file still contains the member list. The first reconfig removes
+/// the list from the file.
 ///
 /// # Errors
 /// Fails if the directory is not writable, in which case the server could not persist any reconfig.
@@ -48,9 +50,9 @@ pub(crate) fn back_up(config: &Config) -> Result<(), BackUpError> {
     copied.map_err(|source| BackUpError { path: path.clone(), source })
 }
 
-/// Removes the `zoo.cfg.dynamic.next` file of a reconfig whose transaction never reached this server's log.
-/// If the file stayed, the server would mistake that reconfig for a pending one after logging later
-/// transactions.
+/// Removes the `zoo.cfg.dynamic.next` file if it belongs to a reconfig whose transaction never reached this
+/// server's log. Otherwise, once later transactions have been logged, the server would wrongly treat that
+/// reconfig as pending.
 pub(super) fn discard_pending_change(config: &Config) {
     let Source::File { path, .. } = &config.source else { return };
     let next = with_suffix(path, NEXT);
@@ -118,9 +120,9 @@ pub(super) fn is_same_listener(before: &[PeerAddress], after: &[PeerAddress]) ->
         })
 }
 
-/// Checks that a joining server's id has not been given to another server since the join began. If two
-/// servers shared an id, the leader would count one's acknowledgements as the other's. `configured` is this
-/// server's `server.N` line in the configuration.
+/// Checks that the id of a server that is joining the ensemble has not been assigned to another server in the
+/// meantime. If two servers shared an id, the leader could not tell their acknowledgements apart.
+/// `configured` is this server's `server.N` line in the configuration.
 fn check_id(
     data_dir: &Path,
     own: ServerId,
@@ -189,8 +191,8 @@ fn write_mounted(
     remove_finished_change(path, membership)
 }
 
-/// Writes the members to a dynamic configuration file whose name begins with `stem`. Returns the new contents
-/// of `zoo.cfg`, if it has to change.
+/// Writes the member list to a dynamic configuration file whose name begins with `stem`. If `zoo.cfg` must be
+/// updated as a result, returns its new contents.
 fn write_dynamic(
     path: &Path,
     stem: &Path,
@@ -232,9 +234,9 @@ fn remove_finished_change(path: &Path, membership: &Membership) -> io::Result<()
     Ok(())
 }
 
-/// Returns the member list to store for a server that is still joining the ensemble: the committed members
-/// plus its own `server.N` entry. Other joining servers must not be listed, because together they could elect
-/// their own leader after a restart.
+/// Returns the member list that a server stores while it is still joining the ensemble: the committed members
+/// plus its own `server.N` entry. Other joining servers are left out, because after a restart the joining
+/// servers could otherwise form a quorum and elect a separate leader.
 fn members_for_joiner(members: &Members, line: &ServerSpec) -> Members {
     let mut list = members.clone();
     // With weighted groups, only the reconfig determines this server's weight, so start as an observer.
@@ -243,8 +245,9 @@ fn members_for_joiner(members: &Members, line: &ServerSpec) -> Members {
     list
 }
 
-/// Returns whether `dynamicConfigFile` in `zoo.cfg` names a committed, versioned member list. If so, this
-/// server was once a member, and its absence from a later list means that it was removed.
+/// Returns whether `dynamicConfigFile` in `zoo.cfg` points to a committed member list with a version. If so,
+/// this server has been a member before, so a later list without it means that it was removed from the
+/// ensemble.
 fn points_to_versioned_file(text: &[u8]) -> bool {
     let names = String::from_utf8_lossy(text);
     let name = names.lines().filter_map(|line| line.trim().strip_prefix("dynamicConfigFile=")).next_back();
@@ -272,8 +275,9 @@ fn replace(path: &Path, contents: &[u8], main: &Path) -> io::Result<()> {
     sync_dir_of(path)
 }
 
-/// Overwrites a file that cannot be replaced. Truncating first would leave an empty file after a crash, so the new contents are
-/// padded with blank lines to the old length, and the padding is cut off afterwards.
+/// Overwrites a file in place, for cases where it cannot be replaced by renaming. The new contents are padded
+/// with blank lines to the old length, and the padding is truncated after the write. Truncating first could
+/// leave an empty file after a crash.
 fn overwrite(path: &Path, contents: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).open(path)?;
     let old_len = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
@@ -302,7 +306,8 @@ fn sync_dir_of(path: &Path) -> io::Result<()> {
 }
 
 /// Formats a member list as the contents of a dynamic configuration file. The `version=` line is included
-/// only if `with_version` is set, because files of committed lists have the version in their name.
+/// only if `with_version` is set. A committed list does not need that line, because its version is part of
+/// the file name.
 fn lines(members: &Members, with_version: bool) -> String {
     let text = members.to_string();
     let mut lines: Vec<_> =
@@ -394,7 +399,7 @@ mod tests {
         }
     }
 
-    /// A file that is bind-mounted onto itself until this is dropped.
+    /// A test guard that bind-mounts a file onto itself, and unmounts it when dropped.
     struct Mounted<'a>(&'a Path);
 
     impl<'a> Mounted<'a> {

@@ -1,6 +1,6 @@
-//! Protects an ensemble from a member that restarts on an empty volume, by deciding when such a server may
-//! create an empty database. [`rules`] has the decisions and the safety argument. This module collects their
-//! inputs from the votes on the election port.
+//! Decides when a server without data may create an empty database. This protects an existing ensemble from a
+//! member that restarts on an empty volume. This module collects the inputs for that decision from election
+//! votes. [`rules`] contains the decision logic and explains why it is safe.
 
 mod rules;
 
@@ -22,15 +22,17 @@ use crate::state::Core;
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// The time a server without a database listens for votes before it may create an empty one. This lets it
-/// detect members that joined later and are missing from its configuration.
+/// How long a server without a database must listen for election votes before it may create an empty
+/// database. The wait lets it hear from members that were added later and are not in its configuration.
 const LISTEN_MIN: Duration = Duration::from_secs(2);
 
-/// How long a follower waits for its own leader to deliver a reconfig that another server has already
-/// reported. The wait keeps a follower that merely lags behind from discarding its data.
+/// How long a follower waits for a reconfig to arrive from its leader, after another server has reported that
+/// reconfig as committed. Without the wait, a follower that is merely lagging could conclude that it is in
+/// the wrong ensemble and discard its data.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
-/// The time a server waits before logging why it cannot create a database.
+/// How long a server without a database waits before it logs why it is not yet allowed to create an empty
+/// one.
 const LOG_DELAY: Duration = Duration::from_secs(3);
 
 /// The information, gathered from other servers' votes, about whether an ensemble already exists. Take this
@@ -45,13 +47,13 @@ pub(crate) struct Evidence {
 struct EvidenceState {
     reports: BTreeMap<ServerId, Report>,
     superseding_members: Option<Members>,
-    /// Whether this server has decided to create an empty database. From then on it ignores all votes, so
-    /// that it cannot adopt a member list that contradicts the decision.
+    /// Whether this server has decided to create an empty database. After that decision, it ignores all
+    /// election votes, because a vote could make it adopt the member list of an existing ensemble.
     is_closed: bool,
 }
 
-/// The maximum number of non-member servers whose vote reports are stored. Without it, memory use would be
-/// unbounded.
+/// The maximum number of servers outside the member list whose votes are remembered. The limit bounds memory
+/// use.
 const REPORTS_MAX: usize = 1024;
 
 /// The part of the Zab peer's state needed to decide whether this server may create, or must discard, its
@@ -81,9 +83,10 @@ impl PeerState {
     }
 }
 
-/// Records whether the election votes in `inputs` show that an ensemble with data already exists. Also
-/// removes two kinds of vote from `inputs`, so that the Zab peer does not act on them: votes whose member
-/// list supersedes this server's, and all votes once this server has decided to create an empty database.
+/// Examines the election votes in `inputs` for signs that an ensemble with data already exists, and records
+/// the findings in `evidence`. Removes a vote from `inputs` if its member list supersedes this server's, so
+/// that the Zab state machine does not act on it. Removes all votes once this server has decided to create an
+/// empty database.
 pub(super) fn filter_votes(core: &Core, evidence: &Evidence, inputs: &mut Vec<Input>) {
     if !core.config.quorum.guards_founding {
         return;
@@ -108,8 +111,9 @@ pub(super) fn filter_votes(core: &Core, evidence: &Evidence, inputs: &mut Vec<In
     });
 }
 
-/// Notifies the program that runs a server with
-/// [`guards_founding`](zabra_config::QuorumSettings::guards_founding) when the server must be restarted.
+/// A handle that tells the calling program when the server must be restarted, either to create an empty
+/// database or to discard its data. Available if
+/// [`guards_founding`](zabra_config::QuorumSettings::guards_founding) is set.
 #[derive(Clone)]
 pub struct Founding {
     pub(crate) core: Arc<Core>,
@@ -123,8 +127,9 @@ impl std::fmt::Debug for Founding {
 }
 
 impl Founding {
-    /// Completes when the server has no database and may create an empty one. It then ignores all votes and
-    /// must be restarted with permission to create the database.
+    /// Waits until this server, which has no database, can safely create an empty one. From then on the
+    /// server ignores all election votes, and the caller must restart it with permission to create the
+    /// database.
     pub async fn may_found(&self) {
         let (core, config) = (&*self.core, &self.core.config);
         let Mode::Ensemble(settings) = &config.mode else {
@@ -157,8 +162,8 @@ impl Founding {
         pending().await
     }
 
-    /// Returns whether this server could still learn that its data belongs to a second ensemble created by
-    /// mistake, that is, whether [`Self::superseded`] can still complete.
+    /// Returns whether [`Self::superseded`] can still complete. That happens if this server learns that its
+    /// data belongs to a duplicate ensemble that was created by mistake.
     pub fn may_be_superseded(&self) -> bool {
         let is_open = |own: PeerState| {
             own.last_zxid == Zxid::NONE || rules::has_never_reconfigured(&own.membership, own.last_zxid)
@@ -166,8 +171,8 @@ impl Founding {
         self.core.config.reconfig_enabled && PeerState::of(&self.core).is_some_and(is_open)
     }
 
-    /// Reports a member list that another server has committed. If that list shows that this server's data
-    /// may belong to a second ensemble created by mistake, `superseded` is woken.
+    /// Informs this server of a member list that another server has committed. If the list shows that this
+    /// server's data may belong to a duplicate ensemble created by mistake, the `superseded` future is woken.
     pub fn report(&self, members: Members) {
         if PeerState::of(&self.core).is_some_and(|own| own.is_superseded_by(&members)) {
             self.evidence.state.lock().superseding_members = Some(members);
@@ -175,8 +180,9 @@ impl Founding {
         }
     }
 
-    /// Completes when this server's data may belong to a second ensemble that was created by mistake beside
-    /// the real one. The server must then be restarted without that data, and with the returned members.
+    /// Waits until there is evidence that this server's data may belong to a duplicate ensemble, created by
+    /// mistake while the real one still existed. The caller must then restart the server without that data,
+    /// using the returned member list.
     pub async fn superseded(&self) -> Members {
         loop {
             self.evidence.superseded.notified().await;

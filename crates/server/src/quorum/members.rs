@@ -13,8 +13,8 @@ use super::options;
 use crate::options::outstanding_max;
 use crate::state::{Core, Ensemble, ServerSecurity};
 
-/// Opens the port on which a follower serves observers (`observerMasterPort`) if this server is a follower,
-/// and closes the port otherwise. All servers use the same port number, even if they run on the same machine.
+/// Opens `observerMasterPort`, on which observers connect to a follower, if this server is a follower. Closes
+/// the port in any other role. All servers use the same port number, even if they run on the same machine.
 pub(super) fn listen_for_observers(config: &Config, security: &ServerSecurity, ensemble: &Ensemble) {
     let (Some(links), Mode::Ensemble(settings)) = (ensemble.links(), &config.mode) else { return };
     let follows = matches!(ensemble.role(), Role::Following { .. });
@@ -82,7 +82,8 @@ pub(crate) fn replace_tree(core: &Core, tree: Tree) {
     swap_tree(core, tree);
 }
 
-/// Like [`replace_tree`], but leaves the archiver's queue to the caller.
+/// Replaces the data tree like [`replace_tree`], but does not update the archiver's transaction queue. The
+/// caller must do that.
 pub(super) fn swap_tree(core: &Core, mut tree: Tree) {
     if let Some(ensemble) = &core.ensemble {
         ensemble.update_config_znode(&mut tree);

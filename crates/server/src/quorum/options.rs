@@ -17,7 +17,8 @@ use zabra_zab::{Membership, Options};
 
 use crate::options;
 
-/// How long a decided election waits for a better vote from servers that have not voted (`finalizeWait`).
+/// How long a server waits for a better vote after a quorum has agreed on a leader, if some servers have not
+/// voted yet (`finalizeWait`).
 const FINALIZE_WAIT: Duration = Duration::from_millis(200);
 /// The number of times a follower or observer tries to connect to its leader. ZooKeeper tries five times.
 /// Zabra needs more attempts because it makes the first one earlier and waits less between them.
@@ -26,17 +27,17 @@ const CONNECT_ATTEMPTS: u32 = 10;
 const HISTORY_LEN_MIN: usize = 500;
 /// The maximum size in bytes of the transactions kept in memory for learners.
 pub(super) const HISTORY_BYTES_MAX: usize = 64 << 20;
-/// The lag in bytes below which a synchronizing learner counts as caught up, so that the leader starts
-/// sending it new transactions as they arrive. The value is 1/16 of `QUEUE_BYTES_MAX`, which leaves room in
-/// the send queue for those new transactions.
+/// The lag, in bytes, below which a syncing learner is considered caught up. The leader then starts sending
+/// it new transactions as they arrive. The value is 1/16 of `QUEUE_BYTES_MAX`, to leave room for those
+/// transactions in the send queue.
 const CATCH_UP_BYTES: usize = 16 << 20;
 /// The maximum number of bytes queued on one connection between a leader and a learner.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of concurrent connections on the quorum port. It allows for 254 other servers, plus
 /// joining servers and idle connections.
 const LINKS_MAX: usize = 512;
-/// The lower bound for the timeout on the first message of an election connection. That timeout is
-/// `quorumCnxnTimeoutMs` if set, and otherwise `syncLimit` ticks.
+/// The minimum timeout for receiving the first message on an election connection. The actual timeout is
+/// `quorumCnxnTimeoutMs` if set, and otherwise `syncLimit` ticks, but never less than this value.
 const HELLO_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Returns the options for the Zab peer.
@@ -152,15 +153,15 @@ pub(super) fn history_len(config: &Config) -> usize {
     (config.storage.commit_log_count as usize).max(HISTORY_LEN_MIN)
 }
 
-/// Returns the maximum size of a log-based sync as a fraction of the newest snapshot's size, or `None` if
-/// log-based sync is disabled.
+/// Returns the size limit for syncing a learner from the on-disk transaction log, as a fraction of the newest
+/// snapshot's size. Returns `None` if syncing from the log is disabled.
 pub(super) fn log_sync_share(config: &Config) -> Option<f64> {
     let factor = config.storage.snapshot_size_factor;
     (factor >= 0.0).then_some(factor)
 }
 
-/// Returns the ensemble members whose host names a connecting server's TLS certificate is checked against, or
-/// `None` if host name verification is disabled.
+/// Returns the ensemble members for host name verification: a connecting server's TLS certificate is checked
+/// against their host names. Returns `None` if host name verification is disabled.
 fn hosts_to_verify(
     config: &Config,
     ensemble: &Ensemble,

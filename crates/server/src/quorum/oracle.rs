@@ -1,5 +1,5 @@
-//! The oracle file (`oraclePath`), which says whether this server may continue without the other of two
-//! voters.
+//! The oracle file (`oraclePath`). In an ensemble with two voters, it says whether this server may keep
+//! running alone when the other voter is down.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -12,8 +12,8 @@ use zabra_zab::Input;
 use super::driver::handle_inputs;
 use crate::state::Core;
 
-/// Answers each of the peer's oracle queries by rereading the file, until the task is dropped. Logs when the
-/// answer changes.
+/// Runs a loop that reads the oracle file (`oraclePath`) each time the Zab state machine asks whether this
+/// server may continue without the other voter. Logs when the answer changes. Runs until the task is dropped.
 pub(super) async fn answer_queries(core: &Core) {
     let (Some(ensemble), Some(path)) = (&core.ensemble, &core.config.quorum.oracle) else {
         return std::future::pending().await;

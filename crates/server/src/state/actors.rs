@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use zabra_types::{Identity, SessionId, Zxid};
 
-/// The maximum number of changes of client identity that are remembered across all sessions. Beyond this
-/// limit, the transactions of a session whose identity changes are archived without a client.
+/// The maximum number of client identity changes that are remembered for archiving, across all sessions. Once
+/// the limit is reached, if a session's identity changes, its later transactions are archived without client
+/// information.
 const RUNS_MAX: usize = 250_000;
 
 /// The client that made a transaction.
@@ -53,8 +54,9 @@ pub(crate) struct Actors {
 
 #[derive(Debug, Default)]
 struct SessionActors {
-    /// The session's actors, each with the zxid of its first write, oldest first. An entry is valid only in
-    /// the epoch of that zxid, because another leader prepared the writes of other epochs.
+    /// The client identities that this session has used, oldest first, each with the zxid of the first write
+    /// made with it. An entry applies only to writes in the epoch of that zxid, because writes in other
+    /// epochs were handled by another leader.
     runs: Vec<(Zxid, Arc<Actor>)>,
     /// The identities from which the last entry of `runs` was built.
     identities: Vec<Identity>,
@@ -63,8 +65,9 @@ struct SessionActors {
 }
 
 impl Actors {
-    /// Records that this server has prepared `zxid` for a client with `identities`. `caller` returns the
-    /// address of the HTTP client for which the session acts, if there is one.
+    /// Records which client requested the transaction `zxid` that this server has prepared. `identities` are
+    /// the client's identities. If the session belongs to the web console, the callback `caller` returns the
+    /// HTTP client's address.
     pub(crate) fn record(
         &mut self,
         session: SessionId,
@@ -104,8 +107,9 @@ impl Actors {
         (first.epoch() == zxid.epoch()).then_some(actor)
     }
 
-    /// Discards the client identities that are needed only for transactions up to `archived`. An open session
-    /// keeps its newest identity, because the session's expiry is attributed to that client.
+    /// Discards the recorded client identities that are no longer needed now that all transactions up to
+    /// `archived` are archived. An open session keeps its newest identity, because the transaction that later
+    /// expires the session is attributed to it.
     pub(crate) fn forget(&mut self, archived: Zxid, is_open: impl Fn(SessionId) -> bool) {
         self.sessions.retain(|session, known| {
             let begun = known.runs.partition_point(|(first, _)| *first <= archived);

@@ -30,7 +30,7 @@ pub(crate) struct AdmissionControl {
     /// This server's limit on outstanding requests: its share of the ensemble-wide `globalOutstandingLimit`.
     pub(crate) outstanding_max: AtomicI64,
     connection_throttle: Mutex<Option<ConnectionThrottle>>,
-    /// The number of outstanding requests at which the throttler starts to hold requests back.
+    /// The number of outstanding requests at which the throttler starts to delay new requests.
     throttled_from: Option<u32>,
     large: Option<LargeRequests>,
 }
@@ -83,7 +83,7 @@ impl AdmissionControl {
         }
     }
 
-    /// Returns whether the connection throttle admits another connection.
+    /// Returns whether the rate limit on new connections allows one more connection.
     pub(crate) fn admit_connection(&self, stats: &ServerStats, clock: &Clock, what: Admission) -> bool {
         let mut throttle = self.connection_throttle.lock();
         let deficit = throttle.as_ref().map_or(0, ConnectionThrottle::deficit);

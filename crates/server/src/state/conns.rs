@@ -16,23 +16,23 @@ use zabra_net::transport::WriteHalf;
 use zabra_node::{ConnId, Gate, GateToken, QueuedRead, SharedDataInsert};
 use zabra_types::{Identity, Now, SessionId};
 
-/// The maximum number of bytes that the thread producing replies sends directly. Longer output takes time to
-/// copy and is left to the connection's task.
+/// The maximum number of bytes that the thread producing replies writes to a client's socket itself. Longer
+/// output takes time to copy, so the connection's async task sends it instead.
 const DIRECT_SEND_LEN_MAX: usize = 16 * 1024;
 
-/// The number of unsent reply bytes at which a client's further requests wait until it reads some. The last
-/// reply may exceed this limit.
+/// The limit on a connection's unsent replies, in bytes. Once it is reached, the server delays the client's
+/// further requests until the client reads some replies. The last reply may exceed the limit.
 const UNSENT_LEN_MAX: usize = 256 * 1024;
 
-/// The limit, in bytes, on the estimated size of replies that are waiting for a connection's in-flight
-/// writes. Once it is reached, the connection's further requests wait until those writes complete.
+/// The limit on the estimated bytes of replies that a connection cannot send until its in-flight writes
+/// complete. At the limit, the connection's further requests also wait for those writes.
 const RESERVED_LEN_MAX: usize = 4 * 1024 * 1024;
 
 /// The minimum number of bytes reserved for each pending request and its future reply.
 pub(crate) const RESERVATION_LEN_MIN: usize = 256;
 
-/// The number of unsent watch event bytes at which the connection is closed. The client then reconnects,
-/// re-registers its watches and gets one event for each change it missed.
+/// The limit on a connection's unsent watch events, in bytes. At the limit, the server closes the connection.
+/// The client then reconnects, re-registers its watches and gets one event for each change it missed.
 const UNSENT_EVENTS_LEN_MAX: usize = 16 * 1024 * 1024;
 
 /// The buffer capacity in bytes that an idle connection may keep.
@@ -41,9 +41,9 @@ pub(crate) const IDLE_CAPACITY: usize = 1024;
 /// Identifies one of the two client ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ClientPortKind {
-    /// `clientPort`.
+    /// The port configured by `clientPort`.
     Plain,
-    /// `secureClientPort`.
+    /// The TLS port configured by `secureClientPort`.
     Secure,
 }
 
@@ -93,20 +93,21 @@ pub(crate) struct Conn {
     identities: Mutex<Arc<[Identity]>>,
 }
 
-/// A connection's ordered output: encoded frames, and the pending requests whose replies will follow.
+/// The outgoing queue of a client connection: frames that are ready to send, followed by requests that still
+/// await a reply.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// Encoded frames that the connection's task has not yet taken for sending.
     pub(crate) bytes: Vec<u8>,
-    /// Large znode data that is shared instead of being copied into `bytes`. Each entry is sent at its
-    /// recorded offset in `bytes`.
+    /// Large znode values to send, stored by reference to avoid copying them into the output buffer `bytes`.
+    /// Each entry records the offset in that buffer where its value belongs.
     pub(crate) inserts: Vec<SharedDataInsert>,
     /// The number of bytes that the connection's task has taken for sending but not yet written to the
     /// socket.
     pub(crate) taken_len: usize,
-    /// The number of bytes in `bytes` that are watch events.
+    /// The number of bytes that watch events occupy in the output buffer.
     pub(crate) events_len: usize,
-    /// The estimated total size in bytes of the replies to the pending requests in `gate`.
+    /// The estimated total size in bytes of the future replies to this connection's unanswered requests.
     pub(crate) reserved_len: usize,
     /// The queue of requests that are not answered yet. It keeps replies in request order.
     pub(crate) gate: Gate,
@@ -117,12 +118,13 @@ pub(crate) struct Outbox {
     /// Whether the connection's task is only waiting for new requests and has no unsent output. If so,
     /// another thread may write replies directly to the socket without waking the task.
     pub(crate) task_is_idle: bool,
-    /// The statistics shown by `cons`.
+    /// The connection's statistics, as shown by the `cons` four-letter word.
     pub(crate) stats: ConnStats,
 }
 
 impl Outbox {
-    /// Returns whether new requests must wait, because too many reply bytes are unsent or expected.
+    /// Returns whether the connection has so many bytes of unsent or pending replies that its new requests
+    /// must wait.
     pub(crate) fn is_full(&self) -> bool {
         self.taken_len + self.bytes.len() + inserts_len(&self.inserts) >= UNSENT_LEN_MAX
             || self.reserved_len >= RESERVED_LEN_MAX
@@ -136,7 +138,8 @@ impl Outbox {
         self.gate.push_write()
     }
 
-    /// Queues a read behind a write. `reply_len` is the estimated size of its reply.
+    /// Queues a read request that must wait for an earlier write on this connection. `reply_len` is the
+    /// estimated size of the read's reply.
     pub(crate) fn push_read(&mut self, read: QueuedRead, reply_len: usize) {
         self.reserve_reply(RESERVATION_LEN_MIN + read.body.len() + reply_len);
         self.gate.push_read(read);
@@ -162,15 +165,15 @@ impl Outbox {
         self.taken_len > 0 || !self.bytes.is_empty()
     }
 
-    /// Returns the number of bytes appended since offset `start`, including large znode data that is
-    /// referenced by `inserts` instead of being copied.
+    /// Returns the number of output bytes added since offset `start` of the output buffer. The count includes
+    /// large znode values that are queued by reference (`inserts`).
     pub(crate) fn len_from(&self, start: usize) -> usize {
         let before = self.inserts.iter().rposition(|insert| insert.at <= start).map_or(0, |last| last + 1);
         self.bytes.len() - start + inserts_len(&self.inserts[before..])
     }
 
-    /// Sends all output directly if the task is idle and the socket has room. Returns false if the task must
-    /// be woken to send it.
+    /// Writes all queued output to the socket if the connection's task is idle and the socket has room.
+    /// Returns false if the caller must wake that task to send the output.
     fn send_now(&mut self) -> bool {
         if !self.task_is_idle
             || self.closing
@@ -245,7 +248,7 @@ impl Default for ConnStats {
 }
 
 impl ConnStats {
-    /// Resets the statistics, as `crst` does.
+    /// Resets the connection's statistics, as the `crst` four-letter word does.
     pub(crate) fn reset(&mut self) {
         *self = Self { established_ms: self.established_ms, ..Self::default() };
     }
@@ -300,13 +303,14 @@ impl Conn {
         self.timeout_ms.load(Relaxed)
     }
 
-    /// Attaches a session.
+    /// Associates a client session and its timeout with this connection.
     pub(crate) fn attach(&self, session: SessionId, timeout_ms: i32) {
         self.timeout_ms.store(timeout_ms, Relaxed);
         self.session.store(session.raw(), Relaxed);
     }
 
-    /// Locks the outbox. Hold this lock only briefly; it is last in the lock order.
+    /// Locks the connection's outgoing queue. Release the lock quickly, and acquire no other lock while
+    /// holding it.
     pub(crate) fn outbox(&self) -> MutexGuard<'_, Outbox> {
         self.outbox.lock()
     }
@@ -316,7 +320,8 @@ impl Conn {
         self.wake.notify_one();
     }
 
-    /// Sends the outbox's contents directly, or wakes the task to send them.
+    /// Writes the connection's queued output to the socket if that is possible now. Otherwise wakes the
+    /// connection's task to send it.
     pub(crate) fn send_or_wake(&self) {
         // An aborted connection sends nothing more.
         if self.is_aborted() || !self.outbox().send_now() {
@@ -361,7 +366,8 @@ impl Conn {
     }
 }
 
-/// The table of open connections, indexed by dense ids that are reused.
+/// The table of open client connections, indexed by connection id. Ids are small integers that are reused
+/// after a connection closes.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     slots: RwLock<Slots>,
@@ -412,7 +418,8 @@ impl Connections {
         self.slots.read().conns.get(id.get() as usize)?.clone()
     }
 
-    /// Returns whether `conn` is still open. Compares identity, because its id may have been reused.
+    /// Returns whether `conn` is still open. Compares the connection objects rather than their ids, because a
+    /// newer connection may have reused the id.
     pub(crate) fn is_open(&self, conn: &Arc<Conn>) -> bool {
         self.slots
             .read()
@@ -450,7 +457,8 @@ pub(super) mod tests {
     use super::*;
     use zabra_net::transport::Stream;
 
-    /// Returns a connection with an idle task, and the client's socket.
+    /// Creates a test connection that is marked as idle. Returns the connection and the client's end of its
+    /// socket.
     pub(crate) async fn connected(conns: &Connections) -> (Arc<Conn>, TcpStream) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -463,7 +471,7 @@ pub(super) mod tests {
         (conn, client)
     }
 
-    /// Returns whether the task has been woken since the last call.
+    /// Returns whether the connection's task has received a wake-up since this function was last called.
     pub(crate) async fn was_woken(conn: &Conn) -> bool {
         let mut woken = std::pin::pin!(conn.woken());
         std::future::poll_fn(|context| Poll::Ready(woken.as_mut().poll(context).is_ready())).await

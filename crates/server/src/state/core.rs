@@ -43,8 +43,8 @@ const TRACE_MASK_DEFAULT: i64 = 0b1_0011_0010;
 /// struct the "serving lock".
 #[derive(Debug)]
 pub(crate) struct ServingState {
-    /// The state machine for client sessions and writes. [`crate::quorum::release_and_notify`] forwards its
-    /// proposals and inputs.
+    /// The state machine for client sessions and writes. The proposals and Zab inputs that it produces are
+    /// forwarded by [`crate::quorum::release_and_notify`].
     pub(crate) serving: Serving<Waiter>,
     /// The Zab state of an ensemble member. `None` on a standalone server.
     pub(crate) member: Option<Member>,
@@ -67,11 +67,12 @@ pub(crate) struct Core {
     pub(crate) db: Database,
     /// The data directory, the log queue and the state of snapshots.
     pub(crate) storage: Storage,
-    /// The transactions that wait for the archiver. `None` if archiving is off.
+    /// The queue of applied transactions that have yet to be archived. `None` if archiving is disabled.
     pub(crate) feed: Option<Arc<FeedState>>,
     /// The open client connections.
     pub(crate) conns: Connections,
-    /// Sends the connections' new output after a batch of transactions is applied.
+    /// The component that sends replies and watch events to clients after each batch of transactions is
+    /// applied.
     pub(crate) waker: Flusher,
     /// The shared state of an ensemble member. `None` on a standalone server.
     pub(crate) ensemble: Option<Ensemble>,
@@ -92,7 +93,8 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Creates the shared state around a recovered tree.
+    /// Creates the server's shared state from its configuration and `parts`, which include the data tree
+    /// recovered from disk.
     pub(crate) fn new(config: Config, parts: CoreParts) -> Self {
         let CoreParts {
             clock,
@@ -133,14 +135,16 @@ impl Core {
         self.is_member() && self.config.sessions.local_enabled
     }
 
-    /// Returns whether every transaction in the tree is known to be committed. A member without a leader may
-    /// have applied uncommitted transactions from its log at startup.
+    /// Returns whether every transaction applied to the data tree is known to be committed. This may be false
+    /// until an ensemble member finds a leader, because the log replayed at startup can contain uncommitted
+    /// transactions.
     pub(crate) fn is_established(&self) -> bool {
         self.ensemble.as_ref().is_none_or(Ensemble::is_established)
     }
 
-    /// Returns the last zxid that is on this server's disk. A member may have applied later transactions,
-    /// which other servers have synced. The caller must hold no lock.
+    /// Returns the last zxid written to this server's disk. In an ensemble, the data tree can be ahead of
+    /// this zxid, because other servers may have made a transaction durable first. The caller must hold no
+    /// lock.
     pub(crate) fn flushed_zxid(&self) -> Zxid {
         match &self.serving_state.lock().member {
             Some(member) => member.peer.flushed(),
@@ -161,7 +165,8 @@ pub(crate) struct CoreParts {
     pub(crate) clock: Clock,
     /// The storage backend.
     pub(crate) disk: Arc<dyn Disk>,
-    /// Sends the connections' new output after a batch of transactions is applied.
+    /// The component that sends replies and watch events to clients after each batch of transactions is
+    /// applied.
     pub(crate) flusher: Flusher,
     /// The session and replication state machines.
     pub(crate) serving_state: ServingState,

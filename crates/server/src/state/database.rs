@@ -15,8 +15,8 @@ use crate::options;
 pub(crate) struct Database {
     /// The replicated state.
     pub(crate) tree: RwLock<Tree>,
-    /// The watch table. A read adds its watch while it still holds the tree lock, so that no change can
-    /// happen between the read and the watch.
+    /// The table of client watches. A read request registers its watch before releasing the tree lock, so the
+    /// znode cannot change between being read and being watched.
     pub(crate) watches: Mutex<WatchTable>,
     /// The lower bound for the zxid reported to clients: the first zxid of the epoch that this server last
     /// led, or 0 if it has never led.

@@ -16,7 +16,8 @@ pub(crate) struct Endpoints {
     pub(crate) secure_client_address: OnceLock<SocketAddr>,
     /// The bound address of the admin server.
     pub(crate) admin_address: OnceLock<SocketAddr>,
-    /// A random value that lets a tool check that two ports lead to the same server.
+    /// A random id for this running server. A tool can compare the ids it gets from two ports to check that
+    /// both belong to the same server.
     pub(crate) instance: OnceLock<u64>,
     /// The new client endpoint, if a reconfig has changed it.
     pub(crate) client_endpoint: watch::Sender<Option<Endpoint>>,

@@ -1,4 +1,5 @@
-//! The state of an ensemble member. [`crate::quorum`] acts on it.
+//! The data that a server keeps when it runs in an ensemble. The logic that uses this data is in
+//! [`crate::quorum`].
 
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -30,11 +31,11 @@ pub(crate) struct Ensemble {
     pub(crate) timer: Timer,
     /// Signals that inputs are queued for the Zab state machine.
     pub(crate) inputs_queued: Notify,
-    /// The id of the Zab state machine's latest request to read the oracle file (`oraclePath`), which decides
-    /// whether this server may continue without the other of two voters.
+    /// The id of the Zab state machine's latest request to read the oracle file (`oraclePath`). In an
+    /// ensemble of two voters, that file says whether this server may continue when the other is down.
     pub(crate) oracle_question: watch::Sender<Option<Ticket>>,
-    /// Blocks new snapshots from the moment a leader's database is loaded into memory until it has been
-    /// written to disk.
+    /// A guard that blocks new snapshots. It is held from when this server loads a database received from the
+    /// leader until that database is saved to disk.
     pub(crate) snapshot_suspension: Mutex<Option<Suspension>>,
     /// The zxid of the snapshot that the database was loaded from. The transaction log before this zxid may
     /// have gaps, so it is not trusted when synchronizing learners.
@@ -60,10 +61,11 @@ pub(crate) struct Ports {
     pub(crate) data: Arc<dyn LogSearch>,
 }
 
-/// Searches the transaction log for the point from which a learner can catch up.
+/// An interface for finding the position in the transaction log from which to send a lagging follower or
+/// observer its missing transactions.
 pub(crate) trait LogSearch: Debug + Send + Sync {
-    /// Searches the transaction log on a separate thread for the point from which a learner can catch up, and
-    /// passes the result to the Zab state machine.
+    /// Starts a background search for the transaction log position from which a lagging follower or observer
+    /// can catch up. The result goes to the Zab state machine.
     fn find(&self, ticket: Ticket, at: Zxid, before: Zxid);
 }
 
@@ -142,7 +144,7 @@ impl Ensemble {
 }
 
 impl Timer {
-    /// Sets the deadline, and wakes the timer task if it is earlier than the previous one.
+    /// Sets the timer's deadline. Wakes the timer task if the new deadline is earlier than the old one.
     pub(crate) fn arm(&self, deadline: Option<Now>) {
         let deadline = deadline.map_or(u64::MAX, Now::millis);
         if deadline < self.armed.swap(deadline, SeqCst) {

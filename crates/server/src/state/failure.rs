@@ -1,5 +1,5 @@
-//! Stops the server, on shutdown or after a fatal error. This is in `state` so that every other module can
-//! call it.
+//! Stops the server, on shutdown or after a fatal error. These functions are in the low-level `state` module
+//! so that all other modules can call them.
 
 use tracing::error;
 
@@ -27,8 +27,8 @@ pub(crate) fn fail(core: &Core, why: String) {
     end(core);
 }
 
-/// A guard that stops the server if the guarded code panics. Otherwise clients would wait for replies that
-/// never come, and partly updated state could be acted on.
+/// A guard that stops the server if a panic occurs while it is in scope. Without it, clients would wait
+/// forever for replies, and the server could keep running with partly updated state.
 pub(crate) struct FailOnPanic<'a> {
     /// The server to stop.
     pub(crate) core: &'a Core,

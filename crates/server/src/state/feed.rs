@@ -1,5 +1,5 @@
-//! The applied transactions that wait for the archiver, and the archiver's progress. [`crate::feed`] reads
-//! them.
+//! The queue of applied transactions that have yet to be archived, and the archiver's progress. Both are read
+//! by [`crate::feed`].
 //!
 //! The queue is locked after the watches and before any output buffer. The actors and the progress come last
 //! in the lock order.
@@ -16,10 +16,11 @@ use zabra_types::{WallTime, Zxid};
 
 use super::actors::Actors;
 
-/// The maximum memory in bytes of the queued transactions. Older ones are read from the log.
+/// The memory limit in bytes for transactions queued for archiving. Older transactions that no longer fit are
+/// read from the transaction log instead.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of transactions that the archiver fetches or discards each time it holds the lock.
-/// Commits block while the lock is held.
+/// The maximum number of transactions that the archiver fetches or discards each time it locks the queue. The
+/// limit keeps the lock brief, because commits wait for it.
 const STEP_LEN: usize = 1024;
 
 /// The state that the commit path and the archiver share.
@@ -28,7 +29,8 @@ pub(crate) struct FeedState {
     pub(crate) queue: Mutex<FeedQueue>,
     pub(crate) actors: Mutex<Actors>,
     progress: Mutex<ArchiveProgress>,
-    /// The size in bytes of the files that the last purge kept only for the archive.
+    /// The total size in bytes of the files that the last purge would have deleted if the archiver did not
+    /// still need them.
     pub(crate) kept_log_bytes: AtomicU64,
 }
 
@@ -39,7 +41,8 @@ pub struct ArchiveProgress {
     pub archived: Option<Zxid>,
     /// The time of the oldest transaction that is not archived, if the archiver knows it.
     pub oldest_pending: Option<WallTime>,
-    /// The state and counters. The server fills in the last zxid, the lag and the size of the kept logs.
+    /// The archiver's state and counters. The archiver need not set the last zxid, the lag or the size of the
+    /// retained logs: the server fills those in.
     pub status: ArchiveStatus,
 }
 
@@ -57,7 +60,8 @@ impl AppliedTxn {
     }
 }
 
-/// The most recently applied transactions, without gaps.
+/// A queue of the most recently applied transactions, kept for the archiver. No transaction is missing
+/// between the first and the last.
 #[derive(Debug)]
 pub(crate) struct FeedQueue {
     txns: VecDeque<AppliedTxn>,
@@ -66,11 +70,12 @@ pub(crate) struct FeedQueue {
     floor: Zxid,
     /// The last zxid of the tree.
     last: Zxid,
-    /// The last zxid of the tree when it was loaded or restored. This process has logged all later transactions itself.
+    /// The data tree's last zxid at the time the tree was loaded or restored. All later transactions were
+    /// written to the log by this process.
     loaded: Zxid,
     /// The last zxid that is known to be committed, or [`Zxid::NONE`].
     committed: Zxid,
-    /// The time of the oldest transaction that left the queue before it was archived.
+    /// The timestamp of the oldest transaction that was evicted from the queue before it could be archived.
     evicted_since: Option<WallTime>,
 }
 
@@ -132,7 +137,8 @@ impl FeedQueue {
         self.txns.range(self.txns.partition_point(|txn| txn.header.zxid <= zxid)..)
     }
 
-    /// Returns the first few committed transactions after `zxid`, or `None` if the queue starts later.
+    /// Returns a limited batch of committed transactions that follow `zxid`. Returns `None` if the queue does
+    /// not reach back as far as `zxid`.
     pub(crate) fn step_after(&self, zxid: Zxid) -> Option<impl Iterator<Item = &AppliedTxn>> {
         let committed = self.following(zxid).take_while(|txn| txn.header.zxid <= self.committed);
         (zxid >= self.floor).then_some(committed.take(STEP_LEN))
@@ -140,7 +146,8 @@ impl FeedQueue {
 }
 
 impl FeedState {
-    /// Creates the state for a tree that ends at `zxid`. None of its transactions counts as committed yet.
+    /// Creates the archive queue for a data tree whose last zxid is `zxid`. No transaction is treated as
+    /// committed yet.
     pub(crate) fn new(zxid: Zxid) -> Self {
         Self {
             queue: Mutex::new(FeedQueue::after(zxid)),
@@ -150,14 +157,15 @@ impl FeedState {
         }
     }
 
-    /// Empties the queue, because the tree was replaced by one that ends at `zxid`.
+    /// Empties the archive queue after the data tree has been replaced. `zxid` is the last zxid of the new
+    /// tree.
     pub(crate) fn restart_after(&self, zxid: Zxid) {
         let before = std::mem::replace(&mut *self.queue.lock(), FeedQueue::after(zxid));
         drop(before);
     }
 
-    /// Records that this server has restored a tree that ends at `zxid`. The queued transactions stay, so that
-    /// the old timeline is archived to its end and a mistaken restore can be undone.
+    /// Records that this server has restored a backup whose last zxid is `zxid`. Transactions queued before
+    /// the restore are still archived, which makes it possible to undo a mistaken restore.
     pub(crate) fn continue_after_restore(&self, zxid: Zxid) {
         let mut queue = self.queue.lock();
         (queue.last, queue.loaded) = (zxid, zxid);
@@ -191,7 +199,8 @@ impl FeedState {
         }
     }
 
-    /// Returns the current status. The lag keeps growing even if the archiver is stuck and reports nothing.
+    /// Returns the current archiving status. The lag is computed on each call, so it keeps growing even if
+    /// the archiver hangs and stops reporting progress.
     pub(crate) fn status(&self) -> ArchiveStatus {
         let ArchiveProgress { archived, oldest_pending, status } = self.progress.lock().clone();
         let pending_since = oldest_pending.or_else(|| {

@@ -1,4 +1,4 @@
-//! Sends the replies and watch events that a batch of transactions produced to their connections.
+//! Sends clients the replies and watch events that result from applying a batch of transactions.
 
 use std::sync::Arc;
 use std::{thread, vec};
@@ -9,18 +9,19 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::conns::Conn;
 
-/// The maximum number of connections that the thread producing replies writes to directly, at about 4 µs
-/// each. Beyond that, the log thread's time is better spent on the next fsync.
+/// The maximum number of client sockets that the transaction log thread writes replies to itself. Each write
+/// takes about 4 µs, so other threads handle larger batches to avoid delaying the next fsync.
 const DIRECT_SEND_CONNS_MAX: usize = 64;
 
-/// The number of connections that a runtime thread writes to before yielding.
+/// The number of client sockets that an async send task writes to before it yields to other tasks.
 const CONNS_PER_TURN: usize = 32;
 
-/// The minimum number of connections that justifies one more thread when sending watch events in parallel.
-/// The thread count is the number of connections with events divided by this value.
+/// The minimum number of connections per thread when watch events are sent in parallel. The number of
+/// connections with events is divided by this value to choose the thread count.
 const EVENTS_PER_THREAD_MIN: usize = 256;
 
-/// The connections with new output. They are collected while locks are held and written to afterwards.
+/// The client connections that have new replies or watch events to send. The list is built while locks are
+/// held, and the output is sent after they are released.
 ///
 /// Consecutive duplicates are dropped, which catches most of them because a connection's requests arrive
 /// together.
@@ -48,8 +49,8 @@ fn push(conns: &mut Vec<Arc<Conn>>, conn: Arc<Conn>) {
     }
 }
 
-/// A batch of connections with unsent output. Used when there are too many for the calling thread to write
-/// to, so that the async runtime's threads send the output instead.
+/// A batch of connections whose output the async runtime's threads will send. Used when the thread that
+/// produced the output has too many connections to write to itself.
 #[derive(Debug)]
 struct SendJob {
     conns: Vec<Arc<Conn>>,
@@ -72,8 +73,8 @@ impl Flusher {
         (Self(sender), FlushWorker(receiver))
     }
 
-    /// Flushes all the connections. Replies go first, so that a write's reply is not delayed by the watch
-    /// events it triggers.
+    /// Sends the pending output of every connection in `touched`. Connections with replies go first, so that
+    /// the reply to a write is not delayed by the watch events that the write triggers.
     pub(crate) fn send(&self, touched: ConnsToFlush) {
         let ConnsToFlush { with_replies: reply_conns, with_events: event_conns } = touched;
         // Send replies on one thread only. Their clients will immediately send new requests, so leave a CPU
@@ -116,7 +117,8 @@ impl FlushWorker {
     }
 }
 
-/// A queue of connections that several threads send to in parallel, each taking a few at a time.
+/// A queue of connections with unsent output, shared by several sending threads. Each thread removes a few
+/// connections at a time.
 #[derive(Debug)]
 struct Fanout(Mutex<vec::IntoIter<Arc<Conn>>>);
 
@@ -139,8 +141,8 @@ impl Fanout {
         }
     }
 
-    /// Sends to the next few connections, using `turn` as scratch space. Returns false if the queue was
-    /// empty.
+    /// Removes a few connections from the queue and sends their output, using `turn` as scratch space.
+    /// Returns false if the queue was empty.
     fn send_some(&self, turn: &mut Vec<Arc<Conn>>) -> bool {
         turn.extend(self.0.lock().by_ref().take(CONNS_PER_TURN));
         let any = !turn.is_empty();

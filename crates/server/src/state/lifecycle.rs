@@ -12,8 +12,8 @@ use zabra_node::ServingRole;
 enum Availability {
     /// The server is serving clients.
     Serving,
-    /// No clients are served, because there is no leader or this server is a leader that does not serve
-    /// (`leaderServes`).
+    /// The server rejects clients, either because the ensemble has no leader or because this server is the
+    /// leader and `leaderServes` is off.
     Closed,
     /// Only read-only clients are served, because there is no leader (`readonlymode.enabled`).
     ReadOnly,

@@ -9,8 +9,8 @@ use zabra_config::Listen;
 
 use super::conns::ClientPortKind;
 
-/// Counts connections from the moment they are accepted, so that simultaneous connections cannot exceed a
-/// limit.
+/// Enforces limits on the number of client connections. A connection counts as soon as it is accepted, so
+/// clients that connect simultaneously cannot exceed a limit.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionLimiter(Arc<Mutex<ConnectionCounts>>);
 

@@ -13,7 +13,8 @@ use zabra_zab::{StoreOp, Ticket};
 use super::core::{Core, ServingState};
 use crate::stats::ServerStats;
 
-/// A job that runs on the log thread while no transaction is in flight and none can be created.
+/// A job that needs exclusive access to the database. The transaction log thread runs it when no transaction
+/// is in flight, and new transactions are blocked until it ends.
 pub(crate) type ExclusiveWork = Box<dyn FnOnce(&mut ExclusiveAccess<'_>) + Send>;
 
 /// The state that an [`ExclusiveWork`] job has access to.
@@ -100,8 +101,8 @@ impl LogQueue {
         self.waiting.lock().orders.extend(orders);
     }
 
-    /// Wakes the log thread if it is idle and work is queued. Call this with no lock held, and after sending
-    /// proposals to the other servers, so that all disks write in parallel.
+    /// Wakes the transaction log thread if it is idle and work is queued. The caller must hold no lock. Send
+    /// proposals to the other servers first, so that they write to their disks in parallel with this server.
     pub(crate) fn start(&self) {
         let mut waiting = self.waiting.lock();
         if waiting.thread_is_idle && !waiting.is_empty() {
@@ -161,7 +162,8 @@ impl LogQueue {
         true
     }
 
-    /// Takes the pending `ExclusiveWork` job, if any. The caller must run it after all queued operations.
+    /// Removes and returns the pending `ExclusiveWork` job, if any. The caller must finish all queued log
+    /// operations before running the job.
     pub(crate) fn take_exclusive_work(&self) -> Option<ExclusiveWork> {
         self.waiting.lock().exclusive_work.take()
     }
@@ -175,7 +177,8 @@ impl LogQueue {
 /// The settings that decide when a batch is flushed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FlushPolicy {
-    /// How long the first operation may wait for more to fill the batch (`flushDelay`).
+    /// The maximum time to delay a log flush in order to collect more operations, measured from the first
+    /// operation in the batch (`flushDelay`).
     delay: Duration,
     /// The batch is flushed early if no operation arrives for this long (`maxWriteQueuePollTime`).
     idle_max: Duration,

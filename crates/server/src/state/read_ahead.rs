@@ -1,4 +1,4 @@
-//! The read-ahead buffer for requests that cannot be handled yet.
+//! Buffers client requests that have been read from the socket but cannot be processed yet.
 //!
 //! A client that alternates between writing and reading would deadlock if the server stopped reading because
 //! of unread replies. The server therefore keeps reading requests, up to a limit. Each connection has a small
@@ -9,13 +9,15 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::conns::IDLE_CAPACITY;
 
-/// The private read-ahead allowance of each connection, in bytes.
+/// The number of bytes of unprocessed requests that each connection may buffer without using the shared
+/// memory budget.
 const PRIVATE_LEN_MAX: usize = 256 * 1024;
 
-/// The additional read-ahead budget shared by all connections, in bytes.
+/// The memory budget in bytes, shared by all connections, for buffering unprocessed requests beyond each
+/// connection's own allowance.
 const SHARED_LEN_MAX: usize = 64 * 1024 * 1024;
 
-/// The granularity in bytes at which connections borrow from the shared budget.
+/// The number of bytes that a connection reserves at a time from the shared budget for buffering requests.
 const BORROW_STEP: usize = 1024 * 1024;
 
 /// The read-ahead budget shared by all connections.

@@ -1,4 +1,5 @@
-//! The rules by which requests are decoded, authorized and prepared. They do not change while the server runs.
+//! The settings for decoding, authorizing and preparing client requests. They do not change while the server
+//! runs.
 
 use zabra_auth::Providers;
 use zabra_config::Config;

@@ -1,4 +1,4 @@
-//! The state that snapshots, purges and database transfers share.
+//! State shared by the code that writes snapshots, purges old files and transfers the database.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
@@ -16,8 +16,8 @@ pub(crate) struct SnapshotLock {
 }
 
 impl SnapshotLock {
-    /// Waits for any snapshot in progress to finish, signalling it to stop throttling its writes. No snapshot
-    /// starts while the guard is held.
+    /// Acquires the snapshot lock. If a snapshot is being written, tells its writer to stop throttling and
+    /// waits for it to finish. No snapshot starts while the guard is held.
     pub(crate) fn lock(&self) -> MutexGuard<'_, ()> {
         self.waiting.fetch_add(1, SeqCst);
         let turn = self.turn.lock();

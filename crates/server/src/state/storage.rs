@@ -13,7 +13,7 @@ use super::log_queue::LogQueue;
 use super::rate_limit::RateLimit;
 use super::snapshots::{LastSnapshot, SnapshotLock};
 
-/// The interval at which a suspended snapshot checks whether it may start.
+/// The interval between checks of whether a snapshot may start, while snapshots are suspended.
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state that the log thread, snapshots, purges and restores share.
@@ -32,16 +32,17 @@ pub(crate) struct Storage {
     /// Lets other tasks block snapshots temporarily. No snapshot starts while any task holds a suspension
     /// guard.
     pub(crate) snapshot_suspensions: Suspensions,
-    /// Lets other tasks block purging temporarily. No files are purged while any task holds a suspension
-    /// guard, as it does when reading old logs.
+    /// Lets tasks temporarily prevent old files from being purged. For example, a task that reads old
+    /// transaction logs holds a suspension guard until it is done.
     pub(crate) purge_suspensions: Suspensions,
-    /// Snapshots found to be corrupt at startup. Purging must keep an older, valid snapshot in their place.
+    /// The snapshot files found to be corrupt at startup. They do not count as usable when old files are
+    /// purged, so an older, valid snapshot is kept.
     pub(crate) unusable_snapshots: Vec<PathBuf>,
     /// Limits how often operators take snapshots and backups.
     pub(crate) snapshot_rate: Mutex<RateLimit>,
     /// Limits how often operators restore.
     pub(crate) restore_rate: Mutex<RateLimit>,
-    /// Held during the restore of an ensemble.
+    /// A lock that is held while a backup is being restored to the whole ensemble.
     pub(crate) restoring: Mutex<()>,
 }
 

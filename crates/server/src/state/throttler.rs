@@ -31,8 +31,8 @@ impl Throttler {
         }
     }
 
-    /// Waits until requests complete. A notification sent just before the call is missed, so use this with a
-    /// timeout.
+    /// Waits for a notification that some in-flight requests have completed. A notification sent just before
+    /// this call is missed, so use a timeout.
     pub(crate) async fn freed(&self) {
         self.freed.notified().await;
     }

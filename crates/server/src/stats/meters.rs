@@ -129,8 +129,9 @@ pub(crate) struct Distribution {
     window: Mutex<Option<Window>>,
 }
 
-/// Copies of the histogram's bucket counts, taken at the start of the current and the previous time interval.
-/// Values recorded since the older copy count as recent.
+/// Two earlier copies of a histogram's bucket counts, used to compute percentiles over recent values only.
+/// They date from the start of the current and the previous interval, and "recent" means since the older
+/// copy.
 #[derive(Debug)]
 struct Window {
     rotated: Instant,

@@ -71,8 +71,8 @@ stats! {
         updatelatency: Advanced,
         /// Times a connection waited for the request throttler.
         request_throttle_wait_count: Counter,
-        /// Request batches dropped, along with their connection, after waiting longer than the session
-        /// timeout.
+        /// The number of times that a connection was closed and its queued requests dropped because they had
+        /// waited longer than the session timeout.
         stale_requests_dropped: Counter,
         /// Requests rejected because they had waited too long.
         throttled_ops: Counter,
@@ -156,7 +156,8 @@ stats! {
         restore_error_count: Counter,
         /// Restore requests that the admin server rejected because of its rate limit.
         restore_rate_limited_count: Counter,
-        /// Transactions after which the tree's digest differed from the leader's.
+        /// The number of times that this server's data tree digest differed from the leader's after applying
+        /// a transaction.
         digest_mismatches_count: Counter,
         /// Time to load the database at startup, in milliseconds.
         dbinittime: Basic,
@@ -200,9 +201,10 @@ stats! {
         learner_proposal_received_count: Counter,
         /// Commits received from a leader or, on an observer, committed transactions received.
         learner_commit_received_count: Counter,
-        /// Clients whose `ensemble` authentication named this ensemble.
+        /// The number of clients that sent the correct ensemble name with the `ensemble` authentication
+        /// scheme.
         ensemble_auth_success: Counter,
-        /// Clients whose `ensemble` authentication named a different ensemble.
+        /// The number of clients that sent a wrong ensemble name with the `ensemble` authentication scheme.
         ensemble_auth_fail: Counter,
         /// Clients that used `ensemble` authentication while no ensemble name was configured.
         ensemble_auth_skip: Counter,
@@ -242,7 +244,7 @@ stats! {
 }
 
 impl ServerStats {
-    /// Returns the distribution of watches fired per event of this type.
+    /// Returns the metric that records how many watches each event of this type triggers.
     pub(crate) fn fired(&self, event: EventType) -> &Distribution {
         match event {
             EventType::NodeCreated => &self.node_created_watch_count,

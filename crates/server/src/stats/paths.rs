@@ -15,8 +15,8 @@ const SAMPLES_PER_SECOND: u64 = 100;
 const BUCKET_TIME: Duration = Duration::from_secs(30);
 /// The number of time intervals (buckets) of path samples that are kept.
 const BUCKETS: usize = 6;
-/// The maximum number of distinct paths recorded per sampling interval. Only a sudden rise in load can exceed
-/// it.
+/// The maximum number of distinct znode paths recorded per time interval. The sampler only reaches this limit
+/// when load rises suddenly.
 const PATHS_MAX: usize = 8192;
 
 /// The kind of access to a znode.
@@ -60,7 +60,8 @@ pub(crate) struct PathSampler {
     is_on: AtomicBool,
     /// Number of znode requests since sampling started.
     requests: AtomicU64,
-    /// The value of `requests` at which the next sample is due; `u64::MAX` while sampling is off.
+    /// The total request count at which the next request will be sampled, or `u64::MAX` while sampling is
+    /// off.
     next: AtomicU64,
     samples: Mutex<Option<Samples>>,
 }
@@ -158,8 +159,9 @@ impl PathSampler {
         nth + distance
     }
 
-    /// Raises the sampling rate if too few samples were taken recently. After a burst of requests, the rate
-    /// is so low that the next sample could be far away. Call this about once a second.
+    /// Raises the sampling rate if too few requests were sampled recently. A burst of requests lowers the
+    /// rate, so without this the next sample could take a long time once the burst ends. Call this about once
+    /// a second.
     pub(crate) fn shrink_gap_if_slow(&self, now: Instant) {
         let mut samples = self.samples.lock();
         let Some(samples) = &mut *samples else { return };

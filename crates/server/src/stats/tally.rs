@@ -57,8 +57,8 @@ impl<M: Record> Drop for BufferedMeter<'_, M> {
     }
 }
 
-/// Buffers the per-namespace size statistics of consecutive requests that have the same size and the same
-/// top-level znode, so that they can be recorded in one call.
+/// Combines consecutive requests with the same size and the same top-level znode into a single update of that
+/// znode's size statistics.
 #[derive(Debug, Default)]
 struct NamespaceBuffer {
     namespace: Option<Arc<Namespace>>,
@@ -94,8 +94,8 @@ impl NamespaceBuffer {
 const READS: Side = |namespace| &namespace.reads;
 const WRITES: Side = |namespace| &namespace.writes;
 
-/// The statistics for one batch of replies, added to the server's totals on drop. Drop it before sending the
-/// replies, so that a client that has its response also sees it counted.
+/// The statistics for one batch of replies, added to the server's totals on drop. Drop this value before
+/// sending the replies, so that the totals already include a request when its client gets the reply.
 #[derive(Debug)]
 pub(crate) struct Tally<'a> {
     stats: &'a ServerStats,

@@ -139,7 +139,8 @@ fn create<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
     })
 }
 
-/// Returns an error that names the missing ancestor that prevented a node from being created.
+/// Builds the error for a `create` that failed because an ancestor znode is missing. The message says which
+/// ancestor.
 async fn missing_parent_error(client: &zabra_client::Client, path: &str, refused: Fault) -> Fault {
     let ends = path.char_indices().skip(1).filter(|(_, c)| *c == '/').map(|(at, _)| at);
     for parent in ends.map(|at| &path[..at]) {
@@ -155,7 +156,7 @@ async fn missing_parent_error(client: &zabra_client::Client, path: &str, refused
     refused
 }
 
-/// Returns the create mode and TTL that the options select.
+/// Returns the create mode and TTL specified by the options of a `create` command.
 fn mode_of(call: &Call) -> Result<(CreateMode, Option<Duration>), Fault> {
     let (ephemeral, sequential, container) = (call.has("e"), call.has("s"), call.has("c"));
     if container && (ephemeral || sequential) {
@@ -268,8 +269,8 @@ pub(crate) fn check_dry_run<T>(answer: Result<T, zabra_client::Error>, path: &st
     }
 }
 
-/// Returns a node's `Stat`, or the error that a write would get if the node is missing or has another
-/// version.
+/// Returns a znode's `Stat`. If the znode is missing or does not have the expected version, returns the error
+/// that a write to it would get.
 async fn stat_at_version(
     client: &zabra_client::Client,
     path: &str,

@@ -38,11 +38,12 @@ pub(crate) struct Command {
     pub(crate) grammar: Grammar,
     /// The kinds of positional arguments that the command accepts, in order.
     pub(crate) arguments: &'static [Argument],
-    /// The minimum number of arguments. With fewer, the usage is shown.
+    /// The minimum number of arguments that the command requires. If fewer are given, the shell prints the
+    /// command's usage text.
     pub(crate) arguments_min: usize,
     /// Whether the command comes from zkCli or is a Zabra extension.
     pub(crate) origin: Origin,
-    /// Whether the command needs a session.
+    /// Whether the command requires a ZooKeeper session.
     pub(crate) session: SessionUse,
     /// The function that runs the command.
     pub(crate) run: CommandFn,
@@ -72,13 +73,13 @@ pub(crate) enum Origin {
     ZkCli,
     /// A zkCli command whose usage text also lists its options.
     ZkCliWithOptions,
-    /// A command from an earlier or later zkCli release.
+    /// A command that exists only in zkCli releases older or newer than the one this shell emulates.
     OtherZkCli,
     /// A Zabra extension.
     Zabra,
 }
 
-/// How a command depends on the session.
+/// Whether a shell command requires a ZooKeeper session, and how the shell behaves if there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SessionUse {
     /// The command needs a session. Without one, the shell prints `Not connected` instead of running the
@@ -178,7 +179,8 @@ impl Command {
 
 /// The commands that accept the deprecated form `COMMAND path watch`, which is equivalent to `-w`.
 const LEGACY_WATCH: [&str; 3] = ["get", "ls", "stat"];
-/// The trailing words that old scripts commonly use instead of `-w`, as in `get /a true`.
+/// The words that old scripts commonly append to a command to set a watch, as in `get /a true`. The modern
+/// equivalent is `-w`.
 const LEGACY_WATCH_WORDS: [&str; 3] = ["watch", "true", "1"];
 
 impl Call {
@@ -223,8 +225,8 @@ impl Call {
         }
     }
 
-    /// Reports a failure that zkCli treats as a success. In zkCli mode, prints the message and returns `Ok`.
-    /// Otherwise returns it as an error.
+    /// Reports a command failure for which zkCli would still exit successfully. In zkCli mode, prints the
+    /// message and returns `Ok`. In native mode, returns the message as an error.
     pub(crate) fn failed(&self, text: impl Into<String>, json: &Value) -> Result<(), Fault> {
         let text = text.into();
         if self.mode().treats_some_failures_as_success() {
@@ -327,7 +329,8 @@ pub(crate) fn find(name: &str) -> Option<&'static Command> {
     all().into_iter().find(|command| command.name == name)
 }
 
-/// Command names from other programs, with their equivalents in this shell.
+/// Command names that users may know from other programs, each paired with the equivalent command to suggest
+/// in this shell.
 const FOREIGN_COMMANDS: [(&str, &str); 16] = [
     ("cat", "get"),
     ("cd", "ls"),
@@ -347,7 +350,7 @@ const FOREIGN_COMMANDS: [(&str, &str); 16] = [
     ("vi", "edit"),
 ];
 
-/// Suggests a command for an unknown name.
+/// Returns the command that the user probably meant by the unknown command `name`, if any.
 pub(crate) fn suggest_command(name: &str) -> Option<&'static str> {
     if let Some((_, here)) = FOREIGN_COMMANDS.iter().find(|(elsewhere, _)| *elsewhere == name) {
         return Some(here);

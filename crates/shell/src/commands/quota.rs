@@ -154,7 +154,7 @@ fn set_quota<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
     })
 }
 
-/// Returns the key and value of the limit that the options select.
+/// Returns the name and value of the quota limit specified by the command's options.
 fn limit(call: &Call) -> Result<(&'static str, i64), &'static str> {
     const NO_NUMBER: &str = "NumberFormatException happens when parsing the option value";
     for (option, key, count) in
@@ -344,7 +344,8 @@ fn delete_quota<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
     })
 }
 
-/// Deletes `path` and its ancestors below the quota root while they are empty.
+/// Deletes the quota znode at `path` if it is empty, then does the same for each ancestor. Stops at the first
+/// non-empty znode or at `/zookeeper/quota`.
 async fn delete_empty_quota_nodes(client: &Client, mut path: String) -> Result<(), Fault> {
     while path != QUOTAS {
         match client.delete(&path).await {

@@ -117,7 +117,7 @@ const LS: Grammar = Grammar {
 /// The number of `ls` options that zkCli also supports. These are the first entries of `LS.options`, and the
 /// rest are Zabra extensions.
 const LS_OPTIONS_OF_ZKCLI: usize = 4;
-/// On a terminal, `ls` asks before it prints more names than this.
+/// On a terminal, `ls` asks for confirmation before listing more than this many children.
 const CONFIRM_THRESHOLD: usize = 1000;
 /// The number of names that `ls` prints if the user declines to list all children.
 const SAMPLE_LEN: usize = 100;

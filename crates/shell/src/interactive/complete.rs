@@ -105,8 +105,8 @@ fn options(command: &str) -> impl Iterator<Item = (String, &'static str)> {
     own.iter().chain([&JSON]).chain(dry_run).map(|option| (option.typed(), option.help))
 }
 
-/// Finds the word being typed at the end of `before`, the text left of the cursor, and determines whether to
-/// complete it as a command, option, path or keyword.
+/// Finds the word that the user is typing, and determines whether to complete it as a command, option, path
+/// or keyword. `before` is the text to the left of the cursor.
 fn cursor_word(before: &str) -> CursorWord {
     let (words, text, start) = match split(before) {
         Ok(mut words) => match words.last().filter(|word| word.span.end == before.len()) {

@@ -34,7 +34,8 @@ pub enum DamageKind {
     ShortHeader,
     /// The file does not start with the log's magic bytes.
     WrongMagic([u8; 4]),
-    /// No entry can be read at this offset, but non-zero bytes follow.
+    /// The transaction log has an unreadable entry at this offset, and the rest of the file is not just zero
+    /// padding.
     Stop {
         /// The reason why no log entry could be read at the damaged offset.
         stop: StopReason,
@@ -51,10 +52,10 @@ pub enum DamageKind {
 }
 
 impl Damage {
-    /// Returns whether recovery may automatically truncate the log at this damage, provided that it looks
-    /// like a write torn by a power failure. Truncation is allowed for everything except a checksum mismatch.
-    /// An entry with a wrong checksum was written up to its end marker, so it may have been acknowledged and
-    /// corrupted later. ZooKeeper also rejects such an entry.
+    /// Returns whether recovery may automatically truncate the log at this kind of damage, if the damage
+    /// looks like a write torn by a power failure. This is true for all kinds except a checksum mismatch:
+    /// such an entry was written completely, so it may have been acknowledged and corrupted later. ZooKeeper
+    /// also rejects such an entry.
     pub(crate) fn may_drop_if_torn(&self) -> bool {
         !matches!(self.found, DamageKind::Stop { stop: StopReason::BadChecksum, .. })
     }

@@ -16,13 +16,13 @@ use crate::{DataDirs, Disk, StorageError, list_logs, list_snapshots, valid_snaps
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogQuery {
     /// The zxid of the snapshot that this server's database was loaded from, either at startup or from a
-    /// leader. The log before this snapshot may have gaps between epochs, so [`find_in_log`] only trusts the
-    /// part of it that is in a single epoch.
+    /// leader. Transactions older than this snapshot may be missing at epoch changes, so [`find_in_log`] uses
+    /// them only within a single epoch.
     pub base: Zxid,
     /// The learner's last zxid.
     pub at: Zxid,
-    /// The first zxid that the leader still has in memory, and so does not need to read from the log. All
-    /// earlier transactions must be flushed.
+    /// The zxid of the oldest transaction in the leader's in-memory history. Only earlier transactions are
+    /// read from the log, and they must all have been flushed.
     pub before: Zxid,
     /// The maximum total size in bytes of the logs to read, or `None` for no limit. See [`log_size_limit`].
     pub size_limit: Option<u64>,
@@ -95,20 +95,20 @@ pub fn find_in_log(
     Ok(complete.then_some(floor))
 }
 
-/// Returns the zxid in the oldest snapshot's name. All later transactions are in the log, unless a purge is
-/// removing them.
+/// Returns the zxid in the file name of the oldest snapshot. The log contains every transaction after that
+/// zxid, unless a purge is in progress.
 pub(super) fn oldest_snapshot(disk: &dyn Disk, dirs: &DataDirs) -> Result<Option<Zxid>, StorageError> {
     Ok(list_snapshots(disk, &dirs.snapshots)?.first().map(|oldest| oldest.zxid))
 }
 
-/// Returns whether the zxid `before` can directly follow the zxid `last`: it is either the next zxid or the
-/// start of a later epoch.
+/// Returns whether the zxid `before` can be the immediate successor of the zxid `last`, either as the next
+/// zxid in the same epoch or as the start of a later epoch.
 fn leads_to(last: Zxid, before: Zxid) -> bool {
     last.raw().checked_add(1) == Some(before.raw()) || before.epoch() > last.epoch() && before.counter() <= 1
 }
 
-/// Returns the greatest zxid at or before the learner's last zxid (`query.at`) that is either in the log or
-/// is the zxid of the loaded snapshot (`query.base`).
+/// Returns the greatest known zxid that does not exceed the learner's last zxid (`query.at`). A zxid is known
+/// if it is in the log or is the zxid of the loaded snapshot (`query.base`).
 fn last_not_after(disk: &dyn Disk, dir: &Path, query: &LogQuery) -> Result<Option<Zxid>, StorageError> {
     let LogQuery { base, at, limit, .. } = *query;
     let mut found = None;
@@ -123,9 +123,9 @@ fn last_not_after(disk: &dyn Disk, dir: &Path, query: &LogQuery) -> Result<Optio
     Ok(found.filter(|found| found.epoch() == base.epoch()))
 }
 
-/// Returns the maximum number of log bytes to send to a learner before sending a snapshot is cheaper. This is
-/// the fraction `share` (`snapshotSizeFactor`) of the newest snapshot's size. A share of 0 gives `None`,
-/// which means no limit.
+/// Returns the maximum number of log bytes to send to a learner. Beyond that, sending a snapshot is cheaper.
+/// The limit is the newest snapshot's size multiplied by `share` (`snapshotSizeFactor`). Returns `None`,
+/// meaning no limit, if `share` is 0.
 ///
 /// # Errors
 /// Fails if the snapshot directory cannot be listed.

@@ -5,7 +5,7 @@ use simd_adler32::adler32;
 /// The length of a log file's header, in bytes.
 pub(crate) const FILE_HEADER_LEN: u64 = 16;
 
-/// Magic `ZKLG`, version 2, database id 0.
+/// The header of a transaction log file: the magic bytes `ZKLG`, format version 2 and database id 0.
 pub(crate) const FILE_HEADER: [u8; FILE_HEADER_LEN as usize] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
 
 /// The length of the checksum and length fields that precede an entry's payload.
@@ -17,9 +17,9 @@ pub(crate) const ENTRY_OVERHEAD: usize = ENTRY_HEAD_LEN + 1;
 /// The end marker that follows the payload. Readers treat any other value as an incomplete entry.
 pub(crate) const ENTRY_END: u8 = b'B';
 
-/// The maximum number of transactions written between two fsyncs, which is ZooKeeper's default
-/// `maxBatchSize`. If more intact transactions than this follow an unreadable region, it cannot be a write
-/// torn by a crash.
+/// The maximum number of transactions written between two fsyncs (ZooKeeper's default `maxBatchSize`). A
+/// crash can tear only the last batch, so an unreadable region followed by more intact transactions than this
+/// must be corruption.
 pub(crate) const PIECE_ENTRIES_MAX: u64 = 1000;
 
 /// The maximum number of bytes written between two fsyncs. A larger batch is split into pieces that are

@@ -107,13 +107,14 @@ pub struct LogReader {
     /// The exclusive upper bound of the zxids to read.
     before: Option<Zxid>,
     last: Zxid,
-    /// Whether the first transaction read must have the zxid directly after `after`. If not set, it may also
-    /// be the first of a new epoch.
+    /// Whether the first transaction read must have the zxid `after + 1`. If false, the first transaction of
+    /// a later epoch is accepted too.
     adjoining: bool,
-    /// Whether it is an error for the log to end before reaching `before`.
+    /// Whether the reader reports an error if the log ends before the upper bound of the requested zxid range
+    /// (`before`).
     must_reach: bool,
-    /// Unreadable data found at the ends of earlier log files. The next transaction's zxid determines whether
-    /// it is a harmless torn write or corruption.
+    /// Unreadable data found at the ends of log files that were already read. The reader decides whether this
+    /// is a harmless torn write or corruption once it sees the zxid of the next transaction.
     suspect_ends: Vec<SuspectEnd>,
     notices: Vec<LogNotice>,
     entries: u64,
@@ -127,9 +128,9 @@ struct SuspectEnd {
 
 impl LogReader {
     /// Opens the logs in `dir` to read the transactions with zxids greater than `after`. The caller must
-    /// already have the transaction `after`, and the first transaction read must directly follow it. `limit`
-    /// is the maximum payload that servers accept from each other. Longer payloads, which ZooKeeper writes
-    /// anyway, are read too.
+    /// already have transaction `after`, and the log must continue from it without a gap. `limit` is the
+    /// maximum payload size that servers accept from each other. Longer payloads are still read, because
+    /// ZooKeeper can write them.
     ///
     /// # Errors
     /// Fails if the directory cannot be listed.
@@ -182,10 +183,9 @@ impl LogReader {
         Ok(reader)
     }
 
-    /// Opens a range of the log like [`Self::open_range`], for a zxid `after` that [`crate::find_in_log`]
-    /// returned. The reader also detects transactions that were purged since that search. Without this check,
-    /// a purge of the end of an epoch would go unnoticed, because the log would appear to continue normally
-    /// with the next epoch.
+    /// Opens a range of the log like [`Self::open_range`], starting after a zxid that [`crate::find_in_log`]
+    /// returned. Also checks that no needed transaction has been purged since that call. Otherwise the reader
+    /// could miss a purge of an epoch's last transactions, because a jump to the next epoch looks normal.
     ///
     /// # Errors
     /// Fails if a directory cannot be listed. Missing transactions are reported while reading.
@@ -359,8 +359,8 @@ impl LogReader {
         Ok(())
     }
 
-    /// Returns whether the zxid `before` can directly follow the last transaction read, with no transaction
-    /// missing in between.
+    /// Returns whether the zxid `before` can be the immediate successor of the last transaction read, meaning
+    /// that no transaction is missing between them.
     fn reaches(&self, before: Zxid) -> bool {
         let begins_an_epoch = before.epoch() > self.last.epoch() && before.counter() == 1;
         self.last.next() == Some(before) || (begins_an_epoch && (!self.adjoining || self.entries > 0))

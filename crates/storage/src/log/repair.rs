@@ -17,14 +17,15 @@ use crate::error::{DiskOperation, IoContext, StorageError};
 use crate::name::list;
 use crate::{Disk, list_logs, log_zxid};
 
-/// The prefix of files that a repair has set aside. ZooKeeper ignores them.
+/// The file name prefix for log data that a repair has removed and kept as a backup. ZooKeeper ignores files
+/// with this prefix.
 const REMOVED_PREFIX: &str = "removed-";
 
 /// The buffer size for copying, in bytes.
 const COPY_LEN: usize = 1 << 20;
 
-/// Removes all transactions after `zxid` from the logs, newest first, so that a crash always leaves a prefix
-/// of the original log. Returns the files that were removed.
+/// Removes all transactions after `zxid` from the logs, and returns the deleted files. The newest
+/// transactions are removed first, so a crash partway through leaves no gap in the log.
 pub(crate) fn cut_after(
     disk: &dyn Disk,
     dir: &Path,
@@ -179,7 +180,8 @@ fn copy_rest(disk: &dyn Disk, dir: &Path, path: &Path, offset: u64) -> Result<Pa
     Ok(to)
 }
 
-/// Returns an unused `removed-` name for data set aside from `path`.
+/// Returns an unused file name, starting with `removed-`, under which to back up data that a repair removes
+/// from the log file `path`.
 fn free_name(disk: &dyn Disk, dir: &Path, path: &Path) -> Result<PathBuf, StorageError> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     debug_assert!(log_zxid(&name).is_some(), "only log files should be moved aside");

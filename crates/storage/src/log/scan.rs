@@ -35,8 +35,8 @@ pub enum StopReason {
     /// The entry's length field is zero, which normally marks the start of the zero padding at the end of the
     /// file.
     ZeroLength,
-    /// The entry's length field is negative, or it exceeds the size limit and no intact entry of that length
-    /// follows.
+    /// The log entry has an invalid length field. The length is negative, or it exceeds the size limit and
+    /// does not describe an intact entry.
     BadLength(i32),
     /// The end marker is wrong. Holds the byte found instead.
     NoEnd(u8),
@@ -62,7 +62,8 @@ pub(crate) enum HeaderCheck {
 #[derive(Debug)]
 pub(crate) struct FileScan {
     file: Box<dyn DiskFile>,
-    /// The payload size limit. A longer payload is buffered only after its checksum has been verified.
+    /// The size limit for log entry payloads. A longer payload is still read, but is loaded into memory only
+    /// after its checksum has been verified.
     limit: FieldLimit,
     /// The buffered part of the file. The bytes from `at` onwards have not been consumed yet.
     buf: Vec<u8>,
@@ -148,9 +149,9 @@ impl FileScan {
         Ok(ScanStep::Entry { zxid, payload: start..start + len })
     }
 
-    /// Returns whether an intact entry of length `len` starts here, without buffering it. ZooKeeper can write
-    /// entries that are too long for it to read, so an oversized length does not prove damage, but it must
-    /// not cause a large allocation either.
+    /// Returns whether an intact log entry of length `len` starts at the current offset, without loading the
+    /// entry into memory. An oversized length may be valid, because ZooKeeper can write entries above its own
+    /// read limit, or it may be corrupt, so it must not trigger a large allocation.
     fn is_intact_oversized_entry(&self, head: EntryHead, len: usize) -> io::Result<bool> {
         let start = self.offset() + ENTRY_HEAD_LEN as u64;
         let end = start + len as u64;

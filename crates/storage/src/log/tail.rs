@@ -121,10 +121,9 @@ impl TailBytes<'_> {
         }
     }
 
-    /// Returns whether the first disk sector of the unreadable log entry was never rewritten. That is the
-    /// case if the sector also holds intact entries, the unreadable entry's part of it is all zeros, and
-    /// later sectors have data. This pattern proves a torn write, because corruption of the sector would also
-    /// have destroyed the intact entries.
+    /// Returns whether the write of the unreadable log entry missed its first disk sector. The signs are that
+    /// this sector holds intact earlier entries followed only by zeros, while later sectors hold data. This
+    /// proves a torn write, because corruption of the sector would also have destroyed the earlier entries.
     fn is_first_sector_unwritten(&self) -> bool {
         let left = (SECTOR - self.offset % SECTOR) as usize;
         // The sector must include part of the checksum value, since the entry's first four bytes are always
@@ -134,8 +133,8 @@ impl TailBytes<'_> {
             && self.bytes[..left].iter().all(|&byte| byte == 0)
     }
 
-    /// Returns the payload length at which the unreadable entry's stored checksum matches its data, if there
-    /// is one. The result can differ from the entry's length field, which may be corrupt.
+    /// Searches for a payload length for which the unreadable log entry's checksum is correct, and returns it
+    /// if found. The entry's own length field may be corrupt, so the result can differ from it.
     fn whole_payload(&self, head: EntryHead) -> Option<usize> {
         let payload = self.bytes.get(ENTRY_HEAD_LEN..)?;
         let stated = usize::try_from(head.len).ok().filter(|&len| len >= PAYLOAD_LEN_MIN);
@@ -157,8 +156,8 @@ impl TailBytes<'_> {
         None
     }
 
-    /// Returns whether the unreadable entry's bytes are all zero in at least one sector before the offset
-    /// `limit`, as if that sector was never written.
+    /// Returns whether the unreadable log entry has an all-zero disk sector before the offset `limit`, which
+    /// suggests that the sector was never written.
     fn lacks_a_sector(&self, limit: u64, len: usize) -> bool {
         let entry_end = limit.min(self.offset + (ENTRY_HEAD_LEN + len) as u64 + 1);
         // The first four bytes of an entry are always zero, so skip them.

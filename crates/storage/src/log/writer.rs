@@ -25,7 +25,7 @@ const FIRST_FILL: u64 = 64 << 10;
 /// saves about 70 µs on each later sync that does not have to grow the file.
 const FILL_MAX: u64 = 1 << 20;
 
-/// Written data is dropped from the page cache in steps of this many bytes.
+/// The number of written log bytes that are dropped from the OS page cache at a time.
 const DROP_CACHE_STEP: u64 = 1 << 20;
 
 /// The alignment, in bytes, of the ranges dropped from the page cache. It is a multiple of the page size on
@@ -48,9 +48,9 @@ pub struct LogOptions {
     /// The size in bytes above which the log rolls over to a new file (`txnLogSizeLimitInKb`), or `None` for
     /// no limit.
     pub file_size_max: Option<u64>,
-    /// The maximum payload length that ZooKeeper can read; see [`FieldLimit`]. The limit is enforced when
-    /// transactions are created, so the log only warns about a longer payload. Zabra can read such a payload,
-    /// and an error here would stop the server again after every restart.
+    /// The maximum transaction length that ZooKeeper can read; see [`FieldLimit`]. The limit is enforced when
+    /// transactions are created. The log writer only warns about a longer one, because Zabra can read it and
+    /// failing here would stop the server again after every restart.
     pub payload_len_max: FieldLimit,
 }
 
@@ -71,8 +71,8 @@ pub enum LogError {
         /// The rejected zxid.
         zxid: Zxid,
     },
-    /// The payload has a different zxid than the one it is appended with, or exceeds the format's limit of 2
-    /// GiB. The log is unchanged.
+    /// The transaction was rejected because the zxid in its payload differs from the `zxid` argument, or
+    /// because the payload exceeds the format's 2 GiB limit. The log is unchanged.
     #[error("the payload for transaction {zxid}, {len} bytes, is too long or belongs to another transaction")]
     BadPayload {
         /// The transaction's zxid.
@@ -133,12 +133,14 @@ struct OpenLog {
     written: u64,
     /// The length of the file in bytes, including preallocated zeros.
     filled: u64,
-    /// The length of the page-aligned prefix that has been dropped from the page cache.
+    /// The number of bytes at the start of the log file that have been dropped from the OS page cache. Always
+    /// page-aligned.
     cache_dropped: u64,
 }
 
 impl TxnLog {
-    /// Opens a log whose next transaction follows `last`. No file is created yet.
+    /// Opens the transaction log for appending transactions after the zxid `last`. No file is created until
+    /// they are flushed.
     pub fn open(disk: Arc<dyn Disk>, options: LogOptions, last: Zxid) -> Self {
         if !options.force_sync {
             warn!("forceSync is off: transactions are acknowledged before they are on the disk");
@@ -236,8 +238,8 @@ impl TxnLog {
         Ok(())
     }
 
-    /// Preallocates more zeros if they are running out, so that later flushes need not grow the file. Call
-    /// this when the log is idle. Flushing works without it, but is slower.
+    /// Extends the current log file with zeros if little preallocated space remains, so that later flushes
+    /// need not grow the file. Call this when the log is idle. It is optional, but makes flushes faster.
     ///
     /// # Errors
     /// Fails if the log is closed, or on a disk error, which closes it.
@@ -383,9 +385,9 @@ impl TxnLog {
 }
 
 impl OpenLog {
-    /// Drops written log data from the page cache. The log is read only at startup or for a learner that is
-    /// far behind. Caching it makes the kernel allocate new pages for every write, which can cost more than
-    /// the fsync.
+    /// Drops written log data from the OS page cache. The data is rarely read again, only at startup or for a
+    /// learner that is far behind. If it stayed cached, the kernel would allocate new pages for every write,
+    /// which can cost more than the fsync.
     fn drop_written_from_cache(&mut self) {
         let whole = self.written - self.written % PAGE_LEN;
         if whole - self.cache_dropped >= DROP_CACHE_STEP {

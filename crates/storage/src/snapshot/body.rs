@@ -7,11 +7,12 @@ use zabra_types::{SessionId, StatPersisted, Zxid};
 use super::END_PATH;
 use super::build::Builder;
 
-/// Once this many znodes have been read, the tree is built on a separate thread.
+/// The number of znodes read from a snapshot after which the loader moves tree building to a separate thread.
 const BUILDER_THREAD_NODES_MIN: u64 = 4096;
 
-/// The total number of znodes is estimated after reading 1/`ESTIMATE_AFTER` of a snapshot. An earlier sample
-/// could consist mostly of parent znodes.
+/// Controls when the loader estimates a snapshot's total number of znodes: after reading 1/`ESTIMATE_AFTER`
+/// of the snapshot. An earlier estimate could be skewed, because the first records may be mostly parent
+/// znodes.
 const ESTIMATE_AFTER: u64 = 8;
 
 /// Reads the body of a snapshot, record by record.

@@ -18,11 +18,10 @@ const BATCHES_WAITING: usize = 4;
 #[derive(Debug)]
 pub(super) struct Builder {
     batch: Batch,
-    /// The number of bytes of memory that the znodes read so far will need in the tree and that has not been
-    /// preallocated yet.
+    /// The amount of tree memory, in bytes, that still has to be preallocated for the znodes read so far.
     room: usize,
     full: SyncSender<Batch>,
-    /// Processed batches, returned for reuse.
+    /// Receives batches that the tree-building thread has finished with, so that their buffers can be reused.
     empty: Receiver<Batch>,
     thread: JoinHandle<Result<TreeLoader, LoadError>>,
 }
@@ -33,8 +32,8 @@ struct Batch {
     paths: String,
     data: Vec<u8>,
     nodes: Vec<Node>,
-    /// Preallocated storage pages, roughly enough for these znodes. The reading thread allocates them because
-    /// the builder thread is busier.
+    /// Preallocated memory pages, roughly enough to store this batch's znodes. The thread that reads the
+    /// snapshot allocates them, because the thread that builds the tree is busier.
     pages: Vec<RecordPage>,
     /// The estimated total number of znodes, once known.
     expected: Option<usize>,

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::io::{self, ErrorKind, Read};
 use std::rc::Rc;
 
-/// A limit on the number of bytes read from a stream. It remembers whether the limit was exceeded, because a
-/// decompressor that reads from the stream may hide the original I/O error behind its own.
+/// A limit on the number of bytes read from a stream. It records whether the limit was exceeded, because a
+/// decompressor that wraps the stream may replace the resulting I/O error with a different error.
 #[derive(Clone, Debug)]
 pub(super) struct Cap {
     len_max: u64,

@@ -20,9 +20,9 @@ pub use wire::{DatabaseReceiver, DatabaseSender, receive_database, send_database
 pub(crate) use write::{NEW_SNAPSHOT_PREFIX, write_new_snapshot};
 pub use write::{SharedTree, SnapshotInfo, SnapshotOptions, stream_snapshot, write_snapshot};
 
-/// Magic `ZKSN`, version 2, database id -1.
+/// The header of a snapshot file: the magic bytes `ZKSN`, format version 2 and database id -1.
 const FILE_HEADER: [u8; 16] = *b"ZKSN\0\0\0\x02\xff\xff\xff\xff\xff\xff\xff\xff";
 
-/// The path that terminates the znode list and follows each checksum in a snapshot. No znode has it, because
-/// the root's path is stored as an empty string.
+/// The sentinel path `/`, which a snapshot stores after the last znode and after each checksum. It cannot be
+/// confused with the root znode, whose path is stored as an empty string.
 const END_PATH: &str = "/";

@@ -22,8 +22,8 @@ const READ_LEN_MIN: usize = 16 << 10;
 /// The maximum read size.
 const READ_LEN_MAX: usize = 1 << 20;
 
-/// The maximum record length, which guards against corrupt counts. The longest real records are ACLs and
-/// znodes.
+/// The maximum length in bytes of one snapshot record, such as an ACL or a znode. It protects the reader from
+/// corrupt length and count fields.
 pub(super) const RECORD_LEN_MAX: usize = 64 << 20;
 
 /// An upper bound on the size of the snapshot's trailer (checksums, digest and last zxid), allowing for the
@@ -162,8 +162,8 @@ pub fn load_snapshot_as(
     })
 }
 
-/// Reads a snapshot from an uncompressed stream. `zxid` is the zxid it is named after. If that is `None`, as
-/// when an administrator restores a snapshot, the last zxid recorded in the snapshot is used.
+/// Reads a snapshot from an uncompressed stream. `zxid` is the zxid in the snapshot's file name. If it is
+/// `None`, as when an administrator restores a snapshot, the last zxid recorded inside the snapshot is used.
 ///
 /// # Errors
 /// Returns the byte offset and the problem if the snapshot is invalid.
@@ -288,16 +288,16 @@ impl Sections {
     }
 }
 
-/// The length in bytes of the snapshot's last-zxid section, including its checksum. The digest section is
-/// longer, which is how the two are told apart.
+/// The length in bytes of a snapshot's last-zxid section, including its checksum. The reader uses this length
+/// to distinguish that section from the longer digest section.
 const LAST_ZXID_LEN: usize = 21;
 
 /// A stream of records that keeps a checksum of the bytes consumed.
 struct RecordSource<R> {
     input: R,
     limit: FieldLimit,
-    /// The buffered part of the stream. `summed..at` is consumed but not yet checksummed, and `at..` is not
-    /// consumed yet.
+    /// The read buffer. Bytes in the range `summed..at` have been parsed but not yet added to the checksum.
+    /// Bytes from `at` onwards have not been parsed.
     buf: Vec<u8>,
     summed: usize,
     at: usize,

@@ -1,4 +1,5 @@
-//! Temporary files in the snapshot directory, for snapshots that a slow receiver downloads.
+//! Temporary files that hold a snapshot while a slow client downloads it. They are created in the snapshot
+//! directory.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -9,7 +10,8 @@ use super::NEW_SNAPSHOT_PREFIX;
 use super::stream::{FileSink, FileSource};
 use crate::{Disk, DiskFile};
 
-/// A temporary file that is being written. It is never synced, and the next start removes it after a crash.
+/// A temporary file that is being written. It is never fsynced. If a crash leaves it behind, the server
+/// deletes it at the next startup.
 #[derive(Debug)]
 pub struct Spool {
     sink: FileSink,
@@ -17,7 +19,8 @@ pub struct Spool {
     name: Name,
 }
 
-/// A complete temporary file. It has no name, so dropping it frees the space.
+/// A fully written temporary file. It is still open but already unlinked, so dropping this value frees its
+/// disk space.
 #[derive(Debug)]
 pub struct SpooledFile {
     /// The open file.
@@ -26,7 +29,7 @@ pub struct SpooledFile {
     pub len: u64,
 }
 
-/// Removes a file's name when dropped.
+/// A guard that unlinks a temporary file when dropped.
 #[derive(Debug)]
 struct Name {
     disk: Arc<dyn Disk>,

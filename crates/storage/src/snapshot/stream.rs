@@ -26,8 +26,8 @@ impl Compression {
 /// The size of the write buffer in bytes.
 const WRITE_LEN: usize = 256 << 10;
 
-/// A snapshot is fsynced each time this many bytes have been written. This limits the dirty pages that a
-/// transaction log fsync may have to wait for.
+/// The number of snapshot bytes written between fsyncs. Frequent fsyncs limit the amount of unsynced snapshot
+/// data, which could otherwise delay fsyncs of the transaction log.
 const SYNC_EVERY: u64 = 512 << 10;
 
 /// A buffered sequential writer for a file.

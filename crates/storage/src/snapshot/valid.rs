@@ -17,8 +17,8 @@ pub struct SnapshotCandidate {
     pub looks_valid: bool,
 }
 
-/// Lists all snapshots, newest first, with a quick validity check. An unreadable file counts as valid, so
-/// that loading it reports the error.
+/// Lists all snapshots, newest first, each with the result of a quick validity check. A file that cannot be
+/// read is marked valid, so that the caller tries to load it and reports the I/O error.
 ///
 /// # Errors
 /// Fails if the directory cannot be listed.

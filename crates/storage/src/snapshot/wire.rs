@@ -38,8 +38,8 @@ impl DatabaseSender {
         Self { body, head, done: false }
     }
 
-    /// Returns the zxid up to which the learner will have all transactions after loading this snapshot. It is
-    /// at least the tree's zxid at the time the SNAP packet was created.
+    /// Returns the snapshot's zxid. After loading the snapshot, the learner has every transaction up to this
+    /// zxid. It is never lower than the tree's zxid when the SNAP packet was created.
     pub fn zxid(&self) -> Zxid {
         self.body.zxid()
     }
@@ -59,7 +59,8 @@ impl DatabaseSender {
     }
 }
 
-/// Writes the whole database to a stream. Returns the zxid that the learner will then have.
+/// Writes the whole database to a stream for a learner. Returns the zxid up to which the written data
+/// contains all transactions.
 ///
 /// # Errors
 /// Fails if writing to the stream fails.

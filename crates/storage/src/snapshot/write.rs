@@ -98,7 +98,8 @@ pub fn write_snapshot(
     Ok(SnapshotInfo { zxid, path, len })
 }
 
-/// Writes a snapshot to the path `new`. Returns the zxid that it should be named after, and its length.
+/// Writes a snapshot to the path `new`. Returns the zxid to use in the snapshot's final file name, and the
+/// file's length.
 pub(crate) fn write_new_snapshot(
     disk: &dyn Disk,
     new: &Path,
@@ -131,7 +132,8 @@ fn write_file(
     written
 }
 
-/// Writes an uncompressed snapshot to a stream. Returns the zxid that it would be named after.
+/// Writes an uncompressed snapshot to a stream. Returns the snapshot's zxid, which a snapshot file would have
+/// in its name.
 ///
 /// # Errors
 /// Fails if writing to the stream fails.

@@ -14,7 +14,7 @@ use zabra_storage::{
 };
 use zabra_tree::{Tree, TreeOptions};
 
-/// A corruption of a byte string. Offsets wrap around at the end of the data.
+/// A change that a test makes to corrupt a byte string. Offsets are taken modulo the string's length.
 #[derive(Clone, Debug)]
 enum Corruption {
     Flip(usize, u8),

@@ -1,5 +1,5 @@
-//! Injects a crash at every disk call, and checks that all acknowledged writes survive and that nothing
-//! appears that was not appended.
+//! Simulates a crash at each disk call in turn. Checks that recovery finds every acknowledged write, and no
+//! transaction that was never appended.
 
 use std::path::Path;
 use std::sync::Arc;

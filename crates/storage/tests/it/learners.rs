@@ -148,7 +148,8 @@ fn log_with_gap_or_corruption_is_not_used_to_sync_learners() {
     assert!(range(&missing, nth(3), nth(25)).is_err());
 }
 
-/// If a purge removes the end of an epoch, the log continues with the next epoch without a visible gap.
+/// A purge of the last transactions of an epoch must be detected, even though the jump to the next epoch in
+/// the remaining log looks normal.
 #[test]
 fn searching_the_log_detects_that_transactions_were_purged() {
     let disk = whole_server(&[1, 6, 13, 20], &[0, 3, 14, 16, 21]);
@@ -415,8 +416,8 @@ fn transaction_log_continues_in_a_new_file_after_it_is_restarted() {
     assert_eq!(names(&disk), ["log.100000001", "log.300000001"]);
 }
 
-/// A ZooKeeper log can contain transactions that exceed the packet size limit. No learner accepts one as a
-/// packet, so a learner that lacks it needs a snapshot.
+/// A log written by ZooKeeper can contain a transaction that exceeds the packet size limit. Learners reject
+/// such a packet, so a learner that lacks the transaction must be sent a snapshot.
 #[test]
 fn oversized_transaction_is_never_offered_to_a_learner() {
     let disk = whole_server(&[1, 13], &[0]);

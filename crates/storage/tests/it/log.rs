@@ -377,8 +377,8 @@ fn zeroed_sector_in_log_is_treated_as_torn_write() {
     }
 }
 
-/// The entry's checksum lies at the end of a sector shared with earlier entries. In the simulated crash, the
-/// following sectors reached the disk but the shared one was not rewritten.
+/// Simulates a torn write of a log entry that starts near the end of a disk sector. The write to that sector,
+/// which holds the entry's checksum, was lost, but the following sectors reached the disk.
 #[test]
 fn log_entry_whose_first_sector_was_not_written_is_treated_as_a_torn_write() {
     for left in 5..12 {

@@ -28,12 +28,12 @@ use crate::verify::{Purpose, Untrusted, check_usage};
 pub(crate) struct Key {
     pub(crate) certified: Arc<CertifiedKey>,
     pub(crate) summary: CertificateSummary,
-    /// `Ok` if the usage extensions of this key's certificate permit TLS server authentication, and otherwise
-    /// the reason why they do not.
+    /// The result of checking whether this key's certificate may be used by a TLS server, according to its
+    /// key usage extensions.
     pub(crate) for_servers: Result<(), Untrusted>,
     for_clients: bool,
-    /// The normalized subject and issuer names of all certificates in this key's chain, for matching against
-    /// the CAs that a peer accepts.
+    /// The normalized subject and issuer names of all certificates in this key's chain. They are compared
+    /// with the CA names that a TLS peer says it accepts.
     names: Vec<Vec<String>>,
 }
 
@@ -42,7 +42,8 @@ pub(crate) struct Key {
 pub(crate) struct Keys(Arc<[Key]>);
 
 impl Keys {
-    /// Loads the key store. Unusable keys are skipped with a notice, as long as one usable key remains.
+    /// Loads the key store. Skips unusable keys and adds a warning to `notices` for each. Fails if no key is
+    /// usable.
     pub(crate) fn load(options: &TlsOptions, notices: &mut Vec<String>) -> Result<Self, TlsError> {
         let Some(store) = open(options.prefix, StoreRole::Key, &options.key_store)? else {
             return Ok(Self::default());
@@ -139,7 +140,8 @@ impl Key {
         (fits, (self.summary.not_before..=self.summary.not_after).contains(&now))
     }
 
-    /// Returns whether the chain includes one of the CAs that the peer listed, or the peer listed none.
+    /// Returns whether the TLS peer should accept this key's certificate chain: either the chain includes a
+    /// CA in the peer's list `authorities`, or that list is empty.
     fn is_accepted_by(&self, authorities: &[Vec<String>]) -> bool {
         authorities.is_empty() || self.names.iter().any(|name| authorities.contains(name))
     }

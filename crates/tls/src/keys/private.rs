@@ -51,8 +51,8 @@ fn sec1(der: &[u8]) -> Result<(&[u8], Option<String>), StoreFault> {
     Ok((scalar, key.enter(CONTEXT_0).and_then(|mut parameters| parameters.oid()).ok()))
 }
 
-/// Builds an EC signing key from its private scalar. ring also requires the uncompressed public key, which
-/// Java omits, so it is computed here.
+/// Builds an elliptic curve signing key from its private scalar. Also computes the uncompressed public key,
+/// which the `ring` crate requires but Java does not store.
 fn ec_key(kind: KeyKind, scalar: &[u8]) -> Option<Arc<dyn SigningKey>> {
     // Some encoders drop leading zeros, and others add a zero sign byte.
     let scalar = &scalar[scalar.iter().position(|byte| *byte != 0)?..];

@@ -1,4 +1,5 @@
-//! Adapts the p521 crate to rustls, because ring lacks this curve.
+//! Adds support for the P-521 elliptic curve to rustls, using the `p521` crate. The `ring` crate lacks this
+//! curve.
 
 use std::fmt;
 

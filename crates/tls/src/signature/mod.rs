@@ -50,7 +50,8 @@ pub(crate) enum BadSignature {
 impl KeyKind {
     /// The OID of RSA keys that are restricted to RSASSA-PSS.
     pub(crate) const RSA_PSS: &str = "1.2.840.113549.1.1.10";
-    /// The OID of EC keys, whose parameter names the curve.
+    /// The OID that identifies elliptic curve keys. The curve is given separately, as the algorithm's
+    /// parameter.
     pub(crate) const EC: &str = "1.2.840.10045.2.1";
 
     pub(crate) fn of(algorithm: &str, curve: Option<&str>) -> Self {
@@ -103,8 +104,8 @@ impl PublicKey {
         }
     }
 
-    /// Verifies this key's signature on a certificate, CRL or OCSP response. 1024-bit RSA and SHA-1 are
-    /// accepted, because Java accepts them from CAs other than its built-in ones.
+    /// Verifies this key's signature on a certificate, CRL or OCSP response. Accepts 1024-bit RSA and SHA-1
+    /// for compatibility with Java, which allows them for any CA that is not one of its built-in CAs.
     pub(crate) fn verify_signature(
         &self,
         algorithm: &AlgorithmIdentifier<'_>,
@@ -114,8 +115,8 @@ impl PublicKey {
         self.verify(Algorithm::of(algorithm).map_err(BadSignature::Unsupported)?, message, signature)
     }
 
-    /// Verifies this key's signature on a handshake. Set `binds_curve` for TLS 1.3, where each ECDSA scheme
-    /// implies a curve.
+    /// Verifies this key's signature on a TLS handshake. Set `binds_curve` for TLS 1.3, in which each ECDSA
+    /// signature scheme is valid for only one curve.
     pub(crate) fn verify_handshake_signature(
         &self,
         scheme: SignatureScheme,

@@ -12,8 +12,8 @@ const CONSTRUCTED: u8 = 0x20;
 const BMP_STRING: u8 = 0x1e;
 const END_OF_CONTENTS: [u8; 2] = [0, 0];
 
-/// The maximum nesting depth of ASN.1 elements. Also bounds the conversion's cost, because content is copied
-/// once per level. Real stores nest about ten levels.
+/// The maximum nesting depth of ASN.1 elements. It also limits the cost of converting BER to DER, which
+/// copies the content once per level. Real key stores have about ten levels.
 const DEPTH_MAX: usize = 32;
 
 /// Re-encodes the first BER element of `bytes` as DER: indefinite lengths become explicit, and strings split

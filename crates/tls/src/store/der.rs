@@ -54,7 +54,8 @@ impl<'a> Der<'a> {
         Ok((tag, content))
     }
 
-    /// Reads the tag and length of the next element. Like Java, this accepts lengths with more bytes than they need.
+    /// Reads the tag and length of the next ASN.1 element. Like Java, this accepts a length that is not
+    /// encoded in the minimum number of bytes.
     pub(super) fn header(&mut self) -> Result<(u8, Length), StoreFault> {
         let (rest, header) = Header::from_ber(self.0).map_err(|error| match error {
             Err::Incomplete(_) => truncated_element_error(),

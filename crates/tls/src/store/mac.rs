@@ -12,7 +12,7 @@ use super::StoreFault;
 use super::der::{Der, OCTET_STRING, SEQUENCE};
 use super::password::{DerivationPurpose, pkcs12_key, rounds};
 
-/// A store's MAC, with the content that it covers.
+/// The message authentication code (MAC) of a PKCS#12 file, together with the data that it protects.
 pub(super) struct StoreMac<'a> {
     hash_oid: String,
     expected: &'a [u8],

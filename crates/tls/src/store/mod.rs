@@ -43,8 +43,8 @@ impl StoreRole {
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     pub(crate) keys: Vec<KeyEntry>,
-    /// The errors for keys that could not be decrypted. They do not make the store unusable, because Java
-    /// decrypts a key only when it uses it.
+    /// The errors for private keys in the store that could not be decrypted. The rest of the store remains
+    /// usable, as in Java, which decrypts each key only on first use.
     pub(crate) unreadable_keys: Vec<StoreFault>,
     pub(crate) trusted: Vec<TrustedEntry>,
 }
@@ -74,7 +74,8 @@ pub(crate) struct TrustedEntry {
 /// The file format of a store. Mirrors `KeyStoreFileType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreFormat {
-    /// Java KeyStore. Since Java 9, files of this type written by keytool may actually be PKCS#12.
+    /// The Java KeyStore (JKS) format. A file configured as JKS may actually be PKCS#12, which keytool writes
+    /// by default since Java 9.
     Jks,
     /// PEM text with certificates and, in a key store, a private key.
     Pem,

@@ -14,7 +14,8 @@ use ring::{digest, pbkdf2};
 use super::der::{Der, OCTET_STRING, SEQUENCE};
 use super::{StoreFault, ber};
 
-/// The purpose ID in the PKCS#12 key derivation function.
+/// The value of the ID parameter in the PKCS#12 key derivation function, which selects whether it derives an
+/// encryption key, an IV or a MAC key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DerivationPurpose {
     Key = 1,

@@ -4,7 +4,8 @@ use std::io;
 
 use zabra_types::text::TextFile;
 
-/// Returns the passwords that a file's contents may represent, in the order in which to try them.
+/// Returns the possible interpretations of a password file's contents as a password, in the order in which
+/// they should be tried.
 ///
 /// The first candidate is the password as ZooKeeper reads it: the contents minus one trailing line ending.
 /// The second candidate also undoes what editors and Windows tools add: a byte-order mark, UTF-16 encoding

@@ -47,8 +47,9 @@ enum ConstraintMatch {
     /// The constraint applies to a different type of name, such as an IP address constraint compared with a
     /// DNS name.
     OtherKind,
-    /// The name and the constraint are malformed or of a type for which comparison is not implemented. To
-    /// fail closed, the name is treated as outside every permitted subtree and inside every excluded one.
+    /// The certificate's name cannot be compared with the name constraint, because they are malformed or
+    /// their type is unsupported. To be safe, the name is treated as violating the constraint, whether that
+    /// permits or excludes names.
     Incomparable,
 }
 

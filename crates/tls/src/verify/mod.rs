@@ -128,7 +128,8 @@ pub enum Untrusted {
         /// The extension's OID.
         extension: String,
     },
-    /// Path building exceeded the limit on chain length or signature checks.
+    /// The search for a chain to a trusted CA exceeded the limit on chain length or on the number of
+    /// signature checks.
     #[error("the chain of the certificate {subject} is too long or has too many candidate issuers")]
     TooLong {
         /// The certificate's subject.
@@ -260,9 +261,9 @@ impl Anchors {
         keys.find(|key| key.verify_signature(&certificate.signature_algorithm, message, signature).is_ok())
     }
 
-    /// Validates a certificate by building a path to a trust anchor. `others` are the certificates sent with
-    /// it, in any order. If `revocation` is given, it checks the certificates on the path, using the
-    /// `stapled` OCSP response where it applies.
+    /// Validates a certificate by building a chain to a trusted CA. `others` are the additional certificates
+    /// that the peer sent, in any order. If `revocation` is given, the chain is also checked for revoked
+    /// certificates, using the `stapled` OCSP response where it applies.
     pub(crate) fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -305,7 +306,8 @@ struct PathBuilder<'a> {
 }
 
 impl<'a> PathBuilder<'a> {
-    /// Extends `path` with issuers of its last certificate until it reaches a trust anchor.
+    /// Extends the certificate chain `path` by repeatedly appending the issuer of the last certificate, until
+    /// a trusted CA is reached.
     fn extend(&mut self, path: &mut Vec<&'a X509Certificate<'a>>) -> Result<&'a Anchor, Untrusted> {
         let last = path[path.len() - 1];
         let issuer = canonical(last.issuer());
@@ -420,7 +422,8 @@ fn check_anchor(anchor: &Anchor) -> Result<(), Untrusted> {
     Ok(())
 }
 
-/// Checks that a CA certificate sent by the peer may issue the last certificate in `path`.
+/// Checks that an intermediate CA certificate sent by the peer is allowed to be the issuer of the last
+/// certificate in `path`.
 fn check_intermediate_ca(
     certificate: &X509Certificate<'_>,
     path: &[&X509Certificate<'_>],
@@ -499,7 +502,8 @@ fn allows(certificate: &X509Certificate<'_>, is_set: fn(&KeyUsage) -> bool) -> b
     })
 }
 
-/// Returns whether the Netscape certificate type, a predecessor of extended key usage, permits a purpose.
+/// Returns whether a certificate's Netscape certificate type extension permits `purpose`. That extension is a
+/// legacy equivalent of extended key usage.
 fn netscape_type_allows(certificate: &X509Certificate<'_>, purpose: Purpose) -> bool {
     let bit = match purpose {
         Purpose::Client => 0x80,

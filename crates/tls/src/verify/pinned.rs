@@ -11,7 +11,7 @@ use super::{Purpose, Untrusted, check_usage, check_validity_and_extensions};
 use crate::certificate::parse;
 use crate::name::{alternative_names, host_names};
 
-/// Accepts a server that presents one of the trusted certificates itself, as curl does.
+/// A certificate verifier that accepts a server whose own certificate is in the trust store, as curl does.
 ///
 /// Such a certificate may be marked as a CA and may name its host only in the common name, both of which webpki
 /// rejects. Its dates, usage and host name are still checked. All other certificates go to another verifier, so that
@@ -23,7 +23,8 @@ pub struct PinnedVerifier {
 }
 
 impl PinnedVerifier {
-    /// Creates a verifier that delegates every certificate that is not in `trusted` to `other`.
+    /// Creates a verifier that trusts the server certificates in `trusted` directly, and passes all other
+    /// certificates to the verifier `other`.
     pub fn new(trusted: Vec<CertificateDer<'static>>, other: Arc<dyn ServerCertVerifier>) -> Self {
         Self { trusted, other }
     }

@@ -18,9 +18,9 @@ use crate::options::ClientAuth;
 use crate::reverse::confirmed_name;
 use crate::signature::{BadSignature, PublicKey, RSA_PSS_PSS_SHA256, RSA_PSS_PSS_SHA384, RSA_PSS_PSS_SHA512};
 
-/// The signature schemes advertised to the peer, in order of preference. The two SHA-1 schemes are accepted
-/// only in certificates, not in handshake signatures. They are listed because a client would otherwise not
-/// send a certificate that is signed with SHA-1.
+/// The signature schemes advertised to the TLS peer, in order of preference. Two SHA-1 schemes are included,
+/// because otherwise a client would not send a certificate signed with SHA-1. They are accepted only in
+/// certificates, not in handshake signatures.
 const SCHEMES: [SignatureScheme; 15] = [
     SignatureScheme::ECDSA_NISTP384_SHA384,
     SignatureScheme::ECDSA_NISTP256_SHA256,
@@ -51,8 +51,8 @@ pub(crate) struct CertificateVerifier {
     /// The CA names that the server lists as acceptable issuers when it requests a client certificate.
     pub(crate) authorities: Arc<[DistinguishedName]>,
     pub(crate) checks_server_names: bool,
-    /// Whether the certificate of a server that is addressed by IP may match the reverse DNS name of that
-    /// address.
+    /// Whether, when connecting to a server by IP address, its certificate may match the address's reverse
+    /// DNS name instead.
     pub(crate) allows_reverse_dns: bool,
     /// The IP address of the server being connected to. If set, a server certificate that is valid for this
     /// address is accepted even if it does not match the host name.

@@ -14,7 +14,8 @@ fn options_with_keys(keys: &str) -> TlsOptions {
     TlsOptions { hostname_verification: false, ..options }
 }
 
-/// Returns the client subject that the server sees, and asserts that it is the same for both TLS versions.
+/// Returns the subject of the client certificate that the server receives in a handshake. Asserts that TLS
+/// 1.2 and TLS 1.3 give the same result.
 #[track_caller]
 fn client_subject(server: TlsOptions, client: &TlsOptions) -> Option<String> {
     let server = TlsContext::load(server).unwrap();

@@ -9,7 +9,7 @@ use super::*;
 
 const HOST: &str = "zk1.example.com";
 
-/// A clock in the year 2128, when the test certificates have expired.
+/// A fake clock that reports a time in the year 2128, after the test certificates have expired.
 #[derive(Debug)]
 struct AfterExpiry;
 

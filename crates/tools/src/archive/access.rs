@@ -1,4 +1,4 @@
-//! The options with which every command opens an archive.
+//! The command-line options for opening a backup archive, shared by all commands that read one.
 
 use std::path::PathBuf;
 
@@ -6,10 +6,12 @@ use clap::Args;
 use zabra_archive::{Archive, Error, Identities, Store, StoreOptions};
 use zabra_cli::exit::{Code, Failure};
 
-/// Keys and S3 settings. S3 credentials come from the environment, so that they never show in a process list.
+/// Command-line options for an archive's decryption keys and S3 settings. S3 credentials are read from
+/// environment variables instead, so that they do not appear in process listings.
 #[derive(Args, Debug, Default)]
 pub(crate) struct AccessArguments {
-    /// Private age key file that decrypts the data; may be repeated
+    /// File with a private key, in the format of the `age` encryption tool, for decrypting the archive; may
+    /// be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
     /// URL of an S3-compatible service [default: $AWS_ENDPOINT_URL, or Amazon S3]
@@ -46,7 +48,7 @@ impl AccessArguments {
     }
 }
 
-/// Chooses the exit code for an error of the archive.
+/// Converts an archive error into a command failure with the appropriate exit code.
 pub(crate) fn failure(error: Error) -> Failure {
     let code = match error {
         Error::Location(_)

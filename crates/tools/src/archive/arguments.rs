@@ -11,14 +11,15 @@ use crate::when;
 /// The `zabra archive` subcommands.
 #[derive(Debug, Subcommand)]
 pub enum ArchiveCommand {
-    /// Show an archive's timelines and the points that can be restored
+    /// Show an archive's timelines (branches of its history) and the points in time that can be restored
     #[command(visible_alias = "list")]
     Info(ArchiveArguments),
     /// Check that nothing in an archive was damaged, altered, dropped or reordered
     Verify(VerifyArguments),
-    /// Print the newest signed checkpoint, to be kept outside the archive
+    /// Print the archive's newest signed checkpoint, which can be stored elsewhere to detect later tampering
     Checkpoint(ArchiveArguments),
-    /// Print a proof, as JSON, that the archive includes a transaction or extends a checkpoint
+    /// Print a JSON proof that the archive contains a given transaction, or has only been appended to since a
+    /// given checkpoint
     Prove(ProveArguments),
     /// Check a proof without access to the archive
     CheckProof(CheckProofArguments),
@@ -26,7 +27,7 @@ pub enum ArchiveCommand {
     Keygen(KeygenArguments),
 }
 
-/// Arguments that all commands on an archive take.
+/// The arguments shared by all `zabra archive` subcommands that open an archive.
 #[derive(Args, Debug)]
 pub struct ArchiveArguments {
     /// The archive: a directory, file:///DIR or s3://BUCKET/PREFIX
@@ -65,10 +66,10 @@ pub struct ProveArguments {
     /// Prove that the archive includes this transaction
     #[arg(long, group = "subject", value_parser = when::zxid)]
     pub(super) zxid: Option<Zxid>,
-    /// Prove that the archive extends the checkpoint in this file
+    /// Prove that the archive has only been appended to since the checkpoint in this file
     #[arg(long, group = "subject", value_name = "FILE")]
     pub(super) since: Option<PathBuf>,
-    /// Prove against the checkpoint in this file instead of the newest one
+    /// Base the proof on the checkpoint in this file instead of the archive's newest checkpoint
     #[arg(long, value_name = "FILE")]
     pub(super) checkpoint: Option<PathBuf>,
 }

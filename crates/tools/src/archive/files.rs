@@ -1,4 +1,4 @@
-//! Reads the keys, checkpoints and proofs that the commands are given.
+//! Reads the key, checkpoint and proof files that are passed to `zabra archive` subcommands.
 
 use std::fmt::Display;
 use std::fs;
@@ -12,7 +12,7 @@ fn unreadable(path: &Path, reason: impl Display) -> Failure {
     Failure::new(Code::Invocation, format!("cannot read {}: {reason}", path.display()))
 }
 
-/// Reads a checkpoint or a proof.
+/// Reads and parses a file that contains an archive checkpoint or proof.
 pub(super) fn read<T: FromStr<Err = Error>>(path: &Path) -> Result<T, Failure> {
     let text = fs::read_to_string(path).map_err(|error| unreadable(path, error))?;
     text.parse().map_err(|error| unreadable(path, error))

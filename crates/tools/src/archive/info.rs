@@ -1,4 +1,5 @@
-//! `zabra archive info`: lists timelines, bases and the points that can be restored.
+//! Implements `zabra archive info`, which lists an archive's timelines, its base snapshots and the points in
+//! time that can be restored.
 
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
@@ -25,7 +26,8 @@ pub(super) fn run(arguments: &ArchiveArguments) -> Result<(), Failure> {
     timelines.iter().flat_map(describe).try_for_each(|line| print(&line))
 }
 
-/// Returns the zxid and time of the earliest point in `span` that can be restored.
+/// Returns the zxid and time of the earliest restorable point in the archived range `span`, which is that of
+/// the range's oldest base snapshot.
 fn earliest(timeline: &Timeline, span: &Span) -> Option<(Zxid, WallTime)> {
     timeline.bases.iter().filter(|base| span.covers(base)).map(|base| (base.last_zxid, base.time)).min()
 }

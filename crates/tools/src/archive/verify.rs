@@ -1,4 +1,5 @@
-//! `zabra archive verify`: checks an archive and says what the check does and does not show.
+//! Implements `zabra archive verify`, which checks an archive's integrity and explains what the result does
+//! and does not guarantee.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Finds a running ensemble, and identifies which member is this machine.
+//! Finds a running ensemble, and determines which of its members runs on this machine.
 
 use zabra_cli::client_configuration::{ClientConfiguration, ConnectArguments};
 use zabra_probe as probe;

@@ -33,7 +33,8 @@ use crate::credentials::{CredentialArguments, Credentials};
 /// its id.
 const MEMBERSHIP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum backoff between refused promotion requests. The backoff starts at [`MEMBERSHIP_POLL_INTERVAL`] and doubles each time.
+/// The maximum delay before a joining server retries a rejected request to become a voter. The delay starts
+/// at [`MEMBERSHIP_POLL_INTERVAL`] and doubles after each rejection.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How long a joining server waits to catch up with the leader before it restarts its attempt to become a
@@ -43,7 +44,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Arguments of `zabra server` for a server that joins an ensemble.
 #[derive(Args, Clone, Debug, Default)]
 pub struct JoinArguments {
-    /// Join the ensemble that SERVER (host:port) belongs to; later starts resume as that member
+    /// Join the ensemble that SERVER (host:port) belongs to; once joined, this server restarts as a regular
+    /// member
     #[arg(long, value_name = "SERVER", conflicts_with = "check")]
     pub join: Option<String>,
     /// With --join: address at which the other servers reach this one [default: this machine's address, with
@@ -65,7 +67,8 @@ pub struct JoinArguments {
 }
 
 impl JoinArguments {
-    /// The arguments for a server whose `server.N` line was chosen with [`choose_line`]. `join` is the value of `--join`.
+    /// Creates the arguments for a joining server whose `server.N` line has already been set with
+    /// [`choose_line`]. `join` is the value of the `--join` option.
     pub fn with_chosen_line(join: Option<String>) -> Self {
         Self { join, is_line_chosen: true, ..Self::default() }
     }
@@ -198,7 +201,8 @@ pub async fn prepare(
     ))
 }
 
-/// Returns the connect string `servers`, extended with every member that has a client port.
+/// Returns the connect string `servers` with the client address of each ensemble member appended. Members
+/// without a client port are skipped.
 fn with_members(servers: &str, members: &Members) -> String {
     let mut all: Vec<_> = vec![servers.to_owned()];
     // A chroot must come last in a connect string.
@@ -209,9 +213,9 @@ fn with_members(servers: &str, members: &Members) -> String {
 }
 
 impl Joining {
-    /// Runs until this server has its intended role (voter or observer), either through its own
-    /// reconfiguration requests or through an operator's. Stops making requests if the server is removed in
-    /// the meantime.
+    /// Completes the join: requests reconfigurations until this server is a member with its intended role
+    /// (voter or observer). An operator may also make the change. Stops requesting if the server is removed
+    /// in the meantime.
     ///
     /// # Errors
     /// Fails if another server has taken the id. This server must then stop immediately, or the leader would
@@ -237,9 +241,9 @@ impl Joining {
         }
     }
 
-    /// Watches the member list through the session `ensemble` and requests membership changes until this
-    /// server has its intended role. Returns the outcome of the join, or `None` if the session fails first
-    /// and the caller must reconnect.
+    /// Watches the member list and requests membership changes until this server has its intended role.
+    /// Returns the outcome of the join, or `None` if the client session `ensemble` fails first, in which case
+    /// the caller must reconnect.
     async fn follow(
         &self,
         ensemble: &EnsembleSession,

@@ -1,4 +1,5 @@
-//! Creates the directory of a local ensemble. [`zabra_cli::local_ensemble`] reads it.
+//! Creates the directory of a local development ensemble. The code that reads the directory is in
+//! [`zabra_cli::local_ensemble`].
 
 use std::fmt::Write;
 use std::fs;
@@ -16,7 +17,8 @@ use zabra_system::chain;
 use super::{private_file, super_user};
 use crate::server_files::write_atomically;
 
-/// Offset between the client, quorum, election and admin port ranges. This also limits the number of servers.
+/// The distance between the first client, quorum, election and admin ports of a local ensemble. The port
+/// ranges must not overlap, so this also limits the number of servers.
 const PORT_STEP: u16 = 100;
 
 /// The preferred first client port, which is ZooKeeper's default.
@@ -172,8 +174,8 @@ fn from_base(base: u16, count: u16, advice: &str) -> Result<Vec<Ports>, Failure>
     Ok(all)
 }
 
-/// Picks free ports below the ephemeral range, so that outgoing connections cannot take them while a server
-/// restarts.
+/// Picks free ports below the OS's ephemeral port range. Ports in that range could be assigned to outgoing
+/// connections while a server is restarting.
 fn any_free(count: u16) -> Result<Vec<Ports>, Failure> {
     const PORTS: Range<u16> = 10_000..32_000;
     let tried = PORTS.cycle().skip(fastrand::usize(..PORTS.len())).take(PORTS.len());

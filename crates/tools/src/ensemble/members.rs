@@ -151,8 +151,8 @@ pub(super) async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Converts a command into the target membership for this ensemble. Removing an unknown id only prints a
-/// warning, so that an interrupted command can be repeated.
+/// Converts a membership command into the set of changes to make. A request to remove an id that is not a
+/// member only prints a warning, so that an interrupted command can be run again.
 fn goal_of(wish: &MembershipCommand, view: &EnsembleView) -> Result<Goal, Failure> {
     let goal = wish.goal(|id| view.member(id), view.client_ports())?;
     for id in goal.unwanted.iter().filter(|id| view.member(**id).is_none()) {

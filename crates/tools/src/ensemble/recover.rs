@@ -109,7 +109,8 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
     if arguments.json { print(&json.to_string()) } else { Ok(()) }
 }
 
-/// Creates the first server of the new ensemble in `to`. Returns it with the last zxid of the old ensemble.
+/// Creates the first server of the new ensemble in the directory `to`. Returns that server, the old
+/// ensemble's last zxid and the result of starting the new epoch.
 async fn create_member(
     arguments: &RecoverArguments,
     to: &Path,
@@ -164,8 +165,8 @@ fn member_json(member: &NewMember, last: Zxid, timeline: &Timeline) -> Value {
     })
 }
 
-/// Fails if a directory has already been recovered into another ensemble. Recovering it twice would create
-/// two diverging ensembles that clients could alternate between.
+/// Fails if one of the surviving data directories has already been used to create a new ensemble. A second
+/// recovery would create two diverging ensembles, and clients might switch between them.
 fn check_unused(survivors: &[Survivor], reason: &str, is_complete: bool) -> Result<(), Failure> {
     for survivor in survivors {
         let dir = &survivor.files.data_dir;
@@ -182,8 +183,8 @@ fn check_unused(survivors: &[Survivor], reason: &str, is_complete: bool) -> Resu
     Ok(())
 }
 
-/// Prevents all old servers from starting again. Directories on a read-only file system only produce a
-/// warning.
+/// Prevents all servers of the old ensemble from starting again. If a server's directory is on a read-only
+/// file system, prints a warning instead of failing.
 fn retire_all(survivors: &[Survivor], reason: &str) -> Result<(), Failure> {
     let disks = survivors.iter().filter(|survivor| survivor.medium == Medium::Disk);
     for dir in disks.map(|survivor| &survivor.files.data_dir) {

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use zabra_client::{BoxFuture, Dial};
 use zabra_probe as probe;
 
-/// The longest pause in the middle of a response.
+/// The maximum time to wait for more data while reading an HTTP response.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(15);
 const JSON_LEN_MAX: u64 = 1 << 20;
@@ -51,8 +51,9 @@ impl Upload {
     }
 }
 
-/// Holds the body back until the server asks for it. A server that refuses a request closes the connection, and
-/// the resulting write error would hide the explanation.
+/// Delays sending the request body until the server replies `100 Continue`. Otherwise a server that rejects
+/// the request would close the connection during the upload, and the client would see a write error instead
+/// of the server's explanation.
 fn expect_continue(request: &mut Request<Upload>) {
     request.headers_mut().insert(header::EXPECT, HeaderValue::from_static("100-continue"));
     let asked = Arc::new(Notify::new());

@@ -29,7 +29,7 @@ pub(crate) struct Restored {
 }
 
 impl Remote {
-    /// Returns the server's data, exact at one zxid.
+    /// Downloads a consistent copy of the server's data as of a single zxid.
     pub(crate) fn download(&self, server: &Server) -> Result<State, Failure> {
         let failed =
             |text: String| Failure::new(Code::Unexpected, format!("cannot back up {}: {text}", server.name));
@@ -81,7 +81,8 @@ impl Remote {
     }
 }
 
-/// Reads a fuzzy snapshot and the transactions that make it exact.
+/// Reads a backup from an HTTP response: a fuzzy snapshot, followed by the transactions to replay on it to
+/// get a consistent state.
 fn receive(response: Response<'_>) -> Result<State, String> {
     let header =
         |name: &str| response.header(name).ok_or_else(|| format!("the response has no {name} header"));

@@ -15,11 +15,12 @@ use crate::progress;
 const BATCH_OPS_MAX: usize = 500;
 const BATCH_LEN_MAX: usize = 256 << 10;
 
-/// The maximum amount by which a sequence counter is raised in increments of one, when the server cannot set
-/// the counter directly.
+/// The maximum amount by which a restore raises a znode's sequence counter by repeatedly creating and
+/// deleting a child. This method is used when the server cannot set the counter directly.
 const STEPS_MAX: i32 = 100_000;
 
-/// Makes the writes in bounded multis, and then raises the sequence counters.
+/// Applies the planned writes in size-limited multi requests, and then raises the counters that number
+/// sequential znodes.
 pub(super) async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
     let bar = progress::items("restoring", (plan.writes.len() + plan.counters.len()) as u64);
     let mut rest = &plan.writes[..];
@@ -63,7 +64,8 @@ pub(super) async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns how many of the first writes fit into one request. A multi cannot set an ACL.
+/// Returns how many writes from the start of `writes` fit into one multi request. An ACL change is always
+/// sent separately, because a multi cannot contain one.
 fn batch_len(writes: &[(String, Write<'_>)]) -> usize {
     let mut total = 0;
     let fits = |(path, write): &&(String, Write<'_>)| {
@@ -101,7 +103,8 @@ fn add(multi: Transaction, path: &str, write: &Write<'_>) -> Transaction {
     if node.data().is_none() { multi.null() } else { multi }
 }
 
-/// Writes without a multi, whose framing could push a large znode over the size limit.
+/// Sends a single write as its own request. Wrapping it in a multi would add overhead that could push a large
+/// znode over the request size limit.
 async fn write_alone(client: &Client, path: &str, write: &Write<'_>) -> Result<(), Error> {
     match write {
         Write::Delete(live) => client.delete(path).version(live.stat.version).await,
@@ -128,9 +131,10 @@ fn ttl(millis: i64) -> Duration {
     Duration::from_millis(millis.unsigned_abs())
 }
 
-/// Raises the sequence counter of `parent` by creating and deleting a marker in one multi, so that no client
-/// ever sees the marker. For the super user, Zabra sets the counter to the number in the marker's name.
-/// Otherwise each marker adds one. Returns false if that would take too many steps.
+/// Raises the counter that numbers the sequential children of `parent` to `needed`. Creates and deletes a
+/// temporary child in one multi, so no client sees it. For the super user, Zabra then sets the counter to the
+/// number in that child's name. Otherwise each child adds one, and this returns false if too many would be
+/// needed.
 async fn raise_counter(client: &Client, parent: &str, needed: i32) -> Result<bool, Error> {
     let marker = format!("{}/{SEQUENCE_MARKER}{needed}", parent.trim_end_matches('/'));
     let mut steps = 1;

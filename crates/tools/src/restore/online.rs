@@ -10,7 +10,8 @@ use crate::confirm::confirm;
 use crate::remote::Remote;
 use crate::source::{Source, State};
 
-/// Restores after a confirmation. Returns `None` for a dry run.
+/// Asks the user for confirmation, then replaces the running servers' data with the restored data. Returns
+/// `None` for a dry run.
 pub(super) fn restore(
     arguments: &RestoreArguments,
     remote: &Remote,

@@ -1,4 +1,5 @@
-//! Compares a subtree of an old tree with a running server, and lists the writes that make them equal.
+//! Plans a subtree restore: compares a backed-up subtree with the data on a running server, and lists the
+//! writes that make the server match the backup.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +15,7 @@ use crate::progress;
 /// The number of znodes that are read concurrently.
 const READ_WINDOW: usize = 128;
 
-/// A znode of the running server.
+/// A znode as it currently exists on the running server.
 #[derive(Clone, Debug)]
 pub(super) struct LiveNode {
     pub(super) data: Option<Bytes>,
@@ -25,7 +26,8 @@ pub(super) struct LiveNode {
 /// The znodes of the running server, by path. A path sorts after all of its ancestors.
 pub(super) type LiveTree = BTreeMap<String, LiveNode>;
 
-/// One write. It is conditional on the version that was read.
+/// One planned write of a subtree restore. Updates and deletions succeed only if the znode still has the
+/// version that was read during planning.
 #[derive(Debug)]
 pub(super) enum Write<'a> {
     Delete(&'a LiveNode),
@@ -39,13 +41,15 @@ pub(super) enum Write<'a> {
 pub(super) struct Plan<'a> {
     /// The writes in the order in which they must be made.
     pub(super) writes: Vec<(String, Write<'a>)>,
-    /// The parents whose sequence counters would be too low after the writes, with the counters they need.
+    /// The znodes whose counter for numbering sequential children must be raised after the writes, each with
+    /// the required value.
     pub(super) counters: Vec<(String, i32)>,
-    /// Znodes that stay different, because they are ephemeral or have an ephemeral descendant.
+    /// The paths that the restore leaves unchanged although they differ from the backup, because the live
+    /// znode is ephemeral or has an ephemeral descendant.
     pub(super) kept: Vec<String>,
 }
 
-/// Returns the ACL of a znode in an exact tree.
+/// Returns the ACL of a znode in the restored tree, or an empty list if the snapshot lacks that ACL.
 pub(super) fn acl_of(node: NodeRef<'_>) -> Vec<Acl> {
     match node.acl() {
         NodeAcl::Open => vec![Acl::world(Perms::ALL)],
@@ -70,7 +74,7 @@ pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).map(|(end, _)| &path[..end])
 }
 
-/// Reads the subtree at `root`, except for the system's znodes.
+/// Reads the subtree at `root` from the running server, skipping ZooKeeper's system znodes.
 pub(super) async fn read_live(client: &Client, root: &str) -> Result<LiveTree, Failure> {
     client.sync("/").await.map_err(read_failure)?;
     let bar = progress::counter("reading the current znodes");
@@ -119,7 +123,8 @@ pub(super) fn advice(error: &Error) -> &'static str {
 }
 
 impl<'a> Plan<'a> {
-    /// Plans the writes that make the subtree `live` at `to` equal to the subtree of `old` at `from`.
+    /// Plans the writes that restore a subtree. `from` is its path in the backed-up tree `old`, `to` is the
+    /// destination path, and `live` holds the znodes currently at the destination.
     pub(super) fn new(old: &'a Tree, from: &str, live: &'a LiveTree, to: &str) -> Self {
         let mut plan = Self::default();
         let mut wanted = BTreeSet::new();
@@ -168,7 +173,8 @@ impl<'a> Plan<'a> {
         plan
     }
 
-    /// Plans the deletions, children first. They precede all other writes, which may need the quota they free.
+    /// Plans the deletion of live znodes that are not in `wanted`, children first. Deletions come before all
+    /// other writes, because they may free quota that those writes need.
     fn delete_unwanted(&mut self, live: &'a LiveTree, wanted: &BTreeSet<String>) {
         let mut occupied = BTreeSet::new();
         let mut deletions = Vec::new();

@@ -104,7 +104,8 @@ fn compare_and_write(
     Ok(Report { text, json: json.into() })
 }
 
-/// Adds the missing ancestors of `path` to the plan, as they were in the old tree.
+/// Adds writes to the restore plan that create any missing ancestors of `path`, copying them from the
+/// backed-up tree.
 async fn add_ancestors<'a>(
     client: &Client,
     old: &'a Tree,
@@ -139,7 +140,7 @@ fn operation(write: &Write<'_>) -> &'static str {
     }
 }
 
-/// Prints the writes, with the current values as `-` and the restored ones as `+`.
+/// Prints the planned writes as a diff, with `-` before current values and `+` before restored values.
 fn show(plan: &Plan<'_>, in_full: bool) -> Result<(), Failure> {
     let (writes_max, lines_max) =
         if in_full { (usize::MAX, usize::MAX) } else { (WRITES_SHOWN_MAX, DIFF_LINES_MAX) };

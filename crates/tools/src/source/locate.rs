@@ -1,4 +1,5 @@
-//! Recognizes a source by its name and its first bytes.
+//! Detects whether a data source is a backup, a snapshot, a server's files or an archive, from its name and
+//! first bytes.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -17,16 +18,16 @@ use zabra_types::{Epoch, OwnerRules};
 use super::{Input, Kind, Source};
 use crate::archive::AccessArguments;
 
-/// The places in which a server's files are looked for when the user names none.
+/// The default paths to search for a server's files if the user does not specify a location.
 const USUAL_PLACES: [&str; 5] =
     ["zoo.cfg", "conf/zoo.cfg", "zabra-data", "/etc/zookeeper/conf/zoo.cfg", "/conf/zoo.cfg"];
 
-/// The size above which a file is not taken for a `zoo.cfg`.
+/// The maximum size in bytes of a file that may be recognized as a `zoo.cfg`.
 const CONFIG_LEN_MAX: u64 = 1 << 20;
 
-/// The TTL rules to assume when a server's settings are unknown. TTL support is on, because
-/// `extendedTypesEnabled` is often a JVM flag that the files do not show. This is safe unless a server has id
-/// 255, whose session ids resemble TTL values.
+/// The rules for recognizing TTL znodes when a server's settings are unknown. They assume that TTL support is
+/// on, because `extendedTypesEnabled` is often set by a JVM flag and not in a file. This is wrong only for a
+/// server with id 255, whose session ids look like TTL values.
 pub(crate) const USUAL_RULES: OwnerRules = OwnerRules { extended_types: true, emulate_353_ttl: false };
 
 /// The server's `zoo.cfg` is no help for such a directory, because it names the current data.
@@ -39,7 +40,8 @@ pub(crate) fn is_before_restore(dir: &Path) -> bool {
     dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with("before-restore-"))
 }
 
-/// Returns the files of the server on this machine.
+/// Returns the path of a local server's configuration file or data directory, for use when the user specifies
+/// no source.
 pub(crate) fn default_location() -> Result<String, Failure> {
     let local = Layout::open(Path::new(ENSEMBLE_DIR)).ok().and_then(|layout| {
         let running = running(&layout);
@@ -133,7 +135,7 @@ impl Source {
         Err(invalid(location, problem))
     }
 
-    /// Opens the directories that a `zoo.cfg` names.
+    /// Opens the snapshot and log directories specified in the `zoo.cfg` contents `text`.
     fn configured(name: &str, text: &[u8]) -> Result<Self, Failure> {
         let foreign = || {
             Failure::new(
@@ -168,7 +170,8 @@ impl Source {
     }
 }
 
-/// Reads a pipe into memory, because a backup is verified before it is loaded.
+/// Reads all input from a pipe into memory. A backup is read twice, first to verify it and then to load it,
+/// which a pipe does not allow.
 fn buffered(mut pipe: impl Read) -> io::Result<Box<dyn Input>> {
     let mut bytes = Vec::new();
     pipe.read_to_end(&mut bytes)?;

@@ -17,8 +17,8 @@ use alloc::vec::Vec;
 
 /// The size of a page in bytes.
 const PAGE_LEN: usize = 1 << 15;
-/// The number of bits in a block reference that index the block within its page. This limits the number of
-/// blocks per page.
+/// The number of bits in a `BlockRef` that give the block's position within its memory page. This limits the
+/// number of blocks per page.
 const INDEX_BITS: u32 = 11;
 /// The maximum number of allocator pages that a `BlockRef` can address (32 GiB in total). Once that many
 /// exist, each new block is allocated separately on the heap.
@@ -65,8 +65,8 @@ struct Page {
     fresh: u16,
     /// The head of the free list. Each freed block stores the index of the next in its first two bytes.
     freed: u16,
-    /// This page's index in `Blocks::with_room`, the per-size-class list of pages that have free blocks.
-    /// Meaningless while the page is full.
+    /// The position of this page in `Blocks::with_room`, which lists the pages that have free blocks for each
+    /// block size. Not valid while the page is full.
     listed_at: u32,
 }
 
@@ -81,13 +81,15 @@ pub(super) struct Blocks {
     singles: Slab<Arc<Vec<u8>>>,
     /// A temporary buffer for copying a block, kept to avoid allocating for each copy.
     scratch: Vec<u8>,
-    /// Spare page buffers. One released page is kept for reuse, because pages are often freed and allocated
-    /// again while node sizes change. Pages preallocated for loading a snapshot are also stored here.
+    /// Unused memory pages that are ready for allocation. One freed page is kept here, because pages are
+    /// often freed and allocated again as znodes change size. Pages preallocated for loading a snapshot are
+    /// also kept here.
     spare: Vec<Box<[u8]>>,
 }
 
-/// A preallocated page of memory for storing nodes while a snapshot is loaded. Its memory is written to on
-/// creation, so that the OS page faults, which cost as much as filling the page, happen ahead of loading.
+/// A memory page preallocated for storing znodes while a snapshot is loaded. Creating it writes to the
+/// memory, which triggers the OS page faults in advance. They would otherwise cost as much as filling the
+/// page.
 #[derive(Debug)]
 pub struct RecordPage(Box<[u8]>);
 
@@ -103,7 +105,8 @@ impl RecordPage {
         if len > SHARED_LEN_MAX { 0 } else { class_len(class_of(len)) }
     }
 
-    /// Allocates and touches a page. Its contents are unspecified.
+    /// Allocates a memory page and writes to it, so that the OS maps the memory now. The page's contents are
+    /// unspecified.
     #[expect(clippy::new_without_default, reason = "creating a page is expensive and should be explicit")]
     pub fn new() -> Self {
         // Fill with ones, because the OS would map zeroed memory lazily.
@@ -158,7 +161,7 @@ impl Blocks {
         }
     }
 
-    /// Returns whether `block` has the size that [`Blocks::add`] would allocate for `len`.
+    /// Returns whether `block` is exactly the size that [`Blocks::add`] would allocate for `len` bytes.
     pub(super) fn fits(&self, block: BlockRef, len: usize) -> bool {
         let have = self.get(block).len();
         if len > SHARED_LEN_MAX || block.0 & SINGLE != 0 {
@@ -198,8 +201,8 @@ impl Blocks {
         BlockRef(at << INDEX_BITS | u32::from(index))
     }
 
-    /// Frees a block. Returns its page if that is now less than half full and must be emptied. The caller
-    /// must then immediately move the page's remaining blocks, starting with [`Blocks::begin_move`].
+    /// Frees a block. If that leaves its memory page less than half full, returns the page. The caller must
+    /// then immediately move the page's remaining blocks elsewhere, starting with [`Blocks::begin_move`].
     #[must_use]
     pub(super) fn remove(&mut self, block: BlockRef) -> Option<SparsePage> {
         let (at, index) = match locate(block) {
@@ -311,10 +314,11 @@ fn locate(block: BlockRef) -> BlockLocation {
     }
 }
 
-/// The number of block size classes between consecutive powers of two above 256 bytes, so that rounding up
-/// wastes at most a sixteenth of a block. Up to 256 bytes, size classes are eight bytes apart.
+/// The number of distinct block sizes between consecutive powers of two, for blocks above 256 bytes. Rounding
+/// an allocation up to the next size wastes at most a sixteenth of the block. Smaller block sizes are eight
+/// bytes apart.
 const STEPS: usize = 16;
-/// The number of classes that are eight bytes apart: 16, 24, ... 256 bytes.
+/// The number of block sizes up to 256 bytes. These sizes are multiples of eight: 16, 24, ... 256.
 const SMALL_CLASSES: usize = 31;
 
 fn class_of(len: usize) -> usize {

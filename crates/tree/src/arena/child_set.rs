@@ -4,9 +4,11 @@ use super::Slot;
 use alloc::vec::Vec;
 use zabra_proto::Put;
 
-/// The number of children above which a child set switches from a plain vector to a list of chunks.
+/// The maximum number of children that a znode keeps in a plain vector. Above this, the children are split
+/// into chunks.
 const FEW_MAX: usize = 32;
-/// The number of children below which a child set switches from a list of chunks back to a plain vector.
+/// The child count below which a znode stops splitting its children into chunks and goes back to a plain
+/// vector.
 const MANY_MIN: usize = 8;
 /// The maximum number of children in a chunk.
 const CHUNK_LEN: usize = 128;
@@ -41,8 +43,8 @@ pub(super) struct Chunk {
     names: Vec<u8>,
 }
 
-/// A notification that a child is now stored in another chunk of its parent's child set, so that the caller
-/// can update the chunk index kept in the child node.
+/// Reports that a child znode has moved to a different chunk of its parent's list of children. Each child
+/// stores its chunk index, so the caller must update it.
 #[derive(Debug)]
 pub(super) struct MovedChild {
     pub(super) child: Slot,
@@ -67,8 +69,8 @@ impl ChildSet {
         few.iter().chain(chunks.iter().flat_map(|chunk| &chunk.slots)).copied()
     }
 
-    /// Returns the children of a small set and the chunks of a large set. At least one of the two slices is
-    /// empty.
+    /// Returns the set's storage as two slices: child ids if the set is small, or chunks of children if it is
+    /// large. At least one slice is empty.
     pub(super) fn parts(&self) -> (&[Slot], &[Chunk]) {
         match self {
             Self::Few(slots) => (slots, &[]),
@@ -76,8 +78,8 @@ impl ChildSet {
         }
     }
 
-    /// Adds a child to the set. `name_of` looks up the name of an existing child. Each child that is assigned
-    /// to a chunk or moved to another one, including the new child, is appended to `moved`.
+    /// Adds a child znode to the set. `name_of` looks up the name of an existing child. Appends an entry to
+    /// `moved` for each child whose chunk is set or changed, including the new child.
     pub(super) fn add<'n>(
         &mut self,
         child: Slot,
@@ -146,8 +148,8 @@ impl ChildSet {
         }
     }
 
-    /// Removes the chunk at index `at`, which has too few children. Its children are appended to the last
-    /// chunk, and another chunk takes its index.
+    /// Removes the underfull chunk at index `at` by moving its children to the last chunk. Another chunk is
+    /// moved to index `at` to fill the gap.
     ///
     /// The last chunk stays last, so it remains the only chunk that receives new children. Every other chunk
     /// must therefore lose most of its children before it is removed.

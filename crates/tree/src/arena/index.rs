@@ -11,8 +11,8 @@ const SHARDS: usize = 256;
 /// The minimum capacity of a shard.
 const CAPACITY_MIN: usize = 8;
 
-/// A map from a path's hash to the node's id (`Slot`) and the block that stores the node. It stores no paths,
-/// so callers must verify matches.
+/// A hash index from znode paths to each znode's id (`Slot`) and memory block. It stores only hashes of the
+/// paths, so callers must check that a match has the right path.
 ///
 /// Uses open addressing with linear probing. Each entry stores 32 bits of its hash, so a lookup rarely reads
 /// the wrong node, and growing and removing read no nodes at all.
@@ -53,8 +53,9 @@ impl Index {
         }
     }
 
-    /// Inserts a batch of nodes shard by shard, for better cache locality. `same` returns whether two nodes
-    /// have the same parent and name. If a node is a duplicate, returns its id and leaves the index unusable.
+    /// Inserts a batch of znodes into the path index, one shard at a time for better cache locality. `same`
+    /// returns whether two znodes have the same parent and name. On a duplicate, returns the duplicate's id,
+    /// and the index must not be used again.
     pub(crate) fn insert_all(
         &mut self,
         batch: &mut IndexBatch,
@@ -117,8 +118,8 @@ impl IndexBatch {
     }
 }
 
-/// Splits a path hash into the number of the index shard (from its upper half) and the 32-bit tag (its lower
-/// half) that the hash table entry stores.
+/// Splits a 64-bit path hash into two parts: a shard number, taken from the upper half, and the lower 32
+/// bits, which are stored in the shard's hash table entry.
 const fn parts(hash: u64) -> (usize, u32) {
     ((hash >> 32) as usize % SHARDS, hash as u32)
 }
@@ -150,8 +151,8 @@ impl Shard {
         if at + 1 == self.entries.len() { 0 } else { at + 1 }
     }
 
-    /// Iterates over the linear probe sequence for the hash value `tag`: the positions and entries from its
-    /// ideal position up to the first empty entry.
+    /// Iterates over the hash table entries to check for the hash value `tag`, using linear probing. Yields
+    /// each position and entry, from the hash's ideal position up to the first empty entry.
     fn probe(&self, tag: u32) -> impl Iterator<Item = (usize, Entry)> {
         let mut at = self.home(tag);
         core::iter::from_fn(move || {

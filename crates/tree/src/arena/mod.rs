@@ -42,15 +42,16 @@ impl Slot {
     pub(crate) const NONE: Self = Self(u32::MAX);
 }
 
-/// Node fields that are omitted for the common case: a persistent leaf whose ACL was never changed.
+/// Optional znode fields, stored separately to save memory. The typical znode, a persistent leaf whose ACL
+/// was never changed, does not need them.
 #[derive(Debug)]
 struct Extra {
     owner: i64,
     pzxid: i64,
     cversion: i32,
     aversion: i32,
-    /// The number of this node's children that are not leaves. For a node with many children this is usually
-    /// zero, so counting descendants does not have to visit each child.
+    /// The number of this znode's children that have children of their own. If it is zero, as is usual for
+    /// large parents, descendants can be counted without visiting each child.
     children_with_children: u32,
     children: ChildSet,
 }
@@ -82,8 +83,8 @@ pub(crate) struct NewNode<'a> {
 #[derive(Debug)]
 pub(crate) struct Arena {
     key: HashKey,
-    /// The memory block that stores each node, indexed by `Slot`. The path index stores the block too, which
-    /// saves an indirection on lookup.
+    /// The memory block that stores each znode, indexed by znode id (`Slot`). The path index also records
+    /// each znode's block, so lookups by path skip this table.
     records: Slab<BlockRef>,
     extras: Slab<Extra>,
     blocks: Blocks,
@@ -170,8 +171,8 @@ impl Arena {
         Some((slot, found?))
     }
 
-    /// Returns whether `record` is the node at `path`, by matching the path's components from the end against
-    /// the names of the node and its ancestors.
+    /// Returns whether `record` is the znode at `path`. Compares the path's last component with the znode's
+    /// name, the previous component with its parent's name, and so on.
     fn is_at<'a>(&'a self, mut record: Record<'a>, mut path: &[u8]) -> bool {
         loop {
             let name = record.name();
@@ -207,8 +208,8 @@ impl Arena {
         slot
     }
 
-    /// Inserts a child but defers indexing, so it cannot be found until [`Arena::index_batch`] is called.
-    /// `hash` is the hash of its path.
+    /// Inserts a child znode without adding it to the path index, so lookups cannot find it until
+    /// [`Arena::index_batch`] is called. `hash` is the hash of its path.
     pub(crate) fn insert_batched(
         &mut self,
         parent: Slot,
@@ -310,8 +311,8 @@ impl Arena {
         }
     }
 
-    /// Adds `change` to the count of non-leaf children kept by the parent of `node`. Called with 1 when
-    /// `node` gains its first child, and with -1 when it loses its last.
+    /// Adjusts by `change` the number of non-leaf children that is recorded for the parent of `node`.
+    /// `change` is 1 when `node` gains its first child, and -1 when `node` loses its last child.
     fn count_inner(&mut self, node: Slot, change: i32) {
         if node != Slot::ROOT {
             let parent = self.view(node).parent();
@@ -493,8 +494,8 @@ fn changed(stat: &StatPersisted) -> Option<Modification> {
     (changed != Modification { mzxid: stat.czxid, mtime: stat.ctime, version: 0 }).then_some(changed)
 }
 
-/// Compares two names. Most names are short, and comparing two overlapping words is cheaper than a general
-/// `memcmp` call.
+/// Returns whether two znode names are equal. Short names, the common case, are compared as two overlapping
+/// machine words, which is faster than calling `memcmp`.
 #[inline]
 fn names_equal(one: &[u8], other: &[u8]) -> bool {
     fn ends<const N: usize>(name: &[u8]) -> Option<([u8; N], [u8; N])> {

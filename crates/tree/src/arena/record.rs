@@ -23,8 +23,8 @@ pub(super) struct FixedPart {
     /// The index of the chunk that holds this node in its parent's child set. Only meaningful if the parent
     /// has so many children that they are split into chunks.
     pub(super) chunk: u32,
-    /// One more than the index in `Arena::extras` of the node's optional fields (children, owner and ACL
-    /// version), or 0 if it has none.
+    /// The index in `Arena::extras` of the znode's optional fields (children, owner and ACL version), plus
+    /// one. Zero means that the znode has no optional fields.
     pub(super) extra: u32,
     pub(super) acl: AclId,
     pub(super) digest: u32,
@@ -79,9 +79,9 @@ impl RecordMut<'_> {
         put(self.0, DIGEST, &digest.to_le_bytes());
     }
 
-    /// Overwrites the node's data, `mzxid`, `mtime` and `version` in place and returns `true`, provided that
-    /// the data length is unchanged and the node has been modified before. Otherwise changes nothing and
-    /// returns `false`, and the caller must rewrite the node.
+    /// Tries to overwrite a znode's data, `mzxid`, `mtime` and `version` in place. This requires that the
+    /// data length is unchanged and that the znode was modified before, so it has space for those fields.
+    /// Otherwise returns `false` without changing anything, and the caller must rewrite the znode.
     pub(super) fn replace_data(&mut self, changed: &Modification, data: Option<&[u8]>) -> bool {
         let head = Head::read(self.0);
         let fits = head.is_changed && head.data_mark == data_mark(data);

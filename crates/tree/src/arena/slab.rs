@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-/// The number of entries per page. Pages never move, so the cost of growing does not depend on the slab's
-/// size.
+/// The number of entries in each page of a slab. A slab grows by adding a page and never copies existing
+/// ones, so growing is equally cheap at any size.
 const PAGE_LEN: usize = 1024;
 
 /// A paged vector that reuses freed indices.

@@ -336,8 +336,8 @@ fn write_under_nested_quotas_counts_only_towards_the_deepest_quota() {
     assert_eq!(paths, ["/a", "/a/b"]);
 }
 
-/// A ZooKeeper server crashes on a quota on the root and on unparsable quota text, and any client can create
-/// either. Zabra must tolerate both.
+/// Any client can create a quota on the root znode or a quota with unparsable text, and both crash a
+/// ZooKeeper server. Zabra must tolerate both.
 #[test]
 fn invalid_quota_nodes_are_tolerated() {
     let mut bench = new_test_tree();
@@ -613,8 +613,8 @@ fn children_of_a_large_znode_are_listed_correctly_while_they_are_added_and_delet
     assert_eq!((stat.num_children, stat.cversion as usize), (0, 2 * COUNT));
 }
 
-/// A path is deleted and recreated after the snapshot has written it. The new node is stored ahead of the
-/// snapshot cursor, but must not be written again.
+/// A znode is deleted and recreated after the snapshot has already written it. The new znode is stored in a
+/// position that the snapshot has yet to scan, but the path must not be written twice.
 #[test]
 fn path_recreated_during_snapshot_is_written_once() {
     let mut bench = new_test_tree();
@@ -643,7 +643,8 @@ fn path_recreated_during_snapshot_is_written_once() {
     assert_eq!(paths, ["", "/a", "/a/x", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"]);
 }
 
-/// If the hinted location holds another node or none, the node is still found by its path.
+/// If a znode's cached location is empty or now holds a different znode, the tree falls back to a lookup by
+/// path.
 #[test]
 fn znode_is_looked_up_by_path_if_its_cached_location_is_stale() {
     let (mut elsewhere, mut bench) = (new_test_tree(), new_test_tree());
@@ -665,8 +666,8 @@ fn znode_is_looked_up_by_path_if_its_cached_location_is_stale() {
     }
 }
 
-/// A digest that was precomputed from a different state of the node must not be used, so that the tree digest
-/// reveals the divergence.
+/// A digest that was precomputed for a different state of the znode must be ignored. Using it would hide the
+/// fact that the tree has diverged.
 #[test]
 fn znode_digest_is_recomputed_if_the_precomputed_value_is_stale() {
     let mut bench = new_test_tree();

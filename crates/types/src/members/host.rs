@@ -5,10 +5,10 @@ use alloc::string::String;
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The host part of an [`Endpoint`].
+/// The host part of an [`Endpoint`]: an IP address, a host name or the wildcard address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Host {
-    /// All local addresses, IPv4 and IPv6.
+    /// The wildcard address, which stands for all local IPv4 and IPv6 addresses.
     Any,
     /// An IP address literal.
     Ip(IpAddr),
@@ -52,8 +52,8 @@ impl fmt::Display for Host {
     }
 }
 
-/// Returns whether `text` is an IPv6 address with a zone, such as `fe80::1%eth0`. Only the resolver
-/// understands zones, so such an address is stored as a name.
+/// Returns whether `text` is an IPv6 address with a zone id, such as `fe80::1%eth0`. Such an address is
+/// stored as a host name, because only the system's name resolver can interpret zone ids.
 fn has_zone(text: &str) -> bool {
     text.split_once('%').is_some_and(|(address, _)| address.parse::<Ipv6Addr>().is_ok())
 }
@@ -81,7 +81,7 @@ impl fmt::Display for ExpandedHost<'_> {
 pub struct Endpoint {
     /// The host name or IP address.
     pub host: Host,
-    /// The port. With 0, the operating system chooses one.
+    /// The port number. If it is 0, the operating system chooses a free port to listen on.
     pub port: u16,
 }
 

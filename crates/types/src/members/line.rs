@@ -12,11 +12,11 @@ use crate::ServerId;
 /// An error in parsing a membership configuration or one of its lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberError {
-    /// The role in a `server.N` line is neither `participant` nor `observer`. Holds the text that was found.
+    /// The role in a `server.N` line is neither `participant` nor `observer`. Contains the invalid role text.
     Role(String),
     /// A number is missing, out of range or not numeric.
     Number(String),
-    /// Any other syntax error in the membership configuration. Holds a message that describes what was
+    /// Any other syntax error in the membership configuration. Contains a message that describes what was
     /// expected.
     Malformed(String),
 }

@@ -82,9 +82,9 @@ impl Members {
         Ok(())
     }
 
-    /// Checks that every participant is in exactly one group if there are groups or weights. Also rejects a
-    /// group member that is neither a participant nor has an explicit weight, because ZooKeeper fails on
-    /// that.
+    /// Checks that every participant is in exactly one group, if groups or weights are configured. Also
+    /// rejects a group that lists a non-participant without an explicit weight, because ZooKeeper fails on
+    /// such a configuration.
     fn check_groups(&self) -> Result<(), MemberError> {
         if self.groups.is_empty() && self.weights.is_empty() {
             return Ok(());

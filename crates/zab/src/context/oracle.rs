@@ -1,4 +1,5 @@
-//! The oracle, which lets one of two voters continue without the other (`QuorumOracleMaj`).
+//! The quorum oracle (`QuorumOracleMaj`): an external arbiter that lets one server of a two-voter ensemble
+//! continue without the other.
 //!
 //! The oracle's permission counts in place of the other voter's acknowledgement. Like an acknowledgement, it
 //! covers only the state at the time of the request. A server that was paused while the oracle's decision
@@ -11,13 +12,14 @@ use super::Context;
 use crate::round::Round;
 use crate::{Output, Ticket};
 
-/// The state of this server's requests to the quorum oracle, since it lost contact with the other voter.
+/// Tracks the requests that this server has sent to the quorum oracle since losing contact with the other
+/// voter of a two-voter ensemble.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     response: Option<OracleResponse>,
     request: Option<OracleRequest>,
-    /// The time at which the pending oracle request times out and counts as denied. If none is pending, the
-    /// time to send the next one.
+    /// The deadline of the pending request to the quorum oracle, after which the request counts as denied. If
+    /// no request is pending, this is the time to send the next one.
     due: Option<Now>,
 }
 
@@ -33,15 +35,17 @@ struct OracleRequest {
     scope: GrantScope,
 }
 
-/// The extent of a permission from the quorum oracle: which transactions this server may commit, and which
-/// `sync` requests it may answer, without an acknowledgement from the other of two voters.
+/// The limits of a permission that the quorum oracle granted to one server of a two-voter ensemble. They
+/// determine which transactions the server may commit and which `sync` requests it may answer without an
+/// acknowledgement from the other voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GrantScope {
     /// The last zxid that may be committed with the oracle's permission. This is the last zxid that was on
     /// this server's disk when the oracle was queried.
     pub(crate) flushed: Zxid,
-    /// The last round of leadership-confirming pings that had started when the oracle was queried. `sync`
-    /// requests waiting for this round may be answered without the other voter's reply.
+    /// The latest round of leadership-confirming pings that had started when this server queried the quorum
+    /// oracle. The oracle's permission lets it answer the `sync` requests that wait for this round, without a
+    /// ping reply from the other voter.
     pub(crate) round: Round,
 }
 
@@ -55,8 +59,8 @@ impl Oracle {
         }
     }
 
-    /// Returns when [`Context::consult_oracle`] must next be called even without any input, or `None` while
-    /// the oracle is not needed.
+    /// Returns the deadline for the next call to [`Context::consult_oracle`], which is due even if no input
+    /// arrives. Returns `None` while the quorum oracle is not needed.
     pub(crate) fn next_deadline(&self) -> Option<Now> {
         self.due
     }
@@ -69,8 +73,9 @@ impl Context<'_> {
         self.options.oracle && self.membership.is_pair()
     }
 
-    /// Returns the other voter of a two-voter ensemble, whose acknowledgements the quorum oracle may replace.
-    /// Returns `None` if no oracle applies or this server is not a voter.
+    /// Returns the id of the other voter in a two-voter ensemble that uses a quorum oracle. The oracle's
+    /// permission can substitute for that voter's acknowledgements. Returns `None` if no oracle is in use or
+    /// this server is not a voter.
     pub(crate) fn partner(&self) -> Option<ServerId> {
         let (own, members) = (self.options.id, self.membership.committed());
         if !self.has_oracle() || !members.is_voter(own) {
@@ -79,16 +84,17 @@ impl Context<'_> {
         members.voters().find(|voter| *voter != own)
     }
 
-    /// Returns whether the servers matching `has` would form a quorum together with the oracle. Returns false
-    /// if the oracle's last response was a denial.
+    /// Returns whether the servers for which `has` returns true would form a quorum if the quorum oracle gave
+    /// its permission. Returns false if the oracle's last response was a denial.
     pub(crate) fn may_do_with_oracle(&self, has: impl Fn(ServerId) -> bool) -> bool {
         self.partner().is_some()
             && self.state.oracle.response != Some(OracleResponse::Denied)
             && self.membership.is_quorum_with_oracle(has)
     }
 
-    /// Sends a request to the quorum oracle if its last response has expired, or if this server has flushed
-    /// more transactions or started a new `round` of leadership pings since the oracle last gave permission.
+    /// Sends a new request to the quorum oracle if one is needed. That is the case when the last response has
+    /// expired, or when this server has flushed more transactions or started a new `round` of
+    /// leadership-confirming pings since the last permission.
     pub(crate) fn consult_oracle(&mut self, round: Round) {
         let scope = GrantScope { flushed: self.state.flushed, round };
         let oracle = &mut self.state.oracle;

@@ -17,8 +17,8 @@ pub(super) struct Round {
     pub(super) proposal: Vote,
     /// Whether this server's vote has changed since it was last broadcast.
     pub(super) needs_broadcast: bool,
-    /// The latest vote of each server that is looking in this round or finished the election in it
-    /// (`recvset`).
+    /// The latest vote of each server that is still voting in this election round or that finished its
+    /// election in this round (ZooKeeper's `recvset`).
     pub(super) votes: BTreeMap<ServerId, CastVote>,
     /// The latest vote of each server that is already following or leading, from any round (`outofelection`).
     pub(super) settled: BTreeMap<ServerId, CastVote>,
@@ -52,13 +52,15 @@ impl Round {
         self.resend_at = now + self.resend_after;
     }
 
-    /// Doubles the resend delay, up to the maximum, after a broadcast that had no effect.
+    /// Doubles the delay before this server resends its vote, up to the maximum. Called after a broadcast of
+    /// the vote had no effect.
     pub(super) fn back_off(&mut self, options: &Options) {
         self.resend_after = self.resend_after.saturating_mul(2).min(options.notification_max);
     }
 
-    /// Resets the resend delay to its minimum after a new vote or connection, since a resend is now likely to
-    /// get through. ZooKeeper does not reset it, and so stays slow after a long period without a quorum.
+    /// Resets the delay for resending this server's vote to the minimum. Called after a new vote or a new
+    /// connection, when a resend is likely to succeed. ZooKeeper never resets this delay, so it keeps
+    /// resending slowly after a long period without a quorum.
     pub(super) fn reset_backoff(&mut self, now: Now, options: &Options) {
         self.resend_after = options.notification_min;
         self.resend_at = self.resend_at.min(now + self.resend_after);
@@ -80,8 +82,8 @@ impl Round {
         self.finalize_at.is_some()
     }
 
-    /// Starts the timer that waits for better votes once this server's vote has a quorum, unless it is
-    /// already running.
+    /// Starts the timer during which the election waits for better votes, unless the timer is already
+    /// running. Called once this server's vote has a quorum.
     pub(super) fn finalize(&mut self, now: Now, options: &Options) {
         self.finalize_at.get_or_insert(now + options.finalize_wait);
     }
@@ -91,7 +93,8 @@ impl Round {
         self.finalize_at = None;
     }
 
-    /// Returns the servers whose vote in this round equals this server's vote, excluding `without`.
+    /// Returns the servers that cast the same vote as this server in this election round, omitting the server
+    /// `without` if one is given.
     pub(super) fn supporters(&self, without: Option<ServerId>) -> BTreeSet<ServerId> {
         let mut supporters = agreeing(&self.votes, &CastVote::looking(self.proposal));
         if let Some(server) = without {
@@ -100,8 +103,8 @@ impl Round {
         supporters
     }
 
-    /// Returns whether `server` has voted in this round and has no better candidate: it votes for this
-    /// server's candidate or for one that cannot be elected.
+    /// Returns whether `server` has voted in this election round, either for the same candidate as this
+    /// server or for a candidate that cannot be elected.
     pub(super) fn has_agreed(&self, server: ServerId, membership: &Membership) -> bool {
         self.votes.get(&server).is_some_and(|cast| {
             cast.vote.leader == self.proposal.leader || !membership.is_electable(cast.vote.leader)

@@ -191,7 +191,8 @@ impl Ensemble {
         Ok(Vec::new())
     }
 
-    /// Delivers a notification given by the script's `say` command, as if the named server had sent it.
+    /// Runs the test script's `say` command, which delivers a made-up election notification as if the
+    /// specified server had sent it.
     fn say(&mut self, command: &Command<'_>) -> Result<Vec<String>, String> {
         let (from, to) = parse_pair(
             command.values().first().ok_or("the script command `say` is missing its from>to argument")?,
@@ -219,7 +220,7 @@ impl Ensemble {
         Ok(self.receive(from, to, &notification))
     }
 
-    /// Advances time and fires the expired deadlines in order.
+    /// Advances the simulated time and handles each deadline that expires, in order.
     fn wait(&mut self, command: &Command<'_>) -> Result<Vec<String>, String> {
         let until = self.now + Duration::from_millis(command.value(0)?);
         let mut lines = Vec::new();
@@ -250,7 +251,7 @@ impl Ensemble {
         Ok(Vec::new())
     }
 
-    /// Makes the named servers give up their roles and start a new election.
+    /// Makes the servers listed in the script command drop their current roles and start a new election.
     fn start_election(&mut self, command: &Command<'_>) -> Result<Vec<String>, String> {
         let mut lines = Vec::new();
         for number in command.all::<i64>()? {

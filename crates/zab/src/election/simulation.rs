@@ -25,8 +25,8 @@ use elector::{Elector, ElectorOutput};
 const CONNECT_WAIT: Duration = Duration::from_millis(500);
 /// How long a leader waits for a quorum to connect, and a follower waits for its leader to reach a quorum.
 const INIT_WAIT: Duration = Duration::from_secs(2);
-/// How long a simulated Zabra leader waits before stepping down, once the servers that could still connect to
-/// it are too few for a quorum.
+/// How long a simulated Zabra leader waits before stepping down after it finds that too few servers can still
+/// connect to form a quorum.
 const QUORUM_UNREACHABLE_WAIT: Duration = Duration::from_millis(200);
 /// The timeout after which a silent peer is considered lost.
 const SYNC_WAIT: Duration = Duration::from_millis(400);
@@ -38,10 +38,10 @@ const LATENCY_MAX: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SimRole {
     Looking,
-    /// The server was elected leader. Holds the time from which its quorum timeout is measured, and its epoch
-    /// once that is established.
+    /// The server was elected leader. Contains the start time of its quorum timeout and, once the epoch is
+    /// established, the epoch.
     Leading(Now, Option<Epoch>),
-    /// Follower or observer of `leader`, which it first connects to and then synchronizes with.
+    /// The server is a follower or observer. It first connects to `leader` and then synchronizes with it.
     Learning {
         leader: ServerId,
         since: Now,
@@ -53,8 +53,8 @@ enum SimRole {
 struct Host {
     elector: Elector,
     role: SimRole,
-    /// The time at which the servers that could still connect to this leader became too few for a quorum, or
-    /// `None` if there are enough.
+    /// The time at which this leader found that too few servers can still connect to form a quorum, or `None`
+    /// if a quorum is still possible.
     quorum_unreachable_since: Option<Now>,
     /// The last notification sent to each server.
     last_sent: BTreeMap<ServerId, Notification>,
@@ -68,7 +68,7 @@ enum Event {
         connection: u64,
         notification: Notification,
     },
-    /// The two servers try to connect.
+    /// A simulated connection attempt between the two servers.
     Dial(ServerId, ServerId),
     Start(ServerId),
     /// A server checks whether its role should change.
@@ -83,7 +83,8 @@ struct Wire {
     connection: Option<u64>,
     /// Connection attempts fail until this time.
     cut_until: Now,
-    /// For each sender, the time until which the simulated connection drops all of its messages.
+    /// For each sending server, the end of the period during which the simulated connection drops that
+    /// server's messages.
     drop_until: BTreeMap<ServerId, Now>,
     /// The arrival time of the last message in each direction of the simulated connection, used to deliver
     /// messages in order.
@@ -393,9 +394,9 @@ impl Sim {
         }
     }
 
-    /// Returns whether the leader `server` should give up because, for `QUORUM_UNREACHABLE_WAIT`, its
-    /// connected `learners` and the servers that may still connect have been too few for a quorum. Mirrors
-    /// the rule in the production code.
+    /// Returns whether the leader `server` should step down because a quorum has been out of reach for
+    /// `QUORUM_UNREACHABLE_WAIT`. Both its connected `learners` and the servers that may still connect are
+    /// counted. Mirrors the rule in the production code.
     fn is_quorum_unreachable(&mut self, server: ServerId, learners: &[ServerId]) -> bool {
         let now = self.now;
         let Some(host) = self.hosts.get_mut(&server) else { return false };
@@ -532,7 +533,7 @@ impl Sim {
         self.hosts.iter().map(|(id, host)| (*id, host.role)).collect()
     }
 
-    /// Returns the voter with the best vote, excluding `out`.
+    /// Returns the voter, other than `out`, that ranks highest as a leader candidate.
     fn best_voter_except(&self, out: ServerId) -> Option<ServerId> {
         let among = self.membership.voters().into_iter().filter(|id| *id != out);
         among.max_by_key(|id| (self.disks[id].current_epoch, self.disks[id].last_zxid, *id))

@@ -41,8 +41,8 @@ fn election_starts_by_sending_own_vote_to_every_voter() {
     assert_eq!(out, [Output::DialPeers, told(1), told(3)]);
 }
 
-/// Zabra must send the election result, not just its vote. A vote from a looking server would make the
-/// ZooKeeper server wait for more votes.
+/// When Zabra's vote decides the election, Zabra must send the election result. If it sent a vote in the
+/// LOOKING state, the ZooKeeper server would wait for more votes.
 #[test]
 fn zookeeper_server_becomes_leader_as_soon_as_it_receives_the_deciding_vote() {
     let (begun, mut server) = (durable(1, Zxid::new(Epoch::new(1), 5)), server(2));
@@ -73,8 +73,8 @@ fn observer_sends_a_vote_without_a_candidate() {
     assert_eq!(out, [Output::DialPeers, told(1), told(2), told(3)]);
 }
 
-/// Without a limit, an observer looking in a higher round and a ZooKeeper voter would reply to each other
-/// forever.
+/// Without a rate limit on replies, a ZooKeeper voter and an observer that is in a higher election round
+/// would reply to each other forever.
 #[test]
 fn server_in_an_election_limits_the_rate_of_its_replies_to_non_voters() {
     let mut server = server(2);
@@ -123,7 +123,7 @@ fn observer_does_not_reply_to_election_notifications() {
     assert_eq!(out, [], "no reply after the election either");
 }
 
-/// Two servers lose their leader, and the second notices only after the first has sent its vote.
+/// Two servers lose their leader. The first sends its vote before the second has noticed the loss.
 #[test]
 fn vote_received_before_election_begins_is_counted_unless_stale() {
     for (heard, begins, elected) in
@@ -146,7 +146,8 @@ fn vote_received_before_election_begins_is_counted_unless_stale() {
     }
 }
 
-/// Between the end of its role and the start of the next election, a server must report that it is looking.
+/// A server must report the LOOKING state from the moment it stops leading or following, even before its next
+/// election starts.
 #[test]
 fn server_reports_the_looking_state_between_losing_its_role_and_starting_an_election() {
     let only_one = members([1], [4]);
@@ -164,7 +165,8 @@ fn server_reports_the_looking_state_between_losing_its_role_and_starting_an_elec
     assert_eq!(notifications(&out), [(id(4), answer)], "the observer receives the election result");
 }
 
-/// Votes cast under a previous membership must not elect a leader when the finalize wait expires.
+/// Votes cast before a membership change must not elect a leader when the timer that waits for better votes
+/// expires.
 #[test]
 fn abandoned_election_round_elects_no_leader_on_timeout() {
     let mut server = server(3);
@@ -176,8 +178,9 @@ fn abandoned_election_round_elects_no_leader_on_timeout() {
     assert_eq!(server.call(at(10_000), |election, ctx| election.handle_deadline(ctx)), (None, [].into()));
 }
 
-/// A ZooKeeper server with an outdated membership replies to every server that it considers a voter. Without
-/// a rate limit, it and the removed server would reply to each other forever.
+/// A ZooKeeper server with an outdated membership replies to every server that it considers a voter,
+/// including one that has been removed. Without a rate limit, the two servers would reply to each other
+/// forever.
 #[test]
 fn removed_server_limits_the_rate_of_its_replies_to_members_with_an_outdated_configuration() {
     let later = Members { version: 5, ..members([1, 2], [4]) };
@@ -262,8 +265,8 @@ fn apply_event(election: &mut Election, ctx: &mut Context<'_>, what: &ElectionEv
 }
 
 proptest! {
-    /// For any notifications in any order, the election does not panic, has no deadline that stays expired,
-    /// sends nothing to itself, and returns a result that matches its state.
+    /// Whatever notifications arrive and in whatever order, the election must not panic, leave an expired
+    /// deadline unhandled, send a message to its own server, or return a result that contradicts its state.
     #[test]
     fn arbitrary_events_preserve_election_invariants(own in 1..=4_i64, missing: bool, happenings in prop::collection::vec(any_event(), 1..60)) {
         let zxid = if missing { Zxid::NONE } else { Zxid::from_raw(2) };

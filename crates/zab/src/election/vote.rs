@@ -5,8 +5,8 @@ use zabra_types::{Epoch, ServerId, Zxid};
 
 use crate::Membership;
 
-/// An election vote: the candidate that a server supports or already follows, with the epoch and zxid by
-/// which candidates are ranked. Mirrors ZooKeeper's `Vote`.
+/// A vote in a leader election. Contains the candidate that a server supports or already follows, and the
+/// epoch and zxid that are used to rank candidates. Mirrors ZooKeeper's `Vote`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
     /// The candidate. Servers that cannot be elected send [`Notification::NO_CANDIDATE`].
@@ -42,7 +42,7 @@ impl Vote {
         }
     }
 
-    /// Returns this vote with a different round.
+    /// Returns a copy of this vote with its election round set to `election_epoch`.
     pub(super) fn in_round(self, election_epoch: i64) -> Self {
         Self { election_epoch, ..self }
     }
@@ -72,10 +72,11 @@ impl CastVote {
         Self { vote, state: ServerState::Looking, version: 0 }
     }
 
-    /// Returns whether two votes count as the same vote (`Vote.equals`). Votes of followers and leaders are
-    /// compared by leader and epoch only, because zxid and round depend on when each server finished the
-    /// election (ZOOKEEPER-1805). Servers that use notification format 0 keep the epoch from the election, so
-    /// the epoch is also ignored when comparing them with newer servers (ZOOKEEPER-1732).
+    /// Returns whether two votes count as the same vote (`Vote.equals`). Votes from followers and leaders are
+    /// compared by leader and epoch only, because the zxid and round depend on when each server finished the
+    /// election (ZOOKEEPER-1805). The epoch is ignored too if exactly one of the votes uses notification
+    /// format 0, because servers with that format do not update the epoch after the election
+    /// (ZOOKEEPER-1732).
     pub(super) fn agrees(&self, other: &Self) -> bool {
         if self.state == ServerState::Looking || other.state == ServerState::Looking {
             self.vote == other.vote

@@ -194,8 +194,9 @@ proptest! {
     }
 }
 
-/// Returns whether one learner's packet can cause another learner to be disconnected for this reason. This
-/// happens when the packet completes the ACKEPOCH quorum, and the leader then checks all waiting learners.
+/// Returns whether a packet from one learner can make the leader disconnect a different learner with the
+/// reason `why`. This happens when the packet completes the ACKEPOCH quorum, because the leader then checks
+/// all waiting learners.
 fn can_close_other_links(why: &CloseReason) -> bool {
     matches!(why, CloseReason::AheadOfLeader(..) | CloseReason::Throttled)
 }

@@ -30,14 +30,15 @@ pub(super) struct Broadcast {
     changes: Changes,
 }
 
-/// A map from the zxid of each committed reconfiguration to the server that leads after it. That server's id
-/// is sent to learners with the commit.
+/// Maps the zxid of each committed reconfiguration to the id of the server that leads the new configuration.
+/// The id is sent to learners with the commit.
 pub(super) type Changes = BTreeMap<Zxid, ServerId>;
 
 /// A `sync` request waiting for its response.
 #[derive(Debug)]
 struct PendingSync {
-    /// The last zxid proposed when the request arrived. It must be committed before the response is sent.
+    /// The last zxid that had been proposed when the `sync` request arrived. That transaction must be
+    /// committed before the request is answered.
     last_proposed: Zxid,
     /// The round of pings that a quorum must answer to confirm that this server was still the leader when the
     /// request arrived.
@@ -85,8 +86,8 @@ impl Broadcast {
         }
     }
 
-    /// Returns whether any pending `sync` request still needs the given `round` of leadership-confirming
-    /// pings, or a later round.
+    /// Returns whether any pending `sync` request is waiting for the given `round` of leadership-confirming
+    /// pings or for a later round.
     pub(super) fn awaits(&self, round: Round) -> bool {
         self.syncs.back().is_some_and(|sync| sync.round >= round)
     }
@@ -112,8 +113,8 @@ impl Broadcast {
             .unwrap_or(self.committed)
     }
 
-    /// Returns the last zxid that this leader may commit with the quorum oracle's permission in place of the
-    /// other voter's acknowledgement, or `None` if it has no such permission.
+    /// Returns the last zxid that this leader may commit without the other voter's acknowledgement, based on
+    /// a permission from the quorum oracle. Returns `None` if the oracle has not given permission.
     fn decided_with_oracle(&self, ctx: &Context<'_>) -> Option<Zxid> {
         let granted = ctx.state.oracle.granted()?.flushed;
         // Transactions after a reconfiguration may need a different set of voters.
@@ -190,7 +191,7 @@ impl Leader {
         Verdict::Stay
     }
 
-    /// Commits whatever has reached a quorum now that this server has flushed more of its log.
+    /// Handles a flush of the leader's own log by committing the proposals that a quorum has now persisted.
     pub(crate) fn handle_flushed(&mut self, ctx: &mut Context<'_>) -> Verdict {
         self.commit(ctx);
         Verdict::Stay
@@ -211,7 +212,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Handles an ACK received before UPTODATE. It counts towards the quorum once UPTODATE is sent.
+    /// Handles an ACK that a learner sends before the leader has sent it UPTODATE. The ACK counts towards the
+    /// quorum only once UPTODATE has been sent.
     pub(super) fn acknowledge_early(
         &mut self,
         ctx: &mut Context<'_>,
@@ -266,11 +268,11 @@ impl Leader {
         self.answer_syncs(ctx);
     }
 
-    /// Answers the pending `sync` requests that arrived before the transaction `decided` was proposed, where
-    /// `decided` is the last zxid that a quorum has acknowledged. Each `sync` is answered before any later
-    /// proposal is committed; otherwise a read following it could see a write that its session sent later. No
-    /// pings are needed to confirm leadership, because the quorum's acknowledgement of `decided` came after
-    /// the `sync` arrived.
+    /// Answers the pending `sync` requests that arrived before transaction `decided` was proposed. `decided`
+    /// is the last zxid that a quorum has acknowledged. Each `sync` must be answered before any later
+    /// proposal is committed; otherwise a read that follows the `sync` could see a write that the same
+    /// session sent after the read. The leader needs no pings to confirm its leadership here, because a
+    /// quorum acknowledged `decided` after the `sync` arrived.
     fn answer_syncs_before(&mut self, ctx: &mut Context<'_>, decided: Zxid) {
         while let Some(sync) = self.broadcast.take_sync(|sync| sync.last_proposed < decided) {
             self.commit_upto(ctx, sync.last_proposed);
@@ -294,8 +296,8 @@ impl Leader {
         ctx.apply_keeping(committed, history_len);
     }
 
-    /// Queues a `sync`. It is answered once all proposals outstanding at its arrival are committed and this
-    /// server is confirmed to have been the leader at that time.
+    /// Queues a `sync` request. The leader answers it after committing all proposals that were outstanding
+    /// when it arrived, and after confirming that it was still the leader at that time.
     pub(crate) fn sync(&mut self, ctx: &mut Context<'_>, learner: Option<LinkId>, token: SyncToken) {
         let syncer = learner.map_or(SyncOrigin::Own(token), SyncOrigin::Learner);
         let round = self.confirm(ctx);

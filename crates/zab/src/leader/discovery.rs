@@ -150,9 +150,9 @@ impl Leader {
         Ok(())
     }
 
-    /// Starts synchronization once a quorum has accepted the new epoch. From then on no older leader can
-    /// commit, and this server has everything they committed, so its history becomes the history of the new
-    /// epoch.
+    /// Starts the synchronization phase once a quorum has accepted the new epoch. From then on, no earlier
+    /// leader can commit. This server has every transaction that earlier leaders committed, so the new epoch
+    /// starts from this server's history.
     fn finish_discovery(&mut self, ctx: &mut Context<'_>) {
         let Stage::Promising { epoch, promised } = &self.stage else { return };
         if !ctx.is_quorum(promised) {

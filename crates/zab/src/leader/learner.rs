@@ -10,7 +10,8 @@ pub(super) struct Learner {
     /// The learner's server id. `None` until it has identified itself, and for observers without an id.
     pub(super) server: Option<ServerId>,
     pub(super) kind: LearnerKind,
-    /// Whether the learner discards its log when it receives a snapshot. ZooKeeper does not.
+    /// Whether the learner discards its transaction log when it receives a snapshot from the leader. A
+    /// learner running ZooKeeper keeps its log.
     pub(super) replaces_log: bool,
     /// Whether the leader records this learner's ACKEPOCH and ACK packets for quorum decisions: true for
     /// followers, false for observers. Recorded acknowledgements only count towards a quorum while the
@@ -62,10 +63,10 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) struct Syncing {
     pub(super) mode: SyncMode,
-    /// The last zxid covered by the snapshot or log segment being sent, if any. Nothing else is sent during
-    /// the transfer; new transactions wait on the leader's disk for as long as it takes. NEWLEADER is sent
-    /// last because a snapshot is fuzzy: the learner must receive commits for every transaction the snapshot
-    /// may reflect before it can trust its state.
+    /// The last zxid covered by the snapshot or log segment that is being sent to the learner, if any.
+    /// Nothing else is sent during the transfer, however long it takes; new transactions stay on the leader's
+    /// disk until it ends. NEWLEADER is sent last because snapshots are fuzzy: the learner's state is only
+    /// consistent once it has received the commit of every transaction that the snapshot may include.
     pub(super) sending: Option<Zxid>,
     /// The last committed zxid that has been sent to the learner during synchronization. By acknowledging
     /// NEWLEADER, the learner acknowledges all transactions up to this zxid.
@@ -74,8 +75,8 @@ pub(super) struct Syncing {
     /// there is none. Followers running ZooKeeper 3.8.0 to 3.8.4, 3.9.0 and 3.9.1 send such ACKs
     /// (ZOOKEEPER-4685).
     pub(super) early_ack: Zxid,
-    /// The number of extra transfers from the on-disk log to this learner. The leader makes these transfers
-    /// even though the missing transactions are in memory, to reduce the backlog that must be sent together
+    /// The number of extra batches of transactions sent to this learner from the on-disk log, although they
+    /// were still in memory. Sending them this way reduces the backlog that the leader must send together
     /// with NEWLEADER.
     pub(super) short_rounds: u32,
 }
@@ -96,9 +97,9 @@ pub(super) struct BroadcastProgress {
     /// The last zxid the learner has persisted. Learners acknowledge in order, so one zxid covers all earlier
     /// ones.
     pub(super) acked: Zxid,
-    /// The last zxid for which a COMMIT was sent. COMMITs are held back between NEWLEADER and UPTODATE,
-    /// because followers running ZooKeeper 3.8.5, 3.8.6 and 3.9.2 disconnect if they get one in that window
-    /// for a proposal from before NEWLEADER.
+    /// The zxid of the last COMMIT sent to the learner. The leader sends no COMMITs between NEWLEADER and
+    /// UPTODATE, because followers running ZooKeeper 3.8.5, 3.8.6 or 3.9.2 disconnect if, during that period,
+    /// they receive a COMMIT for a proposal sent before NEWLEADER.
     pub(super) last_commit_sent: Zxid,
     /// The zxid of the oldest proposal that the learner has not acknowledged, and the leader's heartbeat
     /// count when that was first noticed. Used to detect a learner that has stopped acknowledging.
@@ -192,8 +193,8 @@ impl Learner {
         }
     }
 
-    /// Returns whether a snapshot or log segment is still being sent to the learner, so that transactions
-    /// committed in the meantime must be sent to it afterwards.
+    /// Returns whether a snapshot or log segment is still being sent to the learner. If so, transactions that
+    /// are committed during the transfer must be sent after it.
     pub(super) fn is_behind(&self) -> bool {
         matches!(&self.phase, Phase::Syncing(syncing) if !syncing.is_complete())
     }

@@ -114,8 +114,9 @@ impl Leader {
         }
     }
 
-    /// Returns whether a quorum is alive. As in ZooKeeper, a learner that is still synchronizing counts for a
-    /// limited time, since stepping down would only make it start over.
+    /// Returns whether the leader still has a quorum of live servers. As in ZooKeeper, a learner that is
+    /// still synchronizing counts as live for a limited time, because if the leader stepped down, the learner
+    /// would only have to restart its synchronization.
     fn has_quorum(&self, ctx: &Context<'_>, limits: &Limits) -> bool {
         let alive = self.learners.values().filter(|learner| learner.is_alive(self.beats.count, limits));
         let mut servers: BTreeSet<_> = alive.filter_map(Learner::follower).collect();

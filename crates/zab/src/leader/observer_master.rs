@@ -15,7 +15,8 @@ use super::{Beats, Broadcast, Confirmation, Leader, Phase, Stage, StateSummary};
 use crate::context::Context;
 use crate::{CloseReason, LinkId, Ticket};
 
-/// The observers served by a follower, for the lifetime of its link to the leader.
+/// The state of a follower that serves observers (an observer master). It exists for as long as the follower
+/// is connected to the leader.
 #[derive(Debug)]
 pub(crate) struct ObserverMaster {
     /// The leader state machine, reused to serve the observers. It is always in [`Stage::Relaying`], in which
@@ -25,8 +26,8 @@ pub(crate) struct ObserverMaster {
 }
 
 impl ObserverMaster {
-    /// Starts serving observers. This server follows the leader of `epoch` over `link`, and everything up to
-    /// `committed` is committed.
+    /// Starts serving observers from this follower. `link` is its connection to the leader, `epoch` is the
+    /// leader's epoch, and `committed` is the last committed zxid.
     pub(crate) fn begin(ctx: &mut Context<'_>, link: LinkId, epoch: Epoch, committed: Zxid) -> Self {
         ctx.state.history.reserve(ctx.options.observer_master_bytes);
         let observers = Leader {
@@ -80,8 +81,8 @@ impl ObserverMaster {
         debug_assert!(sent.is_ok(), "a packet of this server cannot be read: {sent:?}");
     }
 
-    /// Forwards a leader response to the observer that made the request, in order with the transactions.
-    /// Returns the packet instead if it is meant for this server.
+    /// Forwards a response from the leader to the observer that sent the request, preserving its order
+    /// relative to transactions. If the response is meant for this follower itself, returns it instead.
     pub(crate) fn route_response(
         &mut self,
         ctx: &mut Context<'_>,
@@ -144,9 +145,10 @@ impl ObserverMaster {
 }
 
 impl Leader {
-    /// Returns whether an observer's last zxid is in this epoch but not yet committed here, because the
-    /// observer was connected to a faster follower. Such an observer waits until this server catches up. A
-    /// ZooKeeper follower would instead make it truncate transactions that its clients have already seen.
+    /// Returns whether an observer's last zxid is in the current epoch but has not been committed on this
+    /// follower yet. This happens if the observer was previously connected to a faster follower. The observer
+    /// then waits until this follower catches up, whereas a ZooKeeper follower would make the observer
+    /// truncate transactions that clients have already seen.
     pub(super) fn is_ahead_of_commit(&self, last: Zxid) -> bool {
         last > self.broadcast.committed()
             && Some(last.epoch()) == self.stage.epoch()

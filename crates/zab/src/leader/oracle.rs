@@ -26,9 +26,10 @@ impl Leader {
     }
 }
 
-/// Returns the lowest epoch at or above `least` that this server may start. When leading with the oracle's
-/// permission, one voter uses even epochs and the other odd ones. Even if the oracle wrongly lets both
-/// continue, they then never assign the same zxid to different transactions, which would be undetectable.
+/// Returns the lowest epoch, at or above `least`, that this server may use as a new leader. When leading with
+/// the quorum oracle's permission, one of the two voters uses only even epochs and the other only odd ones.
+/// This prevents them from assigning the same zxid to different transactions, which would be undetectable, if
+/// the oracle wrongly lets both continue.
 pub(super) fn own_epoch(ctx: &Context<'_>, least: Epoch) -> Epoch {
     match ctx.state.oracle.granted().and(ctx.partner()) {
         Some(partner) if least.get().is_multiple_of(2) == (ctx.options.id < partner) => {

@@ -48,7 +48,7 @@ enum ToLeader {
 enum Stage {
     Discovery,
     Receiving,
-    /// NEWLEADER has been received.
+    /// The model learner has received NEWLEADER from the leader.
     Holding,
     Serving,
 }
@@ -475,9 +475,9 @@ impl LeaderHarness {
     }
 }
 
-/// Appends uncommitted transactions to `log`, to model a learner that has diverged from the leader. They are
-/// in the log's last epoch or the next one. They are never from an epoch after `elected`, because this leader
-/// would then not have been elected.
+/// Appends uncommitted transactions to `log`, to model a learner whose history has diverged from the
+/// leader's. The transactions belong to the log's last epoch or the next one. Their epoch never exceeds
+/// `elected`, because such a learner would have won the election instead of this leader.
 fn with_tail(mut log: Vec<Zxid>, disk: &[Zxid], (epoch, len): (u32, u32), elected: Epoch) -> Vec<Zxid> {
     let last = log.last().copied().unwrap_or_default();
     let after = disk.get(log.len()).map_or(Epoch::new(u32::MAX), |next| next.epoch());

@@ -14,10 +14,10 @@ use crate::membership_codec::is_of_type;
 use crate::sabotage::Sabotage;
 use crate::{CloseReason, LinkId};
 
-/// A special value for the zxid field of a forwarded REQUEST, which tells the leader that the request's
-/// session has moved to another server. A follower and its observers share one connection to the leader, so
-/// the leader cannot detect a move between them, and would execute the old request after newer ones. A
-/// ZooKeeper leader ignores the field.
+/// A special value for the zxid field of a forwarded REQUEST. It tells the leader that the request's session
+/// has moved to another server. The leader cannot detect a move between a follower and its observers by
+/// itself, because they share one connection, so it would otherwise execute the old request after newer ones.
+/// A ZooKeeper leader ignores the field.
 pub const SESSION_MOVED: Zxid = Zxid::from_raw(-118);
 
 /// The server whose client made a request.

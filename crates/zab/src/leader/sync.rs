@@ -12,8 +12,9 @@ pub(super) struct SyncView<'a> {
     pub(super) history: &'a History,
     /// The last committed zxid.
     pub(super) committed: Zxid,
-    /// The leader's `currentEpoch` when it was elected. The leader's history is known to be complete up to
-    /// the start of this epoch, and up to the start of the new epoch that it now leads.
+    /// The leader's `currentEpoch` at the time of its election. The leader is known to have every transaction
+    /// that precedes the start of that epoch, and also every transaction that precedes the start of its new
+    /// epoch.
     pub(super) elected_epoch: Epoch,
     pub(super) own_epoch: Epoch,
     /// Whether learners may be synchronized from the on-disk log.
@@ -36,9 +37,10 @@ pub(super) enum SyncChoice {
 /// The point from which a learner is synchronized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SyncStart {
-    /// DIFF: the learner has everything up to this zxid.
+    /// Synchronize with DIFF: the learner already has every transaction up to this zxid.
     Diff(Zxid),
-    /// TRUNC: the learner has uncommitted transactions, and both histories match up to this zxid.
+    /// Synchronize with TRUNC: the learner's history matches the leader's up to this zxid, and its later,
+    /// uncommitted transactions must be removed.
     Trunc(Zxid),
 }
 
@@ -53,7 +55,7 @@ impl SyncStart {
 }
 
 impl SyncView<'_> {
-    /// Chooses the method for a learner whose history ends at `last`.
+    /// Chooses how to synchronize a learner whose last zxid is `last`.
     pub(super) fn choose(&self, last: Zxid) -> SyncChoice {
         if self.force_snapshot || last < Zxid::ZERO {
             return SyncChoice::Snap;
@@ -100,9 +102,10 @@ impl SyncView<'_> {
         Self::truncate_or_snap(last, known)
     }
 
-    /// Chooses TRUNC to `to` if it is in the same epoch as the learner's `last` zxid, and otherwise a
-    /// snapshot. Across epochs the learner's log may not contain `to`, because it may start at a later
-    /// snapshot. A zxid with counter 0 is never in a log, so it cannot be truncated to either.
+    /// Chooses to truncate the learner's log to zxid `to` (TRUNC) if `to` is in the same epoch as the
+    /// learner's `last` zxid, and otherwise chooses a snapshot. If the epochs differ, the learner's log may
+    /// start at a later snapshot and not contain `to`. A snapshot is also chosen if `to` has counter 0,
+    /// because no log contains such a zxid.
     ///
     /// A restored database is a snapshot, not a log entry. A ZooKeeper learner would truncate its log, load that
     /// snapshot again and serve it.
@@ -149,8 +152,8 @@ mod tests {
         SyncChoice::From(SyncStart::Trunc(Zxid::new(Epoch::new(epoch), counter)))
     }
 
-    /// Returns a history with floor (2, 4) and the transactions (2, 5), (2, 6), (4, 1), (4, 2), (6, 1), (6,
-    /// 2), (6, 3).
+    /// Returns a test history that has the transactions (2, 5), (2, 6), (4, 1), (4, 2), (6, 1), (6, 2) and
+    /// (6, 3) in memory, preceded by (2, 4). Zxids are written as (epoch, counter).
     fn history() -> History {
         let mut history = History::after(zxid(2, 4));
         for (epoch, counter) in [(2, 5), (2, 6), (4, 1), (4, 2), (6, 1), (6, 2), (6, 3)] {

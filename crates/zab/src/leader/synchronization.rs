@@ -15,9 +15,9 @@ use crate::membership_codec::in_new_leader;
 use crate::role::Verdict;
 use crate::{CloseReason, LinkId, Output, Role, Ticket};
 
-/// The leader delays NEWLEADER until the data left to send to a learner is at most
-/// `catch_up_bytes / BACKLOG_DIVISOR` bytes. After NEWLEADER is queued, the learner has only `initLimit` to
-/// acknowledge it and new writes are buffered in memory, so little data should be left to send by then.
+/// The divisor that sets how small a learner's backlog must be before the leader sends NEWLEADER: at most
+/// `catch_up_bytes / BACKLOG_DIVISOR` bytes. The backlog should be small because, once NEWLEADER is queued,
+/// the learner has only `initLimit` to acknowledge it and the leader buffers new writes in memory.
 const BACKLOG_DIVISOR: usize = 64;
 
 /// The maximum number of extra log transfers used to shrink a learner's backlog before NEWLEADER is sent. The
@@ -76,8 +76,8 @@ impl Leader {
         }
     }
 
-    /// Starts the chosen synchronization. `in_log` is true if the on-disk log is known to have everything the
-    /// learner lacks.
+    /// Starts synchronizing a learner with the chosen method. `in_log` is true if the on-disk log is known to
+    /// contain every transaction that the learner lacks.
     fn begin_sync(
         &mut self,
         ctx: &mut Context<'_>,
@@ -130,7 +130,8 @@ impl Leader {
         }
     }
 
-    /// Sends a learner the transactions after `has`, the last zxid that it has or was sent.
+    /// Continues synchronizing a learner by sending the transactions after zxid `has`, which is the last one
+    /// that the learner already has or has been sent.
     ///
     /// If few remain and all are in memory, they are sent followed by NEWLEADER. Otherwise the on-disk log is
     /// sent, and this function runs again when that transfer ends. If `in_log` is false, the transactions are
@@ -237,7 +238,7 @@ impl Leader {
         ctx.send_packet(link, QuorumPacket::new_leader(epoch, Bytes::from(members)));
     }
 
-    /// Handles an ACK received after NEWLEADER was sent and before it has been acknowledged.
+    /// Handles an ACK from a learner that has been sent NEWLEADER but has not acknowledged it yet.
     pub(super) fn acknowledge_sync(
         &mut self,
         ctx: &mut Context<'_>,
@@ -298,8 +299,8 @@ impl Leader {
         }
     }
 
-    /// Sends UPTODATE, which lets the learner serve clients, followed by the commits held back since
-    /// NEWLEADER.
+    /// Sends a learner UPTODATE, which allows it to serve clients, and then the COMMITs that the leader has
+    /// withheld since NEWLEADER.
     fn activate(&mut self, ctx: &mut Context<'_>, link: LinkId) {
         let committed = self.broadcast.committed();
         let Some(learner) = self.learners.get_mut(&link) else { return };
@@ -359,8 +360,9 @@ fn send_history(ctx: &mut Context<'_>, link: LinkId, after: Zxid, committed: Zxi
     }
 }
 
-/// Returns whether a learner whose history ends at `has` is so far behind that it should be synchronized from
-/// the on-disk log, up to `logged`, rather than from the in-memory history.
+/// Returns whether a learner is so far behind that the leader should send it transactions from the on-disk
+/// log rather than from memory. `has` is the learner's last zxid, and `logged` is the last zxid that can be
+/// sent from the log.
 fn is_far_behind(ctx: &Context<'_>, has: Zxid, logged: Zxid) -> bool {
     has < logged && ctx.state.history.exceeds(has, ctx.options.catch_up_bytes)
 }
@@ -370,7 +372,8 @@ fn exclusive_end(last: Zxid) -> Zxid {
     Zxid::from_raw(last.raw().saturating_add(1))
 }
 
-/// Returns the first zxid in memory or, if there is none, the zxid after the last one on disk.
+/// Returns the zxid of the oldest transaction in the in-memory history. If that history is empty, returns the
+/// zxid that follows the last transaction on disk.
 fn first_zxid_in_memory(ctx: &Context<'_>) -> Zxid {
     let floor = ctx.state.history.floor();
     match ctx.state.history.after_zxid(floor).next() {

@@ -7,11 +7,11 @@ use zabra_types::Now;
 use crate::context::Context;
 use crate::role::Verdict;
 
-/// How long connection attempts to the leader are retried with very short delays. A Zabra leader is usually
-/// reachable a moment after a failed attempt, and a ZooKeeper leader starts listening about 200 ms after the
-/// deciding vote. No client is served until the connection succeeds.
+/// The initial period during which a learner retries connecting to the leader with very short delays. Retries
+/// are fast because no client is served until the connection succeeds, and the leader is usually ready soon:
+/// a Zabra leader almost immediately, and a ZooKeeper leader about 200 ms after the deciding vote.
 const FAST_RETRY_PERIOD: Duration = Duration::from_millis(500);
-/// The first retry delay, which doubles after each attempt.
+/// The delay before the first retry of the connection to the leader. The delay doubles after each attempt.
 const QUICK_PAUSE_MIN: Duration = Duration::from_millis(2);
 /// The maximum delay between attempts to connect to the leader during the initial `FAST_RETRY_PERIOD`.
 const QUICK_PAUSE_MAX: Duration = Duration::from_millis(10);
@@ -31,13 +31,13 @@ pub(super) struct Connecting {
 }
 
 impl Connecting {
-    /// Creates the state for a first attempt that starts now.
+    /// Creates the retry state for connecting to the leader, with the first attempt starting immediately.
     pub(super) fn begin(ctx: &Context<'_>) -> Self {
         let until = ctx.now + ctx.options.tick * ctx.options.connect_limit;
         Self { begun: ctx.now, pause: QUICK_PAUSE_MIN, failed: 0, retry_at: None, deadline: until }
     }
 
-    /// Creates the state for a first attempt that starts after `pause`.
+    /// Creates the retry state for connecting to the leader, with the first attempt starting after `pause`.
     pub(super) fn begin_after(ctx: &Context<'_>, pause: Duration) -> Self {
         let (at_once, begun) = (Self::begin(ctx), ctx.now + pause);
         Self { begun, retry_at: Some(begun), deadline: at_once.deadline + pause, ..at_once }

@@ -9,14 +9,15 @@ use crate::CloseReason;
 pub(super) enum Continuity {
     /// The next transaction in sequence.
     Next,
-    /// The zxid is not new. This is normal around the point where synchronization ends. It also happens when
-    /// a ZooKeeper leader cannot parse a request: the leader then reuses its last zxid, which can have
-    /// counter 0.
+    /// The learner has already received this zxid or a later one. This is normal around the end of
+    /// synchronization. It also happens when a ZooKeeper leader cannot parse a request, because that leader
+    /// then reuses its last zxid (which can have counter 0).
     Duplicate,
 }
 
-/// Classifies transaction `next` from the leader of `epoch`, given the previous transaction `last`. A gap
-/// within an epoch or at its start means data loss and is an error (ZOOKEEPER-4925).
+/// Checks whether zxid `next`, received from the leader of `epoch`, directly follows the previous zxid `last`
+/// or is a duplicate. Returns an error if zxids were skipped within an epoch or at its start, because that
+/// means data loss (ZOOKEEPER-4925).
 pub(super) fn check_continuity(epoch: Epoch, last: Zxid, next: Zxid) -> Result<Continuity, CloseReason> {
     if next <= last || next.counter() == 0 {
         return Ok(Continuity::Duplicate);

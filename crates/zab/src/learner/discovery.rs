@@ -17,7 +17,7 @@ use crate::{CloseReason, StoreOp, Ticket};
 pub(super) enum Discovery {
     /// FOLLOWERINFO or OBSERVERINFO was sent; waiting for LEADERINFO.
     Introduced,
-    /// The offered epoch is being persisted, which must finish before ACKEPOCH is sent.
+    /// The learner is persisting the leader's new epoch, and must finish doing so before it sends ACKEPOCH.
     Promising { epoch: Epoch, ticket: Ticket },
     /// ACKEPOCH was sent; waiting for DIFF, TRUNC or SNAP. `last` is the zxid reported in ACKEPOCH. If it is
     /// [`Zxid::NONE`], the leader must send a snapshot.

@@ -17,8 +17,8 @@ pub(super) struct ProposalTracker {
     committed: Zxid,
     /// Received but uncommitted proposals, in order.
     pending: VecDeque<Zxid>,
-    /// Proposals to acknowledge individually once they are flushed. A ZooKeeper leader disconnects a learner
-    /// that skips one.
+    /// The proposals that this learner must acknowledge once they are flushed. Each gets its own ACK, because
+    /// a ZooKeeper leader disconnects a learner that skips a proposal.
     unacknowledged: VecDeque<Zxid>,
 }
 
@@ -61,8 +61,8 @@ impl ProposalTracker {
         Ok(())
     }
 
-    /// Queues an ACK for a received proposal, even a duplicate. Proposals from earlier epochs are skipped,
-    /// since the leader does not wait for them.
+    /// Queues an ACK for a received proposal, even if the proposal is a duplicate. Proposals from earlier
+    /// epochs get no ACK, because the leader does not expect one.
     pub(super) fn queue_ack(&mut self, zxid: Zxid) {
         if self.kind == LearnerKind::Follower && zxid.epoch() == self.epoch {
             self.unacknowledged.push_back(zxid);

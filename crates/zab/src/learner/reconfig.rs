@@ -9,8 +9,8 @@ use crate::CloseReason;
 use crate::context::Context;
 use crate::membership_codec::proposed_by;
 
-/// If the transaction in `payload` is a reconfiguration, records its membership as proposed. Called before
-/// the transaction is appended, so that the membership is persisted first.
+/// If the transaction in `payload` is a reconfiguration, records the new membership as proposed. Called
+/// before the transaction is appended to the log, because the membership must be persisted first.
 pub(super) fn note_proposal(ctx: &mut Context<'_>, payload: &[u8]) -> Result<(), CloseReason> {
     if ctx.options.reconfig
         && let Some(members) = proposed_by(payload)?
@@ -27,8 +27,9 @@ pub(super) fn note_proposal(ctx: &mut Context<'_>, payload: &[u8]) -> Result<(),
     Ok(())
 }
 
-/// Activates the reconfiguration committed at zxid `change`, which names `designated` as the leader. Returns
-/// whether this server stays connected or must switch leader or role.
+/// Activates the reconfiguration that was committed at zxid `change`. `designated` is the leader of the new
+/// configuration. The result says whether this server keeps its connection or must switch to another leader
+/// or role.
 pub(super) fn activate(
     ctx: &mut Context<'_>,
     line: &LeaderLink,
@@ -71,8 +72,8 @@ pub(super) fn activate_received(
     (own_kind(ctx) != line.kind).then_some(Ok(Transition::SwitchTo(line.leader)))
 }
 
-/// Returns whether this server is a follower or an observer in the active membership. A non-member is treated
-/// as a non-voting follower, since it may become a member.
+/// Returns this server's learner kind (follower or observer) according to the active membership. A non-member
+/// is treated as a non-voting follower, since it may become a member.
 fn own_kind(ctx: &Context<'_>) -> LearnerKind {
     match ctx.membership.committed().role(ctx.options.id) {
         Some(PeerRole::Observer) => LearnerKind::Observer,

@@ -13,8 +13,8 @@ use super::{LearnerKind, sync_limit};
 use crate::context::Context;
 use crate::rng::SplitMix64;
 
-/// The followers (observer masters) that an observer tries to connect to instead of the leader, and its
-/// progress through them.
+/// The list of followers (observer masters) that an observer tries to connect to instead of the leader, and
+/// the observer's current position in that list.
 #[derive(Debug)]
 pub(crate) struct Route {
     /// The followers to try. Empty if the learner connects directly to the leader.

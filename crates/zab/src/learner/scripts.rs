@@ -41,8 +41,8 @@ struct LearnerWorld {
     received: BTreeMap<LinkId, Tree>,
     /// The most recently requested link.
     link: Option<LinkId>,
-    /// The election round used by the script's last `follow` command. Each command uses a new round, so that
-    /// the peer does not back off before reconnecting to the leader.
+    /// The election round used by the test script's last `follow` command. Each `follow` uses a new round,
+    /// because the peer would otherwise treat it as a retry and delay its connection to the leader.
     round: i64,
     lines: Vec<String>,
 }

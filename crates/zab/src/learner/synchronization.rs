@@ -33,7 +33,8 @@ use crate::restore::may_skip_restore;
 use crate::sabotage::Sabotage;
 use crate::{CloseReason, LinkId, Output, StoreOp, Ticket};
 
-/// The state of a learner from DIFF, TRUNC or a completely received SNAP until UPTODATE.
+/// The state of a learner while it synchronizes with the leader. This phase starts with DIFF, TRUNC or a
+/// fully received snapshot, and ends with UPTODATE.
 #[derive(Debug)]
 pub(super) struct Synchronization {
     base: SyncBase,
@@ -50,17 +51,19 @@ pub(super) struct Synchronization {
     members: Option<Arc<Members>>,
 }
 
-/// The starting state to which a synchronizing learner adds the leader's transactions.
+/// The data that a learner starts from during synchronization: its existing log, its truncated log or the
+/// leader's snapshot. The leader's transactions are added on top.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SyncBase {
     /// This server's existing log (DIFF). The leader's transactions are appended to it as they arrive.
     History,
-    /// This server's history after a pending truncation. Transactions are buffered until it completes,
-    /// because nothing may be appended if it fails.
+    /// The learner starts from its own log, once the pending truncation has completed. The leader's
+    /// transactions are buffered until then, because none may be appended if the truncation fails.
     Truncation(Ticket),
-    /// The leader's snapshot, which replaces this server's database on NEWLEADER. Until then the old database
-    /// remains valid for another election. Transactions committed in the meantime are applied to the new
-    /// database without being logged, since the snapshot written to disk will contain them.
+    /// The learner starts from the leader's snapshot, which replaces the local database when NEWLEADER
+    /// arrives. Until then, the old database stays valid in case of another election. Transactions committed
+    /// in the meantime are applied to the new database but not logged, because they will be part of the
+    /// snapshot that is written to disk.
     Database {
         /// The zxid from the SNAP packet.
         zxid: Zxid,
@@ -82,8 +85,9 @@ enum Stage {
 }
 
 impl Synchronization {
-    /// Handles DIFF, which means that the leader's history extends this server's. Local transactions after
-    /// `committed` are kept, but stay pending until the leader commits them.
+    /// Handles a DIFF packet, which means that the leader's history is a continuation of this server's
+    /// history. Local transactions after `committed` are kept, but stay pending until the leader commits
+    /// them.
     pub(super) fn continue_history(
         ctx: &Context<'_>,
         line: &LeaderLink,
@@ -100,7 +104,8 @@ impl Synchronization {
         Self::begin(SyncBase::History, decisions, history.last())
     }
 
-    /// Handles TRUNC: the leader's history continues from `last`.
+    /// Handles a TRUNC packet by truncating this server's log to zxid `last`. The leader then sends the
+    /// transactions after `last`.
     pub(super) fn truncate(ctx: &mut Context<'_>, line: &LeaderLink, epoch: Epoch, last: Zxid) -> Self {
         if last == ctx.state.history.last() {
             return Self::continue_history(ctx, line, epoch, last);
@@ -111,8 +116,8 @@ impl Synchronization {
         Self::begin(SyncBase::Truncation(ticket), ProposalTracker::begin(epoch, line.kind, remains), remains)
     }
 
-    /// Handles SNAP: the leader's history continues from a snapshot that contains everything up to `zxid`,
-    /// and possibly effects of later transactions.
+    /// Handles a SNAP packet: this server's history is to be replaced by the leader's snapshot. The snapshot
+    /// contains every transaction up to `zxid`, and possibly the effects of later ones.
     pub(super) fn replace_history(line: &LeaderLink, epoch: Epoch, zxid: Zxid) -> Self {
         Self::begin(
             SyncBase::Database { zxid, applied: zxid },
@@ -135,8 +140,8 @@ impl Synchronization {
         self.base == SyncBase::Truncation(ticket)
     }
 
-    /// Returns whether a packet of this kind may be sent. Only PING replies are allowed, and only after the
-    /// ACK of NEWLEADER.
+    /// Returns whether this learner may send a packet of this kind during synchronization. Only PING replies
+    /// are allowed, and only after NEWLEADER has been acknowledged.
     pub(super) fn may_send(&self, kind: PacketKind) -> bool {
         self.stage == Stage::Acknowledged && kind == PacketKind::Ping
     }
@@ -255,7 +260,8 @@ impl Synchronization {
         }
     }
 
-    /// Queues an ACK for any proposal received after NEWLEADER, because a ZooKeeper leader waits for it.
+    /// Queues an ACK for a proposal that was received after NEWLEADER, because a ZooKeeper leader expects an
+    /// ACK for each such proposal.
     fn acknowledge_later(&mut self, zxid: Zxid) {
         if self.stage != Stage::Receiving {
             self.proposals.queue_ack(zxid);
@@ -313,9 +319,9 @@ impl Synchronization {
         Ok(())
     }
 
-    /// Replaces this server's database with the leader's snapshot plus the transactions committed since,
-    /// first in memory and then on disk. The snapshot is fuzzy, but every transaction it may reflect arrived
-    /// before NEWLEADER, so the result is consistent.
+    /// Replaces this server's database, first in memory and then on disk, with the leader's snapshot plus the
+    /// transactions committed after it. The result is consistent even though the snapshot is fuzzy, because
+    /// the leader sent every transaction that the snapshot may include before it sent NEWLEADER.
     fn adopt_database(&mut self, ctx: &mut Context<'_>, link: LinkId, zxid: Zxid, applied: Zxid) {
         ctx.out.push(Output::AdoptSnapshot { link, zxid });
         let state = &mut *ctx.state;

@@ -25,15 +25,15 @@ enum PeerEvent {
     Accept,
     Connected,
     NotConnected,
-    /// Closes the open link selected by this number.
+    /// Closes one of the open quorum connections. The number selects which one.
     Close(usize),
     Packet(usize, QuorumPacket),
     Database(usize),
     Sent(usize),
     Disk,
-    /// Runs this many steps of a normal exchange in which another server leads the peer under test.
+    /// Simulates a well-behaved leader that the peer under test follows, for this many protocol steps.
     Lead(usize),
-    /// Runs this many steps of a normal exchange in which another server follows the peer under test.
+    /// Simulates a well-behaved follower of the peer under test, for this many protocol steps.
     Follow(usize),
     Propose,
     Send(usize, QuorumPacket),
@@ -215,7 +215,8 @@ impl PeerHarness {
         self.input(Input::Notified { from: id(from), notification });
     }
 
-    /// Plays the first `steps` steps of server 3 leading this peer into the broadcast phase.
+    /// Simulates server 3 becoming the leader of the peer under test and taking it to the broadcast phase.
+    /// Stops after `steps` protocol steps.
     fn lead(&mut self, steps: usize) {
         let epoch = Epoch::new(self.peer.accepted_epoch().get() + 1);
         let beginning = Zxid::new(epoch, 0);
@@ -239,7 +240,8 @@ impl PeerHarness {
         }
     }
 
-    /// Plays the first `steps` steps of server 1 electing and following this peer.
+    /// Simulates server 1 voting for the peer under test and then following it. Stops after `steps` protocol
+    /// steps.
     fn follow(&mut self, steps: usize) {
         let link = self.links.last().copied();
         for step in 0..steps {

@@ -9,15 +9,16 @@ use zabra_types::ServerId;
 
 use crate::election::Vote;
 
-/// The first retry delay is `tickTime` halved this many times. Each further failure doubles the delay, up to
-/// one tick.
+/// Sets the first retry delay for joining a leader to `tickTime / 2^HALVINGS`. Each further failure doubles
+/// the delay, up to one tick.
 const HALVINGS: u32 = 4;
 
 /// The number of consecutive failures to join one leader.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
-    /// The leader that this server last tried to join, with its election round and epoch. A different
-    /// election result is tried without delay, so failover is not slowed down.
+    /// The leader that this server last tried to join, with its election round and epoch. The retry delay
+    /// applies only while an election gives this same result, so that failover to a new leader is not slowed
+    /// down.
     target: Option<(ServerId, i64, i64)>,
     failures: u32,
 }

@@ -144,8 +144,8 @@ pub(super) fn heal(cluster: &mut Cluster) {
     panic!("the servers did not agree on a leader; roles: {:?}", roles(cluster));
 }
 
-/// Wipes the disk of each non-member that has accepted a later epoch than the leader's. Such a server could
-/// otherwise never join: the leader rejects it, and does not start a new election for a non-member.
+/// Wipes the disk of each non-member that has accepted a later epoch than the leader's. Otherwise such a
+/// server could never join, because the leader rejects it and a non-member cannot cause a new election.
 fn wipe_rejected_non_members(cluster: &mut Cluster) {
     let peers = || cluster.servers.iter().filter_map(|(id, server)| Some((*id, server.peer.as_ref()?)));
     let Some((_, leader)) = peers().find(|(_, peer)| matches!(peer.role(), Role::Leading(_))) else { return };

@@ -43,7 +43,8 @@ impl RoleViability {
         }
     }
 
-    /// Returns when the result of [`Self::should_leave`] may change without any input.
+    /// Returns the next time at which the result of [`Self::should_leave`] can change merely because time has
+    /// passed.
     pub(super) fn next_deadline(&self, own: &PeerData) -> Option<Now> {
         self.quorum_lost.map(|lost| lost + own.options.finalize_wait)
     }

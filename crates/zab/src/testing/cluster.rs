@@ -19,7 +19,8 @@ use crate::{CloseReason, Input, LinkId, Options, Output, Peer, Role};
 /// outgoing connections.
 const ACCEPTED: u64 = 1 << 63;
 
-/// A placeholder that replaces the link ids of a crashed server, because the restarted server reuses them.
+/// A placeholder for the link ids of a crashed server. The old ids must be replaced because the server uses
+/// them again after a restart.
 const NO_LINK: LinkId = LinkId(0);
 
 /// A simulated ensemble.
@@ -76,7 +77,7 @@ struct Wire {
     to: [VecDeque<Item>; 2],
 }
 
-/// The index, in the two-element arrays of `Wire`, of the end that opened the simulated connection.
+/// The index of the connecting end of a simulated connection in the two-element arrays of `Wire`.
 const DIALLER: usize = 0;
 const ACCEPTOR: usize = 1;
 

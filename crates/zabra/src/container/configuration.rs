@@ -88,8 +88,8 @@ impl Variables {
         words.map(|word| word.trim_matches(QUOTES)).filter(|word| !word.is_empty())
     }
 
-    /// Parses a variable as a port number. Kubernetes sets `ZOO_PORT=tcp://...` if a service named `zoo`
-    /// exists.
+    /// Returns the environment variable `name` as a port number, or `None` if it is not one. For example,
+    /// Kubernetes sets `ZOO_PORT=tcp://...` if a service named `zoo` exists.
     fn port(&self, name: &str) -> Option<u16> {
         self.get(name)?.parse().ok()
     }
@@ -106,7 +106,8 @@ impl Variables {
     }
 }
 
-/// Strips surrounding quotes, which Compose lists and Docker's `--env-file` leave in the value.
+/// Strips the quotes around an environment variable's value. Docker Compose's list syntax and Docker's
+/// `--env-file` pass such quotes through as part of the value.
 fn unquoted(value: &str) -> &str {
     let inside = |quote: &char| {
         value.strip_prefix(*quote)?.strip_suffix(*quote).filter(|inside| !inside.contains(*quote))
@@ -114,8 +115,8 @@ fn unquoted(value: &str) -> &str {
     QUOTES.iter().find_map(inside).unwrap_or(value)
 }
 
-/// Rejects settings that only other images understand. Ignoring them would start an ensemble member
-/// standalone and without its data.
+/// Rejects settings that only other ZooKeeper images understand. If they were ignored, a server that is meant
+/// to be an ensemble member would start standalone and without its data.
 pub(super) fn check(variables: &Variables) -> Result<(), String> {
     if variables.get("ZOO_SERVER_ID").is_some() && variables.get("ZOO_MY_ID").is_none() {
         return Err("ZOO_SERVER_ID has no effect here: use ZOO_MY_ID".to_owned());
@@ -226,9 +227,9 @@ pub(super) struct StatefulSetMember {
 /// The number of StatefulSet hosts after the initial members that are probed for an existing ensemble.
 const LATER_HOSTS_PROBED: u32 = 4;
 
-/// Derives the member line and peers of `host` from its StatefulSet ordinal, or returns `None` if the members
-/// are not named that way. For example, `zoo-3` is an additional server if the initial members are `zoo-0` to
-/// `zoo-2`.
+/// Derives the `server.N` line and the peers of `host` from its StatefulSet ordinal. For example, if the
+/// initial members are `zoo-0` to `zoo-2`, then `zoo-3` is an additional server. Returns `None` if the
+/// members' host names do not follow this pattern.
 pub(super) fn stateful_set_member(variables: &Variables, host: &str) -> Option<StatefulSetMember> {
     let ordinal_of = |name: &str| {
         name.rsplit_once('-').and_then(|(set, number)| Some((set.to_owned(), number.parse::<u32>().ok()?)))
@@ -265,9 +266,9 @@ pub(super) fn stateful_set_member(variables: &Variables, host: &str) -> Option<S
     (!seat.line.is_empty()).then_some(seat)
 }
 
-/// Returns the server id for `host`: `ZOO_MY_ID` if set, otherwise the id of the member with that host name,
-/// so that all containers of a set can share the same variables. Members are read from `zoo.cfg` if it
-/// exists. Returns `None` if the id is ambiguous.
+/// Returns the server id for `host`. This is `ZOO_MY_ID` if it is set, otherwise the id of the member with
+/// that host name; the lookup lets all containers share the same environment variables. Members are read from
+/// `zoo.cfg` if it exists. Returns `None` if the id is ambiguous.
 pub(super) fn own_id<'a>(variables: &'a Variables, zoo_cfg: &'a str, host: &str) -> Option<&'a str> {
     let members = |lines: &mut dyn Iterator<Item = &'a str>| -> Vec<_> {
         lines.filter_map(|line| line.trim().strip_prefix("server.")?.split_once('=')).collect()

@@ -59,14 +59,14 @@ impl Directories {
         }
     }
 
-    /// Returns whether this container start writes `zoo.cfg` from the environment variables. It does if the
-    /// default file is missing or `ZOO_CFG_RENEW` is `true`.
+    /// Returns whether `zoo.cfg` is to be generated from the environment variables at this startup. That is
+    /// the case if the default file is missing or `ZOO_CFG_RENEW` is `true`.
     pub(super) fn is_generated(&self, variables: &Variables) -> bool {
         !self.is_custom_file && (!self.file.exists() || variables.get("ZOO_CFG_RENEW") == Some("true"))
     }
 
-    /// Takes the data directories from the configuration that the server will read. An unreadable file is
-    /// left for the server to report.
+    /// Updates the data directory paths to those in the server's configuration. If the configuration file is
+    /// unreadable, the server reports the error later.
     pub(super) fn use_configured_data_dirs(&mut self, variables: &Variables) {
         let is_generated = self.is_generated(variables);
         let properties = if is_generated {

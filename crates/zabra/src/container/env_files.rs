@@ -42,8 +42,8 @@ pub(super) fn check(conf: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns whether a line sets system properties, could import them from elsewhere, or selects another
-/// configuration.
+/// Returns whether a line of `zookeeper-env.sh` or `java.env` may affect the server's settings: it sets
+/// system properties, could load them from elsewhere, or selects another configuration.
 fn may_configure(line: &str, variable: impl Fn(&str) -> Option<String>) -> bool {
     if line.trim_start().starts_with('#') {
         return false;

@@ -38,8 +38,8 @@ const RESTRICT_WHEN_OFF: [(&str, &str); 3] = [
     ("ZOOKEEPER_ADMIN_ENABLE_SERVER", NO_ADMIN),
 ];
 
-/// Rejects variables that, if ignored, would leave the server less secure than intended or start an ensemble
-/// member standalone.
+/// Rejects environment variables meant for other ZooKeeper images if ignoring them would make the server less
+/// secure than intended, or make an ensemble member start standalone.
 pub(super) fn check(variables: &Variables, is_generated: bool) -> Result<(), String> {
     for (name, value) in variables.iter() {
         let is_done =

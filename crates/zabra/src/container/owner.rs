@@ -43,7 +43,8 @@ pub(super) fn drop_root(data: &[&Path], configuration: Option<&Path>) -> Result<
     Err(Failure::new(Code::Unexpected, format!("cannot switch to user {USER}: {error}. {ADVICE}")))
 }
 
-/// Re-executes this program in the same process, which keeps the container alive. Returns only on failure.
+/// Re-executes this program within the same process, because the container would stop if the process exited.
+/// Returns only on failure.
 pub(super) fn restart() -> Failure {
     match this_program() {
         Ok(mut command) => {

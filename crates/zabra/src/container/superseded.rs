@@ -18,8 +18,8 @@ use zabra_types::Members;
 use super::directories::Directories;
 use super::{not_writable, write};
 
-/// The name of the marker file that tells the next start to move this server's data aside. The file is in the
-/// data directory and holds the newer member list reported by other servers.
+/// The name of the marker file that makes this server move its data out of the way at the next startup. The
+/// file is in the data directory and contains the newer member list that other servers reported.
 const MARKER: &str = "superseded";
 
 pub(super) fn mark(data_dir: &Path, members: &Members) -> Result<(), Failure> {

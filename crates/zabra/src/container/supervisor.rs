@@ -57,8 +57,8 @@ impl<'a> ContainerSupervisor<'a> {
         }
     }
 
-    /// Polls the servers that were added after the initial members for their member list. Polling is needed
-    /// because members that already have a leader never contact this server.
+    /// Fetches the current member list by polling the servers that were added after the initial members. This
+    /// server has to ask, because members that already have a leader never contact it.
     async fn search(&self, founding: &Founding) -> Result<(), Failure> {
         let (mut pause, longest) = SEARCH_PAUSES;
         while !self.later.is_empty() && founding.may_be_superseded() {

@@ -3,7 +3,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::{debug, warn};
 
-/// Below this limit, a server with many clients may run out of file descriptors.
+/// The open file limit below which a server with many clients may run out of file descriptors.
 const LOW_FILE_LIMIT: u64 = 4096;
 
 /// Raises the soft limit on open files to the hard limit, as the JVM does, and warns if it is still low.

@@ -19,19 +19,20 @@ const TEMPORARY: &str = "/tmp";
 /// ZooKeeper's main class.
 const CLASS: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
 
-/// The JVM name written to this server's `hsperfdata` file, which distinguishes the file from those of real
-/// JVMs.
+/// The JVM name that this server writes to its `hsperfdata` file. The name distinguishes Zabra's files from
+/// those of real JVMs.
 const NAME: &str = "Zabra";
 
 /// The size of the `hsperfdata` file. Java requires a multiple of the page size, which can be up to 64 KiB.
-/// The padding is sparse.
+/// The file is sparse, so the padding uses no disk space.
 const SIZE: u64 = 64 * 1024;
 
 /// This process's entry in the `jps` list. Dropping it removes the entry.
 #[derive(Debug)]
 pub(crate) struct JpsEntry {
     path: PathBuf,
-    /// Locked for the life of the process, because newer JVMs treat an unlocked file as stale.
+    /// The open `hsperfdata` file. It stays locked while the process runs, because newer JVMs treat an
+    /// unlocked file as stale.
     _file: File,
 }
 
@@ -85,8 +86,8 @@ fn user() -> String {
     named.filter(|name| !name.is_empty() && !name.contains('/')).unwrap_or(id)
 }
 
-/// Checks that only we can write to the directory. In `/tmp`, any user could have created it, or a symlink
-/// with its name.
+/// Checks that only the current user can write to the `hsperfdata` directory. The directory is in `/tmp`,
+/// where any other user could have created it or put a symlink in its place.
 fn check_owner(dir: &Path) -> io::Result<()> {
     let found = fs::symlink_metadata(dir)?;
     if found.is_dir() && found.uid() == geteuid().as_raw() && found.mode() & 0o022 == 0 {
@@ -96,7 +97,8 @@ fn check_owner(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the files of servers that exited without cleaning up, as JVMs do with theirs.
+/// Removes the `hsperfdata` files left by Zabra servers that exited without cleaning up. JVMs do the same for
+/// their own files.
 fn remove_stale_files(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let pid = entry.file_name().to_str().and_then(|name| name.parse().ok()).and_then(Pid::from_raw);
@@ -106,8 +108,8 @@ fn remove_stale_files(dir: &Path) {
     }
 }
 
-/// Returns whether an `hsperfdata` file was written by a Zabra server and is no longer locked. Checking the
-/// pid is not enough, since it may belong to a process in another container.
+/// Returns whether an `hsperfdata` file was written by a Zabra server and is no longer locked. The lock is
+/// checked rather than the pid, because the server may be running in another container.
 fn is_stale(path: &Path) -> bool {
     let has_our_size = fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() == SIZE);
     has_our_size

@@ -13,7 +13,7 @@ use zabra_probe::{self as probe, ProbeResult};
 
 const HOSTNAME_VERIFICATION: &str = "zookeeper.ssl.hostnameVerification";
 
-/// Prints the mode of the local server at `address`. Scripts search for this line.
+/// Prints the `Mode:` line for the local server at `address`. Users' scripts search the output for this line.
 pub(crate) fn run(address: &str, is_secure: bool) -> Result<(), Failure> {
     let mode = if is_secure {
         let flags = Flags::of_status(|name| std::env::var_os(name));

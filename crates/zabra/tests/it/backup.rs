@@ -20,7 +20,8 @@ const SUPER_AUTH: &str = "digest:super:secret";
 const GZIP: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\x2b\xc9\xc8\x2c\x56\x00\xa2\xbc\xfc\x12\x85\x44\x85\xe2\xbc\xc4\x82\xe2\x8c\xfc\x12\x00\x35\x17\x85\x5e\x16\x00\x00\x00";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A server, and a working directory for commands that use it as the super user.
+/// A test fixture with a server and a working directory. Commands run in that directory and connect to the
+/// server as the super user.
 struct Rig {
     server: ServerProcess,
     client: Client,
@@ -104,8 +105,9 @@ fn connect(server: &ServerProcess) -> Client {
     builder.connect_blocking(&server.addr().to_string()).unwrap()
 }
 
-/// Takes backups with `options` while a client repeatedly sets many znodes to one number in a single multi.
-/// In each backup, all of these znodes must have the number that was current at the backup's zxid.
+/// Checks that backups taken with `options` are consistent under load. A client repeatedly sets many znodes
+/// to the same number in one multi request. In each backup, all of these znodes must contain the number that
+/// was current at the backup's zxid.
 fn check_exact_under_load(rig: &Rig, options: &[&str]) {
     let paths: Vec<_> = (0..20).map(|number| format!("/n{number}")).collect();
     paths.iter().for_each(|path| rig.create(path, &"0".repeat(8000)));

@@ -1,4 +1,4 @@
-//! Tests of `zabra archive` on a copy of the recorded archive of format 1.
+//! Tests of `zabra archive`, run on a copy of a checked-in archive in format version 1.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

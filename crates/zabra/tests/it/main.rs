@@ -20,8 +20,9 @@ mod shell_extra;
 mod toolkits;
 mod tutorials;
 
-/// The binary under test. `cargo xtask test` sets `ZABRA_BIN` to the binary that users build, because the one that Cargo
-/// builds for tests has the features of all dev-dependencies turned on.
+/// Returns the path of the `zabra` binary under test. `cargo xtask test` sets `ZABRA_BIN` to a binary built
+/// the way users build it, because the binary that Cargo builds for tests also has the features of all
+/// dev-dependencies enabled.
 fn zabra_bin() -> &'static str {
     static PATH: std::sync::OnceLock<String> = std::sync::OnceLock::new();
     PATH.get_or_init(|| std::env::var("ZABRA_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zabra").to_owned()))

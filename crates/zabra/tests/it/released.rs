@@ -13,7 +13,8 @@ use zabra_testkit::{ZooCfg, free_port};
 
 /// The JVM flags with which earlier releases wrote the recorded test data.
 const FLAGS: &str = "-Dzookeeper.extendedTypesEnabled=true -Dzookeeper.admin.enableServer=false";
-/// The first client, quorum and election port in the recorded configuration files.
+/// The lowest client port, quorum port and election port used in the configuration files recorded from
+/// earlier releases.
 const RECORDED_PORTS: [u16; 3] = [20951, 21051, 21151];
 
 /// A temporary copy of one release's data.
@@ -55,8 +56,8 @@ impl Recording {
         Running(process.unwrap())
     }
 
-    /// Starts a standalone server on the directory `data` in this copy of an earlier release's data. Returns
-    /// the process and its address once it is serving.
+    /// Starts a standalone server on the subdirectory `data` of this copy of an earlier release's files.
+    /// Waits until the server is serving, and returns its process and address.
     fn start_standalone(&self, data: &str) -> (Running, String) {
         let port = free_port().unwrap();
         let config = ZooCfg::new().with_data_dir(self.path(data)).with_loopback_client_port(port);
@@ -91,8 +92,8 @@ impl Recording {
         parse_nodes(&fs::read_to_string(self.path(file)).unwrap())
     }
 
-    /// Asserts that a server has exactly the znodes in `recorded`, which an earlier release wrote, with the
-    /// same field values. Fields added since are allowed.
+    /// Asserts that a server has exactly the znodes in `recorded`, with the field values that an earlier
+    /// release recorded. Fields that were added in later releases are ignored.
     fn assert_holds(&self, server: &str, recorded: &[Value]) {
         let found =
             parse_nodes(&(shell(server, &["tree", "/", "--json"]) + &shell(server, &["export", "/"])));

@@ -11,8 +11,8 @@ use std::process::{Command, Output};
 use tempfile::TempDir;
 use zabra_testkit::{ZooCfg, free_port};
 
-/// The first line that `zkServer.sh` prints to standard error. It starts like ZooKeeper's JMX notice, for
-/// tools that match on that.
+/// The first line that `zkServer.sh` prints to standard error. It begins like ZooKeeper's JMX notice, because
+/// some tools search for that text.
 const JMX: &str =
     "ZooKeeper JMX enabled by default: Zabra has no JMX; use mntr or the admin server for metrics";
 

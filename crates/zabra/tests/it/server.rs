@@ -44,7 +44,7 @@ impl RunningServer {
         Self { process, stderr_lines, banner }
     }
 
-    /// Returns the value of the startup banner line labelled `word`.
+    /// Returns the value from the line of the server's startup banner that has the label `word`.
     fn banner_value(&self, word: &str) -> &str {
         let mut lines = self.banner.iter().filter_map(|line| line.strip_prefix("  ")?.strip_prefix(word));
         lines.next().unwrap_or_else(|| panic!("no {word} in {:#?}", self.banner)).trim()

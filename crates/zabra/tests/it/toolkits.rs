@@ -59,8 +59,8 @@ fn text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// Returns the output lines without the contents of multi transactions, which ZooKeeper 3.9 prints as raw
-/// bytes and Zabra decodes.
+/// Returns the lines of a log dump, omitting the contents of multi transactions. Those cannot be compared,
+/// because ZooKeeper 3.9 prints them as raw bytes while Zabra decodes them.
 fn comparable(output: &Output) -> Vec<String> {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let mut in_multi = false;

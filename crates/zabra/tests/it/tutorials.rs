@@ -18,8 +18,8 @@ const FIRST_STEPS: &str = include_str!("../../../../docs/start/first-steps.md");
 const MIGRATE: &str = include_str!("../../../../docs/start/migrate.md");
 const BACKUP: &str = include_str!("../../../../docs/operate/backup.md");
 
-/// The time limit for a tutorial script. It is shorter than nextest's timeout, so that a hanging script still
-/// has its output printed and its servers killed.
+/// The time limit for a tutorial script. It must expire before nextest's own timeout, so that the test can
+/// still print a hanging script's output and kill its servers.
 const TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Returns the contents of the code blocks in `language`, in order.
@@ -113,8 +113,8 @@ fn migration_commands_start_a_server_from_a_zookeeper_configuration() {
     assert!(output.ends_with("standalone\n"), "{output}");
 }
 
-/// Runs a script of the backup page with its system paths inside the working directory. A script has no
-/// terminal on which to confirm a restore.
+/// Runs a script from the manual's backup page, with system paths redirected into the working directory. The
+/// script is also adjusted to restore without confirmation, because it has no terminal.
 fn run_backup_page(script: &str) -> String {
     let script = script.replace("/etc/zookeeper/conf/", "./").replace("/var/lib/", "./");
     run(&format!(

@@ -9,8 +9,8 @@ use super::seen::WitnessClient;
 use super::{Counts, Order};
 use crate::{Failure, chain};
 
-/// A test client that competes for a recipe, with its session, its connection to the witness (the server that
-/// checks all clients' actions), and the scenario's parameters.
+/// A test client that competes for a lock or another recipe. Contains its session, the scenario's parameters
+/// and a connection to the witness server, which checks the actions of all clients.
 pub(super) struct Contender<'a> {
     pub(super) who: &'a str,
     pub(super) client: Client,
@@ -71,8 +71,8 @@ impl<'a> Contender<'a> {
     }
 
     /// Simulates holding a lock or staying in a barrier, by sleeping for a random 50% to 100% of the
-    /// scenario's `stay` time. The lower bound keeps a client from leaving a barrier before all clients have
-    /// seen each other.
+    /// scenario's `stay` time. The 50% minimum gives all clients time to see each other in a barrier before
+    /// the first one leaves.
     pub(super) async fn stay(&self) {
         let most = self.order.number("stay").max(1) * 1000;
         tokio::time::sleep(Duration::from_micros(fastrand::u64(most / 2..=most))).await;

@@ -14,8 +14,8 @@ use crate::Failure;
 const ITEM_WAIT: Duration = Duration::from_millis(200);
 
 impl Contender<'_> {
-    /// Opens this client's `Receipt` znode, which recipes use to learn whether a write succeeded after a
-    /// connection loss. It is a sibling of the scenario's root.
+    /// Opens this client's `Receipt` znode, which is stored next to the scenario's root znode. After a
+    /// connection loss, recipes use the receipt to find out whether a write succeeded.
     async fn receipt(&self) -> Result<Receipt, Failure> {
         let path = format!("{}-receipt-{}", self.root, self.who.replace('/', "-"));
         Ok(Receipt::open(&self.client, path).await?)

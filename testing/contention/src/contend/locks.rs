@@ -42,9 +42,9 @@ impl Contender<'_> {
         }
     }
 
-    /// Simulates using an acquired lock or leadership: reports the acquisition to the test's checking server
-    /// (the witness), sleeps briefly, and reports the release. If `fence` holds a fencing token, also reports
-    /// a write that uses it.
+    /// Simulates using a lock or leadership that this client has acquired. Reports the acquisition to the
+    /// witness server (which checks all clients' actions), sleeps briefly, and reports the release. If
+    /// `fence` contains a fencing token, also reports a write with that token.
     async fn hold_resource(&self, mode: &str, fence: Option<i64>) -> std::io::Result<()> {
         if let Some(_inside) = self.witness.enter(self.root, mode, fence)? {
             self.stay().await;

@@ -40,8 +40,9 @@ impl WitnessClient {
     }
 }
 
-/// Guard for a held resource. Dropping it reports the release to the witness server, so a cancelled task
-/// reports its release before another client can acquire the resource.
+/// A guard for a resource that a test client holds. Dropping the guard reports the release to the witness
+/// server. This ensures that even a cancelled task reports its release before another client can acquire the
+/// resource.
 #[derive(Debug)]
 pub(super) struct HoldGuard {
     witness: WitnessClient,

@@ -9,9 +9,9 @@ use crate::model::{Outcome, WriteResult};
 use zabra_testkit::{Blob, Body, MultiResult, Reply};
 use zabra_types::KeeperError;
 
-/// Compares each response that one test client received with the response that the model predicts, and adds
-/// every difference to `faults`. Returns the zxids and times seen in the responses, and the replies about the
-/// queue and counter znodes that all clients share.
+/// Compares each response that one test client received with the model's prediction, and adds every
+/// difference to `faults`. Returns the zxids and times seen in the responses, together with the replies that
+/// concern the shared queue and counter znodes.
 pub(super) fn check(round: &SlotRound, faults: &mut Vec<String>) -> (Ledger, SharedNodeReplies) {
     let mut ledger = Ledger::new(round.requests.len());
     let mut shared = SharedNodeReplies::default();

@@ -9,8 +9,8 @@ use std::fmt::Debug;
 use zabra_testkit::{AclRow, Blob};
 use zabra_types::{Perms, Stat};
 
-/// Collects differences between expected and actual values, one line each. `about` names the znode or
-/// response being compared.
+/// Collects the differences between expected and actual values, as one line of text each. `about` describes
+/// the znode or response being compared.
 pub(super) struct Differences<'a> {
     pub(super) about: &'a str,
     pub(super) found: &'a mut Vec<String>,
@@ -88,8 +88,8 @@ pub(super) fn owner_id(owner: Option<SessionKey>, sessions: &[Session]) -> i64 {
     owner.and_then(|key| sessions.get(key)).map_or(0, |session| session.id)
 }
 
-/// Returns the entries of the test ACL with this `number`: the open ACL, plus a digest entry that encodes the
-/// number unless it is 0.
+/// Returns the entries of the test ACL identified by `number`. They are the open ACL and, if `number` is not
+/// 0, a digest entry whose id contains the number.
 pub(super) fn acl_rows(number: u32) -> Vec<AclRow> {
     let row = |perms: Perms, scheme: &str, id: String| AclRow {
         perms: perms.raw(),

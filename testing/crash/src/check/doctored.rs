@@ -155,7 +155,8 @@ fn reply(request: &mut Request) -> Option<&mut Reply> {
     }
 }
 
-/// Returns the replies to those of a test client's requests that are logged as transactions.
+/// Returns the replies that a test client received, keeping only those for requests that the server logs as
+/// transactions.
 fn logged(slot: &mut SlotRound) -> Vec<&mut Reply> {
     slot.requests.iter_mut().filter(|request| request.kind.is_logged()).filter_map(reply).collect()
 }

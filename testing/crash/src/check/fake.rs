@@ -1,5 +1,5 @@
-//! A simulated server that is correct in everything the checks examine. It generates histories for the
-//! checker's tests.
+//! A simulated server that generates valid histories for testing the crash checker. It behaves correctly in
+//! every respect that the checker examines.
 
 use super::compare::{acl_rows, owner_id};
 use super::{Baseline, Round};
@@ -40,8 +40,9 @@ struct FakeSlot {
     done: SlotRound,
 }
 
-/// Generates a valid history up to a server kill, and the server state observed after the restart. Each test
-/// client has fewer than `in_flight` (capped at 12) unanswered requests, some of which took effect.
+/// Generates a valid history that ends with the server being killed, and the state that the server has after
+/// restarting. Each test client has fewer than `in_flight` unanswered requests (`in_flight` is capped at 12),
+/// some of which took effect.
 pub(super) fn round(seed: u64, in_flight: usize) -> (Round, Observed) {
     let mut fake = Fake::new(seed);
     for _ in 0..SLOTS * REQUESTS_MAX * 3 / 4 {

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// Maximum number of violations reported per server kill. Further ones most likely have the same cause.
 const FAULTS_MAX: usize = 40;
 
-/// The server's state at the start of a round of writes that ends with a kill.
+/// The server's state at the start of a test round. In each round, clients write until the server is killed.
 #[derive(Clone, Debug)]
 pub(crate) struct Baseline {
     /// The last zxid.
@@ -31,13 +31,14 @@ pub(crate) struct Baseline {
     pub(crate) sessions: i64,
     pub(crate) counter: ObservedNode,
     pub(crate) queue: ObservedNode,
-    /// The highest sequence number ever seen in the name of a sequential znode under the shared queue znode.
+    /// The highest sequence number seen so far among the children of the shared queue znode.
     pub(crate) last_entry: Option<u32>,
     /// Ids of all sessions that the server has ever confirmed.
     pub(crate) session_ids: BTreeSet<i64>,
 }
 
-/// The history of all test clients from a server start until the server is killed.
+/// The requests and responses of all test clients during one round, which lasts from starting the server
+/// until killing it.
 #[derive(Clone, Debug)]
 pub(crate) struct Round {
     pub(crate) base: Baseline,
@@ -56,7 +57,7 @@ pub(crate) struct VerifiedRound {
     pub(crate) stats: RoundStats,
 }
 
-/// Counts of the writes sent between a server start and its kill.
+/// Counts of the writes that clients sent between starting the server and killing it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RoundStats {
     /// Number of acknowledged writes.
@@ -75,13 +76,15 @@ struct SlotFindings {
     /// The zxids, paths and versions from this client's replies about the queue and counter znodes that all
     /// clients share.
     shared: SharedNodeReplies,
-    /// The expected state of the client's znodes and sessions after the shortest prefix of its requests that
-    /// matches the restarted server's state.
+    /// The expected state of the test client's znodes and sessions after its first `effective` requests,
+    /// which are those needed to explain the restarted server's state.
     world: SlotModel,
-    /// The length of the shortest prefix of the client's requests that matches the restarted server's state.
+    /// The number of the test client's requests that must have taken effect: the smallest n for which
+    /// applying the first n requests gives the restarted server's state.
     effective: usize,
-    /// Lower and upper bounds on the counts of the client's operations that took effect before the server was
-    /// killed. The bounds can differ because some unanswered requests have no visible effect.
+    /// Lower and upper bounds on the number of the test client's operations of each kind that took effect
+    /// before the server was killed. The exact numbers may be unknown, because some unanswered requests leave
+    /// no visible trace.
     tallies: (Tally, Tally),
 }
 

@@ -1,5 +1,5 @@
-//! Checks a test client's znodes after a server restart. They must be the result of some prefix of the
-//! client's requests, and that prefix must include every answered request.
+//! Checks a test client's znodes after a server restart. Their state must result from applying the client's
+//! first n requests, for some n that covers every answered request.
 
 use super::compare::{Differences, owner_id};
 use super::{Round, SharedNodeReplies, SlotFindings};
@@ -21,13 +21,13 @@ struct SlotObservation<'a> {
     entries: BTreeMap<&'a [u8], (&'a str, &'a ObservedNode)>,
     /// Whether each of the test client's sessions could be resumed after the restart.
     resumed: BTreeMap<usize, bool>,
-    /// The range of zxids assigned between the server's start and its kill: exclusive lower bound and
-    /// inclusive upper bound.
+    /// The range of zxids that the server assigned between starting and being killed. The lower bound is
+    /// exclusive and the upper bound is inclusive.
     zxids: (i64, i64),
 }
 
-/// Determines how many of a test client's requests took effect before the kill, by finding a prefix of them
-/// that produces the restarted server's state.
+/// Determines how many of a test client's requests took effect before the server was killed, by finding an n
+/// for which the first n requests produce the restarted server's state.
 ///
 /// # Errors
 /// If no prefix matches the recovered state, returns the differences from the closest one.
@@ -160,8 +160,8 @@ impl<'a> SlotObservation<'a> {
         }
     }
 
-    /// Checks that zxids increase in request order and lie between the server's last zxids at its start and
-    /// at its kill.
+    /// Checks that a test client's zxids increase in request order, and that all of them are in the range
+    /// that the server assigned between starting and being killed.
     fn explain_order(&self, ledger: &Ledger, found: &mut Vec<String>) {
         let (above, last) = self.zxids;
         let mut before: Option<(usize, i64)> = None;
@@ -176,8 +176,9 @@ impl<'a> SlotObservation<'a> {
         }
     }
 
-    /// Records in `world` the observed paths of the client's sequential queue znodes. The client does not
-    /// know a path if the reply to its create was lost.
+    /// Updates the model `world` with the paths of the test client's queue znodes, as observed on the server.
+    /// This is needed because the client does not know a sequential znode's path if the reply to the create
+    /// request was lost.
     fn name_entries(&self, world: &mut SlotModel) {
         let unnamed: Vec<_> = world.entries().keys().cloned().collect();
         for data in unnamed {

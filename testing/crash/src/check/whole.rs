@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The number of znodes that `mntr` counts but clients cannot see. There is one, because the server stores
-/// the root under both `""` and `"/"`.
+/// The difference between the znode count in `mntr` and the number of znodes that clients can see. It is 1
+/// because the server stores the root under both `""` and `"/"`.
 const HIDDEN_NODES: i64 = 1;
 
 pub(super) fn check(round: &Round, findings: &[SlotFindings], observed: &Observed, faults: &mut Vec<String>) {
@@ -23,15 +23,15 @@ pub(super) fn check(round: &Round, findings: &[SlotFindings], observed: &Observe
     check_unexpected_nodes(round, observed, faults);
 }
 
-/// Sums the operation count that `of` selects over all test clients. The result is a range, because it is
-/// unknown whether unanswered requests with no visible effect were applied.
+/// Adds up one operation count, selected by `of`, over all test clients. The result is a range, because an
+/// unanswered request with no visible effect may or may not have been applied.
 fn sum(findings: &[SlotFindings], of: impl Fn(&Tally) -> i64) -> RangeInclusive<i64> {
     let ends = findings.iter().map(|found| (of(&found.tallies.0), of(&found.tallies.1)));
     ends.fold(0..=0, |sum, (a, b)| sum.start() + a.min(b)..=sum.end() + a.max(b))
 }
 
-/// Checks that every transaction has a unique zxid, that their order matches what the clients saw, and that
-/// there are no extra transactions.
+/// Checks that every transaction has a unique zxid, that the zxid order matches the order that the clients
+/// observed, and that there are no unexpected transactions.
 fn zxids(round: &Round, findings: &[SlotFindings], observed: &Observed, faults: &mut Vec<String>) {
     let mut owners: BTreeMap<i64, (usize, usize)> = BTreeMap::new();
     for (slot, found) in round.slots.iter().zip(findings) {
@@ -67,7 +67,8 @@ fn zxids(round: &Round, findings: &[SlotFindings], observed: &Observed, faults: 
     }
 }
 
-/// Checks real-time order: a request that was answered before another was sent must have the lower zxid.
+/// Checks that zxids follow real-time order: if request A was answered before request B was sent, A must have
+/// the lower zxid.
 fn real_time_order(round: &Round, owners: &BTreeMap<i64, (usize, usize)>, faults: &mut Vec<String>) {
     let mut received_first: Option<(Duration, i64)> = None;
     for (&zxid, &(slot, at)) in owners.iter().rev() {
@@ -118,8 +119,8 @@ fn sessions(round: &Round, faults: &mut Vec<String>) {
     }
 }
 
-/// Checks that the counter's version reflects every applied write in zxid order, and that it holds the data
-/// of the last one.
+/// Checks the shared counter znode: its version must reflect every applied write in zxid order, and its data
+/// must come from the last write.
 fn counter(round: &Round, findings: &[SlotFindings], observed: &Observed, faults: &mut Vec<String>) {
     let Some(seen) = observed.nodes.get(COUNTER) else {
         faults.push(format!("{COUNTER} is missing"));
@@ -235,7 +236,7 @@ fn entries_of_round(
     acknowledged.chain(shown.map(|(path, seen)| (seen.stat.czxid, path.clone()))).collect()
 }
 
-/// Checks that there are no znodes that no request created.
+/// Checks that every znode on the server was created by a known request.
 fn check_unexpected_nodes(round: &Round, observed: &Observed, faults: &mut Vec<String>) {
     let homes: Vec<_> = round.slots.iter().map(|slot| home(slot.slot)).collect();
     for (path, seen) in &observed.nodes {

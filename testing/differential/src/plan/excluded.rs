@@ -1,4 +1,5 @@
-//! Requests that are never sent, because the servers differ on purpose or because they crash ZooKeeper.
+//! Requests that the differential test never sends, either because Zabra intentionally handles them
+//! differently from ZooKeeper or because they crash ZooKeeper.
 //!
 //! Each rule is listed in `docs/reference/differences.md`.
 
@@ -10,10 +11,11 @@ use zabra_types::CreateMode;
 /// The rules that decide which generated requests must not be sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Exclusions {
-    /// Whether the test restarts the servers. If so, requests that could make the stored quota usage
-    /// inaccurate are excluded: updating `zookeeper_stats`, creating it other than right after
-    /// `zookeeper_limits`, and deleting `zookeeper_limits`. Loading a snapshot recomputes the usage, and the
-    /// two servers take snapshots at different times, so their results would differ.
+    /// Whether the test restarts the servers. If so, it excludes requests that could make the stored quota
+    /// usage inaccurate: updating `zookeeper_stats`, creating it at any time other than right after
+    /// `zookeeper_limits`, and deleting `zookeeper_limits`. After such requests, a restart could leave the
+    /// servers with different usage, because loading a snapshot recomputes it and the two servers take
+    /// snapshots at different times.
     pub(crate) restarts: bool,
 }
 
@@ -37,8 +39,8 @@ impl Exclusions {
     }
 }
 
-/// Returns the request as sent on the wire. Versions and zxids get default values, because no exclusion rule
-/// depends on them.
+/// Returns the request in the form in which it is sent, for matching against the exclusion rules. Versions
+/// and zxids get default values, because no rule depends on them.
 fn sent(call: &Call) -> RawRequest {
     let mut raw = call.request.resolve(&KnownState::default(), 0);
     call.mutation.apply(&mut raw.body);
@@ -76,8 +78,8 @@ fn parts(request: &Request) -> impl Iterator<Item = RawRequest> {
     ops.iter().map(|sub| sub.resolve(&KnownState::default(), 0))
 }
 
-/// Returns whether any operation of a multi is excluded. Each operation is checked separately, because a
-/// corrupted multi may be parsed differently than intended.
+/// Returns whether any operation in a multi matches an exclusion rule. Each operation is checked separately,
+/// because the server may parse a deliberately corrupted multi differently than the generator intended.
 fn excluded_parts(request: &Request) -> bool {
     parts(request).any(|raw| is_excluded_single(raw, true))
 }

@@ -147,9 +147,10 @@ impl Generator {
         }
     }
 
-    /// Generates up to `len` pipelined requests. ZooKeeper validates a write against the tree plus earlier
-    /// uncommitted changes, but ignores the ACLs and quota usage of those changes. The batch therefore ends
-    /// after a request that changes either, since later results would depend on timing.
+    /// Generates a batch of up to `len` pipelined requests. The batch ends after any request that changes an
+    /// ACL or quota usage, because the results of later requests would depend on timing: ZooKeeper takes
+    /// earlier uncommitted changes into account when it validates a write, but not their effect on ACLs and
+    /// quota usage.
     fn calls(&mut self, len: usize) -> Vec<Call> {
         let mut calls = Vec::new();
         while calls.len() < len {
@@ -196,9 +197,10 @@ impl Generator {
         Call { request, xid, mutation }
     }
 
-    /// Generates a request that the server handles out of order or that closes the connection, such as an
-    /// auth packet or an unknown opcode. It is sent on its own, because its reply could overtake those of
-    /// earlier requests. Only closeSession may be pipelined after other requests.
+    /// Generates a request that the server handles out of order or that makes it close the connection, such
+    /// as an auth packet or an unknown opcode. Such a request is not pipelined, because its reply could
+    /// overtake the replies to earlier requests. The exception is closeSession, which may follow other
+    /// pipelined requests.
     fn out_of_order_or_closing(&mut self, slot: usize) -> Action {
         let request = match self.rng.below(16) {
             0..8 => {
@@ -451,7 +453,8 @@ impl Generator {
         Request::Create { op: OpCode::Create, path, data, acl, flags: 0, ttl_ms: 0 }
     }
 
-    /// Generates all the creates that set up a quota, in the order an administrator would.
+    /// Generates the create requests that set up a quota, in the order in which an administrator would send
+    /// them.
     fn whole_quota(&mut self) -> Vec<Call> {
         let names: &[&str] = if self.rng.one_in(2) { &["a"] } else { &["b", "c"] };
         let mut path = String::from("/zookeeper/quota");

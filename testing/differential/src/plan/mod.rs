@@ -1,4 +1,5 @@
-//! The plan of a run: plain data, generated from the seed before any server is contacted.
+//! The plan of a differential test run: the list of actions to perform on both servers. It is generated from
+//! the seed before any server is contacted.
 //!
 //! Values that only a server knows, such as versions and zxids, are symbolic and are resolved when the
 //! request is sent. A plan therefore stays meaningful when steps are removed, which makes it possible to
@@ -69,7 +70,8 @@ pub(crate) enum SessionChoice {
     /// Resumes the client's session on a new connection while the old one is still open. The server must
     /// close the old connection.
     TakeOver,
-    /// Drops the client's connection, then tries to resume the client's session with this wrong password.
+    /// Drops the client's connection, then tries to resume the client's session with the given wrong
+    /// password.
     WrongPassword(Option<Vec<u8>>),
     /// A session that never existed.
     Unknown,
@@ -132,7 +134,7 @@ pub(crate) enum XidChoice {
 pub(crate) enum ZxidRef {
     /// A literal zxid, sent unchanged.
     Raw(i64),
-    /// The zxid that is this many transactions before the last zxid seen in a reply, or after it if the
+    /// A zxid relative to the last one seen in a reply: this many transactions earlier, or later if the
     /// number is negative.
     Back(i64),
 }
@@ -179,8 +181,8 @@ pub(crate) enum Request {
     Unknown(i32, Vec<u8>),
 }
 
-/// The last zxid and the znode versions seen in the replies so far. They are the same for both servers, since
-/// a difference ends the run.
+/// The last zxid and the znode versions seen in replies so far. One copy serves for both servers, because the
+/// test stops as soon as their replies differ.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownState {
     /// The last zxid seen, relative to the start of the run.
@@ -285,7 +287,7 @@ impl Request {
 }
 
 impl Call {
-    /// Creates a well-formed call with the next xid and no mutation.
+    /// Creates a request that uses the connection's next xid and whose body is not corrupted.
     pub(crate) fn plain(request: Request) -> Self {
         Self { request, xid: XidChoice::Next, mutation: Mutation::None }
     }

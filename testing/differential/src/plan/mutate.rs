@@ -7,7 +7,7 @@ use zabra_testkit::Rng;
 pub(crate) enum Mutation {
     /// No change.
     None,
-    /// Truncate the body to this many thousandths of its length.
+    /// Truncate the body to a fraction of its length, given in thousandths.
     Cut(usize),
     /// Append these bytes.
     Trailing(Vec<u8>),

@@ -91,12 +91,13 @@ pub(crate) fn any(rng: &mut Rng) -> Blob {
     }
 }
 
-/// A path containing a UTF-8-encoded surrogate. ZooKeeper decodes it as one replacement character, and Zabra
-/// as three, since it is three malformed sequences. It is therefore only used where the path is rejected,
-/// never where it is stored.
+/// A path that contains a UTF-8-encoded surrogate, which is invalid UTF-8. ZooKeeper decodes it as one
+/// replacement character, while Zabra decodes it as three, one per malformed sequence. Because of this
+/// difference, the path is only used in requests that reject it and never store it.
 const SURROGATE: &[u8] = b"/a/\xed\xa0\x80";
 
-/// Picks a path for a create. If `sequential` is set, it is usually a prefix.
+/// Picks a path for a create request. If `sequential` is set, the path is usually a prefix to which the
+/// server appends the sequence number.
 pub(crate) fn to_create(rng: &mut Rng, sequential: bool) -> Blob {
     if rng.one_in(100) {
         return some(SURROGATE);
@@ -107,8 +108,9 @@ pub(crate) fn to_create(rng: &mut Rng, sequential: bool) -> Blob {
     any(rng)
 }
 
-/// Picks a path that the server echoes or stores unchanged. It is never null and has no characters above
-/// U+FFFF, which ZooKeeper encodes as two three-byte surrogates (invalid UTF-8).
+/// Picks a path for a request in which the server echoes or stores the path unchanged. The path is never
+/// null. It also has no characters above U+FFFF, because ZooKeeper encodes those as two three-byte
+/// surrogates, which is invalid UTF-8.
 pub(crate) fn echoed(rng: &mut Rng) -> Blob {
     loop {
         let path = any(rng);

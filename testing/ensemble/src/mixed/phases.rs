@@ -79,8 +79,8 @@ pub(super) const EXTRA_SUITES: [Suite; 2] = [
     },
 ];
 
-/// A number of transactions that exceeds the leader's in-memory commit log, so that a learner that misses
-/// them is synchronized from the log on disk.
+/// More transactions than fit in the leader's in-memory commit log. A learner that misses this many must be
+/// synchronized from the log on disk.
 const BEYOND_MEMORY: usize = 700;
 
 fn clients(stage: &mut MixedEnsemble) -> Result<(), Failure> {
@@ -89,7 +89,8 @@ fn clients(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     learners.into_iter().try_for_each(|id| stage.expect_digests(id))
 }
 
-/// Creates `count` znodes through server `via`, in pipelined batches that also contain rejected requests.
+/// Creates `count` znodes through the server with id `via`. The creates are sent in pipelined batches, mixed
+/// with requests that the server rejects.
 fn write(stage: &MixedEnsemble, via: u8, root: &str, count: usize) -> Result<(), Failure> {
     let mut client = stage.connect(via)?;
     client.ok(&RawRequest::create(root, b"", 0))?;
@@ -224,8 +225,9 @@ fn failover(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     write_everywhere(stage, "/after-failover")
 }
 
-/// Forces a TRUNC sync. The leader logs a transaction while its followers are paused, and they are killed
-/// before they read it. When the former leader rejoins, it must discard that transaction.
+/// Forces a TRUNC sync. The leader logs a transaction while its followers are paused, and the followers are
+/// then killed before they can read it. When the former leader rejoins the ensemble, it must discard that
+/// transaction.
 fn trunc(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     let former = stage.tapped.ensemble.wait_leader()?;
     let others: Vec<u8> = (1..=3).filter(|id| *id != former).collect();
@@ -289,8 +291,8 @@ fn snap(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     write_everywhere(stage, "/after-snap")
 }
 
-/// Checks SNAP synchronization of a wiped follower and observer from a large snapshot while a client keeps
-/// writing.
+/// Checks that a follower and an observer whose data was deleted can synchronize from a large snapshot (SNAP)
+/// while a client keeps writing.
 fn busy_snap(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     let mut client = stage.connect(3)?;
     for number in 0..20 {

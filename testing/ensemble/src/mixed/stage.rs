@@ -166,8 +166,8 @@ impl MixedEnsemble {
         agree::expect_agreement(&self.tapped.ensemble, |id| self.name(id), known)
     }
 
-    /// Records a server's current digest mismatch count as expected, so that later checks do not fail on it.
-    /// A server that received a fuzzy snapshot reports mismatches until it has caught up with the changes
+    /// Accepts a server's current digest mismatch count as expected, so that later checks do not report those
+    /// mismatches. They occur after a server receives a fuzzy snapshot, until it has replayed the changes
     /// that the snapshot already contained.
     pub(super) fn accept_mismatches(&mut self, id: u8) -> Result<(), Failure> {
         let mismatches = agree::digest_mismatches(&self.tapped.ensemble, id)?;

@@ -48,7 +48,7 @@ pub(super) fn expect_refused(replies: &[Reply]) -> Result<(), Failure> {
 }
 
 impl MixedEnsemble {
-    /// Kills servers while client writes to them are in flight.
+    /// Kills the servers in `ids` while clients' write requests to those servers are still in flight.
     pub(super) fn kill_amid_writes(&mut self, ids: &[u8], root: &str) -> Result<(), Failure> {
         let mut clients = Vec::new();
         for id in ids {

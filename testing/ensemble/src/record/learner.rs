@@ -31,7 +31,8 @@ pub(super) struct Learner {
 }
 
 impl Learner {
-    /// Connects to a leader that has not proposed anything yet, and synchronizes up to UPTODATE.
+    /// Connects this fake learner to a leader that has not proposed anything yet, and synchronizes until the
+    /// leader sends UPTODATE.
     pub(super) fn join(port: u16, id: u8, kind: LearnerRole) -> Result<Self, Failure> {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
         stream.set_read_timeout(Some(Duration::from_secs(20)))?;
@@ -51,7 +52,8 @@ impl Learner {
         Ok(learner)
     }
 
-    /// Receives packets and answers them as a learner would, up to and including a packet of type `last`.
+    /// Receives packets from the leader and answers them as a real learner would. Stops after handling a
+    /// packet of type `last`.
     pub(super) fn receive_until(&mut self, last: &str) -> Result<(), Failure> {
         loop {
             let packet = self.receive()?;

@@ -11,8 +11,9 @@ use super::scenarios::{SESSION_TIMEOUT_MS, call, call_failing, refused, refused_
 use crate::Failure;
 use crate::release::Release;
 
-/// Records one fixture per ZooKeeper release in `folder`: the data directory of a follower that missed
-/// transactions and caught up, and a dump of the state that the current ZooKeeper release loads from it.
+/// Records one fixture per ZooKeeper release in `folder`. Each fixture contains the data directory of a
+/// follower that missed transactions and caught up, plus a dump of the state that the current ZooKeeper
+/// release loads from that directory.
 pub(crate) fn run(folder: &Path) -> Result<(), Failure> {
     for release in Release::OLDER.map(Some).into_iter().chain([None]) {
         let zookeeper = release.map_or_else(ZooKeeperInstall::find, ZooKeeperInstall::find_release)?;
@@ -29,7 +30,7 @@ pub(crate) fn run(folder: &Path) -> Result<(), Failure> {
 }
 
 /// Runs an ensemble in which a follower misses transactions and catches up, then copies that follower's logs,
-/// snapshots and epoch files to `into`. Returns whether it had a transaction log.
+/// snapshots and epoch files to `into`. Returns whether the follower had a transaction log.
 fn record_follower(zookeeper: &ZooKeeperInstall, into: &Path) -> Result<bool, Failure> {
     let server = ServerSpec::new(zookeeper.program(&JvmOptions::small()))
         .with("extendedTypesEnabled", "true")
@@ -79,7 +80,7 @@ fn write(addr: std::net::SocketAddr, root: &str) -> Result<(), Failure> {
     call(&mut client, &RawRequest::bare(OpCode::CloseSession))
 }
 
-/// Returns the dump that ZooKeeper's loader produces from a data directory.
+/// Loads a data directory with ZooKeeper's own code and returns a text dump of the loaded state.
 fn dump(directory: &Path) -> Result<String, Failure> {
     let java = Path::new(env!("CARGO_MANIFEST_DIR")).join("../interop/java");
     let output = Command::new(java.join("fixtures")).arg("--dump").arg(directory).output()?;

@@ -79,7 +79,7 @@ impl RecordedEnsemble {
         call(&mut client, &RawRequest::bare(OpCode::CloseSession))
     }
 
-    /// Waits until a learner has reported active client sessions to the leader in a PING reply.
+    /// Waits until a learner has sent the leader a PING reply that lists active client sessions.
     fn wait_touched(&self, learner: u8) -> Result<(), Failure> {
         let touches = |line: &Line| line.side == Side::Dialler && line.bytes.len() > PING_LEN;
         self.tapped.wait_for_message(learner, "PING", touches)
@@ -196,8 +196,8 @@ pub(super) fn refused(root: &str) -> Vec<RawRequest> {
     ]
 }
 
-/// Returns multi requests that fail, one for each kind of operation that must then be rolled back. The errors
-/// appear in the per-operation results, while the reply header reports success.
+/// Returns multi requests that fail, one for each kind of operation that the failure must roll back. The
+/// server reports the errors in the per-operation results, while the reply header reports success.
 pub(super) fn refused_multis(root: &str) -> Vec<RawRequest> {
     let at = |name: &str| format!("{root}/{name}");
     let create = |op, flags, ttl| {
@@ -273,8 +273,9 @@ fn find_in_files(folder: &std::path::Path, bytes: &[u8]) -> Option<()> {
     files.into_iter().any(|content| content.windows(bytes.len()).any(|window| window == bytes)).then_some(())
 }
 
-/// Records the quorum traffic of a reconfiguration. Recording proxies would interfere with the
-/// reconfiguration, so fake learners connect to the leader and capture its packets instead.
+/// Records the quorum traffic of a reconfiguration. The usual recording proxies would interfere with the
+/// reconfiguration, so this scenario connects fake learners to the leader and captures the packets that they
+/// receive.
 fn reconfig() -> Result<Vec<Capture>, Failure> {
     let server = zookeeper_spec()?.with("reconfigEnabled", "true").with("skipACL", "yes");
     let ensemble = EnsembleSpec::new(server, 3).start()?;

@@ -1,4 +1,4 @@
-//! Values of the Helm chart. Helm rejects values that the chart's schema does not list.
+//! Lists the values that the Helm chart accepts. Helm rejects values that are not in the chart's schema.
 
 use crate::Result;
 use crate::entries::Entries;

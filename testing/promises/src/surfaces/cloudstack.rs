@@ -1,4 +1,5 @@
-//! CloudStack commands and parameters from `listApis`, and the response fields of the commands in a sample workload.
+//! Lists Corral's CloudStack API: the commands and parameters that `listApis` reports, and the response
+//! fields seen when running a sample workload.
 
 use serde_json::Value;
 

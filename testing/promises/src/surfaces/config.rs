@@ -4,12 +4,12 @@ use crate::Result;
 use crate::entries::Entries;
 use crate::subject::Subject;
 
-/// A configuration key that no release has. The server's warning about it is used to recognize warnings about
-/// other unknown keys.
+/// A made-up configuration key that no release knows. The server's warning about this key shows what a
+/// warning about an unknown key looks like.
 const CONTROL: &str = "zzzzzzzzzzzzzzzzzzzz";
 
-/// Returns the keys in `recorded` that the server still recognizes. The server cannot list its keys, so if
-/// `recorded` is `None`, the candidates come from the configuration reference.
+/// Returns the configuration keys in `recorded` that the server still recognizes. If `recorded` is `None`,
+/// tests the keys in the configuration reference instead, because the server cannot list its keys.
 pub(super) fn observe(subject: &Subject, recorded: Option<&Entries>) -> Result<Entries> {
     let keys = match recorded {
         Some(keys) => keys.clone(),
@@ -27,7 +27,8 @@ fn documented_keys(reference: &str) -> Entries {
     rows.map(|(key, _)| key.to_owned()).collect()
 }
 
-/// Returns a `zoo.cfg` line for the key. The value need not be valid, because only unknown keys matter.
+/// Returns a `zoo.cfg` line that sets `key`. The value need not be valid, because the caller only checks
+/// whether the server reports the key as unknown.
 fn line(key: &str) -> String {
     format!("{}=1", key.replace('*', "1"))
 }

@@ -1,4 +1,5 @@
-//! Environment variables of the container image, by their effect on the generated `zoo.cfg` and `myid`.
+//! Describes the container image's environment variables by recording how each affects the generated
+//! `zoo.cfg` and `myid`.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Exit codes of typical successes and failures.
+//! Records the exit codes of `zabra` and `corral` for typical successful and failing commands.
 
 use zabra_testkit::free_port;
 

@@ -1,4 +1,4 @@
-//! Field paths and types of `--json` output, taken from real runs.
+//! Lists the field paths and types in the commands' `--json` output, by running the commands.
 
 use crate::entries::Entries;
 use crate::fixtures::{Cloud, Ensemble, Standalone};
@@ -65,7 +65,8 @@ const SHELL: &[&str] = &[
     "close",
 ];
 
-/// Commands for a standalone server. `SERVER` stands for its client address and `ADMIN` for its admin server.
+/// The command lines to run against a standalone server. `SERVER` is replaced by its client address and
+/// `ADMIN` by the address of its admin server.
 const STANDALONE: &[&str] = &[
     "status --json SERVER",
     "status --json ADMIN",
@@ -76,7 +77,8 @@ const STANDALONE: &[&str] = &[
     "data export data/version-2/snapshot.0",
 ];
 
-/// Commands for an ensemble. `SERVER` stands for server 1; server 4 starts as an observer.
+/// The command lines to run against an ensemble. `SERVER` is replaced by the address of server 1. Server 4
+/// starts as an observer.
 const ENSEMBLE: &[&str] = &[
     "ensemble status --json --dir ensemble",
     "shell -s SERVER --json config",

@@ -1,4 +1,5 @@
-//! The public interfaces that are checked. Each module observes one of them.
+//! The public interfaces that are checked for compatibility. Each submodule lists the current elements of one
+//! interface.
 
 mod chart;
 mod cli;
@@ -49,8 +50,8 @@ pub(crate) enum Surface {
 }
 
 impl Surface {
-    /// Lists the current elements of this interface. `recorded` holds those of all earlier releases, or is
-    /// `None` while a new release is being recorded.
+    /// Lists the current elements of this interface. `recorded` contains the elements of all earlier
+    /// releases, or is `None` while a new release is being recorded.
     pub(crate) fn observe(self, subject: &Subject, recorded: Option<&Entries>) -> Result<Entries> {
         match self {
             Self::Python => python::observe(subject, recorded.is_some()),

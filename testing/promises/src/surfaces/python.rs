@@ -7,8 +7,9 @@ use crate::Result;
 use crate::entries::Entries;
 use crate::subject::Subject;
 
-/// Lists the public names of the Python package. If `with_imports` is set, the names that a module imports
-/// are listed too. A class that has moved then still counts as present, as long as its old module imports it.
+/// Lists the public names of the Python package. If `with_imports` is set, the names that each module imports
+/// are listed too, so a class that moved to another module still counts as present if its old module imports
+/// it.
 pub(super) fn observe(subject: &Subject, with_imports: bool) -> Result<Entries> {
     names(&subject.checkout.join("bindings/python/python/zabra"), with_imports)
 }

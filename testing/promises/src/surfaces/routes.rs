@@ -102,8 +102,8 @@ fn add_admin_commands(entries: &mut Entries, client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Adds the HTTP operations that are in the server's OpenAPI document and that the server really handles,
-/// with their parameters and fields.
+/// Adds HTTP operations, with their parameters and fields, to `entries`. An operation is added if the
+/// server's OpenAPI document lists it and the server really handles it.
 fn add_openapi(entries: &mut Entries, program: &str, client: &Client, location: &str) -> Result<()> {
     add_pages(entries, program, client, &[location])?;
     let document = client.get(location)?.json();

@@ -15,8 +15,8 @@ const LIBRARIES: [&str; 3] = ["zabra-client", "zabra-recipes", "zabra-embedded"]
 const SHARED_TYPES: &str = "zabra-types";
 
 /// Re-exported types that have moved between internal modules or crates since a release, as (current path,
-/// path in that release). Rustdoc reports such a move, but it breaks no program, because programs use only
-/// the re-exported path.
+/// path in that release). Such a move looks like a change in rustdoc's output, but breaks no program, because
+/// programs use only the re-exported path.
 const MOVED: [(&str, &str); 2] = [
     ("zabra_config::report::ConfigError", "zabra_server::config::report::ConfigError"),
     ("zabra_server::test_hooks::Standing", "zabra_server::intervene::Standing"),

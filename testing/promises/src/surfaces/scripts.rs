@@ -7,8 +7,8 @@ use crate::Result;
 use crate::entries::Entries;
 use crate::subject::Subject;
 
-/// Name prefixes that distinguish the environment variables users set for the `bin/` scripts from other shell
-/// variables.
+/// The name prefixes of the environment variables that users can set for the `bin/` scripts. Used to tell
+/// these variables from the scripts' internal shell variables.
 const VARIABLE_PREFIXES: [&str; 8] =
     ["ZOO", "ZABRA", "JMXDISABLE", "JMXPORT", "JVM", "SERVER_", "CLIENT_", "CLASSPATH"];
 

@@ -1,5 +1,5 @@
-//! Zab's Agreement property: if one server delivers transaction A and another delivers transaction B, then at
-//! least one of the two servers delivers both.
+//! Zab's Agreement property: if one server delivers (commits and applies) transaction A and another delivers
+//! transaction B, then at least one of the two servers delivers both.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! A server's log positions satisfy applied ≤ appended and flushed ≤ appended, and advance in order without
-//! gaps.
+//! Invariant: a server's last applied zxid and last flushed zxid never exceed its last appended zxid, and all
+//! three advance in order without gaps.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use zabra_types::Zxid;
 
 use super::{GroundTruth, Observation, Property};
 
-/// Checks each server's appended, flushed and applied positions.
+/// Checks the zxids up to which each server has appended, flushed and applied its transaction log.
 #[derive(Debug, Default)]
 pub(super) struct Cursors {
     servers: BTreeMap<usize, Server>,
@@ -18,8 +18,8 @@ struct Server {
     appended: Zxid,
     flushed: Zxid,
     applied: Zxid,
-    /// Whether a snapshot from the leader is loaded but not yet on disk. Transactions applied in this state
-    /// are not logged.
+    /// Whether the server has loaded a snapshot from the leader into memory but not yet written it to disk.
+    /// Transactions applied during that time are not logged.
     adopting: bool,
 }
 

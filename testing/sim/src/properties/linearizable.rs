@@ -1,5 +1,5 @@
-//! Writes, and reads after a `sync`, take effect between request and response: such a request observes at
-//! least the state of every response received before it was sent.
+//! Invariant: writes, and reads that follow a `sync`, take effect between request and response. Such a
+//! request must see every change that any client had seen before the request was sent.
 //!
 //! The zxids in the responses define the linearization order. `acknowledged_writes` and `exact_reads` check
 //! that each response is consistent with that order.
@@ -19,7 +19,8 @@ pub(super) struct Linearizable {
     /// For each write or sync awaiting its response, the highest zxid that any client had seen when the
     /// request was sent.
     pending: BTreeMap<(SessionId, Xid), Zxid>,
-    /// For each session, the lowest zxid that its reads may return, as established by its last `sync`.
+    /// For each session, the lowest zxid that a response to its reads may carry. The session's last `sync`
+    /// sets this bound.
     synced: BTreeMap<SessionId, Zxid>,
 }
 

@@ -1,4 +1,5 @@
-//! LocalPrimaryOrder: a primary's transactions are delivered in broadcast order, without gaps.
+//! Zab's LocalPrimaryOrder property: servers deliver a leader's transactions in the order in which that
+//! leader broadcast them, without gaps.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,8 @@ use super::{GroundTruth, Observation, Property};
 pub(super) struct LocalPrimaryOrder {
     /// The zxids broadcast in each epoch, in order.
     broadcast: BTreeMap<Epoch, Vec<Zxid>>,
-    /// For each server, the epoch of its last delivery and the number of transactions it delivered from that
-    /// epoch.
+    /// For each server, the epoch of the last transaction that it delivered, and how many transactions it has
+    /// delivered from that epoch.
     delivered: BTreeMap<usize, (Epoch, usize)>,
 }
 

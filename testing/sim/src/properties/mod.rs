@@ -1,5 +1,5 @@
-//! The invariants that the simulator checks, one per file. The first eight are named as in the Zab
-//! specification.
+//! The invariants that the simulator checks, one per file. The first eight use the property names from the
+//! Zab specification.
 //!
 //! Simulated components report events as [`Observation`]s, and each property checks the ones relevant to it.
 //! No property relies on the Zab core's internal state.
@@ -62,7 +62,8 @@ pub(crate) enum Observation<'a> {
     Delivered { server: usize, position: usize, txn: TxnId },
     /// A server started serving clients.
     Serving { server: usize, epoch: Epoch, leads: bool, history: &'a [TxnId] },
-    /// A new leader is established with this membership, after completing any pending reconfiguration.
+    /// A new leader has established its epoch. `members` is its membership configuration, after it completed
+    /// any pending reconfiguration.
     LeaderEstablished { members: &'a Members },
     /// A server that is serving clients reports its active membership and last applied zxid. Only sent in
     /// simulations with reconfiguration.
@@ -72,12 +73,12 @@ pub(crate) enum Observation<'a> {
     OracleChose { server: usize },
     /// A server that is serving clients reports the digest of its tree after applying transaction `zxid`.
     Tree { server: usize, zxid: Zxid, digest: u64 },
-    /// A packet was sent on a quorum connection, by the learner if `by_dialler` is set and otherwise by the
-    /// leader.
+    /// A packet was sent on a connection between a learner and its leader. The sender is the learner if
+    /// `by_dialler` is set, and otherwise the leader.
     Sent { conn: u64, by_dialler: bool, packet: &'a QuorumPacket },
     /// A server responded to a client's write. `holders` lists the servers that reported the transaction as
-    /// flushed. `survivors` lists those that would still have it after a power failure now, if that was
-    /// checked.
+    /// flushed. `survivors` lists the servers whose disks would still have it after an immediate power
+    /// failure, or is `None` if the disks were not inspected.
     WriteAcknowledged { server: usize, txn: TxnId, holders: &'a [usize], survivors: Option<&'a [usize]> },
     /// A client sent a request.
     Request { session: SessionId, xid: Xid, op: &'a Op },
@@ -87,7 +88,8 @@ pub(crate) enum Observation<'a> {
     Expired { session: SessionId },
 }
 
-/// The committed history and membership against which all invariants are checked.
+/// The committed transaction history and the ensemble membership, which all invariant checks use as their
+/// reference.
 #[derive(Debug)]
 pub(crate) struct GroundTruth {
     pub(crate) ensemble: Ensemble,
@@ -143,7 +145,8 @@ impl GroundTruth {
     }
 }
 
-/// An invariant that checks each observation and describes any violation.
+/// A check of one invariant. It examines each simulation event and describes the violation if the invariant
+/// is broken.
 trait Property: Debug {
     fn name(&self) -> &'static str;
     fn observe(&mut self, seen: &Observation<'_>, facts: &GroundTruth) -> Result<(), String>;

@@ -1,4 +1,5 @@
-//! Leadership: each epoch has at most one leader, which is established once, and epochs only increase.
+//! Invariant: each epoch has at most one leader, a leader establishes its epoch only once, and epochs only
+//! increase.
 
 use std::collections::BTreeMap;
 

@@ -25,7 +25,8 @@ struct Conn {
     acked: Zxid,
     leader: LeaderPhase,
     new_leader: Zxid,
-    /// The last zxid that the learner has or was sent.
+    /// The highest zxid that the learner is known to have, either because it already had the transaction or
+    /// because the leader sent it.
     last: Zxid,
     uncommitted: VecDeque<Zxid>,
     proposed: BTreeSet<Zxid>,

@@ -1,5 +1,5 @@
-//! Zab's PrimaryIntegrity property: if any server ever delivers a transaction from an earlier epoch, a new
-//! leader must deliver it before broadcasting its own transactions.
+//! Zab's PrimaryIntegrity property: before a new leader broadcasts its own transactions, it must deliver
+//! every transaction from earlier epochs that any server ever delivers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Membership: serving servers with the same membership version have the same member list, and no server uses
-//! a membership older than a reconfiguration it has applied.
+//! Invariant: among the servers that are serving clients, those with the same configuration version have the
+//! same member list. Also, no server uses a configuration older than a reconfiguration that it has applied.
 
 use std::collections::BTreeMap;
 

@@ -9,8 +9,8 @@ use super::{GroundTruth, Observation, Property};
 /// Checks Zab's TotalOrder property.
 #[derive(Debug, Default)]
 pub(super) struct TotalOrder {
-    /// The position of each transaction in the order in which transactions were first delivered by any
-    /// server.
+    /// For each transaction, its position in the global delivery order. A transaction gets its position when
+    /// the first server delivers it.
     ranks: BTreeMap<(Zxid, u64), usize>,
     /// For each server, the position in the global delivery order of the last transaction that it delivered.
     last: BTreeMap<usize, usize>,

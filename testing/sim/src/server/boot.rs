@@ -78,7 +78,7 @@ pub(super) fn log_between(machine: &Machine, after: Zxid, before: Zxid) -> Optio
 }
 
 /// Returns the paths and contents of the snapshot files newer than zxid `last`. The simulator uses them to
-/// inject the bug of a log truncation that fails to delete them.
+/// inject a bug in which truncating the log leaves these snapshots in place.
 pub(super) fn newer_snapshots(disk: &FaultDisk, last: Zxid) -> Vec<(PathBuf, Vec<u8>)> {
     let files = list_snapshots(disk, &DIRS.snapshots).unwrap_or_default();
     let newer = files.into_iter().filter(|file| file.zxid > last);

@@ -1,4 +1,5 @@
-//! A running process, which feeds inputs to the Zab peer and executes its outputs in order.
+//! A running simulated server process. It feeds inputs to the Zab state machine and executes the resulting
+//! outputs in order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -34,7 +35,7 @@ pub(crate) struct Process {
     pub(super) peer: Peer,
     pub(super) role: Role,
     pub(super) tree: Tree,
-    /// The zxid of the snapshot that the on-disk state is based on.
+    /// The zxid of the snapshot from which the on-disk transaction log continues.
     pub(super) base: Zxid,
     /// The transactions applied to the tree.
     pub(super) history: Vec<TxnId>,
@@ -45,8 +46,8 @@ pub(crate) struct Process {
     pub(super) links_accepted: u64,
     /// Snapshots received from leaders.
     pub(super) databases: BTreeMap<LinkId, Rc<Database>>,
-    /// For each quorum connection, the transactions to apply to the snapshot received from the leader before
-    /// that snapshot replaces the tree.
+    /// For each quorum connection, the transactions that arrived after a snapshot from the leader. They are
+    /// applied to that snapshot before it replaces the server's data tree.
     pub(super) ahead: BTreeMap<LinkId, Vec<(Zxid, Bytes)>>,
     /// Election port connections, by server.
     pub(super) election_links: BTreeMap<usize, ElectionLink>,
@@ -55,14 +56,14 @@ pub(crate) struct Process {
     pub(super) log_searches: BTreeMap<u64, (Zxid, Zxid)>,
     pub(super) app: App,
     pub(super) inputs: VecDeque<Input>,
-    /// Transactions received during synchronization that are deliberately kept out of the log until it ends,
-    /// to simulate ZOOKEEPER-3911.
+    /// Transactions received during synchronization that are deliberately not logged until synchronization
+    /// ends, to simulate ZOOKEEPER-3911.
     pub(super) withheld: Vec<(Zxid, Bytes)>,
     /// Zxids of transactions that are deliberately not sent to learners, to simulate a gap in the leader's
     /// history (ZOOKEEPER-4925).
     pub(super) forgotten: BTreeSet<Zxid>,
-    /// Whether the `RememberOracle` injected bug has cached the quorum oracle's permission to continue
-    /// without the other voter.
+    /// Whether this server has cached the quorum oracle's permission to continue without the other voter.
+    /// Only used when the bug `RememberOracle` is injected.
     was_chosen: bool,
     /// The number of transactions applied since the last snapshot.
     since_snapshot: usize,
@@ -146,7 +147,7 @@ impl Process {
         self.role
     }
 
-    /// Returns the epoch in which this process serves clients, if it does.
+    /// Returns the epoch in which this process is serving clients, or `None` if it is not serving.
     pub(crate) fn serves(&self) -> Option<Epoch> {
         match self.role {
             Role::Leading(epoch) | Role::Following { epoch, .. } | Role::Observing { epoch, .. } => {
@@ -244,7 +245,7 @@ impl Process {
         self.run(machine, env)
     }
 
-    /// Feeds all queued inputs to the peer and schedules the next wake-up.
+    /// Feeds all queued inputs to the Zab state machine, and schedules the process's next timer wake-up.
     pub(super) fn run(&mut self, machine: &mut Machine, env: &mut Env) -> Result<(), StopReason> {
         let mut out = Vec::new();
         loop {
@@ -479,7 +480,8 @@ impl Process {
     }
 }
 
-/// Swaps the first two `Apply` outputs, to inject the bug of committing out of order.
+/// Swaps the first two `Apply` outputs of the Zab state machine. This deliberately injects a bug that commits
+/// transactions out of order.
 fn swap_applied(out: &mut [Output]) {
     let mut applied = (0..out.len()).filter(|&at| matches!(out[at], Output::Apply { .. }));
     if let (Some(first), Some(second)) = (applied.next(), applied.next()) {
@@ -487,8 +489,8 @@ fn swap_applied(out: &mut [Output]) {
     }
 }
 
-/// Encodes a Zab role as a distinct number, for the hash that checks whether two simulation runs behaved
-/// identically.
+/// Encodes a Zab role as a number that is unique to the role. The number goes into the hash that shows
+/// whether two simulation runs behaved identically.
 fn role_number(role: Role) -> u64 {
     match role {
         Role::Looking => 1,

@@ -1,4 +1,5 @@
-//! The election port. There is at most one connection per peer, and only the newest unsent vote is kept.
+//! A simulated server's leader election connections. There is at most one connection per peer, and each keeps
+//! only the newest unsent vote.
 
 use zabra_proto::Notification;
 use zabra_types::ServerId;
@@ -59,8 +60,8 @@ impl Process {
             .map(|(&server, _)| server)
     }
 
-    /// Accepts an election connection. If two servers dial each other at once, the connection from the higher
-    /// id is kept.
+    /// Accepts an election connection. If two servers connect to each other at the same time, the connection
+    /// opened by the server with the higher id is kept.
     pub(super) fn election_accepted(&mut self, machine: &Machine, env: &mut Env, conn: ConnId, from: usize) {
         let line = self.election_links.entry(from).or_default();
         if let Some((known, side)) = line.conn {

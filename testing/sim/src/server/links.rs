@@ -18,7 +18,7 @@ use crate::network::{Arrival, ConnKind, Wire, read_packet};
 use crate::properties::Observation;
 use crate::schedule::Event;
 
-/// The bit that marks a link id as belonging to an incoming connection.
+/// The bit that is set in a link id if the connection was accepted rather than opened by this server.
 const ACCEPTED: u64 = 1 << 63;
 
 /// A quorum port connection.
@@ -117,8 +117,8 @@ impl Process {
         Ok(())
     }
 
-    /// Sends an ACK for `zxid` straight to the leader, bypassing the Zab state machine. This simulates the
-    /// bug of acknowledging a proposal before NEWLEADER.
+    /// Sends an ACK for `zxid` straight to the leader, bypassing the Zab state machine. This simulates a bug
+    /// in which a follower acknowledges a proposal before it acknowledges NEWLEADER.
     pub(super) fn acknowledge_to_leader(
         &mut self,
         machine: &Machine,
@@ -184,8 +184,8 @@ impl Process {
         if known.busy { Ok(()) } else { self.send_queued(machine, env, link) }
     }
 
-    /// Sends queued packets until a snapshot or log transfer is first in the queue, then starts that
-    /// transfer.
+    /// Sends the packets queued on `link`. On reaching a queued snapshot or log transfer, starts that
+    /// transfer and stops.
     fn send_queued(&mut self, machine: &Machine, env: &mut Env, link: LinkId) -> Result<(), StopReason> {
         let Some(known) = self.links.get_mut(&link) else { return Ok(()) };
         let (conn, side) = (known.conn, known.side);
@@ -219,7 +219,8 @@ impl Process {
         Ok(())
     }
 
-    /// Advances the snapshot or log transfer on a link.
+    /// Sends the next part of the snapshot or transaction log that is being transferred to a learner on
+    /// `link`.
     pub(super) fn advance_transfer(
         &mut self,
         machine: &Machine,

@@ -30,10 +30,10 @@ const BATCH_MAX: usize = 50;
 #[derive(Clone, Debug)]
 enum Work {
     Append(Zxid, Bytes),
-    /// A storage operation, such as an epoch update or a log truncation. If it has a `Ticket`, its completion
-    /// is reported to the Zab state machine with that ticket.
+    /// A storage operation, such as an epoch update or a log truncation. If the `Ticket` is present, it is
+    /// passed back to the Zab state machine when the operation completes.
     Store(Option<Ticket>, StoreOp),
-    /// Writes a snapshot of the applied state and rolls the log.
+    /// Writes a snapshot of the data tree and starts a new transaction log file.
     Snapshot,
 }
 
@@ -78,8 +78,8 @@ impl Process {
         env.reach_crash_point(machine.index, CrashPoint::Appended)
     }
 
-    /// Queues a storage operation from the Zab peer, such as an epoch update or a truncation. `ticket`
-    /// identifies it when its completion is reported.
+    /// Queues a storage operation from the Zab state machine, such as an epoch update or a log truncation.
+    /// `ticket` is passed back to the state machine when the operation completes.
     pub(super) fn store(
         &mut self,
         machine: &mut Machine,
@@ -130,7 +130,8 @@ impl Process {
         self.start_next_batch(machine, env);
     }
 
-    /// Queues the transactions that an injected bug withheld from the log during synchronization.
+    /// Queues for logging the transactions that a deliberately injected bug kept out of the log during
+    /// synchronization.
     pub(super) fn release_withheld(&mut self, machine: &mut Machine, env: &mut Env) {
         for (zxid, payload) in std::mem::take(&mut self.withheld) {
             self.log.queue.push_back(Work::Append(zxid, payload));
@@ -138,7 +139,7 @@ impl Process {
         self.start_next_batch(machine, env);
     }
 
-    /// Starts the next batch, unless one is in progress.
+    /// Starts the simulated log thread's next batch of disk writes, unless a batch is in progress.
     fn start_next_batch(&mut self, machine: &mut Machine, env: &mut Env) {
         let thread = &mut self.log;
         if thread.job.is_some() || thread.queue.is_empty() {
@@ -154,7 +155,8 @@ impl Process {
         env.schedule.after(delay, event);
     }
 
-    /// Completes a batch: writes it to the disk and reports the results.
+    /// Completes the log thread's current batch: writes it to the simulated disk and reports the results to
+    /// the Zab state machine.
     pub(super) fn log_done(
         &mut self,
         machine: &mut Machine,
@@ -204,7 +206,8 @@ impl Process {
         self.run(machine, env)
     }
 
-    /// Executes a storage operation. Returns `false` if a truncation is not possible.
+    /// Executes a storage operation on the simulated disk. Returns `false` if the operation is a log
+    /// truncation that cannot be done.
     fn store_on_disk(
         &mut self,
         machine: &mut Machine,
@@ -245,7 +248,8 @@ impl Process {
         Ok(true)
     }
 
-    /// Truncates the history. Returns `false` if that is impossible and a snapshot from the leader is needed.
+    /// Removes the transactions after `last` from the server's history. Returns `false` if that is
+    /// impossible, in which case the server needs a snapshot from the leader.
     fn truncate(&mut self, machine: &mut Machine, env: &mut Env, last: Zxid) -> Result<bool, StopReason> {
         let index = machine.index;
         let reload = self.tree.last_zxid() > last;
@@ -325,15 +329,15 @@ impl Process {
         }
     }
 
-    /// Returns whether this server is synchronizing with a leader and the simulation is deliberately
-    /// injecting one of `bugs`.
+    /// Returns whether one of `bugs` applies now: the simulation injects that bug, and this server is
+    /// synchronizing with a leader.
     fn sabotages_sync(&self, env: &Env, bugs: &[Sabotage]) -> bool {
         self.is_synchronizing() && env.sabotage.is_some_and(|sabotage| bugs.contains(&sabotage))
     }
 }
 
-/// Records an interrupted truncation or snapshot installation, after which the tail of the history may or may
-/// not exist.
+/// Records that a log truncation or snapshot installation was interrupted, so the server's newest
+/// transactions may or may not still be on disk.
 fn record_uncertain_tail(machine: &Machine, env: &mut Env, op: &StoreOp) {
     if let StoreOp::Truncate(last) | StoreOp::Snapshot(last) = *op {
         env.ledgers[machine.index].truncated(last);

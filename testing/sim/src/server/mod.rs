@@ -38,15 +38,17 @@ pub(crate) struct Machine {
     pub(crate) clock: Clock,
     /// The offset of the wall clock from simulated time, in milliseconds.
     pub(crate) wall_offset_ms: i64,
-    /// The number of times a process has been started, which identifies the current incarnation.
+    /// The number of times the server process has been started on this machine. It distinguishes the current
+    /// process from earlier ones.
     pub(crate) boot: u64,
     /// The transactions included in each snapshot on the disk, keyed by the snapshot's zxid.
     pub(crate) snapshots: BTreeMap<Zxid, Vec<TxnId>>,
-    /// Whether an empty disk means a new, empty database rather than lost data.
+    /// Whether the server treats an empty disk as a new, empty database rather than as lost data.
     pub(crate) may_be_empty: bool,
     /// Extra latency added to each disk operation.
     pub(crate) disk_delay: Duration,
-    /// The persisted membership. It is stored with the configuration, so disk faults do not affect it.
+    /// The ensemble membership that the server has persisted. It is stored with the configuration files, so
+    /// simulated disk faults do not affect it.
     pub(crate) membership: Membership,
 }
 
@@ -59,8 +61,8 @@ impl Machine {
         self.may_be_empty = false;
     }
 
-    /// Records which transactions are in a snapshot that is being written. `zxid` is the snapshot's zxid:
-    /// that of its last transaction, or the first zxid of a later epoch.
+    /// Records which transactions are in a snapshot that is being written. The snapshot is identified by
+    /// `zxid`, which is either the zxid of its last transaction or the first zxid of a later epoch.
     pub(crate) fn note_snapshot(&mut self, zxid: Zxid, history: &[TxnId]) {
         self.snapshots.insert(zxid, history.to_vec());
     }
@@ -90,7 +92,7 @@ impl Server {
         Self { machine, process: None, stopped: None, stops: 0 }
     }
 
-    /// Returns whether a process exists, running or paused.
+    /// Returns whether the server process is alive, whether running or paused.
     pub(crate) fn is_up(&self) -> bool {
         self.process.is_some()
     }
@@ -105,7 +107,7 @@ impl Server {
         self.process.as_ref().map(Process::role)
     }
 
-    /// Returns the epoch in which the server serves clients, if it does.
+    /// Returns the epoch in which the server is serving clients, or `None` if it is not serving.
     pub(crate) fn serves(&self) -> Option<Epoch> {
         self.process.as_ref().and_then(Process::serves)
     }
@@ -149,7 +151,8 @@ impl Server {
         self.stops
     }
 
-    /// Ends the pause with sequence number `stop`. Does nothing if the process has been paused again since.
+    /// Resumes a paused process if `stop` is the sequence number of its current pause. Does nothing if the
+    /// process has been paused again since.
     pub(crate) fn resume(&mut self, env: &mut Env, stop: u64) -> Result<(), StopReason> {
         if self.stopped.as_ref().is_none_or(|(number, _)| *number != stop) {
             return Ok(());
@@ -166,7 +169,7 @@ impl Server {
         Ok(())
     }
 
-    /// Resumes the process unconditionally.
+    /// Resumes the process if it is paused, whichever pause is in effect.
     pub(crate) fn resume_now(&mut self, env: &mut Env) -> Result<(), StopReason> {
         let stop = self.stops;
         self.resume(env, stop)

@@ -12,7 +12,7 @@ use crate::messages::{Database, TxnId};
 pub(super) struct SnapshotTransfer {
     sender: DatabaseSender,
     bytes: Vec<u8>,
-    /// The transactions in the tree when the transfer started.
+    /// The transactions that had been applied to the data tree when the snapshot transfer started.
     history: Vec<TxnId>,
 }
 

@@ -1,4 +1,4 @@
-//! Formats peer inputs and outputs as one-line trace entries, without payloads.
+//! Formats the Zab state machine's inputs and outputs as one-line trace entries, without payloads.
 
 use zabra_proto::{Notification, QuorumPacket};
 use zabra_zab::{Input, Output};
@@ -44,7 +44,8 @@ fn vote(vote: &Notification) -> String {
     format!("{state:?} for {leader}, zxid {zxid}, epoch {peer_epoch}, round {election_epoch}")
 }
 
-/// Formats a link id. Accepted links have the top bit set and are shown with the prefix `a`.
+/// Formats a link id for the trace. The ids of incoming connections have the top bit set and are shown with
+/// the prefix `a`.
 fn number(link: u64) -> String {
     let own = link & !(1 << 63);
     if own == link { own.to_string() } else { format!("a{own}") }

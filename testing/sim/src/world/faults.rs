@@ -161,8 +161,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether the other servers form a quorum without `server` in every committed or pending
-    /// configuration known to any server.
+    /// Returns whether the ensemble can do without `server`: the other servers must form a quorum in every
+    /// committed or pending configuration that any server knows.
     fn is_spare(&self, server: usize) -> bool {
         let written = self.servers.iter().map(|server| &server.machine.membership);
         let running = self.servers.iter().filter_map(|server| Some(server.process.as_ref()?.membership()));

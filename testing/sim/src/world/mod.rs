@@ -33,7 +33,7 @@ use crate::settings::Settings;
 use crate::time::{Clock, Time};
 use crate::violation::Violation;
 
-/// The maximum number of simulation steps, well above what any run that makes progress needs.
+/// The maximum number of steps in a simulation run. Only a run that is stuck should reach this limit.
 const STEPS_MAX: u64 = 5_000_000;
 
 /// The result of a run.
@@ -45,7 +45,7 @@ pub struct Outcome {
     pub violation: Option<(Time, Violation)>,
     /// A hash of the run's events, used to check that the same seed always produces the same run.
     pub fingerprint: u64,
-    /// Event counts.
+    /// Counts of the events in the simulation run, such as commits and crashes.
     pub counts: Counts,
     /// The event trace, if tracing was enabled.
     pub trace: Vec<String>,
@@ -55,7 +55,8 @@ pub struct Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RunPhase {
     Chaos,
-    /// Some servers stay unavailable, and the others form a quorum.
+    /// The phase in which some servers are kept unavailable, and the remaining quorum must recover without
+    /// them.
     Degraded,
     Healed,
     ClientsLeaving,
@@ -207,7 +208,7 @@ impl World {
         Ok(())
     }
 
-    /// Runs `work` on a server and handles any resulting crash.
+    /// Runs the closure `work` on a simulated server, and handles the server's crash if `work` causes one.
     fn on_server(
         &mut self,
         server: usize,
@@ -248,7 +249,7 @@ impl World {
         }
     }
 
-    /// Crashes a server and restarts it after `time`, unless something else restarts it first.
+    /// Crashes a server and schedules its restart after `time`. Another event may restart the server earlier.
     fn crash_for(&mut self, server: usize, time: Duration) {
         let how = nemesis::choose_crash(&mut self.env.schedule.rng);
         if self.servers[server].is_up() {
@@ -271,8 +272,7 @@ impl World {
         self.env.schedule.after(delay, Event::Start { server, boot });
     }
 
-    /// Carries out the scheduled crashes that were triggered by a server reaching a chosen point in the
-    /// protocol.
+    /// Carries out the crashes that were scheduled for a specific protocol step and have now been triggered.
     fn execute_ambushes(&mut self) -> Result<(), Violation> {
         while let Some((here, victims)) = self.env.triggered.pop() {
             let how = nemesis::choose_crash(&mut self.env.schedule.rng);

@@ -1,5 +1,5 @@
-//! The simulated quorum oracle of a two-voter ensemble, which chooses the voter that may continue without the
-//! other. Once it has given that permission, it keeps its choice until both servers are in sync again, as
+//! The simulated quorum oracle of a two-voter ensemble. The oracle chooses which voter may continue without
+//! the other. After allowing a voter to do so, it keeps that choice until both voters are in sync again, as
 //! ZooKeeper's manual requires.
 
 use super::World;
@@ -8,8 +8,8 @@ use crate::server::Server;
 use crate::violation::Violation;
 
 impl World {
-    /// Lets the quorum oracle choose a different voter again, if both voters are now serving clients in the
-    /// same epoch.
+    /// Unlocks the quorum oracle's choice of which voter may continue alone, if both voters are now serving
+    /// clients in the same epoch.
     pub(super) fn release_oracle_if_paired(&mut self) {
         if !self.env.oracle.has_granted {
             return;

@@ -1,4 +1,4 @@
-//! The phases after fault injection, and their liveness checks.
+//! The simulation phases that follow fault injection, and the checks that the ensemble recovers in each.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ const PROGRESS_WITHIN: Duration = Duration::from_secs(30);
 const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl World {
-    /// Advances to the next phase when the current one is complete, or fails if it has timed out.
+    /// Advances the simulation to its next phase if the current phase is complete. Fails if the current phase
+    /// has timed out.
     pub(super) fn check_progress(&mut self) -> Result<(), Violation> {
         let now = self.env.schedule.now();
         if now < self.next_progress_check {
@@ -78,7 +79,7 @@ impl World {
         self.env.counts.recovery = self.env.counts.recovery.max(took);
     }
 
-    /// Heals all injected faults and starts the recovery deadline.
+    /// Heals all injected faults and sets the deadline by which the ensemble must recover.
     fn end_faults(&mut self) -> Result<(), Violation> {
         self.env.chaos = false;
         self.env.ambushes.clear();
@@ -113,8 +114,8 @@ impl World {
         self.end_faults()
     }
 
-    /// Enters the degraded phase: heals all faults, then makes some servers unavailable while the rest form a
-    /// quorum.
+    /// Starts the simulation's degraded phase: heals all faults, then makes some servers unavailable. The
+    /// remaining servers still form a quorum.
     fn heal_most(&mut self) -> Result<(), Violation> {
         self.unavailable = self.choose_unavailable();
         if self.unavailable.is_empty() {
@@ -160,7 +161,8 @@ impl World {
         Ok(())
     }
 
-    /// Chooses a possibly empty set of servers that are not needed for a quorum.
+    /// Chooses the servers to keep unavailable, possibly none, such that the remaining servers still form a
+    /// quorum.
     fn choose_unavailable(&mut self) -> Vec<usize> {
         if self.env.scenario.reconfig {
             // The required servers depend on the outcome of the last reconfiguration, and a server that
@@ -204,7 +206,8 @@ impl World {
         self.different_trees()
     }
 
-    /// Describes any session state that remains after the clients have left.
+    /// Returns a description of any session state that the servers still have after all clients have left, or
+    /// `None` if there is none.
     fn unmet_cleanup_condition(&self) -> Option<String> {
         if let Some(client) = self.clients.iter().find(|client| client.phase != ClientPhase::Gone) {
             return Some(format!("{client:?} has not ended its session"));
@@ -240,7 +243,7 @@ impl World {
         Ok(())
     }
 
-    /// Builds the violation for a run that makes no progress.
+    /// Builds the violation to report when a simulation run makes no progress.
     pub(super) fn stuck(&self, what: &str) -> Violation {
         let roles: Vec<_> = self.servers.iter().map(Server::role).collect();
         Violation {
@@ -250,7 +253,7 @@ impl World {
     }
 }
 
-/// The way in which some servers are kept unavailable while the remaining quorum has to recover without them.
+/// The method used to keep some servers unavailable while the remaining quorum has to recover without them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unavailability {
     /// The machines are powered off.

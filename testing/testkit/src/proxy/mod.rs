@@ -44,17 +44,17 @@ pub struct ProxyBuilder {
 }
 
 impl ProxyBuilder {
-    /// Keeps a new connection open for up to `timeout` while the target is not listening. By default the
-    /// proxy closes the connection at once.
+    /// Makes the proxy keep a new client connection open for up to `timeout` while the target server is not
+    /// listening. By default, the proxy closes the connection at once.
     #[must_use]
     pub const fn wait_for_target(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// Installs a hook that inspects traffic. `new_hook` is called once per connection that reaches the
-    /// target. The hook it returns sees every chunk of that connection before it is forwarded, even chunks
-    /// that `Proxy::black_hole` then discards.
+    /// Installs a hook that inspects traffic. The proxy calls `new_hook` to create a hook for each connection
+    /// that reaches the target. That hook sees every chunk of the connection's data before it is forwarded,
+    /// including chunks that `Proxy::black_hole` discards.
     ///
     /// A chunk is the result of one read and may hold part of a frame or several frames. A hook that needs
     /// frames reassembles them in its own state.
@@ -117,13 +117,14 @@ impl Proxy {
         lock(&self.shared.state).cut();
     }
 
-    /// Closes each new connection without contacting the target, until [`Proxy::heal`]. Open connections
-    /// keep working.
+    /// Makes the proxy close each new connection without contacting the target, until [`Proxy::heal`] is
+    /// called. Open connections keep working.
     pub fn refuse(&self) {
         lock(&self.shared.state).refusing = true;
     }
 
-    /// Keeps connections open but discards their data in both directions, until [`Proxy::heal`].
+    /// Makes the proxy discard all data in both directions while keeping connections open, until
+    /// [`Proxy::heal`] is called.
     pub fn black_hole(&self) {
         lock(&self.shared.state).discarding = true;
     }
@@ -271,7 +272,7 @@ impl Shared {
     }
 }
 
-/// Locks `mutex`, ignoring poisoning, so that a failing test can still drop its proxy.
+/// Locks `mutex`, ignoring poisoning, so that the proxy can still be dropped after a test has panicked.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,7 +3,7 @@ use std::sync::mpsc;
 use super::*;
 use crate::port::free_port;
 
-/// The timeout for socket reads, which only a failing test reaches.
+/// The timeout for socket reads. It only expires if a test is failing.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn listen() -> (TcpListener, ProxyBuilder) {
@@ -18,7 +18,8 @@ fn dial(proxy: &Proxy) -> TcpStream {
     client
 }
 
-/// Returns the client and server ends of a connection that has carried one byte each way.
+/// Opens a connection through the proxy, sends one byte in each direction, and returns the client and server
+/// ends.
 fn connect(proxy: &Proxy, listener: &TcpListener) -> (TcpStream, TcpStream) {
     let client = dial(proxy);
     let (server, _) = listener.accept().unwrap();

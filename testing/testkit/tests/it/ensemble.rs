@@ -1,4 +1,4 @@
-//! Tests the test harness against a ZooKeeper ensemble.
+//! Checks that the test harness works with a ZooKeeper ensemble.
 
 use zabra_proto::OpCode;
 use zabra_testkit::{Body, EnsembleSpec, JvmOptions, RawClient, RawRequest, ServerSpec, ZooKeeperInstall};

@@ -96,7 +96,8 @@ pub(super) async fn stop(home: &Home) -> Result<(), Error> {
     home.kill_oldest(PROGRAM, 0).await
 }
 
-/// Starts HAProxy. The new process takes over the listening sockets of `running`, so no connection is refused.
+/// Starts HAProxy. If an older process is given in `running`, the new one takes over its listening sockets,
+/// so that no connection is refused.
 async fn start(home: &Home, config: &str, running: Option<Pid>) -> Result<Servers, Error> {
     let jail = home.path(haproxy::JAIL);
     fs::create_dir_all(&jail).map_err(Error::file("creating", jail))?;

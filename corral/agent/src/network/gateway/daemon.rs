@@ -1,4 +1,5 @@
-//! The dnsmasq and HAProxy processes of a gateway. They detach from the agent, which finds them again by their PID files.
+//! The dnsmasq and HAProxy processes of a gateway. They run as daemons independently of the agent, which
+//! locates them through their PID files.
 
 use std::cmp::Reverse;
 use std::fs::{self, Permissions};
@@ -13,7 +14,8 @@ use super::dnsmasq;
 use crate::error::Error;
 use crate::network::program;
 
-/// The directory of the gateways' files. Like the namespaces, it does not survive a reboot.
+/// The directory for the gateways' runtime files. Like their network namespaces, it does not survive a
+/// reboot.
 const RUNTIME_DIRECTORY: &str = "/run/corral";
 
 /// A gateway's network namespace and its directory of runtime files.

@@ -14,7 +14,7 @@ use super::plan::GatewayPlan;
 pub(super) struct Config {
     /// The main configuration. dnsmasq must restart when it changes.
     pub(super) main: String,
-    /// The names and contents of the files that dnsmasq reads again on `SIGHUP`.
+    /// The name and contents of each file that dnsmasq reloads on `SIGHUP`.
     pub(super) tables: Vec<(&'static str, String)>,
 }
 

@@ -10,7 +10,8 @@ use corral_model::{Epoch, ZoneId};
 use super::links::OUTER;
 use super::plan::GatewayPlan;
 
-/// The arguments with which `nft` prints the set that [`is_silenced`] reads.
+/// The `nft` arguments that list the nftables set which records whether the gateway is blocked.
+/// [`is_silenced`] parses the output.
 pub(super) const LIST: &[&str] = &["list", "set", "netdev", "yield", "deposed"];
 
 /// Returns the MAC address of a gateway on the uplink. Its first two bytes come from the zone's id, so that

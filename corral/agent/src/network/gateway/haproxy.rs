@@ -16,7 +16,7 @@ pub(super) const SHOW_SERVERS: &str = "show stat -1 4 -1";
 /// The name of the runtime socket in the gateway's directory.
 pub(super) const SOCKET: &str = "haproxy.sock";
 
-/// The name of the empty directory to which HAProxy confines itself.
+/// The name of the empty directory that HAProxy uses as its chroot.
 pub(super) const JAIL: &str = "empty";
 
 /// The column of [`SHOW_SERVERS`] with the result of the last health check, which is `INI` before the first one.
@@ -78,8 +78,8 @@ impl Servers {
         self.0.get(&(service.id, member.ip)).copied()
     }
 
-    /// Returns whether the load balancer has a healthy member that is not draining. Such a member can take
-    /// over the traffic of the draining ones.
+    /// Returns whether the load balancer has a healthy backend VM that is not draining, and so can take over
+    /// traffic from the VMs that are draining.
     fn has_healthy(&self, service: &Service) -> bool {
         let is_healthy = |member| matches!(self.state(service, member), Some(State::Up | State::Drain));
         service.members.iter().any(|member| !member.is_draining && is_healthy(member))
@@ -131,14 +131,15 @@ impl Servers {
     }
 }
 
-/// Returns whether `answer` means that a runtime command had its effect, or can be repeated later.
+/// Returns whether HAProxy's `answer` to a runtime command is acceptable: either the command succeeded, or it
+/// can be retried later.
 pub(super) fn is_accepted(command: &str, answer: &str) -> bool {
     // HAProxy refuses to delete a server that still has connections.
     command.starts_with("del server") || ["", "New server registered."].contains(&answer.trim())
 }
 
-/// Renders HAProxy's configuration file. A member starts disabled if its state in the `previous` HAProxy
-/// process shows that it must not get connections yet.
+/// Renders HAProxy's configuration file. A backend VM is configured as disabled if its state in the
+/// `previous` HAProxy process shows that it is not ready for connections.
 pub(super) fn config(
     plan: &GatewayPlan,
     previous: &Servers,
@@ -202,7 +203,8 @@ defaults
     text
 }
 
-/// Returns the lines of a configuration that only a reload can change.
+/// Returns an HAProxy configuration without its server lines. Changing any of the remaining lines requires a
+/// reload.
 pub(super) fn without_servers(config: &str) -> impl Iterator<Item = &str> {
     config.lines().filter(|line| !line.starts_with("  server "))
 }

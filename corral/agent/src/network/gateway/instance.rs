@@ -23,13 +23,14 @@ use crate::wiring::Wiring;
 /// whether a newer gateway has replaced it.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the connections of draining members are counted.
+/// The interval between checks for open connections to VMs that a load balancer is draining.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often the interfaces, routes and rules are applied again, to undo changes by other programs.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long the UDP flows of a draining member continue, so that replies in flight reach their clients.
+/// How long existing UDP flows to a VM keep working after its load balancer starts draining it, so that
+/// replies in flight reach their clients.
 const UDP_DRAIN: Duration = Duration::from_secs(1);
 
 /// The number of ARP announcements that are sent in quick succession for a new address.
@@ -42,11 +43,12 @@ const RECORD_FILE: &str = "gateway.json";
 #[serde(default)]
 struct Record {
     epoch: Epoch,
-    /// The addresses that the gateway may hold. An address is added before it is configured.
+    /// The public IP addresses that may be configured on the gateway. Each address is recorded here before it
+    /// is configured.
     addresses: BTreeSet<PublicAddressId>,
     /// The host's network interface on which the gateway's external (macvlan) interface was created.
     uplink: Option<String>,
-    /// The NAT mappings that connections may be using.
+    /// The gateway's NAT mappings that open connections may still be using.
     translations: BTreeSet<Translation>,
 }
 
@@ -68,7 +70,8 @@ pub(super) struct Instance {
     ruleset: String,
     /// The time at which the gateway began to drain the connections of each VM.
     draining: BTreeMap<(VmId, Epoch), Instant>,
-    /// The number of announcements of each address on the uplink, and the time of the last one.
+    /// For each of the gateway's public addresses, the number of ARP announcements sent and the time of the
+    /// last one.
     announced: BTreeMap<Ipv4Addr, (u32, Instant)>,
     announcements: JoinSet<Result<String, Error>>,
 }
@@ -263,7 +266,8 @@ impl Instance {
         joined
     }
 
-    /// Sends gratuitous ARP for the addresses that are due. Returns the error of an earlier announcement, if any.
+    /// Sends a gratuitous ARP packet for each address whose next announcement is due. Returns an error if an
+    /// earlier announcement failed.
     ///
     /// Announcements update the neighbours' ARP caches, and close the fence of an earlier gateway that still runs.
     fn announce(&mut self, plan: &GatewayPlan) -> Result<(), Error> {

@@ -22,10 +22,12 @@ pub(super) const OUTER: &str = "out";
 /// The `ip -json -batch` script whose output [`Observed::parse`] reads.
 pub(super) const OBSERVE: &str = "address show\nrule show\n";
 
-/// The preference of the routing rules, which must come before the main table's.
+/// The priority of the gateway's policy routing rules. They must be evaluated before the rule for the main
+/// routing table.
 const RULE_PREFERENCE: u32 = 100;
 
-/// The kernel settings of a gateway's namespace, grouped by value. They must be set before it has interfaces.
+/// The sysctl settings for a gateway's network namespace, grouped by value. They must be applied before any
+/// interface is added to the namespace.
 pub(super) const SYSCTLS: [(&str, &[&str]); 2] = [
     (
         "0",
@@ -104,7 +106,8 @@ impl Observed {
         self.links.iter().any(|link| link.ifname == name)
     }
 
-    /// Whether the interface for `address` has that address.
+    /// Returns whether the public IP address `address` is already configured on the gateway interface that it
+    /// belongs on.
     pub(super) fn holds(&self, address: &Address) -> bool {
         let (name, ip) = (interface(address), address.ip.to_string());
         self.links.iter().any(|link| link.ifname == name && link.addr_info.iter().any(|own| own.local == ip))
@@ -164,7 +167,7 @@ impl Observed {
     }
 }
 
-/// Returns the name of the gateway's interface that holds `address`.
+/// Returns the name of the gateway interface on which `address` is configured.
 ///
 /// Each address of the shared network has its own interface, because that network ties every address to one MAC.
 pub(super) fn interface(address: &Address) -> String {

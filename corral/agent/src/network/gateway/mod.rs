@@ -37,7 +37,8 @@ use crate::wiring::Wiring;
 /// disks and one for migrations.
 const FIRST_CLUSTER_PORT: u16 = 8091;
 
-/// The files that name the host's DNS servers. With systemd-resolved, the first names only a loopback address.
+/// The files that list the host's DNS servers. The second is needed with systemd-resolved, where the first
+/// lists only a loopback address.
 const RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// The longest delay before a failed change is tried again.
@@ -168,8 +169,9 @@ impl Gateways {
 }
 
 impl Slot {
-    /// Sends a gateway's task the instruction that follows from `view`. Fails if the network's records are
-    /// invalid, in which case the task keeps its previous instruction.
+    /// Tells a gateway's task whether to update, keep or remove its gateway, based on the cluster state in
+    /// `view`. Fails if the network's records are invalid, in which case the task keeps its previous
+    /// instruction.
     fn follow(&mut self, view: &View, site: &Site, id: NetworkId, namespace: String) -> Result<(), String> {
         let Some(&planned) = view.plan.gateways.get(&id) else {
             self.order(Order::Remove);

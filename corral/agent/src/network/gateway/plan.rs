@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Site {
     pub(super) zone: ZoneId,
-    /// The host's interface on which gateways hold public addresses.
+    /// The host's external network interface, on which gateways get their public IP addresses.
     pub(super) uplink: Option<String>,
     /// The zone's shared network, if it exists on this host.
     pub(super) shared: Option<Segment>,
@@ -36,7 +36,7 @@ pub(super) struct Segment {
     pub(super) mtu: u16,
 }
 
-/// Everything that one gateway must provide.
+/// The desired configuration of one gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GatewayPlan {
     pub(super) site: Site,
@@ -110,7 +110,8 @@ pub(super) struct Member {
     pub(super) is_draining: bool,
 }
 
-/// A NAT mapping that the kernel's connection tracking remembers after the rule for it is gone.
+/// A NAT mapping of a gateway. The kernel's connection tracking keeps applying it to existing connections
+/// even after the NAT rule is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Translation {
@@ -212,8 +213,8 @@ impl GatewayPlan {
         self.balancers.iter().filter(|service| service.protocol == BalancerProtocol::Udp)
     }
 
-    /// Returns the NAT mappings whose connections may continue. The UDP flows of a draining member continue
-    /// only while the member is in `lingering`.
+    /// Returns the NAT mappings whose existing connections may stay open. UDP mappings to a VM that its load
+    /// balancer is draining are included only if the VM is in `lingering`.
     pub(super) fn translations(&self, lingering: &BTreeSet<VmId>) -> BTreeSet<Translation> {
         let mut all = BTreeSet::new();
         for address in &self.addresses {
@@ -345,8 +346,8 @@ impl GatewayPlan {
 }
 
 impl Service {
-    /// Returns whether all running members are draining. In that case they keep receiving new connections,
-    /// because those connections would otherwise fail.
+    /// Returns whether all running VMs behind this load balancer are draining. In that case they keep
+    /// receiving new connections, which would otherwise fail.
     pub(super) fn is_all_draining(&self) -> bool {
         self.members.iter().all(|member| member.is_draining)
     }

@@ -27,8 +27,8 @@ pub(super) fn render(plan: &GatewayPlan) -> String {
     format!("table ip gateway {{}}\ndelete table ip gateway\ntable ip gateway {{\n{}}}\n", chains.concat())
 }
 
-/// The nftables rule that routes a reply with the routing table of the public address on which its connection
-/// arrived.
+/// The nftables rule that sends reply packets out through the public address on which their connection
+/// arrived, by selecting that address's routing table.
 const ROUTE_REPLY: &str = "ct direction reply meta mark set ct mark accept";
 
 fn chain(name: &str, hook: &str, rules: Vec<String>) -> String {
@@ -196,7 +196,7 @@ fn source_nat(plan: &GatewayPlan) -> Vec<String> {
     rules
 }
 
-/// Returns the argument lists with which `conntrack` deletes the connections of a translation.
+/// Returns the `conntrack` argument lists that delete the tracked connections of a NAT mapping.
 pub(super) fn forget(translation: Translation) -> Vec<String> {
     match translation {
         Translation::Source(public) => vec![format!("-D --src-nat --reply-dst {public}")],

@@ -200,7 +200,8 @@ impl Tunnel {
         Err(failed(said.lines().last().unwrap_or("cannot create the WireGuard interface").to_owned()))
     }
 
-    /// Sends traffic into the tunnel and refuses plaintext, as far as `stage` requires.
+    /// Routes traffic between hosts through the WireGuard tunnel and blocks unencrypted traffic. `stage`
+    /// determines which of these two steps are enabled.
     async fn route(&self, stage: EncryptionStage, ports: &BTreeSet<String>) -> Result<(), Error> {
         // The firewall and the routing rules each prevent plaintext, so a failure of one must not skip the other.
         let mut blocked = Ok(());

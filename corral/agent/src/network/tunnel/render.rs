@@ -21,8 +21,8 @@ const MTU: u16 = 1420;
 /// The priority of the routing rules. It is low, so that they precede the rules of most other software.
 const RULE_PRIORITY: u16 = 97;
 
-/// Whenever systemd-networkd configures an interface, it deletes the routing rules of other programs, which would stall
-/// all disks. It spares rules and routes with this attribute.
+/// The attribute that marks routing rules and routes as owned by the kernel. Without it, systemd-networkd
+/// would delete the tunnel's rules whenever it configures an interface, which would stall all VM disks.
 const KERNEL_OWNED: &str = "protocol kernel";
 
 /// The interval of keepalive packets in seconds. They make both sides start a handshake as soon as they know
@@ -38,7 +38,7 @@ pub(super) struct Layout {
     pub(super) address: SocketAddr,
 }
 
-/// Another host, with a validated key.
+/// Another host that is reached through the WireGuard tunnel. Its public key has been validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Remote {
     pub(super) id: HostId,
@@ -155,8 +155,8 @@ impl Layout {
         )
     }
 
-    /// Returns the `ip` command for the route that takes over if the interface disappears. Without it, the
-    /// kernel would fall back to the main table.
+    /// Returns the `ip` command that adds a fallback route, used if the WireGuard interface disappears.
+    /// Without this route, the kernel would send tunnel traffic through the main routing table.
     pub(super) fn fallback_route(&self) -> String {
         format!("route replace unreachable default metric 2 table {} {KERNEL_OWNED}\n", self.table())
     }

@@ -12,8 +12,8 @@ use super::private;
 /// The maximum number of bytes of serial output that are kept from a VM's earlier runs.
 const KEPT_LOG_BYTES: u64 = 256 * 1024;
 
-/// Recreates a VM's serial log before the VM starts, so that the file belongs to this user and holds the tail
-/// of the earlier output.
+/// Recreates a VM's serial log before the VM starts. The new file is owned by this process's user and begins
+/// with the last part of the old log.
 pub(super) fn prepare(log: &Path) -> io::Result<()> {
     let mut text = Vec::new();
     for file in [backup(log, 0), log.to_owned()] {

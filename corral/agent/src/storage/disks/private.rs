@@ -13,7 +13,7 @@ use rustix::fs::{XattrFlags, setxattr};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-/// Lets only the file's owner and this process's user read and write it.
+/// Restricts read and write access to `file` to its owner and this process's user.
 pub(super) fn restrict(file: &Path) -> io::Result<()> {
     let user = geteuid();
     if !user.is_root() {
@@ -59,8 +59,8 @@ pub(super) fn restrict_all(directory: &Path, are_read_only: bool) -> io::Result<
     Ok(())
 }
 
-/// Returns whether a file mode gives access to users other than the owner. Group bits `rw` are accepted when
-/// not running as root, because they then show the mask of the ACL set by [`restrict`].
+/// Returns whether a file mode gives access to users other than the owner. When not running as root, the
+/// group bits `rw` do not count, because they only reflect the mask of the ACL set by [`restrict`].
 fn is_exposed(mode: u32) -> bool {
     mode & 0o077 != 0 && (geteuid().is_root() || mode & 0o077 != 0o060)
 }

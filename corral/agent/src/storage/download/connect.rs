@@ -126,12 +126,12 @@ fn connector() -> HttpConnector {
     connector
 }
 
-/// Returns the server of `url` with an explicit port, which the connectors require.
+/// Returns the address of the server in `url`, with an explicit port because the HTTP connectors require one.
 fn server(url: &Url) -> Result<Uri, Cause> {
     Ok(format!("http://{}", url.host_and_port()).parse()?)
 }
 
-/// Returns the proxy's URL with an explicit port. The default ports are curl's.
+/// Returns the proxy's URL with an explicit port. If the URL has no port, uses the same default as curl.
 fn proxy_address(proxy: &Intercept) -> Result<Uri, Cause> {
     let (uri, scheme) = (proxy.uri(), proxy.uri().scheme_str().unwrap_or("http"));
     let port = uri.port_u16().unwrap_or(if scheme == "https" { 443 } else { 1080 });

@@ -7,7 +7,8 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 
 use super::Cause;
 
-/// Characters that servers put into `Location` unescaped although a URL cannot contain them.
+/// The characters to percent-encode in a redirect's `Location` header. They are not valid in URLs, but
+/// servers send them anyway.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
 /// An `http` or `https` URL.
@@ -25,7 +26,7 @@ pub(super) struct Url {
 }
 
 impl Url {
-    /// Parses an absolute URL. Errors do not repeat it, because it may contain a password.
+    /// Parses an absolute URL. Error messages do not include the URL, because it may contain a password.
     pub(super) fn parse(text: &str) -> Result<Self, Cause> {
         let (credentials, text) = split_credentials(&escape(text.as_bytes()));
         let uri: Uri = text.parse().map_err(|error| format!("the URL is invalid: {error}"))?;
@@ -126,7 +127,8 @@ fn has_scheme(reference: &str) -> bool {
     })
 }
 
-/// Returns the credentials, and the URL without them. [`Uri`] rejects characters that are common in passwords.
+/// Splits a URL into its credentials and the rest. This is done before parsing, because [`Uri`] rejects
+/// characters that are common in passwords.
 fn split_credentials(url: &str) -> (Option<String>, String) {
     let Some((scheme, rest)) = url.split_once("://") else { return (None, url.to_owned()) };
     let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));

@@ -7,7 +7,7 @@ use tokio::io::AsyncReadExt as _;
 
 use super::problem::ImportError;
 
-/// Compares a file, as it was downloaded, with a checksum of the form `{ALGORITHM}hex`.
+/// Verifies a downloaded file, before any unpacking, against a checksum of the form `{ALGORITHM}hex`.
 pub(super) async fn verify(file: &Path, expected: &str) -> Result<(), ImportError> {
     let algorithm = expected.split_inclusive('}').next().unwrap_or_default();
     let mut digest: Box<dyn DynDigest + Send> = match algorithm {

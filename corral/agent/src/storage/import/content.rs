@@ -29,8 +29,8 @@ pub(super) enum Packer {
     Tar,
 }
 
-/// File signatures and their offsets that are checked before the boot sector marker, because any file may
-/// happen to have 0x55AA at offset 510.
+/// File format signatures, with their offsets. They are checked before the boot sector marker, because a file
+/// of any format may happen to have 0x55AA at offset 510.
 const SIGNATURES: &[(usize, &[u8], Content)] = &[
     (0, b"QFI\xfb\0\0\0\x01", Content::OtherDisk("QCOW version 1")),
     (0, b"QFI\xfb", Content::Qcow2),
@@ -58,8 +58,8 @@ const SIGNATURES: &[(usize, &[u8], Content)] = &[
     (0, b"\x7fELF", Content::NoDisk("an ELF program")),
 ];
 
-/// File signatures and their offsets that are checked only if the file has no boot sector. A hybrid ISO
-/// image, for example, has one and is accepted as a disk.
+/// File format signatures, with their offsets, that are checked only if the file has no boot sector. For
+/// example, a hybrid ISO image has a boot sector, so it is accepted as a disk.
 const UNBOOTABLE: &[(usize, &[u8], Content)] = &[
     (0x8001, b"CD001", Content::NoDisk("an ISO image that boots only from a CD drive")),
     (1080, b"\x53\xef", Content::NoDisk("an ext2, ext3 or ext4 file system without a boot sector")),

@@ -1,4 +1,4 @@
-//! Bounds on the size of an image, and on the programs that read it.
+//! Limits on the size of an imported disk image, and on the resources of the programs that read it.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::problem::ImportError;
 /// `max.template.iso.size`.
 const USER_BYTES_MAX: u64 = 50 << 30;
 
-/// The space that an import leaves free, so that running VMs can keep writing.
+/// The disk space in bytes that an image import must leave free, so that running VMs can keep writing.
 const RESERVE_BYTES: u64 = 256 << 20;
 
 /// The memory limit for a program that reads an image. It includes the stacks of `qemu-img`'s 64 threads.
@@ -46,7 +46,8 @@ impl Limits {
         Self { length: u64::MAX, space }
     }
 
-    /// Builds a command that is killed when it exceeds these limits or its future is dropped.
+    /// Builds a command for `program`. The process is killed if it exceeds these limits, or if the future
+    /// that waits for it is dropped.
     pub(crate) fn command(self, program: &str) -> Command {
         let mut command = Command::new("prlimit");
         command.arg(format!("--fsize={}", self.length.min(self.space)));

@@ -2,8 +2,8 @@
 
 use crate::error::Error;
 
-/// The reason why a file is rejected as an image. Any account may read these messages, so they contain no
-/// path of the host.
+/// The reason why a file is rejected as a disk image. The messages contain no host file paths, because any
+/// account may read them.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImportError {
     #[error("the image is {0}, not a disk; use a qcow2 or raw disk image")]

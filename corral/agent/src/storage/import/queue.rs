@@ -1,4 +1,5 @@
-//! Runs imports concurrently, so that one slow download delays only a few imports of the same account.
+//! Runs image imports concurrently, with limits per account, so that one slow download delays only a few of
+//! that account's other imports.
 
 use std::collections::BTreeMap;
 

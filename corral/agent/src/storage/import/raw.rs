@@ -25,7 +25,7 @@ pub(super) fn check<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, Impor
     Ok(source.len())
 }
 
-/// The number of sectors up to the end of the last MBR partition.
+/// Returns the number of sectors from the start of the disk to the end of the last MBR partition.
 fn mbr_end(sector: &[u8]) -> u64 {
     let entries = sector[446..510].chunks_exact(16);
     // An invalid boot flag means that these bytes are boot code, not a partition table.

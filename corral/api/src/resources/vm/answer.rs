@@ -166,7 +166,7 @@ impl VmAnswer {
         self
     }
 
-    /// Adds the reason why the VM's job cannot proceed.
+    /// Adds to the response an explanation of what the VM's current job is waiting for.
     pub(super) fn waiting_for(mut self, obstacle: String) -> Self {
         let why = self.details.as_ref().and_then(|details| details.why.clone());
         self.extras.details = Some(Details { why, waits: Some(obstacle) });

@@ -101,7 +101,7 @@ fn choose(request: &Request<'_>) -> Result<DeployOptions, ApiError> {
     Ok(DeployOptions { zone, template, offering, size, restart, labels })
 }
 
-/// The tags that the host of a VM must have: those of its offering, and the `templatetag` of its template.
+/// Returns the host tags that a VM requires: the tags of its offering, plus its template's `templatetag`.
 pub(super) fn host_tags(world: &World, offering: &Offering, template: TemplateId) -> BTreeSet<String> {
     &offering.labels | &template_tags(world, template)
 }

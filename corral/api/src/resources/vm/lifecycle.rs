@@ -180,8 +180,8 @@ fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
     })
 }
 
-/// Returns a VM's user data. Also works for a recently expunged VM, because Ansible requests it right after
-/// removing one.
+/// Returns a VM's cloud-init user data. Also works for a recently expunged VM, because Ansible requests the
+/// user data right after removing a VM.
 fn user_data(request: &Request<'_>) -> Result<Answer, ApiError> {
     let id: VmId = request.parameters.required_id("virtualmachineid")?;
     let mut jobs = request.world.jobs.values().filter(|job| job.target.id() == Some(id));

@@ -43,8 +43,8 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
     filtered("host", other_hosts(request)?, request.parameters)
 }
 
-/// Lists every host except the one that runs the VM `virtualmachineid`, and whether the VM can migrate to
-/// each.
+/// Lists the candidate hosts for migrating the VM given by `virtualmachineid`. Includes every host except the
+/// VM's current one, each marked as suitable or not.
 pub(crate) fn other_hosts(request: &Request<'_>) -> Result<Vec<Row>, ApiError> {
     let (world, (vm, _)) = (request.world, request.vm("virtualmachineid")?);
     let state = VmState::of(world, vm);

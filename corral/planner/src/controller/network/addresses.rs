@@ -1,4 +1,4 @@
-//! Allocates public addresses, and frees them once no gateway can hold them any more.
+//! Allocates public IP addresses, and frees released ones once no gateway can still be using them.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -36,15 +36,15 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Returns a public address as a lease in the shared network, or `None` if the address is on the hosts'
-/// external interface (the uplink).
+/// Converts a public IP address that was taken from the shared network to a `Lease`. Returns `None` if the
+/// address belongs to the hosts' external network instead.
 pub(super) fn shared_lease(allocation: &PublicAllocation) -> Option<Lease> {
     allocation.range.is_none().then_some(Lease(allocation.address))
 }
 
 impl NetworkPlanner<'_, '_> {
-    /// Fails the jobs that wait for an address which cannot be allocated, and deletes their requests. Returns
-    /// whether there were any.
+    /// Fails each job whose requested public IP address cannot be allocated, and deletes the address request.
+    /// Returns whether any job failed.
     pub(super) fn fail_unallocatable(&mut self, network: &StoredNetwork<'_>) -> bool {
         for request in network.requests.iter().filter(|it| it.allocation.is_none() && it.is_wanted(network)) {
             let job = network.jobs.iter().find(|job| job.command == NetworkCommand::Associate(request.id));
@@ -58,7 +58,8 @@ impl NetworkPlanner<'_, '_> {
         self.round.has_decided()
     }
 
-    /// Allocates the requested addresses, and lists those that the gateway must hold.
+    /// Allocates the public IP addresses requested for a network, and updates the list of addresses that its
+    /// gateway must have.
     pub(super) fn update_addresses(&mut self, network: &StoredNetwork<'_>, after: &mut NetworkAllocation) {
         let (zone, before) = (self.round.zone, core::mem::take(&mut after.addresses));
         for request in network.requests.iter().filter(|request| request.is_wanted(network)) {
@@ -167,8 +168,8 @@ impl NetworkPlanner<'_, '_> {
         free.min_by_key(|free| !held().any(|held| held.subnet == free.subnet))
     }
 
-    /// Returns whether the current gateway has reported that it no longer holds an address, and cannot
-    /// configure that address again from outdated records.
+    /// Returns whether a network's current gateway has reported removing a public IP address, and cannot add
+    /// it back based on outdated records.
     pub(super) fn gateway_has_dropped(&self, network: &StoredNetwork<'_>, address: PublicAddressId) -> bool {
         network.entry.status.as_ref().is_some_and(|allocation| {
             let has_reported =

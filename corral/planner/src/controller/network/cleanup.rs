@@ -16,8 +16,8 @@ impl NetworkPlanner<'_, '_> {
             || network.entry.endpoints().any(|(_, endpoint)| matches!(endpoint.owner, EndpointOwner::Vm(_)))
     }
 
-    /// Cancels the deletion of a network in which a VM was deployed concurrently. The deletion job then
-    /// fails.
+    /// Cancels a network's deletion, for the case that a VM was deployed into the network at the same time.
+    /// The deletion job then fails.
     pub(super) fn undelete(&mut self, network: &StoredNetwork<'_>) {
         let (zone, id) = (self.round.zone, network.id);
         let pages = network.entry.pages.keys();
@@ -61,8 +61,8 @@ impl NetworkPlanner<'_, '_> {
         self.round.push(all.delete_unchanged(NetworkSpec::path(zone, id), network.spec));
     }
 
-    /// If a VM is being expunged or has no NIC in the network, returns a transaction that checks that this is
-    /// still true at commit time.
+    /// Checks whether a VM has left the network, because it is being expunged or has no NIC there. If so,
+    /// returns a transaction that verifies this again at commit time.
     fn has_left(&self, network: NetworkId, vm: VmId) -> Option<Transaction> {
         let (zone, allocation) = (self.round.zone, self.world.vms.status(vm));
         let Some(spec) = self.world.vms.spec(vm) else {
@@ -141,7 +141,7 @@ impl NetworkPlanner<'_, '_> {
     }
 }
 
-/// Iterates over the reachable hosts that still have a network.
+/// Iterates over the reachable hosts on which `network` is still set up.
 pub(super) fn users(world: &World, network: NetworkId) -> impl Iterator<Item = HostId> {
     let reports = world
         .hosts

@@ -35,7 +35,8 @@ pub fn network_obstacle(world: &World, network: NetworkId) -> Option<String> {
         .or_else(|| is_behind(allocation.gateway?.host))
 }
 
-/// Explains why a NIC on `host` does not work. The shared network's VMs do not depend on its gateway.
+/// Explains why a VM's NIC on `host` does not work. In the shared network, gateway problems are ignored,
+/// because VMs there do not depend on the gateway.
 pub(in crate::controller) fn obstacle_of_nic(
     world: &World,
     network: NetworkId,

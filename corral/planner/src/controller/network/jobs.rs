@@ -1,5 +1,5 @@
-//! Network jobs. A job only waits until hosts have applied a change that the API has stored, so several jobs
-//! of one network can run concurrently.
+//! Jobs for network changes. The API has already stored each change, and the job only waits for hosts to
+//! apply it, so several jobs on one network can run concurrently.
 
 use alloc::format;
 use alloc::string::String;
@@ -19,7 +19,7 @@ enum Progress {
     Done,
     /// Hosts have not applied the change yet.
     Waiting,
-    /// Waiting cannot help, because no host can run the gateway.
+    /// The network change cannot be applied, because no host can run the network's gateway.
     Hopeless,
     Refused(&'static str),
 }

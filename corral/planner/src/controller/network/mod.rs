@@ -25,12 +25,12 @@ use self::planner::{NetworkPlanner, StoredNetwork};
 use super::job;
 use super::round::Round;
 
-/// The MTU of a shared network that existed before networks spanned hosts. Its running guests cannot be given
-/// a new MTU.
+/// The MTU of a shared network that was created before multi-host networking was enabled. It keeps the
+/// Ethernet default, because the MTU of running VMs cannot be changed.
 const ADOPTED_MTU: u16 = 1500;
 
-/// Creates the record of the shared network once the zone's networks span hosts. Returns whether it did, in which
-/// case the round must plan nothing else.
+/// Creates the shared network's record once multi-host networking is enabled. Returns whether it planned this
+/// change, in which case no other change may be planned in the same round.
 pub(super) fn create_shared(round: &mut Round<'_>) -> bool {
     let (world, id) = (round.world, round.shared_network());
     let is_wanted = world.zone().is_some_and(|(_, zone)| zone.networking.overlay);
@@ -119,8 +119,8 @@ impl NetworkPlanner<'_, '_> {
         }
     }
 
-    /// Updates the address records of a gateway so that they name its current host. This covers its address
-    /// in its own network, and those of its public addresses that come from the shared network.
+    /// Updates the records of a gateway's IP addresses to point to the host that now runs it. This covers the
+    /// gateway's internal address, and any of its public addresses that come from the shared network.
     fn update_endpoints(&mut self, network: &StoredNetwork<'_>, allocation: &NetworkAllocation) {
         let gateway = allocation.gateway;
         let endpoint = |is_held: bool| {

@@ -34,7 +34,8 @@ pub(super) struct NetworkPlanner<'r, 'w> {
     stored_counters: Option<Versioned<NetworkCounters>>,
     /// The highest epoch that a host reports for each network's gateway.
     pub(super) reported_epochs: BTreeMap<NetworkId, Epoch>,
-    /// The epoch that each network's gateway must exceed, because hosts have seen it.
+    /// For each network, a gateway epoch that hosts have already seen. The network's gateway must get a
+    /// higher epoch than this.
     pub(super) refused_epochs: BTreeMap<NetworkId, Epoch>,
     /// The hosts that can take a gateway. Computed on first use.
     pub(super) candidates: Option<Vec<HostId>>,
@@ -77,8 +78,8 @@ impl<'r, 'w> NetworkPlanner<'r, 'w> {
         Some(self.counters.vni)
     }
 
-    /// Returns an epoch above that of every earlier gateway in the zone. Hosts can know higher epochs than the
-    /// counter does after a restore from a backup.
+    /// Returns a new gateway epoch, higher than any used in the zone. It also exceeds the epochs that hosts
+    /// report, which can be ahead of the stored counter after a restore from a backup.
     pub(super) fn next_epoch(&mut self) -> Epoch {
         let known = self.reported_epochs.values().chain(self.refused_epochs.values());
         self.counters.epoch = known.copied().fold(self.counters.epoch, Epoch::max).next();

@@ -19,8 +19,8 @@ const GAIN_MIN: u64 = 50;
 /// How long a VM is exempt from load balancing after a migration, in milliseconds: one hour.
 const COOLDOWN_MS: i64 = 60 * 60 * 1000;
 
-/// The maximum number of VMs for which one load-balancing run searches a destination. Each search examines
-/// all hosts.
+/// The maximum number of VMs that one load-balancing run tries to find a destination host for. Each attempt
+/// examines all hosts.
 const SEARCHES_MAX: usize = 200;
 
 /// Starts at most one live migration to even out host load. Does nothing unless the zone enables balancing

@@ -25,7 +25,8 @@ fn balancers(world: &World, vm: VmId) -> impl Iterator<Item = (NetworkId, &Balan
 }
 
 impl VmPlanner<'_, '_> {
-    /// Drains a VM that `job` is about to stop. Returns whether the job must wait.
+    /// Drains the load balancer connections of a VM that `job` is about to stop. Returns whether the job must
+    /// wait for the draining to finish.
     pub(super) fn drains_before_stop(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) -> bool {
         let is_forced = |command: &VmCommand| {
             matches!(command, VmCommand::Stop { forced: true } | VmCommand::Reboot { forced: true })
@@ -51,7 +52,8 @@ impl VmPlanner<'_, '_> {
         (is_dispensable || vm.allocation.active_drain().is_some()) && self.drains(vm, to)
     }
 
-    /// Begins a drain if the VM needs one, and returns whether it is still in progress.
+    /// Starts draining the VM's load balancer connections if necessary, and returns whether draining is still
+    /// in progress.
     fn drains(&mut self, vm: DeployedVm<'_>, to: Option<HostId>) -> bool {
         let (world, epoch) = (self.world, vm.allocation.epoch);
         // A VM that counts as starting may already serve, because the cache can lack its host's report.
@@ -84,14 +86,15 @@ impl VmPlanner<'_, '_> {
             && self.round.is_before(drain.since_ms + DRAIN_MAX_MS)
     }
 
-    /// Begins a migration that the controller decided on without a job, or first begins to drain the VM's
-    /// load balancer connections. Returns whether the migration or the drain began.
+    /// Starts a migration that the controller initiated itself. If the VM's load balancer connections must be
+    /// drained first, starts draining them instead. Returns whether either one was started.
     pub(super) fn migrate_unasked(&mut self, vm: DeployedVm<'_>, to: HostId) -> bool {
         self.drains_before_migration(vm, Some(to)) || self.begin_migration(vm, to).is_some()
     }
 
-    /// Returns whether a VM on `host` is being drained for a migration that the controller decided on without
-    /// a job. A host migrates one VM at a time, so its other VMs keep serving connections until their turn.
+    /// Returns whether a VM on `host` is having its load balancer connections drained before a migration that
+    /// the controller initiated. Only one VM per host is drained and migrated at a time, so that the others
+    /// keep serving connections.
     pub(super) fn has_draining_vm(&self, host: HostId) -> bool {
         let mut guests = self.round.ledger.host_plan(host).into_iter().flat_map(|plan| plan.guests.keys());
         let is_draining = |allocation: &VmAllocation| {
@@ -101,7 +104,8 @@ impl VmPlanner<'_, '_> {
             || guests.any(|&vm| self.world.vms.status(vm).is_some_and(|it| is_draining(it)))
     }
 
-    /// Continues or ends the drain of a VM that has no job. Returns whether that changed anything.
+    /// Continues or ends the draining of a VM's load balancer connections when no job is running on the VM.
+    /// Returns whether this changed anything.
     pub(super) fn continue_drain(&mut self, vm: DeployedVm<'_>) -> bool {
         let Some(drain) = vm.allocation.active_drain() else { return false };
         let state = VmState::of(self.world, vm.id);

@@ -101,7 +101,8 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     }
 }
 
-/// Returns the host's explanation of why a VM makes no progress, unless an unreachable pool is the cause.
+/// Returns the reason that a VM's host has reported for the VM being stuck. Returns `None` if the cause is an
+/// unreachable storage pool.
 fn host_reported_problem(world: &World, vm: VmId) -> Option<&str> {
     let allocation = world.vms.status(vm)?;
     let has_disk = allocation.pool.and_then(|pool| world.pools.get(&pool)).is_none_or(|pool| pool.alive);

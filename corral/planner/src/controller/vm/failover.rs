@@ -86,8 +86,8 @@ impl VmPlanner<'_, '_> {
         );
     }
 
-    /// Restarts the VM on the best available host, with a higher epoch. Does nothing while its storage pool
-    /// is unreachable or no host has enough capacity.
+    /// Restarts the VM on the best available host, with a higher epoch (start number). Does nothing while the
+    /// VM's storage pool is unreachable or no host has enough capacity.
     fn restart_anywhere(&mut self, vm: DeployedVm<'_>) {
         if self.check_volume(vm).is_err() {
             return;

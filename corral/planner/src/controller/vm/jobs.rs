@@ -133,7 +133,8 @@ impl VmPlanner<'_, '_> {
         }
     }
 
-    /// Advances a job that has begun, and finishes it if hosts and pools report its result.
+    /// Advances a VM job that is in progress. Finishes the job once the VM's host or storage pool has
+    /// reported the outcome.
     pub(super) fn continue_job(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
         if let VmCommand::Restore(restore) = job.command
             && job.record.begun == Some(restore.epoch)
@@ -222,8 +223,8 @@ impl VmPlanner<'_, '_> {
         job.begin(self.round, shut_down, next);
     }
 
-    /// Returns a transaction that shuts down a VM's guest but keeps its target state at `Running`, so that it
-    /// is started again.
+    /// Returns a transaction that shuts down a VM's guest OS. The VM's target state stays `Running`, so the
+    /// controller starts the VM again afterwards.
     pub(super) fn shut_down_for_restart(&mut self, vm: DeployedVm<'_>) -> Transaction {
         self.set_desired_state(self.check_allocation(vm), vm, DesiredState::ShutDown)
     }
@@ -277,9 +278,9 @@ impl VmPlanner<'_, '_> {
         }
     }
 
-    /// Checks on a job that starts a VM. The job succeeds once the VM is running, and fails if the start is
-    /// stuck while later jobs are waiting. `reported` is the state that the host reports for the VM's latest
-    /// start.
+    /// Checks the progress of a job that starts a VM. The job succeeds once the VM is running. It fails if
+    /// the start is stuck and other jobs are queued behind it. `reported` is the state that the host reports
+    /// for the VM's latest start.
     fn await_start(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, reported: Option<&GuestState>) {
         // During a reboot, the old epoch still runs while it shuts down.
         let has_new_epoch = job.record.begun.is_none_or(|begun| vm.allocation.epoch >= begun);
@@ -418,8 +419,8 @@ fn is_power_off_queued(job: &VmJob<'_>) -> bool {
     })
 }
 
-/// Returns whether a command in progress can no longer complete, because the VM's target state has since
-/// changed to `wanted`.
+/// Returns whether a running VM command can no longer complete because it conflicts with `wanted`, the VM's
+/// new target state.
 ///
 /// Jobs run in order, but a later job can reach a controller's cache before an earlier one.
 const fn is_overruled(command: VmCommand, wanted: TargetState) -> bool {

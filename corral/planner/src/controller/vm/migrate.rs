@@ -18,7 +18,7 @@ use crate::controller::host;
 use crate::controller::volume::PooledVolume;
 use crate::schedule::{HostSearch, needs};
 
-/// How long a draining host waits after a failed migration before it retries the VMs that failed, in milliseconds.
+/// The delay before retrying failed VM migrations off a host that is in maintenance, in milliseconds.
 const DRAIN_RETRY_MS: i64 = 60_000;
 
 impl<'a> DeployedVm<'a> {
@@ -187,8 +187,8 @@ impl VmPlanner<'_, '_> {
         guests.any(|guest| matches!(guest.duty, Some(MigrationRole::Send(_) | MigrationRole::Receive)))
     }
 
-    /// Returns a transaction that stores `allocation` as the VM's allocation record, with its live migration
-    /// to `to` set to `state`.
+    /// Returns a transaction that records `state` as the state of the VM's live migration to the destination
+    /// `to`. The rest of the VM's allocation record is taken from `allocation`.
     fn record_migration(
         &self,
         vm: DeployedVm<'_>,

@@ -8,7 +8,8 @@ use super::planner::{DeployedVm, VmJob, VmPlanner};
 use crate::controller::nic::{self, Refusal};
 
 impl VmPlanner<'_, '_> {
-    /// Gives the VM the NICs of its spec. A NIC that gets no address is taken out of the spec again.
+    /// Begins a job that updates the VM's NICs to match the VM's spec. If no address can be allocated for a
+    /// NIC, that NIC is removed from the spec.
     pub(super) fn begin_nic_update(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
         let (zone, Some(spec)) = (self.round.zone, self.world.vms.spec(vm.id)) else { return };
         let before: Vec<_> = vm.allocation.allocated_nics(zone, vm.id).collect();
@@ -33,7 +34,8 @@ impl VmPlanner<'_, '_> {
         }
     }
 
-    /// Finishes the job once the VM's host reports exactly the planned NICs, or the VM does not run.
+    /// Finishes a NIC update job once the VM's host reports exactly the planned NICs, or if the VM is not
+    /// running.
     pub(super) fn await_nics(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
         let host = vm.allocation.host.and_then(|host| self.world.hosts.get(&host));
         let host = host.filter(|_| VmState::of(self.world, vm.id) == VmState::Running);

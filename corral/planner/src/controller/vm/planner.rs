@@ -36,7 +36,7 @@ impl<'a> DeployedVm<'a> {
         Volume::root(self.id, self.spec, Some(self.allocation))
     }
 
-    /// Returns a copy of the allocation, to be changed and written back.
+    /// Returns a copy of the VM's allocation record for the caller to modify and write back.
     pub(super) fn copy_allocation(self) -> VmAllocation {
         self.allocation.record.clone()
     }
@@ -62,11 +62,11 @@ pub(super) struct VmPlanner<'r, 'w> {
     pub(super) round: &'r mut Round<'w>,
     /// For each VM that runs on a host it is not assigned to, the instance with the highest epoch.
     pub(super) strays: BTreeMap<VmId, Stray>,
-    /// The VMs for which some host has seen a newer instance than the one in the networks' address records,
-    /// each with the latest such epoch and host.
+    /// The VMs whose network address records are outdated, because some host has seen a newer instance of the
+    /// VM. Each value is the epoch (start number) and host of the newest such instance.
     pub(super) newer_instances: BTreeMap<VmId, (Epoch, HostId)>,
-    /// The hosts on which this round has begun to drain a VM for a migration that the controller decided on
-    /// without a job.
+    /// The source hosts of automatic VM migrations (those without a job) for which this planning round has
+    /// begun draining the VM.
     pub(super) draining_hosts: BTreeSet<HostId>,
 }
 
@@ -92,7 +92,8 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         Self { world, round, strays, newer_instances, draining_hosts: BTreeSet::new() }
     }
 
-    /// Returns a copy of the VM's history with a new event that the controller initiated.
+    /// Returns a copy of the VM's event history with one event added. The event is attributed to the
+    /// controller.
     pub(super) fn history_with(&self, vm: DeployedVm<'_>, kind: EventKind, reason: &str) -> History {
         vm.allocation.history.with(self.round.now_ms, kind, None, reason)
     }
@@ -139,7 +140,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
     }
 
     /// Chooses the host on which to start a VM whose disk already exists. `only` restricts the choice to one
-    /// host, and `avoid` is a host to use only if the others are much more loaded.
+    /// host. The host `avoid` is chosen only if the other hosts are much more loaded.
     pub(super) fn find_host(
         &self,
         vm: DeployedVm<'_>,
@@ -162,7 +163,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         self.round.ledger.host_plan(host)?.guests.get(&vm)
     }
 
-    /// Returns the state that the VM's host has been asked to bring it into.
+    /// Returns the VM's desired state, as the controller has requested it from the VM's host.
     pub(super) fn desired_state(&self, vm: DeployedVm<'_>) -> Option<DesiredState> {
         self.assignment(vm.id, vm.allocation.host?).map(|assignment| assignment.wish)
     }
@@ -174,7 +175,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         if vm.allocation.pool.is_some() && is_lost { DesiredState::PowerOff } else { DesiredState::ShutDown }
     }
 
-    /// Starts a transaction that is refused if the VM's allocation has changed.
+    /// Creates a transaction that fails if the VM's allocation record has changed since it was read.
     pub(super) fn check_allocation(&self, vm: DeployedVm<'_>) -> Transaction {
         Transaction::default().check(path::allocation(self.round.zone, vm.id), vm.allocation)
     }
@@ -297,7 +298,8 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         })
     }
 
-    /// Returns a transaction that frees the CPU and memory of a stopped VM. It is empty if they are free already.
+    /// Returns a transaction that releases the CPU and memory reserved for a stopped VM. The transaction is
+    /// empty if they were already released.
     pub(super) fn release_capacity(&mut self, vm: DeployedVm<'_>) -> Transaction {
         // If only the pool has confirmed the stop, the host still has to power off the guest when it returns.
         let desired =

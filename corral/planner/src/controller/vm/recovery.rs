@@ -33,7 +33,8 @@ impl VmPlanner<'_, '_> {
         true
     }
 
-    /// Updates the VM's allocation to match an instance of it that exists on `host` with this `epoch`.
+    /// Updates the VM's allocation record to match a VM instance that was found on `host` with the given
+    /// `epoch` (start number).
     pub(super) fn adopt(&mut self, vm: DeployedVm<'_>, host: HostId, epoch: Epoch) {
         let desired = match vm.allocation.wanted {
             TargetState::Running => DesiredState::Run { abrupt: false },
@@ -63,9 +64,9 @@ impl VmPlanner<'_, '_> {
         self.adopt(DeployedVm { allocation: &allocation, ..vm }, stray.host, stray.epoch);
     }
 
-    /// Restarts a running VM if some host drops its frames because that host has seen a newer instance of the
-    /// VM elsewhere. This happens after a restore, if the newer instance is missing from the backup and left
-    /// no trace on a disk.
+    /// Restarts a running VM if another host drops the VM's network traffic as coming from an outdated
+    /// instance. This happens after the cluster state is restored from a backup, if that host has seen a
+    /// newer instance that neither the backup nor any disk records.
     pub(super) fn restart_if_outranked(&mut self, vm: DeployedVm<'_>, host: HostId) {
         let newer = self.newer_instances.get(&vm.id);
         if !newer.is_some_and(|&(epoch, other)| epoch >= vm.allocation.epoch && other != host) {

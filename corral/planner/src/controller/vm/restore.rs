@@ -77,8 +77,8 @@ impl VmPlanner<'_, '_> {
         result.filter(|result| result.job == order.job).cloned()
     }
 
-    /// Asks the volume's host or storage pool to replace the disk, unless the request is already in its
-    /// desired state.
+    /// Asks the volume's host or storage pool to replace the VM's disk, unless this has already been
+    /// requested.
     fn order_restoration(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, order: Restoration) {
         let root = vm.root_volume();
         let transaction = match root.location {

@@ -1,4 +1,5 @@
-//! The networking of a simulated host: an agent whose cache lags, and a kernel that outlives the agent.
+//! The networking of a simulated host. The agent's cache can lag behind the cluster state, and the kernel's
+//! network state survives agent restarts.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -17,14 +18,16 @@ pub(crate) struct Fences {
     pub(crate) atomic_pages: bool,
     /// Whether agents use [`Fence`] to refuse outdated address records.
     pub(crate) remembers_epochs: bool,
-    /// Whether the controller waits until earlier gateways are gone before it frees a public address.
+    /// Whether the controller waits for a network's previous gateways to be removed before freeing a public
+    /// IP address.
     pub(crate) awaits_previous: bool,
-    /// Whether an agent builds a gateway only from records that have the gateway's epoch.
+    /// Whether an agent sets up a gateway only when the network's records have the same epoch as that
+    /// gateway.
     pub(crate) matches_allocation: bool,
-    /// Whether a host's report identifies the plan that it reflects.
+    /// Whether a host's status report says which version of the host's plan (desired state) was applied.
     pub(crate) reports_serial: bool,
-    /// Whether a gateway's revision includes a count of address changes, so that it differs from an earlier
-    /// revision with the same addresses.
+    /// Whether a gateway's configuration revision includes a counter of address changes. The counter
+    /// distinguishes two revisions that have the same addresses.
     pub(crate) counts_changes: bool,
     /// Whether a gateway waits for a VM's connections to end before it reports the VM as drained.
     pub(crate) awaits_connections: bool,
@@ -49,7 +52,8 @@ pub(crate) struct Kernel {
 }
 
 impl Kernel {
-    /// Ends some load balancer connections, and opens one to every VM that is being served.
+    /// Closes some simulated load balancer connections, and opens a new connection to every VM that currently
+    /// receives traffic.
     pub(crate) fn run_connections(&mut self, rng: &mut fastrand::Rng, ends_all: bool) {
         for gateway in self.gateways.values_mut() {
             gateway.connected.retain(|_| !ends_all && rng.u8(0..4) > 0);
@@ -73,8 +77,8 @@ pub(crate) struct ModelGateway {
 #[derive(Default)]
 pub(crate) struct ModelNetworking {
     pub(crate) kernel: Kernel,
-    /// The cluster states that the agent's plan cache has not received yet. The networks arrive through a
-    /// separate cache.
+    /// Snapshots of the cluster state that are still queued for the agent's cache of its host plan. Network
+    /// records are delivered through a separate cache.
     plans: VecDeque<Arc<World>>,
     networks: VecDeque<Arc<World>>,
     fence: Fence,
@@ -92,8 +96,8 @@ impl ModelNetworking {
             Self { kernel: std::mem::take(&mut self.kernel), went_back: self.went_back, ..Self::default() };
     }
 
-    /// Queues the current cluster state for each of the agent's caches. Up to `lag` older states remain in
-    /// each queue before it.
+    /// Queues the current cluster state for delivery to each of the agent's caches. To simulate delay, up to
+    /// `lag` older states stay ahead of it in each queue.
     pub(crate) fn receive(&mut self, current: &Arc<World>, mut lag: impl FnMut() -> usize) {
         for queue in [&mut self.plans, &mut self.networks] {
             queue.push_back(current.clone());

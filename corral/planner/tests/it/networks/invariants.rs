@@ -1,4 +1,4 @@
-//! The invariants of networks, as docs/internals/networks.md numbers them.
+//! Checks of the network invariants, numbered as in docs/internals/networks.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,8 +92,9 @@ impl Cloud {
         Ok(())
     }
 
-    /// Checks that every VM whose stop or migration began since the state `before` had no load balancer
-    /// connections left. Assumes that every VM is a load balancer member, and that no stop is forced.
+    /// Checks that VMs were drained: any VM that began to stop or migrate after the cluster state `before`
+    /// must have had no load balancer connections left. Assumes that every VM is a load balancer member and
+    /// that no stop is forced.
     pub(crate) fn check_drains(&self, before: &World) -> Result<(), &'static str> {
         for (id, job) in self.world().jobs.specs().filter(|(_, job)| job.begun.is_some()) {
             let Some((vm, command)) = job.decode::<VmCommand>() else { continue };

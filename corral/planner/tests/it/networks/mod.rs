@@ -99,8 +99,8 @@ impl Cloud {
         self.hosts.values().position(|host| !host.networking.kernel.gateways.is_empty()).unwrap()
     }
 
-    /// Makes a host apply the plan from the cluster state `plans` and the networks from the state `networks`,
-    /// and report the result. The host receives no later state.
+    /// Makes a host apply its desired state from the cluster snapshot `plans`, combined with the network
+    /// records from the snapshot `networks`, and report the result. The host receives no newer snapshot.
     fn show(&mut self, number: usize, plans: &Arc<World>, networks: &Arc<World>) {
         let (&id, host) = self.hosts.iter_mut().nth(number).unwrap();
         host.is_partitioned = true;
@@ -119,8 +119,8 @@ impl Cloud {
         }
     }
 
-    /// Makes a gateway receive an announcement of its own address with a higher epoch, so that it stops
-    /// sending.
+    /// Makes a gateway stop sending by simulating that a newer gateway (one with a higher epoch) announced
+    /// the same address.
     fn silence_a_gateway(&mut self) {
         let gateways: Vec<_> =
             self.hosts.values_mut().flat_map(|host| host.networking.kernel.gateways.values_mut()).collect();

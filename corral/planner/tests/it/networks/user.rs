@@ -1,4 +1,4 @@
-//! The changes that users make to networks, written as the API writes them.
+//! Simulates users' changes to networks by writing the same records as the API does.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -45,7 +45,8 @@ impl Cloud {
         id
     }
 
-    /// Creates an isolated network. All have the same range, with room for five NICs.
+    /// Creates an isolated network. Every network created this way has the same address range, with room for
+    /// five NICs.
     pub(crate) fn create_network(&mut self, account: AccountId) -> NetworkId {
         let (id, router) = (NetworkId::from_bytes(self.new_id()), Ipv4Addr::new(10, 1, 0, 1));
         let spec = NetworkSpec {

@@ -7,7 +7,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// The `maxbuf` value sent to the server. It has no effect, because no security layer is negotiated.
+/// The `maxbuf` value that the client sends in DIGEST-MD5 authentication. The value has no effect, because no
+/// SASL security layer is negotiated.
 const MAX_BUF: u32 = 65_536;
 
 /// The client's state for one DIGEST-MD5 authentication.
@@ -16,7 +17,8 @@ pub struct ClientLogin {
     user: String,
     password: String,
     client_nonce: String,
-    /// The `rspauth` value that the server must send. Set once the client has responded to the challenge.
+    /// The `rspauth` hash that the server must send to prove that it knows the password. Set once the client
+    /// has responded to the challenge.
     expected: Option<String>,
 }
 

@@ -1,5 +1,5 @@
-//! DIGEST-MD5 (RFC 2831) as used by servers with a `DigestLoginModule` and their clients. It provides
-//! authentication only, without a security layer.
+//! DIGEST-MD5 (RFC 2831), the SASL mechanism used when a server is configured with a `DigestLoginModule`.
+//! Only authentication is supported, not a SASL security layer.
 //!
 //! ```text
 //!   client                                          server
@@ -108,7 +108,8 @@ fn unquote(quoted: &str) -> Option<(String, &str)> {
     None
 }
 
-/// The inputs from which client and server compute the DIGEST-MD5 hashes that prove they know the password.
+/// The inputs to the DIGEST-MD5 hashes. The client and the server each compute such a hash to prove that they
+/// know the password.
 #[derive(Clone, Copy)]
 struct Exchange<'a> {
     user: &'a str,

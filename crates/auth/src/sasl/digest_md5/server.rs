@@ -65,8 +65,8 @@ impl ServerLogin {
         Self { service, nonce, stage: DigestLoginState::Initial }
     }
 
-    /// Processes a client's message. `password_of` returns the valid passwords of a user; any of them is
-    /// accepted.
+    /// Processes one DIGEST-MD5 message from the client. `password_of` returns all valid passwords for a user
+    /// name, and the client may use any of them.
     ///
     /// # Errors
     /// Fails if the client is rejected. All later messages are then rejected too.

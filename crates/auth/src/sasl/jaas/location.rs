@@ -1,4 +1,5 @@
-//! Resolves the paths and URLs that Java accepts for a JAAS file, keytab or ticket cache.
+//! Resolves the location of a JAAS file, keytab or ticket cache from any of the path and URL forms that Java
+//! accepts.
 
 use alloc::borrow::ToOwned;
 use alloc::format;

@@ -5,12 +5,13 @@ use core::str::Chars;
 
 use super::JaasError;
 
-/// The tokenization rules outside double quotes.
+/// The rules for tokenizing the parts of a JAAS file that are not in double quotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Syntax {
     /// The rules of Java's `StreamTokenizer`, as configured by `ConfigFile`.
     Java,
-    /// For files that Java rejects: numbers, paths and principals need no quotes, and single quotes are allowed.
+    /// Relaxed rules for JAAS files that Java rejects: numbers, paths and principals need no quotes, and
+    /// single quotes are allowed.
     Lenient,
 }
 
@@ -108,7 +109,8 @@ impl<'a> Tokens<'a> {
         self.consume(self.rest.len() - rest.len());
     }
 
-    /// Consumes `len` bytes and counts the lines in them, which end with LF, CR LF or CR.
+    /// Consumes `len` bytes of input and advances the line number. LF, CR LF and CR each count as one line
+    /// ending.
     fn consume(&mut self, len: usize) -> &'a str {
         let (taken, rest) = self.rest.split_at(len);
         let lone_returns = taken.match_indices('\r').filter(|(at, _)| !self.rest[at + 1..].starts_with('\n'));
@@ -117,7 +119,8 @@ impl<'a> Tokens<'a> {
         taken
     }
 
-    /// Reads quoted text with Java's escapes. In Java, the end of the line also closes the quote.
+    /// Reads a quoted string and decodes Java's escape sequences. Java treats the end of the line as a
+    /// closing quote.
     fn quoted(&mut self, quote: char) -> Result<String, JaasError> {
         let mut text = String::new();
         let mut chars = self.rest[1..].chars();

@@ -56,8 +56,8 @@ impl Replacement {
         Ok(Self(pieces))
     }
 
-    /// Replaces the first match of `pattern` in `text`, or every match if `all` is set. On failure, returns
-    /// the end of an error message; the caller puts "a rule of security.auth_to_local" in front of it.
+    /// Replaces the first match of `pattern` in `text`, or every match if `all` is set. An error is a
+    /// sentence fragment, which the caller prefixes with "a rule of security.auth_to_local".
     pub(super) fn apply(&self, pattern: &JavaRegex, text: &str, all: bool) -> Result<String, String> {
         let mut result = String::new();
         let (mut copied, mut from) = (0, 0);

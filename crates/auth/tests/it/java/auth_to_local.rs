@@ -100,8 +100,8 @@ fn case(rng: &mut Rng) -> Vec<String> {
     case
 }
 
-/// Returns whether a repeated group might match the empty string, a case in which `docs/operate/sasl.md` allows a
-/// difference from Java. May give false positives.
+/// Returns whether `rules` might contain a repeated regex group that can match the empty string. For such
+/// groups, Zabra is allowed to differ from Java (see `docs/operate/sasl.md`). May return false positives.
 fn may_repeat_an_empty_group(rules: &str) -> bool {
     let rules = rules.replace(r"\Q\E", "").replace(' ', "");
     rules.match_indices(')').filter(|(end, _)| rules[end + 1..].starts_with(['*', '+', '{'])).any(

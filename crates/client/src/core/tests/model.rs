@@ -9,7 +9,7 @@ use zabra_proto::{
 };
 use zabra_types::{AddWatchMode, EventType, KeeperError, SessionId, SessionPassword, Xid, Zxid, parent_of};
 
-/// The state shared by all simulated servers: the znodes, their change history and the sessions.
+/// The state shared by all simulated servers: the znodes, the history of znode changes, and the sessions.
 #[derive(Debug)]
 pub(super) struct Ensemble {
     pub(super) zxid: i64,
@@ -35,11 +35,12 @@ pub(super) struct Node {
 pub(super) const SASL_CHALLENGE: &[u8] = b"who are you?";
 pub(super) const SASL_SUCCESS: &[u8] = b"welcome";
 
-/// A special value for the number of SASL tokens that the simulated server requires. It makes the server
-/// reject every client.
+/// A sentinel value for the number of required SASL tokens. With this value, the simulated server rejects
+/// every client.
 pub(super) const SASL_REJECT_ALL: usize = usize::MAX;
 
-/// A two-step SASL mechanism for tests: an empty token, then the response to the challenge.
+/// A two-step SASL mechanism for tests. The client first sends an empty token, and then answers the server's
+/// challenge.
 #[derive(Debug)]
 pub(super) struct TestMechanism;
 
@@ -68,13 +69,14 @@ pub(super) struct ServerSide {
     pub(super) read_only: bool,
     /// Whether the server has closed the connection.
     pub(super) closed: bool,
-    /// Whether a request other than SASL, auth or setWatches has arrived.
+    /// Whether the simulated server has received any request other than SASL, auth or `setWatches` on this
+    /// connection.
     pub(super) working: bool,
     pub(super) auths: usize,
-    /// The number of SASL tokens still required before any other request.
+    /// The number of SASL tokens that the client must still send before it may send any other request.
     pub(super) sasl_steps_left: usize,
-    /// The ids of the client requests that the simulated server has executed on this connection and that the
-    /// test has not yet checked.
+    /// The ids of requests that the simulated server has executed on this connection. The test removes each
+    /// id after checking it.
     pub(super) executed: Vec<u64>,
     data: BTreeSet<String>,
     children: BTreeSet<String>,
@@ -97,7 +99,8 @@ impl Ensemble {
         }
     }
 
-    /// Changes the tree and sends watch events to the live connection, if any.
+    /// Applies a change to the simulated data tree, and sends the resulting watch events to the client's
+    /// connection `live`, if there is one.
     pub(super) fn change(&mut self, event: EventType, path: &str, live: Option<&mut ServerSide>) {
         self.zxid += 1;
         let zxid = self.zxid;
@@ -144,7 +147,8 @@ impl Ensemble {
 }
 
 impl ServerSide {
-    /// Creates a connection that requires the given number of SASL tokens before any other request.
+    /// Creates the server side of a simulated connection. The client must send `sasl_steps_left` SASL tokens
+    /// before any other request.
     pub(super) fn new(read_only: bool, sasl_steps_left: usize) -> Self {
         Self { read_only, sasl_steps_left, ..Self::default() }
     }

@@ -1,5 +1,5 @@
-//! A deterministic simulation of one client state machine and its servers, on a network that can break at any
-//! byte.
+//! A deterministic simulation of one client state machine and its servers. The simulated network can break a
+//! connection at any byte offset.
 
 use super::model::{Ensemble, ServerSide};
 use crate::core::call::WatchRemoval;
@@ -31,7 +31,8 @@ pub(super) enum ServerMode {
     ClosesConnection,
 }
 
-/// The simulation's record of one request: its watcher, its result and how often a server executed it.
+/// The simulation's record of one request: the request's watcher, its result, and how many times a server
+/// executed it.
 #[derive(Debug)]
 pub(super) struct CallRecord {
     pub(super) watcher: Option<WatcherId>,
@@ -46,7 +47,8 @@ pub(super) struct CallRecord {
 pub(super) struct WatcherRecord {
     pub(super) path: String,
     pub(super) kind: WatchKind,
-    /// Once the server has set the watch: its kind, and the zxid of the reply that confirmed it.
+    /// The watch's kind and the zxid of the reply that confirmed the watch. `None` until the server has set
+    /// the watch.
     pub(super) set: Option<(WatchKind, i64)>,
     pub(super) events: Vec<WatchNotification>,
     pub(super) ended: bool,
@@ -236,8 +238,8 @@ impl World {
         self.outputs(out);
     }
 
-    /// Advances the simulated clock by up to `most`. If a client timer expires earlier, stops at that time
-    /// and fires the timer.
+    /// Advances the simulated clock by the duration `most`. If a client timer is due earlier, advances only
+    /// to that time and fires the timer.
     pub(super) fn advance_time(&mut self, most: Duration) {
         let then = self.now + most;
         self.now = self.core.next_deadline().map_or(then, |due| due.max(self.now).min(then));
@@ -248,8 +250,9 @@ impl World {
         }
     }
 
-    /// Completes the client's pending DNS lookups, `isro` queries and connection attempts, and transfers up
-    /// to `most` bytes in each direction. Returns whether anything happened.
+    /// Runs one step of the simulated network: completes the client's pending DNS lookups, `isro` queries and
+    /// connection attempts, and transfers up to `most` bytes in each direction. Returns whether anything
+    /// happened.
     pub(super) fn network(&mut self, most: usize) -> bool {
         let mut moved = false;
         if let Some(host) = self.resolving.take() {
@@ -306,7 +309,7 @@ impl World {
         self.note_executed();
     }
 
-    /// Delivers the next `len` bytes that the simulated server has sent to the client.
+    /// Delivers the next `len` bytes of the simulated server's output to the client.
     pub(super) fn read(&mut self, len: usize) {
         let connection = self.connection.as_mut().unwrap();
         connection.down.append(&mut connection.side.outbox);
@@ -375,7 +378,8 @@ impl World {
         }
     }
 
-    /// Breaks the connection. A random prefix of the bytes in flight still reaches the server.
+    /// Breaks the simulated connection. The server still receives a random-length prefix of the bytes in
+    /// flight.
     pub(super) fn cut(&mut self) {
         let Some(connection) = &mut self.connection else { return };
         let len = self.random.usize(..=connection.up.len());

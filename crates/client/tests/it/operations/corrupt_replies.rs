@@ -49,8 +49,8 @@ async fn reply(stream: &mut TcpStream, fill: impl FnOnce(&mut Vec<u8>)) -> std::
     stream.write_all(&out).await
 }
 
-/// Asserts that an operation either succeeded or failed with `BadReply`. The error must report a write as
-/// applied, and a read as having had no effect.
+/// Asserts that an operation either succeeded or failed with `BadReply`. For a write, the error must say that
+/// the request took effect. For a read, it must say that the request had no effect.
 #[track_caller]
 fn check<T>(result: Result<T, Error>, is_write: bool) {
     match result {

@@ -13,9 +13,10 @@ async fn connect(hosts: &str) -> Client {
     Client::builder().session_timeout(Duration::from_secs(10)).connect(hosts).await.unwrap()
 }
 
-/// Increments the counter znode `/count` until `stop` is set, including this client's session id in the data.
-/// Returns the number of confirmed increments and the number whose result is unknown. A result is unknown if
-/// the reply was lost and another client overwrote the data before it could be checked.
+/// Repeatedly increments the counter in the znode `/count` until `stop` is set. Each write also stores this
+/// client's session id. Returns the number of confirmed increments and the number with an unknown result. A
+/// result is unknown if the reply was lost and another client overwrote the data before this client could
+/// check it.
 async fn count(client: Client, stop: tokio::sync::watch::Receiver<bool>) -> Result<(u64, u64), Error> {
     let (mut done, mut unknown) = (0, 0);
     while !*stop.borrow() {
@@ -43,8 +44,7 @@ async fn queue(client: Client, stop: tokio::sync::watch::Receiver<bool>) -> Resu
     Ok(made)
 }
 
-/// Repeats `attempt` while it fails with a connection loss and the client knows that the request was not
-/// applied.
+/// Retries `attempt` after each connection loss, as long as the error shows that the request was not applied.
 async fn retry_unapplied<T>(attempt: impl Fn() -> Pending<T>) -> Result<T, Error> {
     loop {
         match attempt().await {

@@ -15,8 +15,8 @@ use std::time::Duration;
 use zabra_client::Client;
 use zabra_testkit::{JvmOptions, ServerSpec, ZooKeeperInstall};
 
-/// Generates a test for each listed test function that runs it against Zabra, and one test that runs them all
-/// against ZooKeeper. Each function gets its own chroot.
+/// Generates tests from a list of test functions: one test per function against Zabra, and a single test that
+/// runs all functions against ZooKeeper. Each function gets its own chroot.
 macro_rules! bodies {
     ($($module:ident :: $body:ident),* $(,)?) => {
         mod zabra {

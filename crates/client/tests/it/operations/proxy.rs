@@ -13,7 +13,8 @@ pub(crate) struct LossyProxy {
 
 #[derive(Default)]
 struct Losses {
-    /// The direction in which the proxy drops the next data and closes the connection, if any.
+    /// The direction (request or reply) of the next message to drop, if any. The proxy closes the connection
+    /// when it drops the message.
     next: Option<Direction>,
     count: u32,
 }

@@ -4,7 +4,7 @@ use crate::session::against::Server;
 use std::time::Duration;
 use zabra_client::{Acl, Client, Error, EventType, Perms, SessionState};
 
-/// Closes a client's session from another client, which looks like expiry to the owner.
+/// Closes `client`'s session by using a second client. To `client`, this looks like a session expiry.
 async fn end_session(server: &Server, client: &Client) {
     let other = server.client_with(Client::builder().session(client.ticket())).await;
     assert_eq!(other.session_id(), client.session_id());

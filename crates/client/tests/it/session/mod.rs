@@ -9,8 +9,8 @@ mod servers;
 use against::Server;
 use zabra_testkit::ZooKeeperInstall;
 
-/// Generates a test for each listed test function that runs it against its own Zabra server, and one test
-/// that runs them all against one ZooKeeper server.
+/// Generates tests from a list of test functions: one test per function, each with its own Zabra server, and
+/// a single test that runs all functions against one ZooKeeper server.
 macro_rules! bodies {
     ($($module:ident :: $body:ident),* $(,)?) => {
         mod zabra {

@@ -13,15 +13,15 @@ use crate::Directory;
 /// The maximum number of servers outside the ensemble's configuration that may be connected to the election
 /// port at once.
 const NON_MEMBERS_MAX: usize = 64;
-/// The minimum interval between requests that ask one server to connect back. Each request makes a ZooKeeper
-/// server drop its existing election connection.
+/// The minimum interval between asking the same server to open an election connection back to this one. Each
+/// such request makes a ZooKeeper server drop its existing election connection.
 const CALLBACK_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// The time a server may be unreachable before a warning is logged. Servers do not all start at the same
-/// moment.
+/// How long another server may be unreachable before a warning is logged. The delay avoids warnings when
+/// servers start at slightly different times.
 const WARN_AFTER: Duration = Duration::from_secs(3);
-/// How long a new election connection is protected from being replaced. If the remote server asks this one to
-/// connect back within this time, the request is saved and used only if the connection fails, because it may
-/// have been sent before the connection was made.
+/// How long a new election connection is protected from being replaced. During this time, a request from the
+/// remote server to connect back may predate the connection. Such a request is therefore saved, and acted on
+/// only if the connection fails.
 const NEW_CONNECTION_GRACE: Duration = Duration::from_millis(500);
 
 /// The election connection state of all servers.
@@ -41,8 +41,8 @@ struct Slot {
     /// Whether this server is currently trying to open an election connection to the remote server.
     attempt: bool,
     callback_requested_at: Option<Instant>,
-    /// The addresses to which the remote server asked this one to connect back, if that request has not been
-    /// acted on yet.
+    /// The addresses from the remote server's pending request to connect back to it, if there is such a
+    /// request.
     pending_callback: Option<Vec<Endpoint>>,
     /// The time when connection attempts started failing, and the last error that was logged.
     failing: Option<(Instant, Option<String>)>,
@@ -112,9 +112,9 @@ impl Slots {
         begins
     }
 
-    /// Handles a request from server `to` that this server open an election connection to it, and returns
-    /// whether to connect now. Any existing connection is closed, because that server would not ask if it
-    /// still had one.
+    /// Handles a request from the server `to` to open an election connection to it. Returns whether to
+    /// connect now. Any existing connection to `to` is closed, because the request shows that `to` no longer
+    /// has that connection.
     ///
     /// A request that arrives during or just after a connection attempt is saved instead, and used if that
     /// connection fails. Such a request may be outdated, or may come from a restarted process.
@@ -147,8 +147,9 @@ impl Slots {
         begins
     }
 
-    /// Starts a postponed attempt to connect back to server `to`, and returns the addresses that it gave in
-    /// its request. Returns `None` if no request is pending, or if a connection or attempt already exists.
+    /// Starts a postponed attempt to open the election connection that the server `to` requested. Returns the
+    /// addresses from that request. Returns `None` if no request is pending, or if a connection or connection
+    /// attempt already exists.
     pub(super) fn begin_late_call(&mut self, to: ServerId) -> Option<Vec<Endpoint>> {
         let slot = self.slots.get_mut(&to).filter(|slot| slot.connection.is_none() && !slot.attempt)?;
         let plea = slot.pending_callback.take()?;
@@ -165,8 +166,9 @@ impl Slots {
         }
     }
 
-    /// Records a failed connection attempt. Returns true if it should be logged as a warning, which is when
-    /// attempts have been failing for a while and the error has changed.
+    /// Records a failed attempt to open an election connection. Returns `true` if a warning should be logged,
+    /// which is the case if attempts have been failing for a while and this error differs from the last one
+    /// logged.
     pub(super) fn attempt_failed(&mut self, to: ServerId, problem: &str) -> bool {
         let Some(slot) = self.slots.get_mut(&to) else { return false };
         slot.attempt = false;
@@ -209,8 +211,8 @@ impl Slots {
         Some(line)
     }
 
-    /// Unregisters an election connection that has ended. Returns true if it was still the current connection
-    /// to `peer`, so that the peer is now disconnected.
+    /// Unregisters an election connection that has ended. Returns `true` if no newer connection had replaced
+    /// it, meaning that `peer` is now disconnected.
     pub(super) fn close(&mut self, peer: ServerId, line: &ConnectionHandle) -> bool {
         let Some(slot) = self.slots.get_mut(&peer) else { return false };
         if slot.connection.as_ref().is_none_or(|current| current.number != line.number) {

@@ -117,8 +117,8 @@ async fn connect(port: u16) -> TcpStream {
     }
 }
 
-/// Resends a vote until it arrives, because a server that starts listening later is not redialed
-/// automatically.
+/// Resends a vote until the receiver gets it. One attempt is not enough, because the sender does not
+/// reconnect by itself to a server that was not listening yet.
 async fn send_until_received(from: &Member, to: i64, own: i64, other: &mut Member, round: i64) {
     let mut again = tokio::time::interval(Duration::from_millis(20));
     loop {
@@ -216,8 +216,8 @@ async fn server_connects_back_to_a_peer_with_a_smaller_id_at_the_address_that_th
     }
 }
 
-/// A restarted server asks to be called back before the other side has noticed that the old connection
-/// closed.
+/// A restarted server asks its peer to open a new election connection to it, before the peer has noticed that
+/// their old connection closed.
 #[tokio::test]
 async fn server_connects_back_to_peer_that_restarted_quickly() {
     let ports = ports([1, 2]);

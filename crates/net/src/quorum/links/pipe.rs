@@ -60,7 +60,8 @@ impl Read for ChunkReader {
     }
 }
 
-/// A blocking writer that passes chunks to a task for sending.
+/// A blocking writer that splits its output into chunks and passes them to an async task, which writes them
+/// to the socket.
 #[derive(Debug)]
 pub(super) struct ChunkWriter {
     chunks: Sender<Vec<u8>>,

@@ -35,7 +35,8 @@ pub(super) enum Item {
 #[derive(Debug)]
 pub(super) struct Queue {
     bytes_max: usize,
-    /// The transaction types that the other side understands, if it is a learner that has identified itself.
+    /// The transaction types that the remote learner supports. Unset if the remote server is not a learner or
+    /// has not identified itself yet.
     vocabulary: OnceLock<TxnCompatibility>,
     waiting: Mutex<QueueState>,
     /// Wakes the connection's writer task when there is queued data for it to send.
@@ -52,7 +53,7 @@ struct QueueState {
     stream: Option<Arc<WriteHalf>>,
     /// The number of queued bytes that are not written yet.
     bytes: usize,
-    /// The number of packets added since the link was created.
+    /// The total number of packets that have ever been added to this send queue.
     packets: u64,
     /// The total number of packets that have been taken from the send queue to be written to the socket.
     taken: u64,
@@ -88,7 +89,8 @@ impl Queue {
         let _ = self.vocabulary.set(vocabulary);
     }
 
-    /// Re-encodes a transaction for an older learner. Returns `None` if no change is needed.
+    /// Re-encodes a transaction for a learner that runs an older ZooKeeper version. Returns `None` if no
+    /// change is needed.
     pub(super) fn translate(&self, payload: &[u8]) -> Option<Vec<u8>> {
         self.vocabulary.get()?.translate(payload)
     }
@@ -196,7 +198,7 @@ impl Queue {
         }
     }
 
-    /// Subtracts `len` bytes that were written to the socket from the count of queued bytes.
+    /// Attaches the newly connected socket to this send queue and starts sending the queued data.
     pub(super) fn sent(&self, len: usize) {
         self.waiting.lock().bytes -= len;
     }
@@ -207,8 +209,8 @@ impl Queue {
         (waiting.packets - waiting.taken, waiting.bytes, waiting.taken)
     }
 
-    /// Signals that the quorum connection must close because of `ended`, and discards all unsent data. If
-    /// called again, the first error is kept.
+    /// Signals that the quorum connection must close, and discards all unsent data. `ended` is the error that
+    /// caused this. If this method is called more than once, the first error is kept.
     pub(super) fn end(&self, ended: LinkError) {
         let mut waiting = self.waiting.lock();
         waiting.ended.get_or_insert(ended);

@@ -16,7 +16,8 @@ use super::queue::{Item, Queue};
 use super::{HistoryStore, Inner, LinkError};
 use crate::transport::WriteHalf;
 
-/// Sends the queued items that could not be written without blocking, until the connection ends.
+/// Runs the writer task of a quorum connection until the connection ends. The task sends the queued items
+/// that could not be written without blocking.
 pub(super) async fn run(inner: Arc<Inner>, link: LinkId, queue: Arc<Queue>, stream: Arc<WriteHalf>) {
     let mut purge_suspension = None;
     loop {

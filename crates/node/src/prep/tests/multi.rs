@@ -116,8 +116,8 @@ fn session_errors_in_a_multi_request_are_reported_in_the_result_of_each_operatio
     world.apply_all();
 }
 
-/// A multi that cannot be decoded is rejected as a whole. The rejection is assigned a zxid unless the cause
-/// is a null ACL.
+/// A multi request that cannot be decoded is rejected as a whole. The rejection becomes an error transaction
+/// with its own zxid, unless the cause is a null ACL.
 #[test]
 fn undecodable_multi_is_rejected_as_a_whole() {
     let null = |op, rest: usize| (op, [vec![0xff; 4], vec![0; rest]].concat());
@@ -159,7 +159,8 @@ fn undecodable_multi_is_rejected_as_a_whole() {
     }
 }
 
-/// ZooKeeper validates createTTL per operation, not while decoding the multi.
+/// ZooKeeper validates a createTTL operation in a multi when it prepares that operation, not when it decodes
+/// the multi.
 #[test]
 fn create_ttl_in_multi_is_validated_per_operation() {
     let make = |flags, acl: Option<&[Acl]>| create_with(OpCode::CreateTtl, Some("/t"), None, acl, flags, 60);

@@ -11,7 +11,8 @@ fn len(prepared: &Prepared) -> usize {
     }
 }
 
-/// Returns `count` distinct `auth` entries, which expand to the caller's identities.
+/// Returns `count` distinct ACL entries with the `auth` scheme, which the server replaces with the client's
+/// authenticated identities.
 fn creators(count: i32) -> Vec<Acl> {
     (1..=count).map(|perms| Acl::new(Perms::from_raw(perms), "auth", "")).collect()
 }

@@ -55,8 +55,8 @@ async fn group_is_empty(client: &Client) -> bool {
     client.children("/group").await.map_or_else(|error| error.is_no_node(), |members| members.is_empty())
 }
 
-/// Makes five members repeatedly enter and leave a double barrier at the same path, and checks that none
-/// passes it early.
+/// Runs several rounds in which five members enter and leave the same double barrier. Checks that no member
+/// passes the barrier before the others have reached it.
 async fn run_double_barrier_rounds(world: &World, progress: &Arc<Semaphore>) {
     const MEMBERS: usize = 5;
     let inside: Arc<[AtomicUsize]> = (0..zabra_testkit::rounds(5)).map(|_| AtomicUsize::default()).collect();

@@ -73,8 +73,8 @@ pub(crate) async fn znodes_match_curator(world: Arc<World>) {
     assert_eq!(found, expected);
 }
 
-/// Normalizes a line of the recorded Curator znode listing: treats containers as persistent nodes, which
-/// clients cannot distinguish, and drops the host address that Curator stores as default data.
+/// Normalizes a line of the znode listing recorded from Curator. Containers are treated as persistent znodes,
+/// because a client cannot tell them apart. The host address that Curator stores as default data is removed.
 fn comparable(line: &str) -> String {
     line.replace(" container ", " persistent ").replace(" ADDRESS", " ")
 }

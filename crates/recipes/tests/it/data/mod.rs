@@ -19,8 +19,8 @@ use crate::support::{AnyServer, World, soon};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
-/// Takes a list of async test functions. Generates one test for each that runs it against its own Zabra
-/// server, and one test that runs them all against one ZooKeeper server.
+/// Generates tests from a list of async test functions. Each function becomes a test with its own Zabra
+/// server. One additional test runs all the functions against a single ZooKeeper server.
 macro_rules! bodies {
     ($($module:ident :: $body:ident),* $(,)?) => {
         mod zabra {
@@ -94,8 +94,8 @@ bodies! {
     kazoo::locking_queue_creates_a_lock_node_per_claimed_item,
 }
 
-/// Spawns a task that breaks all client connections each time `every` more operations have completed, as
-/// counted by `progress`.
+/// Spawns a task that repeatedly breaks all client connections. `progress` counts completed operations, and
+/// `every` is the number of operations between two breaks.
 fn cut_connections_every(world: &Arc<World>, progress: &Arc<Semaphore>, every: u32) -> JoinHandle<()> {
     let (world, progress) = (Arc::clone(world), Arc::clone(progress));
     tokio::spawn(async move {

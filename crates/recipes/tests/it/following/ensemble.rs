@@ -14,8 +14,8 @@ async fn connect(ensemble: &Ensemble) -> Client {
     soon("a session", Client::connect(&ensemble.connect_string())).await.unwrap()
 }
 
-/// Returns a listener that panics if a node's `mzxid` does not increase, which also catches a deleted node
-/// that reappears.
+/// Returns a cache listener that panics unless each event for a znode has a higher `mzxid` than the previous
+/// one. This also detects a deleted znode that wrongly reappears in the cache.
 fn monotonicity_checker() -> impl FnMut(CacheEvent) + Send + 'static {
     let mut newest: BTreeMap<String, i64> = BTreeMap::new();
     move |event| {

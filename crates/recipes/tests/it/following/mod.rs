@@ -11,8 +11,8 @@ mod persistent;
 
 use crate::support::{AnyServer, World};
 
-/// Takes a list of async test functions. Generates one test for each that runs it against its own Zabra
-/// server, and one test that runs them all against one ZooKeeper server.
+/// Generates tests from a list of async test functions. Each function becomes a test with its own Zabra
+/// server. One additional test runs all the functions against a single ZooKeeper server.
 macro_rules! bodies {
     ($($module:ident :: $body:ident),* $(,)?) => {
         mod zabra {

@@ -12,8 +12,9 @@ use crate::interop::peer::{InteropSetup, Peer};
 /// The number of items that the Rust client and the Curator or kazoo process each enqueue.
 const ITEMS: usize = 100;
 
-/// Consumes from a queue alongside the Curator or kazoo helper process, until every item that either side
-/// enqueued has been taken. Checks that each item is taken once, and that the helper takes some.
+/// Consumes a queue concurrently with the Curator or kazoo helper process, until all items from both
+/// producers have been taken. Checks that each item is taken exactly once, and that the helper process gets
+/// some of the items.
 ///
 /// `take` must be cancel-safe. Its result is passed to `done`, which returns the item.
 async fn consume_together<T>(

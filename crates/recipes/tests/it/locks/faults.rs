@@ -234,8 +234,8 @@ async fn mutex_survives_ensemble_leader_failover() {
     assert!(client.children("/lock").await.unwrap().is_empty());
 }
 
-/// A lock waiter keeps its queue position during an outage that outlasts the client's connect timeout
-/// (`connect_within`), and leaves no node behind if it is cancelled.
+/// A client waiting for a lock keeps its place in the lock queue during an outage that is longer than its
+/// connect timeout (`connect_within`). If the wait is cancelled, the client's znode is deleted.
 #[tokio::test]
 async fn lock_waiter_keeps_position_when_outage_exceeds_connect_timeout() {
     let server = Server::start().await.unwrap();

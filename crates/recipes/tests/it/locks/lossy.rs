@@ -7,8 +7,8 @@ use zabra_recipes::lock::{Lock, Mutex, RwLock, Semaphore};
 use crate::locks::{connect, in_time};
 use crate::support::Wire;
 
-/// Acquires and releases a lock repeatedly, dropping a different reply each time. Checks that the path
-/// `nodes` has exactly one child while the lock is held and none afterwards.
+/// Repeatedly acquires and releases a lock, and drops a different server reply in each round. Checks that the
+/// znode at the path `nodes` has exactly one child while the lock is held, and none afterwards.
 async fn check_lock_with_each_reply_lost(lock: impl Fn(&Client) -> Box<dyn Lock>, nodes: &str) {
     let server = Server::start().await.expect("a server starts");
     let wire = Wire::healthy();

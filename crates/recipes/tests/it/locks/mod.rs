@@ -51,8 +51,8 @@ pub(crate) async fn until_participants(lock: &Mutex, client: &Client, count: usi
     lock.participants().await.expect("the server answers")
 }
 
-/// Returns whether a lock's loss is consistent with session expiry. Deletion of the lock's znode counts too,
-/// because a connected client sometimes sees that deletion just before it is disconnected.
+/// Returns whether `loss` is a reason that a lock can report when its session expires. This includes deletion
+/// of the lock's znode, because a client sometimes sees that deletion just before it is disconnected.
 pub(crate) const fn is_expiry(loss: Loss) -> bool {
     matches!(loss, Loss::SessionExpired | Loss::NodeDeleted)
 }
@@ -66,7 +66,7 @@ pub(crate) struct Resource {
 }
 
 impl Resource {
-    /// Uses the resource briefly with the given token.
+    /// Simulates a short use of the lock-protected resource by the holder of the fencing token `fence`.
     pub(crate) async fn use_with(&self, fence: Fence) {
         let before = self.highest.swap(fence.get(), Ordering::SeqCst);
         assert!(before < fence.get(), "fencing token {} is not newer than {before}", fence.get());

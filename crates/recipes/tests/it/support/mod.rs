@@ -144,8 +144,8 @@ impl World {
         }
     }
 
-    /// Breaks a session's connection without ending the session. Does nothing on ZooKeeper, because only an
-    /// embedded server supports it.
+    /// Breaks a session's connection without ending the session. Only the embedded Zabra server supports
+    /// this, so it does nothing when the test runs against ZooKeeper.
     pub(crate) async fn cut(&self, session: SessionId) {
         if let AnyServer::Zabra(server) = &self.server {
             // The client may already be disconnected.

@@ -11,7 +11,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use zabra_client::{BoxFuture, Client, ClientBuilder, Dial, Host, Stream, Tcp};
 use zabra_embedded::Server;
 
-/// A fault-injecting transport. All connections dialled through it share one state.
+/// A client transport for tests that can drop replies and break connections. An injected fault applies to all
+/// connections opened through the same transport.
 #[derive(Clone, Debug)]
 pub(crate) struct Wire(Arc<Mutex<WireState>>);
 
@@ -53,7 +54,8 @@ impl Wire {
         self.set(WireState::BreaksAfter(reads));
     }
 
-    /// Returns whether the read scheduled by `lose_after` was dropped, and clears any pending fault.
+    /// Returns whether the fault set up with `lose_after` has occurred, meaning that a socket read was
+    /// discarded. Also cancels any fault that is still pending.
     pub(crate) fn has_lost(&self) -> bool {
         matches!(mem::replace(&mut *self.0.lock().unwrap(), WireState::Healthy), WireState::Healthy)
     }

@@ -20,7 +20,8 @@ const MISSING_CREDENTIALS: &str = "Auth info is missing for the command: send an
 /// The error for an `Authorization` header that is malformed or fails authentication.
 const INVALID_CREDENTIALS: &str =
     "Not authenticated: the Authorization header must be digest user:password, or ip";
-/// The error for a certificate that the admin port trusts but that is not valid as a client identity.
+/// The error message for a client certificate that passes the admin port's TLS check but cannot be used to
+/// authenticate the client.
 const BAD_CERTIFICATE: &str = "Not authenticated: x509 requires the X509AuthenticationProvider and a certificate that \
                                ssl.trustStore.location also trusts";
 /// The error for an authenticated caller that lacks a permission on the root znode.
@@ -60,9 +61,9 @@ pub(super) async fn authorize(
     if allowed { Ok(()) } else { Err((StatusCode::FORBIDDEN, NOT_ALLOWED)) }
 }
 
-/// Returns the identities that `certificate` would have on the client ports. The certificate is verified
-/// again here, against the client ports' trust store. The admin port's own check is not enough: it trusts the
-/// CA that issues server certificates, and that CA must not be able to issue client identities.
+/// Returns the identities that a client with `certificate` would have on the client ports. The certificate is
+/// verified again, using the client ports' trust store. The admin port's own check is not enough, because
+/// that port trusts the CA for server certificates, which must not be able to create client identities.
 async fn client_identities_of(
     config: &Config,
     rules: &Rules,

@@ -20,8 +20,9 @@ use crate::disk::restore::RestoreError;
 use crate::disk::{restore, restore_ensemble, snapshots};
 use crate::state::Core;
 
-/// The warning that sequence numbers can repeat after an ensemble restore. The leader copies the sequence
-/// counters first, and keeps serving clients while it writes the restored snapshot.
+/// The warning that sequence numbers can repeat after an ensemble restore. The leader copies the current
+/// sequence counters before it writes the restored snapshot, so any numbers that it assigns to clients during
+/// that write can be assigned again.
 const LATE_SEQUENCE_NUMBERS: &str =
     " Sequence numbers that were assigned during the restore can be assigned again below any parent znode.";
 
@@ -58,7 +59,8 @@ impl Rejection {
     }
 }
 
-/// Sends a snapshot, followed by the transactions that make it exact at its last zxid.
+/// Runs the `backup` admin command. The response contains a fuzzy snapshot, followed by the transactions
+/// needed to bring it to a consistent state.
 pub(super) async fn backup(core: &Arc<Core>, name: &str) -> Response {
     let refused = if !core.config.admin.snapshot_enabled {
         Some(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled=false"))
@@ -144,7 +146,8 @@ pub(super) async fn snapshot(core: &Arc<Core>, name: &str, parameters: &Paramete
     }
 }
 
-/// Takes a snapshot and opens the file immediately, so that it stays readable even if it is purged.
+/// Takes a snapshot and immediately opens its file. The open handle keeps the snapshot readable even if a
+/// purge deletes the file.
 fn take_and_open_snapshot(core: &Core) -> Result<(SnapshotInfo, Box<dyn DiskFile>), String> {
     let describe = |error: StorageError| zabra_system::chain(&error);
     let info = snapshots::take_snapshot_now(core).map_err(describe)?;

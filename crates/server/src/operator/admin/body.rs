@@ -1,4 +1,5 @@
-//! Adapters between HTTP bodies and blocking I/O, which is all that the snapshot load and save code supports.
+//! Adapters between async HTTP bodies and blocking I/O. They are needed because the code that loads and saves
+//! snapshots supports only blocking I/O.
 
 use std::future::poll_fn;
 use std::io::{self, Read};

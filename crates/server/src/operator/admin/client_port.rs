@@ -1,5 +1,6 @@
-//! Offers `backup`, `restore` and `survey` over HTTP on the client ports, so that they work without an admin
-//! server and with the client ports' TLS settings.
+//! Serves the `backup`, `restore` and `survey` admin commands over HTTP on the client ports. This makes the
+//! commands available when the admin server is disabled, and secures them with the client ports' TLS
+//! settings.
 //!
 //! Only the super user may use them here. The super user can already read and change every znode through these
 //! ports, whereas an open ACL on `/`, which is enough on the admin port, would expose protected znodes.
@@ -18,8 +19,8 @@ use super::{Admin, CommandResponse, access, commands, execute, survey};
 use crate::audit;
 use crate::state::Core;
 
-/// The prefixes that identify an HTTP admin request on a client port. None of them starts with a valid
-/// ZooKeeper frame length.
+/// The byte prefixes that identify an HTTP admin request on a client port. They cannot be confused with a
+/// ZooKeeper request, because their first four bytes are not a valid frame length.
 const REQUEST_STARTS: [&[u8]; 2] = [b"GET /commands/", b"POST /commands/"];
 
 const OFFERED: [&str; 3] = ["backup", "restore", "survey"];
@@ -37,7 +38,8 @@ pub(crate) fn recognize(bytes: &[u8]) -> Option<bool> {
     (!REQUEST_STARTS.iter().any(|start| start.starts_with(bytes))).then_some(false)
 }
 
-/// Builds the router for one connection, whose address and certificate give it `identities`.
+/// Builds the HTTP router for one connection on a client port. `identities` are derived from the client's IP
+/// address and TLS certificate.
 pub(crate) fn router(core: Arc<Core>, identities: Arc<[Identity]>) -> Router {
     Router::new().fallback(handle).with_state((Admin::new(core), identities))
 }

@@ -44,7 +44,8 @@ pub(super) enum Action {
     /// Runs a function that returns the JSON fields of the response. The function reports a failure by
     /// including an `error` field, which replaces the default `"error": null`.
     Report(fn(&Core, &Parameters) -> Fields),
-    /// Sends a snapshot and the transactions that make it exact. Requires authorization.
+    /// Sends a fuzzy snapshot, followed by the transactions needed to bring it to a consistent state.
+    /// Requires authorization.
     Backup,
     /// Takes a snapshot. Requires authorization.
     Snapshot,
@@ -60,7 +61,8 @@ const fn always(names: &'static [&'static str], run: fn(&Core, &Parameters) -> F
     Command { names, needs_serving: false, action: Action::Report(run) }
 }
 
-/// The commands that the command list omits, because they exist for Zabra's tools and ZooKeeper lacks them.
+/// The admin commands that are hidden from the list of commands. They are meant for Zabra's own tools and do
+/// not exist in ZooKeeper.
 pub(super) const UNLISTED: [&str; 2] = ["backup", "survey"];
 
 /// The name of the `certificates` command, which ZooKeeper does not have. The command list shows it only if a

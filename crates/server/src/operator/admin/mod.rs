@@ -35,8 +35,8 @@ use request::{Parameters, Route};
 #[derive(Debug)]
 struct Admin {
     core: Arc<Core>,
-    /// Builds the responses to the commands that list clients, watches or ephemeral znodes. These slow
-    /// commands have their own concurrency limit, so that health checks never wait for them.
+    /// The renderer for the slow admin commands that list clients, watches or ephemeral znodes. It has its
+    /// own concurrency limit, so health checks never have to wait for these commands.
     listings: Renderer,
     /// Builds the responses to the cheap commands: those that do not list clients, watches or ephemeral
     /// znodes.

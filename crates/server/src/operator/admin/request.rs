@@ -21,7 +21,7 @@ pub(super) fn parameters(query: &str) -> Parameters {
 pub(super) enum Route {
     /// The list of commands.
     List,
-    /// The root path, which a browser requests when given only a host and port.
+    /// The path `/`, which a browser requests if the URL has only a host and port.
     Root,
     /// A request to run an admin command. Contains the command name or alias from the URL path.
     Command(String),

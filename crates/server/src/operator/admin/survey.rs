@@ -61,8 +61,8 @@ pub(super) fn report(core: &Core, _: &Parameters) -> Fields {
     fields.chain(whereabouts(core)).collect()
 }
 
-/// Returns the response fields with which a tool that is connected to a client port can find the same
-/// server's admin port.
+/// Returns response fields that describe this server's admin port. A tool that is connected to a client port
+/// uses them to find the admin port.
 pub(super) fn whereabouts(core: &Core) -> Fields {
     let endpoints = &core.endpoints;
     commands::fields([

@@ -18,8 +18,8 @@ use crate::state::Core;
 
 /// The interval between samples.
 const PERIOD: Duration = Duration::from_secs(5);
-/// The number of sampling intervals kept. Together they cover three minutes, the same span as the statistics
-/// of the busiest paths.
+/// The number of sampling intervals for which the busiest clients are remembered. The intervals add up to
+/// three minutes, the same period that the statistics of the busiest paths cover.
 const PERIODS_MAX: usize = 36;
 /// The number of busiest clients kept per sampling interval.
 const CLIENTS_MAX: usize = 100;
@@ -70,8 +70,8 @@ impl BusiestClients {
         now.duration_since(self.last_at) >= PERIOD
     }
 
-    /// Takes `counts` as the new sample, and stores the clients whose packet counts grew the most since the
-    /// previous one.
+    /// Ends the current sampling interval. Compares the packet counts in `counts` with the previous sample,
+    /// and stores the clients that sent the most packets in between.
     pub(super) fn record(&mut self, counts: Counts, now: Instant) {
         if self.periods.len() == PERIODS_MAX {
             self.periods.pop_front();
@@ -81,8 +81,9 @@ impl BusiestClients {
         (self.last, self.last_at) = (counts, now);
     }
 
-    /// Returns up to `limit` clients with the highest request rates, busiest first. The rates cover all
-    /// stored sampling intervals plus the time up to the current packet counts, `counts`.
+    /// Returns up to `limit` clients with the highest request rates, busiest first. `counts` contains the
+    /// current packet counts. The rates are computed over all stored sampling intervals and the current,
+    /// unfinished one.
     pub(super) fn busiest(&self, counts: &Counts, now: Instant, limit: usize) -> Vec<BusyClient> {
         let mut sums = self.increases(counts);
         for (client, count) in self.periods.iter().flat_map(|period| &period.busiest) {

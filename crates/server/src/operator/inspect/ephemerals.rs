@@ -14,11 +14,11 @@ use zabra_types::SessionId;
 use super::Inspector;
 use super::queues::{QUEUES_MAX, claim};
 
-/// The number of znodes scanned each time the tree is locked. It can be exceeded because one session's znodes
-/// are scanned together.
+/// The number of ephemeral znodes to scan before the tree lock is released. A batch can be larger, because
+/// all znodes of one session are scanned together.
 const SCAN_BATCH_SIZE: usize = 2000;
-/// Determines how long the result of scanning all ephemeral znodes is cached: this many times as long as the
-/// scan took. This limits scanning to 2% of a CPU, however many console pages are open.
+/// The cache lifetime for a scan of all ephemeral znodes, as a multiple of the time that the scan took. This
+/// limits scanning to 2% of one CPU, no matter how many web console pages are open.
 const CACHE_TTL_FACTOR: u32 = 50;
 /// The maximum time for which the result of a scan of all ephemeral znodes is cached.
 const CACHE_TTL_MAX: Duration = Duration::from_secs(20);
@@ -76,9 +76,8 @@ pub(super) struct LargestParents<'a, T> {
     pub(super) parents: Vec<(&'a str, Vec<T>)>,
 }
 
-/// Finds the parent znodes whose path contains `text`, and uses `pick` to select among their ephemeral
-/// children. Returns the parents in descending order of their number of selected children, omitting parents
-/// that have none.
+/// Finds the znodes whose path contains `text` and that have ephemeral children accepted by `pick`. The
+/// znodes with the most accepted children come first.
 pub(super) fn largest<'a, T>(
     families: &'a EphemeralsByParent,
     text: &str,

@@ -88,15 +88,16 @@ impl Recorder {
     }
 }
 
-/// Returns the timestamp for a new metrics sample. `last` is the previous sample's timestamp, and `passed` is
-/// the time elapsed since then. Samples are queried and plotted by time, so if the wall clock is set back,
-/// timestamps continue from `last` until the clock catches up.
+/// Returns the timestamp for a new metrics sample. This is normally the wall-clock time `wall`. If the clock
+/// was set back, the timestamp instead continues from the previous timestamp `last`, based on the elapsed
+/// time `passed`, until the clock catches up. Timestamps must keep increasing, because samples are queried
+/// and plotted by time.
 fn time_after(last: i64, passed: Duration, wall: i64) -> i64 {
     wall.max(last.saturating_add_unsigned(crate::stats::millis(passed).max(1)))
 }
 
-/// The values of the server's cumulative counters at the previous metrics sample, from which the next
-/// sample's deltas are computed.
+/// The values of the server's cumulative counters at the previous metrics sample. The next sample reports the
+/// increase since these values.
 #[derive(Debug)]
 struct PreviousSample {
     at: Instant,

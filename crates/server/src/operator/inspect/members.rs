@@ -43,8 +43,8 @@ impl Inspector {
     }
 
     /// Returns how many more voters can fail, in the worst case, without the ensemble losing its quorum. The
-    /// callback `serves` returns whether the voter with a given id is currently running. Returns `None` if
-    /// there is no quorum now, or if this server is standalone.
+    /// callback `serves` reports whether a given voter is currently running. Returns `None` if there is no
+    /// quorum now, or if this server is standalone.
     pub fn may_fail(&self, serves: impl Fn(i64) -> bool) -> Option<u32> {
         may_fail(&self.core.ensemble.as_ref()?.members(), |server| serves(server.get()))
     }
@@ -56,8 +56,8 @@ impl Inspector {
     }
 }
 
-/// The maximum number of running voters for which fault tolerance is computed under a hierarchical quorum.
-/// The computation tries every combination of failed voters, so its cost is exponential.
+/// The limit on the number of running voters when computing how many failures a hierarchical quorum can
+/// tolerate. The computation tries every combination of failed voters, so its cost grows exponentially.
 const EXHAUSTIVE_VOTERS_MAX: usize = 12;
 
 fn may_fail(members: &Members, serves: impl Fn(ServerId) -> bool) -> Option<u32> {
@@ -78,9 +78,9 @@ fn may_fail(members: &Members, serves: impl Fn(ServerId) -> bool) -> Option<u32>
     choices.filter(is_lost).map(u32::count_ones).min()?.checked_sub(1)
 }
 
-/// Returns a member's client address as reachable from other machines, or `None` if it is unknown. `host` is
-/// the member's quorum host, `configured` is the client address in its `server.N` line, and `hosts` are the hosts
-/// of all members.
+/// Returns the address at which clients on other machines can reach an ensemble member, or `None` if it is
+/// unknown. `host` is the member's quorum host, `configured` is the client address in its `server.N` line,
+/// and `hosts` lists the hosts of all members.
 fn client_endpoint<'a>(
     host: &Host,
     configured: Option<&Endpoint>,

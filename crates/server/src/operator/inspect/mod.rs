@@ -49,8 +49,8 @@ pub struct Inspector {
     walking: Arc<Mutex<()>>,
 }
 
-/// A guard that lets only one scan of the data tree run at a time. When dropped, it sleeps for twice as long
-/// as it was held, to give client requests time to run.
+/// A guard that allows only one scan of the data tree at a time. Dropping the guard sleeps for twice the
+/// duration of the scan, to give client requests time to run.
 #[derive(Debug)]
 struct WalkGuard<'a> {
     _walking: MutexGuard<'a, ()>,
@@ -91,10 +91,10 @@ impl Inspector {
         *self.core.endpoints.client_address.lock()
     }
 
-    /// Returns an HTTP caller's identities, and whether the caller logged in. The identities are derived from
-    /// its address and `Authorization` header, as in the admin server (honouring
-    /// `IPAuthenticationProvider.usexforwardedfor`). The caller has logged in if the header authenticated an
-    /// identity other than its IP address.
+    /// Returns an HTTP caller's identities, and whether the caller is logged in. As in the admin server, the
+    /// identities come from the caller's IP address (honouring `IPAuthenticationProvider.usexforwardedfor`)
+    /// and `Authorization` header. The caller is logged in if that header provided an identity other than an
+    /// IP address.
     ///
     /// # Errors
     /// Fails if an `Authorization` header is present but does not authenticate the caller.
@@ -134,21 +134,21 @@ impl Inspector {
         self.core.security.callers.attribute(session, caller)
     }
 
-    /// Returns whether a caller with the identities `who` may use the server: they must satisfy the
-    /// `enforce.auth.*` settings or include the super user. Other callers may not use the console's views
-    /// either.
+    /// Returns whether a caller with the identities `who` is allowed to use this server, including the web
+    /// console. The identities must satisfy the `enforce.auth.*` settings or include the super user.
     pub fn serves(&self, who: &[Identity]) -> bool {
         self.core.config.access.is_authenticated(who) || who.iter().any(Identity::is_super)
     }
 
-    /// Waits until no other tree walk is running. Call this before locking the tree, so that the guard is
-    /// dropped after the tree lock.
+    /// Waits until no other tree walk is running, and returns a guard that blocks further walks. Call this
+    /// before locking the tree: the guard sleeps when dropped, which must happen after the tree lock is
+    /// released.
     fn lock_walk(&self) -> WalkGuard<'_> {
         WalkGuard { _walking: self.walking.lock(), began: Instant::now() }
     }
 
-    /// Returns whether one of the identities is the super user or has all permissions on `/` through a named
-    /// ACL entry. Permissions granted to `world:anyone` do not count.
+    /// Returns whether one of the identities is the super user, or is explicitly granted all permissions by
+    /// the ACL of `/`. Permissions granted to `world:anyone` do not count.
     pub fn is_administrator(&self, who: &[Identity]) -> bool {
         access::is_administrator(&self.core.rules, &self.core.db, who)
     }

@@ -25,8 +25,8 @@ struct Claimant<'a> {
     session: SessionId,
 }
 
-/// Parses an ephemeral znode's name as that of a contender for a lock, a semaphore lease or leadership.
-/// Returns `None` if it is none of these.
+/// Determines from an ephemeral znode's name whether it belongs to a lock, a semaphore or a leader election.
+/// Returns `None` if it belongs to none of these.
 ///
 /// kazoo names its semaphore leases with plain UUIDs, which many other znodes use too. A UUID therefore
 /// counts as a lease only if the semaphore has a sibling znode whose name ends in `-__lock__`.
@@ -36,9 +36,8 @@ pub(super) fn claim(tree: &Tree, parent: &str, node: &str) -> Option<Claim> {
     Claim::of(node).filter(is_lease)
 }
 
-/// Returns the session that is waiting for a lease of a Curator semaphore. That is the session holding the
-/// semaphore's internal lock (under `locks`): it has already created its lease znode, but does not hold the
-/// lease yet.
+/// Returns the session that has created a lease znode for a Curator semaphore but is still waiting for the
+/// lease. That session is the one that holds the semaphore's internal lock (under `locks`).
 fn waits_for_lease(tree: &Tree, leases: &str) -> Option<SessionId> {
     let locks = format!("{}/locks", leases.strip_suffix("/leases")?);
     let claims = tree.get(&locks)?.children().filter_map(|name| Some((Claim::of(name)?.sequence, name)));

@@ -12,8 +12,8 @@ use zabra_system::Clock;
 
 use crate::state::Conn;
 
-/// Minimum time span over which a request rate is computed. While rates are being polled, the span is at most
-/// twice this long.
+/// The minimum period over which a client's request rate is averaged. As long as rates are polled regularly,
+/// the actual period is at most twice this long.
 const SPAN: Duration = Duration::from_secs(5);
 
 /// The two most recent samples of all connections' packet counts.

@@ -98,8 +98,8 @@ impl Inspector {
         Some(SessionDetails { session, ephemeral_paths, watched_paths })
     }
 
-    /// Returns the recently lost client connections that had a live session, each with the cause and the
-    /// session's current status.
+    /// Returns the client connections that were recently lost while their session was still open. Each entry
+    /// includes the cause and the session's current status.
     pub fn lost_connections(&self) -> LostConnections {
         let lost = self.core.journal.lost();
         let open: HashSet<SessionId> = self.core.conns.all().iter().map(|conn| conn.session()).collect();

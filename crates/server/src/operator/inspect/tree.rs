@@ -49,8 +49,8 @@ impl Inspector {
         })
     }
 
-    /// Returns a znode's complete ACL, for use when creating another znode. It may contain password hashes,
-    /// so it must not be displayed.
+    /// Returns a znode's complete ACL, for copying to a new znode. The ACL may contain password hashes, so it
+    /// must not be displayed.
     ///
     /// # Errors
     /// `NoNode`.
@@ -105,8 +105,8 @@ impl Inspector {
         })
     }
 
-    /// Searches the subtree at `path`, resuming after `after`, for znodes whose name (or data, if `in_data`
-    /// is set) contains `text`. The search is case-insensitive.
+    /// Searches the subtree at `path` for znodes whose name contains `text`, ignoring case. If `in_data` is
+    /// set, znode data is searched too. To continue an earlier search, pass the last visited path as `after`.
     ///
     /// # Errors
     /// `NoNode`.
@@ -140,8 +140,8 @@ impl Inspector {
         Ok(Found { matches, searched, after })
     }
 
-    /// Exports the next page of the subtree at `path`, resuming after `after`. An export of the root omits
-    /// `/zookeeper`.
+    /// Exports one page of znodes from the subtree at `path`. To get the next page, pass the last exported
+    /// path as `after`. An export of the root omits `/zookeeper`.
     ///
     /// # Errors
     /// `NoNode`.
@@ -164,8 +164,8 @@ impl Inspector {
         Ok(Export { nodes, unreadable, after })
     }
 
-    /// Returns up to `limit` znodes of the subtree at `path` with their versions, parents first, provided
-    /// that `who` may delete all of them.
+    /// Lists up to `limit` znodes of the subtree at `path` with their versions, parents first. Fails unless
+    /// the identities `who` are allowed to delete all of them.
     ///
     /// # Errors
     /// `NoNode`, or `NoAuth` if one of the znodes may not be deleted.

@@ -8,18 +8,17 @@ use std::vec::IntoIter;
 
 use zabra_tree::{NodeRef, Tree};
 
-/// The time for which a tree walk may run before it pauses, because it blocks writes while it runs. If a
-/// znode has very many children, the walk may instead run for twice the time that it took to fetch their
-/// names.
+/// How long a tree walk may run before it pauses to let writes proceed. For a znode with very many children,
+/// the limit is extended to twice the time needed to fetch their names.
 const SLICE_TIME: Duration = Duration::from_millis(5);
 /// Number of znodes visited between checks of whether the walk's time budget is used up.
 const CLOCK_INTERVAL: u64 = 64;
-/// A znode with at least this many bytes of data is slow to search or copy, so the walk's time budget is
-/// checked right after visiting it.
+/// The data size in bytes from which a znode is considered slow to search or copy. After visiting such a
+/// znode, a tree walk immediately checks whether its time is up.
 const LONG_DATA: usize = 16 << 10;
-/// The minimum number of child names that a tree walk fetches and sorts at a time. Each fetch scans all
-/// children of the znode, so for a znode with many children the batch grows to the child count divided by
-/// `NAMES_SHARE`.
+/// The minimum number of child names that a tree walk fetches and sorts in one batch. Every fetch has to scan
+/// all children, so larger batches (the child count divided by `NAMES_SHARE`) are used for a znode with many
+/// children.
 const NAMES_MIN: usize = 1000;
 const NAMES_SHARE: usize = 16;
 
@@ -55,8 +54,7 @@ struct Level<'t> {
     path: String,
     node: NodeRef<'t>,
     names: IntoIter<&'t str>,
-    /// The last child name fetched from the tree, after which the next batch of names starts. `has_more` says
-    /// whether other names follow it.
+    /// The last child name in the current batch. The next batch of names starts after this one.
     last: String,
     has_more: bool,
 }
@@ -90,9 +88,10 @@ impl<'t> Level<'t> {
     }
 }
 
-/// Visits the subtree at `root` depth-first, parents first and children in name order, resuming after `after`
-/// if given. Descends only into znodes for which `enter` returns true, even if `after` lies below them.
-/// Pauses when `visit` returns true or the time slice is used up, and then returns the last path visited.
+/// Walks the subtree at `root` depth-first, visiting parents first and children in name order. If `after` is
+/// given, the walk resumes after that path. The children of a znode are skipped unless `enter` returns true
+/// for it, even when resuming below that znode. The walk pauses when `visit` returns true or its time is up,
+/// and then returns the last visited path.
 pub(super) fn walk(
     tree: &Tree,
     root: &str,

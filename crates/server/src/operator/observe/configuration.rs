@@ -51,9 +51,9 @@ pub(crate) fn read(core: &Core) -> ConfigurationView {
 /// The settings that only an ensemble member has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberView {
-    /// Ticks that a learner may take to connect to and sync with the leader (`initLimit`).
+    /// The number of ticks that a learner may take to connect to and sync with the leader (`initLimit`).
     pub(crate) init_limit: u32,
-    /// Ticks that a learner may lag behind the leader (`syncLimit`).
+    /// The number of ticks by which a learner may lag behind the leader (`syncLimit`).
     pub(crate) sync_limit: u32,
     /// This server's election ports, separated by `|`.
     pub(crate) election_ports: String,
@@ -111,7 +111,7 @@ fn without_secrets(text: &str) -> String {
     shown
 }
 
-/// Redacts a commented-out line that sets a secret.
+/// Hides the secret in a configuration file line that is commented out but still contains a secret setting.
 fn redact_commented_secret(line: &str, is_entry: bool) -> &str {
     let begin = line.trim_start_matches([' ', '\t', '#', '!']);
     let key = begin.split(['=', ':', ' ', '\t', '\r', '\n']).next().unwrap_or_default();

@@ -35,8 +35,8 @@ impl Learners {
     }
 }
 
-/// Returns the leader's learners, or the observers that a follower serves as observer master. Returns `None`
-/// on any other server.
+/// Returns the learners connected to this server if it is the leader, or the connected observers if it is a
+/// follower acting as observer master. Returns `None` otherwise.
 pub(crate) fn learners(core: &Core) -> Option<Learners> {
     let serving_state = core.serving_state.lock();
     let member = serving_state.member.as_ref()?;
@@ -61,7 +61,7 @@ pub(crate) fn peer_state(core: &Core) -> Option<&'static str> {
     })
 }
 
-/// Returns the leader's id if this server is observing, otherwise `None`.
+/// Returns the leader's id if this server is an observer that is following a leader, and `None` otherwise.
 pub(crate) fn observed_leader(core: &Core) -> Option<ServerId> {
     match core.ensemble.as_ref()?.role() {
         Role::Observing { leader, .. } => Some(leader),

@@ -1,4 +1,5 @@
-//! Escapes client-chosen names for output that scripts split into lines and words.
+//! Escapes text that clients control, such as znode names, for monitoring output that scripts split into
+//! lines and words.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -8,8 +9,8 @@ use std::fmt::Write;
 const NAME_ESCAPE: &str = "_0x";
 
 /// Escapes text for use in a metric name. Collectors such as Telegraf accept only ASCII letters, digits, `_`,
-/// `.` and `-`, so every other byte is escaped. A `_` that looks like the start of an escape is also escaped,
-/// which keeps the names of different znodes distinct.
+/// `.` and `-`, so every other byte is escaped. An underscore is also escaped if it could be mistaken for the
+/// start of an escape sequence, so different inputs never produce the same name.
 pub(crate) fn metric_name(text: &str) -> Cow<'_, str> {
     let looks_escaped = |at: usize| {
         let digits = text[at..].strip_prefix(NAME_ESCAPE).and_then(|rest| rest.get(..2));

@@ -40,8 +40,8 @@ pub(crate) enum Value {
     Advanced(DistributionReading),
 }
 
-/// Counters for features that this server lacks. They are also 0 in ZooKeeper unless the feature is used, and
-/// are reported as 0 here because dashboards expect them.
+/// The names of counters for ZooKeeper features that Zabra lacks. Zabra reports them as 0, because dashboards
+/// expect them. ZooKeeper also reports 0 unless the feature is used.
 const ABSENT_COUNTERS: &[&str] = &[
     // Counters for ZooKeeper's quorum oracle (for two-server ensembles) and for its option to bypass the
     // queue for learner requests.

@@ -1,5 +1,5 @@
-//! Views of the running server shared by the four-letter words, the admin server and the metrics. They are
-//! read-only, except for the counters that an operator may reset.
+//! Views of the running server's state, used by the four-letter words, the admin server and the metrics
+//! endpoint. This module changes nothing, except when an operator resets statistics.
 
 pub(crate) mod clients;
 pub(crate) mod configuration;

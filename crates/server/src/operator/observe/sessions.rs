@@ -11,7 +11,7 @@ use zabra_types::{Now, SessionId, WallTime};
 
 use crate::state::{Connections, Core, Database, ServingState};
 
-/// Sessions grouped by the time at which they expire unless their client is active, earliest first.
+/// Sessions grouped by their current expiry time, earliest first.
 pub(crate) type Expiry = BTreeMap<Now, Vec<SessionId>>;
 
 /// The sessions that this server knows about.
@@ -85,9 +85,9 @@ fn by_expiry(
     by_expiry
 }
 
-/// Returns the connections grouped by the time at which they are closed if they stay idle, earliest first.
-/// Connections without a session use `nio.sessionlessCnxnTimeout`, and all times are rounded up to a multiple
-/// of that timeout.
+/// Returns the connections grouped by their idle deadline, earliest first. For a connection without a
+/// session, the idle timeout is `nio.sessionlessCnxnTimeout`. All deadlines are rounded up to a multiple of
+/// that setting.
 pub(crate) fn connections_by_expiry(
     config: &Config,
     conns: &Connections,
@@ -118,7 +118,7 @@ pub(crate) fn wall_time(clock: &Clock, at: Now) -> WallTime {
     WallTime::from_millis(Clock::wall().millis().saturating_add(offset))
 }
 
-/// Returns the first multiple of `interval` after `at`, as ZooKeeper's `ExpiryQueue` rounds.
+/// Rounds `at` up to the next multiple of `interval`, in the same way as ZooKeeper's `ExpiryQueue`.
 fn next_multiple(at: Now, interval: Duration) -> Now {
     let interval = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1);
     Now::new(Duration::from_millis((at.millis() / interval).saturating_add(1).saturating_mul(interval)))

@@ -49,7 +49,8 @@ pub(super) enum Report {
 }
 
 impl Report {
-    /// Classifies a vote. Returns `None` for the vote of a looking observer, which carries no information.
+    /// Determines from an election vote whether an ensemble with data already exists. Returns `None` for a
+    /// vote from an observer in the LOOKING state, because such a vote carries no information.
     pub(super) fn of(zxid: Zxid, peer_epoch: i64, members: Option<&Members>) -> Option<Self> {
         if zxid.raw() >> 32 > 0 || peer_epoch > 0 || members.is_some_and(is_from_reconfig) {
             Some(Self::History)
@@ -72,7 +73,8 @@ pub(super) enum Obstacle {
     Silent(Vec<ServerId>),
 }
 
-/// Checks whether the server `own`, which has no database, may vote with an empty one.
+/// Checks whether this server (`own`), which has no database, may create an empty database and take part in
+/// elections with it.
 pub(super) fn may_found(
     own: ServerId,
     members: &Members,
@@ -123,9 +125,9 @@ pub(super) fn is_superseded(
         && other.voters().next().is_some()
 }
 
-/// Returns whether both member lists have server `id` at the same address. Matching ids are not enough,
-/// because different ensembles use the same ids, and a reused IP address can receive another ensemble's
-/// votes.
+/// Returns whether both member lists contain server `id` with the same address. The id alone is not enough:
+/// different ensembles use the same ids, and a server with a reused IP address can receive votes meant for
+/// another ensemble.
 fn is_same_server(id: ServerId, first: &Members, second: &Members) -> bool {
     let both = first.servers.get(&id).zip(second.servers.get(&id));
     both.is_some_and(|(first, second)| {
@@ -133,8 +135,9 @@ fn is_same_server(id: ServerId, first: &Members, second: &Members) -> bool {
     })
 }
 
-/// Returns whether a member list was created by a `reconfig` transaction. An ensemble's initial member list
-/// is recognized by its version, which is a zxid with counter 0 (the start of the first leader's epoch).
+/// Returns whether a member list was created by a `reconfig` transaction, rather than being the ensemble's
+/// initial list. The initial list can be recognized by its version, which is a zxid with counter 0 (the start
+/// of the first leader's epoch).
 fn is_from_reconfig(members: &Members) -> bool {
     Zxid::from_raw(members.version).counter() > 0
 }

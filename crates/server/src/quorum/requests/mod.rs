@@ -71,7 +71,8 @@ pub(crate) fn read_only_if_due(core: &Core, serving_state: &mut ServingState) {
     }
 }
 
-/// Disconnects any read-only clients before the tree is replaced, because their watches would not fire.
+/// Disconnects any read-only clients before the data tree is replaced. Replacing the tree triggers no
+/// watches, so those clients would otherwise miss changes.
 pub(crate) fn interrupt_read_only(core: &Core, serving_state: &mut ServingState) {
     if matches!(serving_state.serving.role(), ServingRole::ReadOnly) {
         on_role_change(core, serving_state, Role::Looking);

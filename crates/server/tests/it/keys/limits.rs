@@ -72,7 +72,8 @@ fn lowering_jute_maxbuffer_keeps_larger_data_readable() {
     assert_eq!(data(&mut server.client(), "/a").map(|data| data.len()), Some(5000));
 }
 
-/// A short request can become a long transaction, because `auth` expands to the client's identities.
+/// A short request can produce a much larger transaction, because the server replaces each `auth` ACL entry
+/// with all of the client's identities.
 #[test]
 fn jute_maxbuffer_extrasize_limits_transaction_size() {
     let entry =

@@ -8,7 +8,8 @@ use crate::keys::capture;
 use crate::keys::disk::{BlockableDisk, FsyncBlockGuard};
 use crate::keys::test_server::*;
 
-/// A server with one write held in flight by a blocked fsync. `writer` is the client that is waiting for it.
+/// A test server whose fsyncs are blocked, so that one write request stays unanswered. `writer` is the client
+/// that sent the request.
 struct BlockedServer {
     writer: RawClient,
     /// A second client, with no outstanding requests.

@@ -17,7 +17,7 @@ use crate::operators::http::{HttpResponse, get, request};
 
 pub(crate) const SUPER_USER: (&str, &str) = ("Authorization", "digest super:secret");
 
-/// Defines the super user and lifts the rate limits.
+/// Configures a super user and disables the rate limits, so that a test can take backups.
 pub(crate) fn allow_backups(config: &mut Config) {
     config.access.digest.super_digest = Some(Secret::new("super:lK75jTNcA+U9vtVEw5vB51mj/w4=".to_owned()));
     config.admin.rate_limiter_interval = Duration::ZERO;

@@ -1,4 +1,4 @@
-//! Tests of the feed from which an archiver reads.
+//! Tests of the transaction feed, which supplies committed transactions to the archiver.
 
 use std::path::Path;
 
@@ -31,7 +31,8 @@ fn start(runtime: &Runtime, config: Config) -> (Server, Feed, RawClient) {
     (server, feed.unwrap(), client)
 }
 
-/// Reads the feed in small steps to its end. Returns `None` at a gap.
+/// Reads the transaction feed in small batches and returns all zxids after `after`. Returns `None` if the
+/// feed reports missing transactions.
 fn zxids_after(feed: &Feed, mut after: Zxid) -> Option<Vec<i64>> {
     let mut zxids = Vec::new();
     while after < feed.position().1 {

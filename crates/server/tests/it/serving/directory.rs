@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Starts a server on a directory that is in use and returns the error message.
+/// Tries to start a server on a data directory that another server has locked, and returns the error message.
 fn in_use_error(config: Config) -> String {
     match TestServer::start_on(config, Arc::new(RealDisk)).map(drop) {
         Err(error @ StartError::InUse { .. }) => error.to_string(),

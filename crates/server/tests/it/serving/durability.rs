@@ -1,4 +1,5 @@
-//! Acknowledged writes survive, and writes that cannot be made durable are not acknowledged.
+//! Tests that acknowledged writes are never lost, and that the server does not acknowledge writes it cannot
+//! make durable.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ fn data_survives_restart() {
     assert_eq!(after.stat(), before.stat());
 }
 
-/// A long log is replayed only once: the server takes a snapshot after startup, and finishes it even if the
-/// server is stopped immediately.
+/// After replaying a long transaction log at startup, the server takes a snapshot so that the next startup
+/// need not replay the log again. The snapshot completes even if the server is stopped immediately.
 #[test]
 fn snapshot_is_taken_after_a_long_log_is_replayed_at_startup() {
     let (disk, dir) = (FaultDisk::new(), Path::new("/data"));

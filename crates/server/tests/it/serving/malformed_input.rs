@@ -1,4 +1,4 @@
-//! Malformed frames, records and requests affect only their own connection.
+//! Tests that a malformed frame, record or request affects only the connection that sent it.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Tests of an in-process standalone server, using raw clients that see every byte.
+//! Tests of an in-process standalone server, using low-level clients that expose the exact bytes of each
+//! reply.
 
 mod checklist;
 mod directory;

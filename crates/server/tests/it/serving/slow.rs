@@ -1,5 +1,5 @@
-//! Tests with clients that read slowly or not at all. The server must keep their replies without slowing down
-//! other clients.
+//! Tests with clients that read slowly or not at all. The server must buffer the replies to such clients
+//! without slowing down other clients.
 
 use std::time::Instant;
 
@@ -55,8 +55,8 @@ fn pings_keep_session_alive_while_replies_are_blocked() {
     assert_eq!(create(&mut slow, "/alive", b"").err, 0);
 }
 
-/// Models a blocking client that alternates between writing and reading: it reads nothing until the server
-/// has accepted its requests.
+/// Simulates a blocking client that reads no replies until it has finished sending all its requests. The
+/// server must keep reading those requests.
 #[test]
 fn server_keeps_reading_requests_while_client_reads_no_replies() {
     let dir = tempfile::tempdir().expect("a directory");

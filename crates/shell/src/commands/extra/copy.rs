@@ -44,8 +44,8 @@ pub(super) const COMMANDS: &[Command] = &[
 
 const PARENTS: Opt = Opt::long("parents", "Create missing parents of the target");
 
-/// Size limits up to which a copy or move runs as one atomic transaction. Servers accept 1 MiB per request by
-/// default.
+/// The maximum size in bytes of a copy or move that runs as one atomic transaction. By default, servers
+/// accept up to 1 MiB per request.
 const ATOMIC_BYTES_MAX: usize = 512 << 10;
 const ATOMIC_NODES_MAX: usize = 1000;
 
@@ -152,7 +152,8 @@ impl CopyPlan {
         self.new.len() <= ATOMIC_NODES_MAX && weight <= ATOMIC_BYTES_MAX
     }
 
-    /// Validates the transaction on the server without applying it, by appending a check that always fails.
+    /// Has the server validate the copy or move without applying it. A version check that always fails is
+    /// appended to the transaction, so it cannot commit.
     async fn dry_run(&self, client: &Client, target: &str, moving: bool) -> Result<(), Fault> {
         let mut transaction = client.transaction();
         let mut before = 0;
@@ -224,7 +225,8 @@ fn check_paths(source: &str, target: &str, moving: bool) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Checks that the target does not exist and, unless `parents` is set, that its parent does.
+/// Checks that the destination znode does not exist yet. Unless `parents` is set, also checks that the
+/// destination's parent exists.
 async fn check_target(client: &Client, target: &str, parents: bool) -> Result<(), Fault> {
     let exists = |path: String| async move {
         let there = client.exists(&path).await;

@@ -18,7 +18,7 @@ use crate::format::counted;
 use crate::session::fault_of;
 use crate::{Shell, path};
 
-/// The user must confirm deleting more than this many nodes.
+/// `deleteall` asks for confirmation if it would delete more than this many znodes.
 const CONFIRM_THRESHOLD: usize = 100;
 /// The maximum number of batched delete transactions that may be awaiting a reply at once.
 const BATCHES_PENDING: usize = 10;
@@ -85,8 +85,8 @@ pub(crate) async fn delete_all(shell: &mut Shell, call: &Call, batch: usize) -> 
     }
 }
 
-/// Returns an error if `path` is a reserved node that cannot be deleted, so that `deleteall` fails before
-/// deleting any of its descendants.
+/// Returns an error if `path` is a reserved znode that cannot be deleted. This lets `deleteall` fail early,
+/// before it has deleted any descendants.
 pub(crate) fn reject_reserved(server: &str, path: &str) -> Result<(), Fault> {
     if path != "/" && !RESERVED_PATHS.contains(&format!("{}{path}", chroot(server)).as_str()) {
         return Ok(());
@@ -106,8 +106,8 @@ async fn nodes_of(call: &Call, client: &Client, path: &str) -> Result<Vec<String
     Ok(nodes.into_iter().map(|node| node.path).collect())
 }
 
-/// Checks that the session may delete all `nodes`. Delete permission comes from the parent's ACL. Each
-/// distinct ACL that does not grant it to `world` is tested once with a dry-run delete.
+/// Checks that the session may delete all `nodes`. Deleting a znode requires permission in its parent's ACL,
+/// so this tries one dry-run delete for each distinct parent ACL that does not let everyone delete.
 async fn check_permissions(client: &Client, nodes: &[String]) -> Result<(), Fault> {
     let mut doubtful: BTreeMap<String, &str> = BTreeMap::new();
     // Delete permission depends only on the parent, so check one child of each parent. This includes the

@@ -97,7 +97,7 @@ fn line(node: &Node) -> String {
 /// The destination of an export.
 #[derive(Debug)]
 enum Sink {
-    /// Standard output. The format is the same with or without `--json`.
+    /// Writes the export to standard output, in the same format whether or not `--json` is given.
     Screen(Out),
     /// A temporary file that is renamed to `target` once it is complete.
     File { out: BufWriter<File>, unfinished: PartialFile, target: PathBuf },

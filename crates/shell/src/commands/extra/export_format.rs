@@ -1,4 +1,5 @@
-//! Reads the files that `export` writes. [`zabra_cli::export`] describes the format.
+//! Parses the files created by the shell's `export` command. The format is described in
+//! [`zabra_cli::export`].
 
 use std::time::Duration;
 
@@ -150,7 +151,8 @@ mod tests {
         }
     }
 
-    /// Windows editors add a byte-order mark, and PowerShell redirects output as UTF-16.
+    /// Export files must still parse after a Windows editor has added a byte-order mark or PowerShell
+    /// redirection has converted them to UTF-16.
     #[test]
     fn export_files_with_a_byte_order_mark_or_in_utf16_are_accepted() {
         let text = "\u{feff}{\"format\":\"zabra-export\",\"version\":1,\"path\":\"/é\",\"nodes\":[]}\r\n";

@@ -73,7 +73,8 @@ impl FindFilter {
         })
     }
 
-    /// Returns whether a node matches. If its `Stat` is unreadable, it can only match by name.
+    /// Returns whether a znode meets the search criteria. If `stat` is `None` because it could not be read,
+    /// only a search by name can match.
     fn matches(&self, path: &str, stat: Option<&Stat>) -> bool {
         let name = if self.full { path } else { path.rsplit('/').next().unwrap_or_default() };
         self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(name))

@@ -112,7 +112,8 @@ impl Matches {
     }
 }
 
-/// Returns the matching lines of text data, and whether binary data contains a match.
+/// Searches a znode's data for `pattern`. Returns the matching lines if the data is text, and a flag that is
+/// true if the data is binary and matches.
 fn in_data(pattern: &Regex, data: &[u8]) -> (Vec<(usize, String)>, bool) {
     match str::from_utf8(data) {
         _ if data.is_empty() => (Vec::new(), false),

@@ -136,7 +136,8 @@ struct ImportPlan {
     ephemerals: usize,
 }
 
-/// Returns the nodes in an export file, relocated to `target`.
+/// Returns the znodes to create from an export file, with their paths rewritten so that the exported subtree
+/// is rooted at `target`.
 fn plan_import(document: &Document, target: &str) -> Result<ImportPlan, String> {
     let root = &document.path;
     let mut nodes = BTreeMap::new();

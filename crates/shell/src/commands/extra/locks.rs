@@ -79,7 +79,7 @@ fn locks<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
     })
 }
 
-/// A holder of, or waiter for, a lock.
+/// A client that holds a lock or is waiting to acquire it.
 #[derive(Debug)]
 struct Contender {
     claim: Claim,

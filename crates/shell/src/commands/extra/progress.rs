@@ -16,7 +16,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Creates a bar sized to the current number of nodes in the subtree at `path`.
+    /// Creates a progress bar whose total is the current number of znodes in the subtree at `path`.
     pub(super) async fn for_subtree(out: &Out, client: &Client, path: &str, doing: &'static str) -> Self {
         // Servers before 3.6 do not support `getAllChildrenNumber`.
         match client.all_children_number(path).await.map(usize::try_from) {

@@ -19,7 +19,7 @@ pub(super) fn size(bytes: u64) -> String {
     format!("{amount:.1} {}", UNITS[unit])
 }
 
-/// Formats a duration using its two largest units.
+/// Formats a duration using only its two largest units, such as hours and minutes.
 pub(super) fn duration_text(milliseconds: i64) -> String {
     let seconds = milliseconds.max(0) / 1000;
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);

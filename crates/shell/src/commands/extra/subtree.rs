@@ -9,8 +9,8 @@ use crate::fault::Fault;
 use crate::path;
 use crate::session::fault_of;
 
-/// The number of nodes whose read requests are sent ahead of the traversal when data is read too. It is lower
-/// than `PREFETCH` because each node's data may be up to 1 MiB.
+/// The number of znodes to prefetch when a traversal also reads their data. This is lower than `PREFETCH`
+/// because each znode's data may be up to 1 MiB.
 const PREFETCH_WITH_DATA: usize = 128;
 const PREFETCH: usize = 512;
 
@@ -62,7 +62,7 @@ impl Node {
 pub(super) enum SubtreeItem {
     /// A node of the subtree. The traversal returns its descendants next, and then its siblings.
     Node(Box<Node>),
-    /// A placeholder for siblings omitted because of `children_max`.
+    /// A placeholder for znodes that were skipped because their parent has more than `children_max` children.
     More {
         /// The depth of the omitted nodes.
         depth: usize,
@@ -79,8 +79,8 @@ pub(super) struct Subtree {
     want: ReadOptions,
     /// The entries still to visit, with the next one on top.
     stack: Vec<Entry>,
-    /// Whether the root has been visited. A missing root is an error, whereas other missing nodes are
-    /// skipped.
+    /// Whether the traversal has visited the root znode. This matters because a missing root is an error,
+    /// whereas other missing znodes are skipped.
     begun: bool,
     /// The number of nodes that the traversal returns before it sends the next batch of read-ahead requests.
     nodes_until_prefetch: usize,
@@ -108,7 +108,8 @@ impl Subtree {
         Self { client, want, stack: vec![root], begun: false, nodes_until_prefetch: 0, refused: 0 }
     }
 
-    /// Returns how many nodes so far could not be read. Their descendants are skipped.
+    /// Returns the number of znodes that the traversal has been unable to read so far. The traversal skips
+    /// the descendants of those znodes.
     pub(super) fn refused(&self) -> usize {
         self.refused
     }
@@ -241,8 +242,8 @@ impl Subtree {
     }
 }
 
-/// Converts an error to `NoNode` for a node that was deleted while being read, so that the traversal skips
-/// it.
+/// Converts `error` to `NoNode`, which makes the traversal skip the znode. Used when a znode is deleted while
+/// it is being read.
 fn as_no_node(error: Error) -> Error {
     match error {
         Error::Keeper { op, path, .. } => Error::Keeper { error: KeeperError::NoNode, op, path },

@@ -43,7 +43,8 @@ pub(super) const COMMANDS: &[Command] = &[
     },
 ];
 
-/// The default number of children shown per node. More would crowd out the rest of the tree.
+/// The default number of children that `tree` shows per znode. The limit keeps one znode with many children
+/// from dominating the output.
 const WIDTH: usize = 100;
 /// The maximum length of the data preview, in characters.
 const PREVIEW: usize = 40;

@@ -54,8 +54,8 @@ impl NewNode {
     }
 }
 
-/// Size limits for one transaction. Servers accept 1 MiB per request by default, and large transactions delay
-/// other clients.
+/// The approximate size limit in bytes for one multi transaction. By default, servers accept up to 1 MiB per
+/// request, but large transactions delay other clients.
 const BATCH_WEIGHT_MAX: usize = 256 << 10;
 const BATCH_NODES_MAX: usize = 500;
 /// The maximum number of transactions in flight.
@@ -77,7 +77,8 @@ impl<'a> Batches<'a> {
         Self { progress, pending: VecDeque::new(), done: 0 }
     }
 
-    /// Sends a transaction that covers `nodes` nodes, first waiting if the pipeline is full.
+    /// Sends a transaction that affects `nodes` znodes. If too many transactions are in flight, first waits
+    /// for one to complete.
     pub(super) async fn send(&mut self, nodes: usize, transaction: Transaction) -> Result<(), Error> {
         if self.pending.len() == BATCHES_PENDING_MAX {
             self.take_first().await?;

@@ -36,7 +36,7 @@ struct Marker {
     line: usize,
     /// Whether the marker's line is commented out with `#` or `//`.
     is_commented: bool,
-    /// Whether other text precedes the marker on its line.
+    /// Whether there is other text before this `BEGIN` or `END` marker on the same line.
     follows_text: bool,
     start: usize,
     end: usize,

@@ -10,10 +10,11 @@ use parking_lot::{Condvar, Mutex};
 /// How long a TLS handshake waits for a CRL or OCSP download, measured from the start of the download. A
 /// result that arrives after this timeout is still cached for future handshakes.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The minimum delay before a CRL or OCSP response is downloaded again, if the last download failed or the
-/// cache has no valid copy.
+/// The minimum delay between attempts to download a CRL or OCSP response, when the last attempt failed or no
+/// valid copy is cached.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// When the cache reaches this size, all entries without a fetch in flight are evicted.
+/// The maximum number of cached CRLs or OCSP responses. At this size, the cache evicts every entry that is
+/// not currently being downloaded.
 const ENTRIES_MAX: usize = 16_384;
 
 /// The policy for refreshing a cached value that is still valid.
@@ -26,7 +27,7 @@ pub(super) enum Refresh {
     Blocking(Duration),
 }
 
-/// A cache whose values are each fetched on a separate thread.
+/// A cache that downloads each missing or outdated value on a separate thread.
 pub(super) struct FetchCache<K, V> {
     refresh: Refresh,
     entries: Mutex<HashMap<K, Entry<V>>>,

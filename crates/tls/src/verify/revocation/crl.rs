@@ -26,8 +26,8 @@ pub(crate) struct Crl {
 struct CrlScope {
     only_leaf_certs: bool,
     only_ca_certs: bool,
-    /// The URLs of the distribution points that this CRL applies to. If there are any, the CRL covers only
-    /// certificates that list one of them.
+    /// The distribution point URLs that this CRL declares. Unless the list is empty, the CRL applies only to
+    /// certificates that contain one of these URLs.
     distribution_points: Vec<String>,
 }
 
@@ -36,7 +36,8 @@ impl Crl {
         self.next_update.is_none_or(|until| now <= until + CLOCK_SKEW)
     }
 
-    /// Returns whether the certificate is in this CRL's scope, so that it would be listed if it were revoked.
+    /// Returns whether this CRL applies to the certificate, meaning that the certificate would appear in this
+    /// CRL if it were revoked.
     pub(crate) fn covers(&self, certificate: &X509Certificate<'_>) -> bool {
         let scope = &self.scope;
         let is_of_other_kind = if certificate.is_ca() { scope.only_leaf_certs } else { scope.only_ca_certs };

@@ -7,10 +7,11 @@ use std::time::Duration;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum size of a CRL in bytes.
 const CRL_LEN_MAX: u64 = 64 << 20;
-/// The maximum size of an OCSP response in bytes. A larger one would not fit in a handshake.
+/// The maximum size of an OCSP response in bytes. A larger response could not be stapled to a TLS handshake.
 const OCSP_RESPONSE_LEN_MAX: u64 = 32 << 10;
 
-/// Posts `ocsp_request` to `url` and returns the response. Without a request, downloads the CRL at `url`.
+/// Sends `ocsp_request` to `url` in an HTTP POST and returns the response. If `ocsp_request` is `None`,
+/// downloads the CRL at `url` instead.
 pub(super) fn fetch(url: &str, ocsp_request: Option<&[u8]>) -> io::Result<Vec<u8>> {
     if let (Some(path), None) = (url.strip_prefix("file:"), ocsp_request) {
         return std::fs::read(path.trim_start_matches("//"));

@@ -143,7 +143,8 @@ impl RevocationChecker {
         }
     }
 
-    /// Returns a "good" or "revoked" response from the cache or the OCSP responder.
+    /// Returns an OCSP response for a certificate, from the cache or from the OCSP responder. Only a response
+    /// with the status "good" or "revoked" is returned.
     fn query_ocsp(
         &self,
         cache: &Arc<FetchCache<OcspRequest, OcspResponse>>,

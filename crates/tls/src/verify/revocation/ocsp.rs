@@ -76,8 +76,8 @@ impl From<StoreFault> for OcspError {
 }
 
 impl OcspResponse {
-    /// Returns whether this OCSP response overrides `other`. It does if it reports the certificate as
-    /// revoked, while `other` reports a different status and is not more recent.
+    /// Returns whether this OCSP response takes precedence over `other`. That is the case if only this
+    /// response reports the certificate as revoked, and it is at least as recent as `other`.
     pub(super) fn refutes(&self, other: &Self) -> bool {
         self.status == OcspStatus::Revoked
             && other.status != OcspStatus::Revoked
@@ -162,7 +162,8 @@ impl OcspRequest {
         Err(OcspError::WrongSigner)
     }
 
-    /// Returns whether the issuer has delegated OCSP signing to this certificate.
+    /// Returns whether the issuing CA has authorized the certificate `responder` to sign OCSP responses on
+    /// its behalf.
     fn is_responder(&self, responder: &X509Certificate<'_>, now: i64) -> bool {
         let (message, signature) = (responder.tbs_certificate.as_ref(), &responder.signature_value.data);
         matches!(responder.extended_key_usage(), Ok(Some(usage)) if usage.value.ocsp_signing)

@@ -14,17 +14,17 @@ use zabra_tls::rustls::pki_types::ServerName;
 use zabra_tls::rustls::{ClientConnection, ServerConnection, Stream};
 use zabra_tls::{ClientAuth, Peer, Secret, StoreOptions, TlsContext, TlsOptions, explain};
 
-/// The file names of a key store and a trust store. The name determines the password: PEM files have none
-/// unless the name contains `with-password`, and other files have one unless the name contains `no-password`.
-/// The password is always `secret`.
+/// The file names of a key store and a trust store for a test. By default, PEM files have no password and
+/// other files have the password `secret`. A name that contains `with-password` or `no-password` overrides
+/// this.
 pub(super) type Stores<'a> = (&'a str, &'a str);
 
 /// The handshake result as seen by one end of the connection: the subject of the peer's certificate
 /// (`anonymous` if it sent none), or an error message.
 type SideResult = Result<String, String>;
 
-/// An expected difference between Zabra's and Java's handshake results. Each variant holds a list of words,
-/// and applies to the test cases whose description contains all of them.
+/// An expected difference between Zabra's and Java's TLS handshake results. Each variant holds keywords, and
+/// applies to every test case whose description contains all of those keywords.
 pub(super) enum KnownDifference {
     /// The TLS handshake succeeds with Java but fails with Zabra.
     Refused(&'static [&'static str]),

@@ -53,7 +53,7 @@ fn signed_by(ca: &str) -> String {
     format!("-CA {ca}.crt -CAkey {ca}.key")
 }
 
-/// Merges keys into the key store `store` by using keytool to import `NAME.p12` for each name in `names`.
+/// Uses keytool to add keys to the key store `store`, importing the file `NAME.p12` for each name in `names`.
 fn merge(lab: &mut Lab, store: &str, names: &[&str]) {
     for name in names {
         let format = if store.ends_with(".jks") { "JKS" } else { "PKCS12" };

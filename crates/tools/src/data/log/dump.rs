@@ -13,8 +13,8 @@ use super::file::{Entry, Header, LogFile};
 use super::text;
 use crate::data::arguments::LogArguments;
 
-/// The number of zero bytes by which the repaired transaction log is preallocated at a time. As in
-/// ZooKeeper's tool, the file is extended whenever fewer than `PADDING_MARGIN` preallocated bytes remain.
+/// The number of zero bytes appended at a time to preallocate the repaired transaction log. As in ZooKeeper's
+/// tool, more are appended whenever fewer than `PADDING_MARGIN` unused bytes remain.
 const PADDING_LEN: u64 = 64 << 20;
 const PADDING_MARGIN: u64 = 4096;
 

@@ -1,5 +1,5 @@
-//! Access control for a joining server: checks that it requires client authentication if the existing members
-//! do, and configures it with the same super user as theirs.
+//! Access control for a server that joins an ensemble. Checks that the new server requires client
+//! authentication if the existing members do, and gives it the same super user.
 
 use std::time::Duration;
 
@@ -64,9 +64,9 @@ pub(super) async fn check(
     Err(Failure::new(Code::Invocation, text))
 }
 
-/// Configures the user in `credentials` as the joining server's super user, if that user is the existing
-/// members' super user and the server has none yet. Without a super user, the membership could not be changed
-/// through this server.
+/// Makes the user in `credentials` the super user of the joining server, provided that the existing members
+/// have that super user and the joining server has none. Otherwise clients of the new server could not change
+/// the ensemble's membership.
 pub(super) async fn keep_super_user(
     ensemble: &EnsembleSession,
     configuration: &ClientConfiguration,
@@ -96,7 +96,7 @@ pub(super) async fn keep_super_user(
     say(&format!("adding the super user's digest to {}", place.file.display()));
 }
 
-/// Returns whether the servers reject a client with these settings as unauthenticated.
+/// Returns whether the servers reject a client with these settings because it is not authenticated.
 async fn refuses(
     servers: &str,
     configuration: &ClientConfiguration,

@@ -22,8 +22,8 @@ struct OwnAddress {
     shares_subnet: bool,
 }
 
-/// Builds the `server.N` line of a new server. Its role is observer unless `--address` is given or it shares
-/// a subnet with a member, because otherwise the members may be unable to reach it.
+/// Builds the `server.N` line for a new server. The server becomes an observer if the existing members might
+/// be unable to reach it, that is, if `--address` is not given and no member is on the same subnet.
 pub(super) fn new_line(
     arguments: &JoinArguments,
     members: &Members,
@@ -71,8 +71,8 @@ fn line_with(
     Ok(ServerSpec { role: if votes { PeerRole::Participant } else { PeerRole::Observer }, ..line })
 }
 
-/// Returns an id for a new server, above those of the current `members`. Ids of former members are not taken
-/// into account, so this is safe only for the first server of a new ensemble that those former members cannot
+/// Returns an id for a new server that is higher than the ids of the current `members`. A former member may
+/// have had that id, so use this only for the first server of a new ensemble that former members cannot
 /// reach.
 pub(in crate::ensemble) fn free_id(members: &Members) -> ServerId {
     UsedIds::only(members).next(members)
@@ -88,7 +88,8 @@ pub(super) fn unreachable_member(members: &Members) -> Option<&ServerSpec> {
     members.servers.values().find(|server| server.addresses.iter().any(|at| is_local(&at.host)))
 }
 
-/// Returns the member that has the new server's address. It may be the same server after losing its data.
+/// Returns the existing member, if any, that has the same address as the new server `own`. This can happen
+/// when a server rejoins after losing its data.
 pub(super) fn predecessor<'a>(members: &'a Members, own: &ServerSpec) -> Option<&'a ServerSpec> {
     // Many systems, notably Debian, resolve their own host name to a loopback address.
     let is_own_name =
@@ -102,8 +103,8 @@ pub(super) fn predecessor<'a>(members: &'a Members, own: &ServerSpec) -> Option<
     })
 }
 
-/// Returns a member that uses one of the new server's ports on the same host. The leader does not check this
-/// for loopback addresses.
+/// Returns an existing member, if any, that uses one of the new server's ports on the same host. This check
+/// is needed because the leader does not detect such conflicts on loopback addresses.
 pub(super) fn port_conflict<'a>(members: &'a Members, own: &ServerSpec) -> Option<&'a ServerSpec> {
     let own = endpoints(own);
     members.servers.values().find(|there| endpoints(there).iter().any(|at| own.contains(at)))
@@ -120,7 +121,8 @@ fn endpoints(server: &ServerSpec) -> Vec<Endpoint> {
     all
 }
 
-/// Returns the local address used to reach the members. No packets are sent.
+/// Returns the local IP address that this machine would use to connect to the ensemble members. No packets
+/// are sent.
 fn own_address(members: &Members) -> OwnAddress {
     let routes = std::fs::read_to_string(ROUTES).unwrap_or_default();
     let towards = |server: &ServerSpec| {

@@ -14,8 +14,8 @@ use zabra_types::{Members, PeerRole, ServerId, ServerSpec, chain};
 use crate::ensemble::{private_file, super_user};
 use crate::server_files::{MEMBER_KEYS, sync_dir_of, with_suffix, without_keys, write_atomically};
 
-/// The marker file of a completed join. [`JOINING`] is renamed to this once the server is a member, and later
-/// starts then skip the join.
+/// The name of the marker file that records that a server has finished joining an ensemble. The [`JOINING`]
+/// marker file is renamed to this, and later starts then skip the join.
 const JOINED: &str = "joined";
 
 /// The name of a running server's lock file. It is ignored when checking whether a directory contains data.
@@ -24,12 +24,12 @@ const LOCK: &str = "zabra.lock";
 /// The file that holds the server id.
 const ID: &str = "myid";
 
-/// The settings that every ensemble member needs, `initLimit` and `syncLimit`, with the values in ticks that
-/// a joining server uses if its configuration omits them.
+/// Default values, in ticks, for `initLimit` and `syncLimit`. Every ensemble member needs these settings, so
+/// a joining server uses the defaults if its configuration omits them.
 const LIMITS: [(&str, u32); 2] = [("initLimit", 10), ("syncLimit", 5)];
 
-/// Sets the `server.N` line for a server that will join with this data directory, overriding the next free id
-/// and this machine's address. Has no effect once the join has started.
+/// Sets the `server.N` line that the server with this data directory will use when it joins an ensemble. By
+/// default it would use the next free id and this machine's address. Has no effect once the join has started.
 pub fn choose_line(data_dir: &Path, line: &str) -> Result<(), Failure> {
     let marker = data_dir.join(JOINING);
     if marker.exists() || data_dir.join(ID).exists() {
@@ -57,7 +57,8 @@ pub enum JoinLocation<'a> {
     File(&'a Path),
 }
 
-/// The files and ports of a joining server, which are known before it has an id.
+/// The file paths and ports of a server that is joining an ensemble. They are known before the server is
+/// assigned an id.
 #[derive(Debug)]
 pub(super) struct JoinFiles {
     /// Path of the configuration file.
@@ -175,7 +176,8 @@ impl JoinFiles {
         Properties::read(&self.text).ok().and_then(|properties| members_of(&properties)).unwrap_or_default()
     }
 
-    /// Fails if the configuration or data belongs to another server or ensemble.
+    /// Fails if the joining server's configuration or data directory already belongs to another server or
+    /// ensemble.
     pub(super) fn check_unused(&self) -> Result<(), Failure> {
         let wrong = |text: String| Err(Failure::new(Code::Invocation, text));
         if self.lists_members() {
@@ -199,7 +201,7 @@ impl JoinFiles {
         }
     }
 
-    /// Returns the path of the marker file that holds the server's own `server.N` line until the join is
+    /// Returns the path of the marker file that stores a joining server's `server.N` line until the join is
     /// complete.
     fn marker(&self) -> PathBuf {
         self.data_dir.join(JOINING)
@@ -213,8 +215,8 @@ impl JoinFiles {
         write_atomically(&marker, line.as_bytes()).map_err(|error| unusable(&marker, &error))
     }
 
-    /// Returns whether an earlier join attempt saved its `server.N` line but was interrupted before writing
-    /// the `myid` file, which means that the server has never run.
+    /// Returns whether an earlier attempt to join was interrupted before the server ever started. In that
+    /// case its `server.N` line is saved, but there is no `myid` file.
     pub(super) fn has_never_run(&self) -> bool {
         self.marker().exists() && !self.data_dir.join(ID).exists()
     }
@@ -282,8 +284,8 @@ fn port(text: &[u8], key: &str) -> Option<u16> {
     Properties::read(text).ok()?.get(key)?.value.parse().ok()
 }
 
-/// Returns `text` with the member lines replaced by a reference to the dynamic file, and with reconfiguration
-/// enabled.
+/// Rewrites the `zoo.cfg` contents `text` to enable reconfiguration and to replace the member list with a
+/// reference to the dynamic configuration file.
 fn without_members(text: &[u8], dynamic: &Path) -> Vec<u8> {
     let mut kept = without_keys(text, &MEMBER_KEYS);
     let members = format!(

@@ -1,10 +1,12 @@
-//! Tracks whether a joining server may still request membership.
+//! Tracks whether a joining server is in the ensemble's member list, so that it does not add itself again
+//! after an operator has removed it.
 
 use zabra_types::{Members, ServerId};
 
 use crate::ensemble::members::PlanStep;
 
-/// A joining server's view of its own entry in the member list.
+/// Whether a joining server is waiting to be added to the ensemble's member list, is in the list, or has been
+/// removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Listing {
     /// The joining server is waiting to be added to the member list. Either it was never listed, or it

@@ -19,7 +19,8 @@ use crate::ensemble::resolve::resolve;
 /// How long to retry registration after transient errors, such as concurrent membership changes.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long to wait for another joining server on this machine to open the ports it has registered.
+/// How long to wait for another server that is joining from the same machine to start listening on the ports
+/// in its `server.N` line.
 const PEER_STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay between attempts to register the joining server in the member list.
@@ -32,8 +33,8 @@ pub(super) struct Registration<'a> {
     /// The connect string of existing ensemble servers that was passed to `--join`.
     pub(super) servers: &'a str,
     pub(super) place: &'a JoinFiles,
-    /// Whether the joining server has never run and chooses its own id and ports. If so, it may discard a
-    /// `server.N` line that an earlier attempt saved but the leader never accepted.
+    /// Whether the joining server has never run and picks its id and ports automatically. If so, it may pick
+    /// new ones when the leader never accepted the `server.N` line saved by an earlier attempt.
     pub(super) is_newcomer: bool,
 }
 
@@ -42,7 +43,8 @@ pub(super) struct Registration<'a> {
 pub(super) struct Registered {
     /// The server's `server.N` line, with the role that it should have once the join is complete.
     pub(super) own: ServerSpec,
-    /// The member list. It omits this server if the server lacked permission to register.
+    /// The ensemble's member list. The joining server is missing from it if the server lacked permission to
+    /// add itself.
     pub(super) members: Members,
     /// How many times a server with this id had been removed from the ensemble before this registration.
     pub(super) removals: i32,

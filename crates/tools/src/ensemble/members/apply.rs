@@ -29,18 +29,19 @@ pub(crate) enum ApplyOutcome {
     Forbidden(EnsembleView),
 }
 
-/// Detects the removal of a joining server, which cancels its join.
+/// Detects whether an operator has removed a server from the ensemble while it was joining. Such a removal
+/// cancels the join.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Removal {
     pub(crate) id: ServerId,
-    /// How many times a server with this id had already been removed from the ensemble when the join started.
-    /// A higher count later means that the joining server was removed.
+    /// The number of times that this server id had been removed from the ensemble when the join started. If
+    /// the count increases, the joining server has been removed.
     pub(crate) before: i32,
 }
 
 impl Removal {
-    /// Returns whether the server has been removed since its join started. Call this after reading the member
-    /// list on which the next reconfiguration request is based.
+    /// Returns whether the joining server has been removed from the ensemble since its join started. Call
+    /// this after reading the member list and before sending a `reconfig` request based on that list.
     pub(crate) async fn has_happened(self, ensemble: &EnsembleSession) -> Result<bool, Failure> {
         let removals = ensemble.ids().removals(self.id).await;
         Ok(removals.map_err(|error| reconfig_failure(&error, ensemble))? > self.before)
@@ -128,9 +129,9 @@ pub(crate) async fn apply_change(
     }
 }
 
-/// Waits, for at most `SETTLE_TIMEOUT`, until the servers in `goal` have their new roles and the voters in
-/// `live_voters` are serving again. Those voters may be reconnecting to a new leader, and the next command
-/// needs them for a quorum.
+/// Waits up to `SETTLE_TIMEOUT` after a membership change for the servers in `goal` to have their new roles
+/// and for `live_voters` to serve clients again. Those voters may be reconnecting to a new leader, and a
+/// following command would need them for a quorum.
 async fn settle(
     ensemble: &EnsembleSession,
     goal: &Goal,
@@ -213,8 +214,8 @@ pub(super) fn not_authorized_message(ensemble: &EnsembleSession) -> String {
     }
 }
 
-/// Explains that reconfiguration is disabled. Lists every required setting, so that one rolling restart is
-/// enough.
+/// Returns the error message for an ensemble that has dynamic reconfiguration disabled. The message lists all
+/// the settings to change, so that the operator needs only one rolling restart.
 pub(crate) fn reconfig_disabled_message(servers: &str) -> String {
     format!(
         "{servers}: this ensemble does not allow changing its members while it runs. Add these lines to the zoo.cfg of every \

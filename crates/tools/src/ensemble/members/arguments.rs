@@ -120,7 +120,7 @@ Without a subcommand, shows the members and how many failures they tolerate. If 
 (reconfigEnabled=false), prints the edits to make to each zoo.cfg and the order in which to restart the servers."
 )]
 pub struct PlanArguments {
-    /// The change to preview, written as it would be without `plan`
+    /// The membership change to preview, given as a subcommand such as `add` or `remove`
     #[command(subcommand)]
     pub(crate) wish: Option<MembershipCommand>,
     #[command(flatten)]
@@ -143,7 +143,7 @@ pub(crate) enum ClientPorts {
     /// lines.
     Plain,
     /// The members accept only TLS clients, on `secureClientPort`. A new server's `server.N` line must then
-    /// omit the client port, which would open a plaintext port.
+    /// have no client port, because a port listed there accepts plaintext connections.
     TlsOnly,
 }
 

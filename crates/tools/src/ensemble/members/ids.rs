@@ -1,4 +1,5 @@
-//! The record of used server ids. It is stored in znodes because ZooKeeper does not remember former members.
+//! Records in znodes which server ids an ensemble has ever used. ZooKeeper's own configuration does not keep
+//! the ids of former members.
 //!
 //! A removed server may still be running, or may come back. If a new member had the same id, the leader would
 //! confuse their acknowledgements, so ids are never reused. The record also lets a joining server detect that
@@ -11,16 +12,16 @@ use std::collections::BTreeSet;
 use zabra_client::{Client, Error};
 use zabra_types::{Acl, KeeperError, Members, Perms, ServerId};
 
-/// The parent znode of the record of used server ids, with one child per id. A child is written each time
-/// that server is removed, so its version counts the removals.
+/// The path of the znode that has one child for each server id the ensemble has used. Each removal of a
+/// server writes to its child znode, so the child's data version is the number of removals.
 pub(super) const ROOT: &str = zabra_tree::SERVER_IDS_PATH;
 
-/// The marker stored as the data of the [`ROOT`] znode when its children list every server id ever used. It
-/// is set only if the znode was created before the first membership change.
+/// The data stored in the [`ROOT`] znode to indicate that its children list every server id ever used. This
+/// is only known if the znode was created before the ensemble's first membership change.
 const COMPLETE: &[u8] = b"complete";
 
-/// The highest server id that still works with TTL nodes. ZooKeeper reserves session ids whose top byte, the
-/// server id, is 255.
+/// The highest server id that is compatible with TTL znodes. The top byte of a session id is the server id,
+/// and ZooKeeper reserves the value 255 for extended znode types.
 const ID_MAX: i64 = 254;
 
 /// A handle to the znodes that list the server ids an ensemble has used.
@@ -52,8 +53,8 @@ impl UsedIds {
         self.ids.contains(&id)
     }
 
-    /// Returns the first unused id above those of the members. If former members are unknown, picks a random
-    /// id, which is less likely to collide with theirs.
+    /// Returns an id for a new server: the first unused id above those of the current members. If the ids of
+    /// former members are unknown, returns a random id to make a collision with them unlikely.
     pub(crate) fn next(&self, members: &Members) -> ServerId {
         let is_free = |id: &ServerId| !self.ids.contains(id) && !members.contains(*id);
         let above = members.servers.keys().map(|id| id.get().saturating_add(1)).max().unwrap_or(1).max(1);
@@ -143,8 +144,8 @@ impl IdRecord<'_> {
     }
 }
 
-/// Derives the ACL of the server id znodes from the ACL of `/zookeeper/config`. Its writers get all
-/// permissions, and its readers get read permission.
+/// Derives the ACL for the znodes that record used server ids from the ACL of `/zookeeper/config`. Identities
+/// that may write `/zookeeper/config` get all permissions, and those that may read it get read permission.
 fn record_acl(config: Vec<Acl>) -> Vec<Acl> {
     let entries = config.into_iter().filter_map(|entry| {
         // Servers replace the hash with `x` unless the session has the ADMIN permission.
@@ -165,8 +166,9 @@ fn path_of(id: ServerId) -> String {
     format!("{ROOT}/{id}")
 }
 
-/// Returns whether the ensemble has never been reconfigured. The first member list's version is the start of
-/// an epoch (counter 0); every later version is a transaction's zxid.
+/// Returns whether the ensemble has never been reconfigured. This is the case if the member list's version is
+/// a zxid with counter 0, because a reconfiguration sets the version to its own zxid, which has a higher
+/// counter.
 fn is_unchanged(members: &Members) -> bool {
     members.version & 0xffff_ffff == 0
 }

@@ -45,8 +45,9 @@ pub(crate) struct Goal {
 pub(crate) enum PlanStep {
     /// Send a reconfiguration request to the leader.
     Change(Change),
-    /// Temporarily remove an observer from the member list, so that it reconnects as a non-voting follower.
-    /// Unlike an observer, such a follower counts when the leader checks the new quorum.
+    /// Temporarily removes an observer from the member list, which makes it reconnect as a non-voting
+    /// follower. The leader counts such followers, but not observers, when it checks that a new configuration
+    /// has a quorum.
     Unlist(ServerId),
     /// Wait until a server follows the leader and has caught up.
     Await(ServerId),
@@ -73,8 +74,8 @@ pub(crate) enum PlanError {
         /// The voters that are down.
         away: Vec<ServerId>,
     },
-    /// The id requested for a new server already belongs to this existing member, which has a different
-    /// address.
+    /// The id requested for a new server is already used by a member with a different address. Contains that
+    /// member.
     TakenId(ServerSpec),
     /// The server is a voter and cannot be demoted to an observer directly.
     AlreadyVoter(ServerId),
@@ -114,8 +115,8 @@ impl Goal {
 }
 
 impl EnsembleState {
-    /// Returns whether a server is known to be in sync. A server that cannot be queried never counts towards
-    /// a quorum.
+    /// Returns whether a server is known to be in sync with the leader. Returns false for a server that
+    /// cannot be queried, so such a server never counts towards a quorum.
     pub(super) fn is_in_sync(&self, id: ServerId) -> bool {
         self.statuses.get(&id) == Some(&SyncStatus::InSync)
     }

@@ -46,8 +46,9 @@ pub(super) fn instructions(view: &EnsembleView, goal: &Goal) -> Result<Vec<Strin
     Ok(lines)
 }
 
-/// Splits the goal into changes of one voter each. Voters that are down are removed first, because adding a
-/// server raises the quorum size. Running voters are removed last.
+/// Splits a membership change into steps that each add or remove one voter. Voters that are down are removed
+/// first, because adding a voter can increase the number needed for a quorum. Running voters are removed
+/// last.
 fn rounds(view: &EnsembleView, goal: &Goal) -> Vec<Change> {
     let members = &view.state.members;
     let is_new = |server: &&ServerSpec| members.role(server.id) != Some(server.role);
@@ -68,7 +69,8 @@ fn is_down(view: &EnsembleView, id: ServerId) -> bool {
     view.state.statuses.get(&id).is_none_or(|pulse| *pulse == SyncStatus::Down)
 }
 
-/// Formats the restart order. The leader is last, because every election interrupts clients.
+/// Formats the order in which to restart the servers. The leader comes last to minimize leader elections,
+/// each of which interrupts clients.
 fn restarts(view: &EnsembleView, mut ids: Vec<ServerId>) -> String {
     let leader = view.state.leader;
     ids.sort_by_key(|id| (leader == Some(*id), *id));

@@ -23,8 +23,8 @@ use crate::ensemble::resolve::is_this_machine;
 /// Timeout for finding a responsive server, both initially and after losing the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A member list version that no ensemble ever has. A `reconfig` request conditional on it always fails, so
-/// it can safely test whether reconfiguration is enabled.
+/// A configuration version that never matches a real one. A `reconfig` request that expects this version
+/// always fails, so it can safely test whether reconfiguration is enabled.
 const NO_VERSION: i64 = i64::MAX;
 
 /// A session with an ensemble.
@@ -46,12 +46,13 @@ pub(crate) struct EnsembleView {
     pub(crate) state: EnsembleState,
     /// Each server's `server.N` line and its response to the `srvr` status query, by server id.
     answers: Answers,
-    /// Whether the servers were queried over TLS. TLS ports cannot appear in `server.N` lines.
+    /// Whether the servers were queried over TLS. If so, their client ports are TLS ports, which must not be
+    /// written into `server.N` lines.
     uses_tls: bool,
 }
 
-/// Maps each server id to the server's `server.N` line, whose client address may have been guessed, and to
-/// its `srvr` response. The response is `None` if the server cannot be queried.
+/// A map from server id to that server's `server.N` line and its response to the `srvr` command. The line's
+/// client address may be a guess. The response is `None` if the server cannot be queried.
 type Answers = BTreeMap<ServerId, (ServerSpec, Option<ProbeResult>)>;
 
 /// Whether an ensemble allows dynamic reconfiguration.
@@ -186,9 +187,9 @@ impl EnsembleSession {
         })
     }
 
-    /// Fills in missing client addresses; most static configurations omit them from their `server.N` lines. A
-    /// server that does not share its host is assumed to use the same client port as the first server in the
-    /// connect string.
+    /// Guesses the client addresses that are missing from `server.N` lines, as they are in most static
+    /// configurations. A server that is the only member on its host is assumed to use the same client port as
+    /// the first server in the connect string.
     fn guess_clients(&self, servers: &mut BTreeMap<ServerId, ServerSpec>) {
         let port = hosts(&self.servers).first().map(|host| host.port);
         let hosts: Vec<_> =
@@ -202,9 +203,9 @@ impl EnsembleSession {
         }
     }
 
-    /// Finds the client addresses that are still unknown, for example because several members share a host.
-    /// Connects to each unmatched address in the connect string, and identifies the member from the session
-    /// id.
+    /// Finds the client addresses of members for which none is known yet, for example because they share a
+    /// host. Opens a session at each remaining address in the connect string, and reads the server's id from
+    /// the top byte of the session id.
     async fn find_clients(&self, servers: &mut BTreeMap<ServerId, ServerSpec>) {
         for host in hosts(&self.servers) {
             let address = host.to_string();
@@ -307,9 +308,9 @@ fn standalone() -> String {
         .to_owned()
 }
 
-/// Changes a server's status from down to unknown if its client address is probably wrong. Client addresses
-/// are guessed when the member list omits them, and the guesses are assumed to be wrong if no server
-/// responded at any guessed address.
+/// Changes the status of servers with guessed client addresses from down to unknown if none of those
+/// addresses responded, because the guesses are then probably wrong. Addresses are guessed when the member
+/// list omits them.
 fn forget_wrong_guesses(members: &Members, answers: &mut Answers) {
     let is_guess = |id: &ServerId| members.servers.get(id).is_some_and(|server| server.client.is_none());
     let is_silent = |answer: &Option<ProbeResult>| matches!(answer, None | Some(ProbeResult::Unreachable(_)));
@@ -322,8 +323,8 @@ fn forget_wrong_guesses(members: &Members, answers: &mut Answers) {
     }
 }
 
-/// Checks the identity of the server at a prospective voter's address. Returns a description of the problem
-/// if it has another id or belongs to another ensemble.
+/// Checks that the server running at the address of a future voter is the expected one. Returns a description
+/// of the problem if it has a different id or belongs to a different ensemble.
 async fn identity_mismatch(
     builder: ClientBuilder,
     id: ServerId,
@@ -356,8 +357,8 @@ pub(crate) fn client_address(server: &ServerSpec) -> Option<String> {
     written_client_address(&seen_from_here(server))
 }
 
-/// Returns the server without its client address if that is a loopback address on another machine, as in
-/// Strimzi's configurations. From this machine, such an address would reach a different server or none.
+/// Returns a copy of a `server.N` line, omitting the client address if this machine cannot use it. That is
+/// the case when a remote server lists a loopback client address, as the Strimzi Kafka operator configures.
 fn seen_from_here(server: &ServerSpec) -> ServerSpec {
     let is_here = |host: &Host| host.is_any() || is_loopback(host) || is_this_machine(host);
     let is_reachable =

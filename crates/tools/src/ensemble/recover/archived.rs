@@ -1,5 +1,5 @@
-//! Uses the archive as a source of data for recovering an ensemble, and starts a new timeline in the archive
-//! afterwards.
+//! Recovers an ensemble's data from its backup archive, and starts a new timeline (a branch of the history)
+//! in the archive for the new ensemble.
 
 use zabra_archive::replay::{self, Archived, LocalFiles, Source as _, Until};
 use zabra_archive::{Archive, Error, Identities};
@@ -22,13 +22,13 @@ use crate::source::{State, USUAL_RULES, parse_members};
 /// The archive of the old ensemble.
 pub(super) struct SurvivingArchive {
     name: String,
-    /// The opened archive or the error from opening it. The value is `Ok(None)` if the servers never wrote to
-    /// the location.
+    /// The result of opening the archive. It is `Ok(None)` if the servers never wrote an archive to the
+    /// configured location.
     opened: Result<Option<Archived>, String>,
 }
 
 impl SurvivingArchive {
-    /// Opens the archive that the arguments or the settings of a surviving server name.
+    /// Opens the archive specified on the command line or in a surviving server's configuration.
     pub(super) fn find(
         arguments: &RecoverArguments,
         places: &[ServerFiles],
@@ -42,7 +42,8 @@ impl SurvivingArchive {
         Ok(configured.find_map(|place| Self::configured(place, identities.clone())))
     }
 
-    /// Opens the archive in a server's settings, with that server's credentials for the store.
+    /// Opens the archive specified in a server's configuration, using the storage credentials from that
+    /// configuration.
     pub(super) fn configured(place: &ServerFiles, identities: Identities) -> Option<Self> {
         let text = place.settings.as_deref()?;
         let settings = match super_user::load_old_settings(&place.data_dir.join("zoo.cfg"), text) {
@@ -67,8 +68,8 @@ impl SurvivingArchive {
         self.opened.as_ref().map(Option::as_ref).map_err(String::as_str)
     }
 
-    /// Returns the archive for a recovery. Fails if the archive cannot be read, because it may contain writes
-    /// that the recovery would otherwise lose silently.
+    /// Returns the opened archive, if there is one. Fails if it cannot be read, because recovering without it
+    /// could silently lose writes.
     pub(super) fn opened(&self) -> Result<Option<&Archived>, Failure> {
         self.get().map_err(|problem| {
             let text = format!(
@@ -112,8 +113,8 @@ fn list(archive: Archive) -> Result<Archived, String> {
     Archived::open(archive).map_err(|error| error.to_string())
 }
 
-/// Returns the tree as of the last archived transaction. The archive has only committed transactions, so it
-/// takes precedence over a `disk` whose log ends with uncommitted ones from a former leader. `disk` is used
+/// Rebuilds the data tree as of the last archived transaction. The archive is preferred to the surviving data
+/// directory `disk`, whose log may end with uncommitted transactions from a former leader. `disk` is used
 /// only if the archive lacks a snapshot.
 pub(super) fn rebuild(archived: &Archived, disk: Option<&Survivor>) -> Result<Tree, Failure> {
     let bar = progress::counter("reading the archive");
@@ -136,7 +137,8 @@ pub(super) fn highest_epoch(archived: Option<&Archived>) -> Result<Epoch, Failur
     archived.map_or(Ok(Epoch::default()), |archived| archived.archive().highest_epoch().map_err(failure))
 }
 
-/// Reserves the archive for the new server, whose data continues from `last`.
+/// Starts a new timeline in the archive for the new server, branching from the zxid `last`. After this, the
+/// old servers can no longer write to the archive.
 pub(super) fn claim(
     archived: &Archived,
     timeline: &Timeline,

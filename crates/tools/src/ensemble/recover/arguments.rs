@@ -32,12 +32,12 @@ pub struct RecoverArguments {
     /// Also consider this archive as a source of the most recent data [default: archive.url in the zoo.cfg]
     #[arg(long, value_name = "URL")]
     pub(crate) archive: Option<String>,
-    /// Ignore the archive that the zoo.cfg names
+    /// Do not use the archive specified in zoo.cfg
     #[arg(long, conflicts_with = "archive")]
     pub(crate) no_archive: bool,
     #[command(flatten)]
     pub(crate) placement: PlacementArguments,
-    /// Keep sessions and ephemeral nodes; refused if acknowledged writes may be missing
+    /// Keep sessions and ephemeral nodes; not allowed if the recovery may lose acknowledged writes
     #[arg(long, requires = "to")]
     pub(crate) keep_sessions: bool,
     /// Print a JSON object instead of a table

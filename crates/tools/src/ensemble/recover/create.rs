@@ -37,7 +37,8 @@ use crate::server_files::{MEMBER_KEYS, without_keys};
 const QUORUM_PORT: u16 = 2889;
 const ELECTION_PORT: u16 = 3889;
 
-/// The settings of a new server if the old ones are unknown.
+/// The default `zoo.cfg` settings for a recovered server, used when no old server's configuration is
+/// available.
 pub(super) const USUAL_SETTINGS: &[u8] =
     b"tickTime=2000\ninitLimit=10\nsyncLimit=5\nadmin.serverAddress=127.0.0.1\n\
     autopurge.snapRetainCount=3\nautopurge.purgeInterval=1\n";
@@ -145,7 +146,8 @@ pub(super) fn configure(
     Ok(NewMember { dir: staging.dir.clone(), server, clients, has_settings: settings.is_some() })
 }
 
-/// Writes `tree` as the new server's only snapshot, in the format that its settings demand.
+/// Writes `tree` as the new server's only snapshot, in the snapshot format selected by that server's
+/// configuration.
 pub(super) fn write_tree(
     tree: &mut Tree,
     staging: &Staging,
@@ -193,7 +195,7 @@ pub(super) fn copy(best: &Survivor, staging: &Staging) -> Result<Tree, Failure> 
         .tree)
 }
 
-/// Returns the highest epoch that any survivor has seen.
+/// Returns the highest epoch seen by any surviving server of the old ensemble.
 pub(super) fn known_epoch(survivors: &[Survivor]) -> Epoch {
     let epochs = survivors.iter().filter_map(|survivor| survivor.epochs).map(|epochs| epochs.accepted);
     let logged =
@@ -201,7 +203,8 @@ pub(super) fn known_epoch(survivors: &[Survivor]) -> Epoch {
     epochs.chain(logged).max().unwrap_or_default()
 }
 
-/// Starts a new epoch, far above `known_epoch`, in the new directory. `tree` is the data in that directory.
+/// Moves the recovered data in the new server's directory to an epoch far above `known_epoch`. `tree` must
+/// hold the data loaded from that directory.
 pub(super) fn write_timeline(
     mut tree: Tree,
     staging: &Staging,

@@ -31,7 +31,8 @@ pub(super) struct ServerFiles {
 }
 
 impl ServerFiles {
-    /// Describes a source of data that is not a directory on this machine. `name` takes the place of `dataDir`.
+    /// Creates a placeholder for a data source that has no local files, such as a remote server or an
+    /// archive. `name` is stored in place of the `dataDir` path.
     pub(super) fn elsewhere(name: &str) -> Self {
         Self { id: None, ..Self::from_dirs(name.into(), Path::new(name)) }
     }

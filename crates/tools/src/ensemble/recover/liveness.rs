@@ -126,8 +126,9 @@ pub(super) fn check_related(survivors: &[Survivor]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the old ensemble's servers that could still be started after the recovery. Recovery can disable
-/// (retire) a server only if the server is on this machine and its data directory was passed to the command.
+/// Returns the servers of the old ensemble that the recovery cannot disable, and that could therefore be
+/// started again. The recovery can only disable servers on this machine whose data directories were passed to
+/// the command.
 pub(super) fn unretired_servers(survivors: &[Survivor]) -> Vec<&ServerSpec> {
     let is_retired = |server: &ServerSpec| {
         survivors
@@ -142,8 +143,8 @@ pub(super) fn unretired_servers(survivors: &[Survivor]) -> Vec<&ServerSpec> {
     servers.into_iter().filter(|server| !is_retired(server)).collect()
 }
 
-/// Returns the old servers that have not been retired, if together they could form a quorum and serve
-/// clients.
+/// Returns the servers of the old ensemble that the recovery cannot disable, if there are enough of them to
+/// form a quorum and serve clients.
 pub(super) fn old_quorum(survivors: &[Survivor]) -> Option<OldQuorum> {
     let others = unretired_servers(survivors);
     survey::quorum_among(survivors, |id| others.iter().any(|server| server.id == id))

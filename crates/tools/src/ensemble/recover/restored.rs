@@ -27,8 +27,8 @@ use crate::source::State;
 
 const DEFAULT_PORT: u16 = 2181;
 
-/// The prefixes of the settings that `--drill` leaves out, because they would make the test server listen on
-/// a public port or write to the archive.
+/// The prefixes of the `zoo.cfg` keys that `zabra restore --drill` omits from the test server's
+/// configuration. These keys would make the server listen on a public port or write to the archive.
 const NOT_IN_A_DRILL: [&str; 7] = [
     "clientPort",
     "secureClientPort",
@@ -230,8 +230,8 @@ fn named_servers(server: Option<&str>) -> Result<Vec<String>, Failure> {
     Ok(if is_named { target.hosts() } else { Vec::new() })
 }
 
-/// Returns the settings that enable TTL znodes. Without them, a server would mistake those znodes for
-/// orphaned ephemerals and delete them.
+/// Returns the `zoo.cfg` lines that enable TTL znodes for the restored data. Without these settings, a server
+/// would mistake TTL znodes for ephemeral znodes of expired sessions and delete them.
 fn type_settings(state: &State) -> String {
     let has_ttl = state.tree.ttl_count() > 0;
     let lines = [
@@ -241,7 +241,8 @@ fn type_settings(state: &State) -> String {
     lines.into_iter().filter(|(is_needed, _)| *is_needed).map(|(_, line)| line).collect()
 }
 
-/// Returns the settings of a standalone server except for its `dataDir`, and the address for its clients.
+/// Returns the `zoo.cfg` contents for a standalone server, without the `dataDir` line. Also returns the
+/// server's client address.
 fn standalone_settings(
     old: &ServerFiles,
     options: &NewServerOptions<'_>,
@@ -275,7 +276,8 @@ fn standalone_settings(
     Ok((settings, format!("{}:{port}", Ipv4Addr::LOCALHOST)))
 }
 
-/// Returns a port that is free now. It is not one of the usual ports, which production clients may try.
+/// Returns a port that is currently free. Avoids ZooKeeper's usual ports, so that production clients do not
+/// connect to the restored server by accident.
 fn free_port() -> Result<u16, Failure> {
     let port = (12181..13181).find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
     port.ok_or_else(|| {

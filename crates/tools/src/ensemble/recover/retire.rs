@@ -1,5 +1,5 @@
-//! Prevents a server from ever starting again with its data, whether by an init script, an operator or a
-//! rebooted machine.
+//! Retires a server: permanently prevents it from starting with its existing data, even if an init script or
+//! an operator tries to start it.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -15,8 +15,8 @@ use super::arguments::RetireArguments;
 use super::files::ServerFiles;
 use crate::server_files::write_atomically;
 
-/// The server id file, which a server needs in order to start. It is overwritten rather than deleted, because
-/// images and scripts recreate a missing one.
+/// The name of the server id file, without which a server cannot start. Retiring a server overwrites this
+/// file instead of deleting it, because container images and scripts recreate a missing one.
 const ID: &str = "myid";
 /// Backup of the original `myid`.
 const ID_BACKUP: &str = "myid.retired";
@@ -39,8 +39,8 @@ pub(super) fn run(arguments: &RetireArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replaces the server id with `reason`. Both Zabra and Apache ZooKeeper then refuse to start and print the
-/// reason.
+/// Overwrites the server's `myid` file with the text `reason`. Both Zabra and Apache ZooKeeper then refuse to
+/// start and print that text.
 pub(super) fn retire(data_dir: &Path, reason: &str) -> io::Result<()> {
     let (id, kept) = (data_dir.join(ID), data_dir.join(ID_BACKUP));
     match fs::read_to_string(&id) {

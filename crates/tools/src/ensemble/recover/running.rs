@@ -62,7 +62,8 @@ pub(super) fn inspect(address: &Path, arguments: &RecoverArguments) -> Survivor 
     }
 }
 
-/// Fails if a new ensemble would be created without data that a running server has, or may have.
+/// Checks that the recovery will not lose data that only a running server has. Fails if a running server has
+/// the most recent data, which cannot be copied over the network, or did not report its last zxid.
 pub(super) fn check_usable(survivors: &[Survivor], best: &Survivor) -> Result<(), Failure> {
     let is_silent =
         |survivor: &&Survivor| survivor.medium == Medium::Running && survivor.contents.database().is_none();

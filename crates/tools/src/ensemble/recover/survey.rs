@@ -44,12 +44,14 @@ pub(super) struct Survivor {
     pub(super) members: Option<Members>,
 }
 
-/// Where the data of a [`Survivor`] is.
+/// The kind of location that holds the data of a [`Survivor`]: a local directory, a running server or an
+/// archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Medium {
     /// A directory on this machine.
     Disk,
-    /// A running server that answered a survey. Its data can be compared, but not copied.
+    /// A running server that reported its last zxid and epochs. Recovery can compare these with other
+    /// sources, but cannot copy the server's data.
     Running,
     /// An archive or a backup.
     Archive,
@@ -62,9 +64,9 @@ pub(super) enum DirContents {
     Intact(Database),
     /// A database that is usable up to the point where the log is corrupt.
     Damaged(Database, Box<RepairPlan>),
-    /// A database whose snapshot is fuzzy and contains changes from transactions that are missing from the
-    /// logs. Holds the last zxid that the snapshot may reflect. The transactions between the end of the logs
-    /// and that zxid may be only partially applied.
+    /// A database whose fuzzy snapshot contains changes from transactions that are missing from the logs, so
+    /// those transactions may be only partially applied. The zxid is the last one that the snapshot may
+    /// reflect.
     Torn(Database, Zxid),
     /// No usable data, with the reason.
     Unusable(String),
@@ -209,9 +211,9 @@ pub(super) fn best_disk(survivors: &[Survivor]) -> Option<&Survivor> {
     best(&survivors[..survivors.partition_point(|survivor| survivor.medium == Medium::Disk)])
 }
 
-/// Returns the files of the old server whose `zoo.cfg` the new server inherits. This is the most up-to-date
-/// server, `best`, if the user supplied its `zoo.cfg`, and otherwise the first server for which one was
-/// supplied.
+/// Returns the files of the old server from which the new server copies its `zoo.cfg` settings. This is
+/// `best`, the most up-to-date server, if the user supplied its `zoo.cfg`. Otherwise it is the first server
+/// whose `zoo.cfg` was supplied.
 pub(super) fn configured<'a>(survivors: &'a [Survivor], best: &'a Survivor) -> &'a ServerFiles {
     let mut places = [best].into_iter().chain(survivors).map(|survivor| &survivor.files);
     places.find(|place| place.settings.is_some()).unwrap_or(&best.files)
@@ -229,8 +231,9 @@ pub(super) fn members(survivors: &[Survivor]) -> Option<&Members> {
         .max_by_key(|members| members.version)
 }
 
-/// Returns the zxid of the last reconfiguration if it was logged but may not have been committed. It counts
-/// as committed if a log continues in a later epoch after it, or if a configuration file lists its voters.
+/// Returns the zxid of the last reconfiguration if it is unclear whether it was committed. It is known to be
+/// committed if a server logged it and then a transaction of a later epoch, or if a configuration file lists
+/// the resulting voters.
 fn undecided_change(survivors: &[Survivor]) -> Option<Zxid> {
     let newest = members(survivors)?;
     let change = Zxid::from_raw(newest.version);
@@ -402,8 +405,8 @@ mod tests {
 
     const PAIR: &str = "server.1=a:1:2\nserver.2=b:1:2\n";
 
-    /// Returns the report on possibly lost writes when only server 1 survives. Its log ends in `epoch` with
-    /// the member list `logged`, and its `zoo.cfg` contains `settings`.
+    /// Returns the report on possibly lost writes for a test in which only server 1 survives. That server's
+    /// log ends in `epoch` and records the member list `logged`, and its `zoo.cfg` contains `settings`.
     fn missing_beside(logged: &str, epoch: u32, settings: Option<&str>) -> String {
         let survivors = [survivor(1, logged, epoch, settings)];
         describe_missing_writes(&survivors, &survivors[0])

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use zabra_proto::{AclList, CreateTxn, SubTxn, Txn, TxnHeader, TxnType, encode_txn};
 use zabra_types::{Acl, EphemeralOwner, KeeperError, Perms, SessionId, StatPersisted, WallTime, Xid, Zxid};
 
-/// A randomly generated client operation. Its numeric fields are arbitrary values that select a node, name,
-/// session and so on from those available, by taking the value modulo the number of choices.
+/// A randomly generated client operation. Each numeric field picks one of the available znodes, names,
+/// sessions and so on: the index is the field's value modulo the number of choices.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     Create {

@@ -89,8 +89,8 @@ impl Elector {
         }
     }
 
-    /// Returns the servers that may still connect to this leader, or `None` for ZooKeeper, which does not
-    /// track them.
+    /// Returns the servers that may still connect to this leader. Returns `None` if this server runs the
+    /// model of ZooKeeper's election, which does not track them.
     pub(super) fn expected(&self) -> Option<Vec<ServerId>> {
         match self {
             Self::Zabra(server) => Some(server.election.expected().collect()),

@@ -1,5 +1,5 @@
-//! Archives an ensemble under load while its servers, its network and its store fail, and then compares
-//! restores and the history with what the clients did.
+//! Tests archiving of an ensemble under load while its servers, network and archive store fail. Afterwards,
+//! restored data and the archived history are compared with the writes that the clients made.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -41,9 +41,10 @@ enum ServerFault {
     IsolateFollower,
 }
 
-/// A store that a test can break.
+/// An archive store that a test can make unavailable.
 enum Store {
-    /// A directory behind a symbolic link, which points to a regular file while the store fails.
+    /// A directory that is accessed through a symbolic link. To simulate an outage, the link is pointed at a
+    /// regular file.
     Directory(TempDir),
     /// An S3 server behind a proxy.
     Bucket { proxy: Proxy, _server: Minio },
@@ -90,7 +91,7 @@ impl Store {
     }
 }
 
-/// Returns a `zabra` command with the bucket's credentials.
+/// Returns a `zabra` command that has the credentials for the test's S3 bucket.
 fn tool(arguments: &[&str]) -> Command {
     let mut command = zabra(arguments);
     command.env("AWS_ACCESS_KEY_ID", Minio::ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", Minio::SECRET_KEY);
@@ -100,7 +101,7 @@ fn tool(arguments: &[&str]) -> Command {
 /// Three servers that reach each other through proxies.
 struct Cluster {
     ensemble: Ensemble,
-    /// Each proxy with the ids of the two servers that it connects.
+    /// The proxies between the servers, each with the ids of the two servers that it connects.
     links: Vec<([u8; 2], Proxy)>,
     store: Store,
     /// The number of writes that the clients have completed.
@@ -160,7 +161,8 @@ impl Cluster {
         }
     }
 
-    /// Breaks the store and then the servers, and repairs both. The clients must progress throughout.
+    /// Injects a fault into the archive store and then into the servers, and finally removes both faults. The
+    /// clients must keep completing writes throughout.
     #[expect(clippy::print_stderr, reason = "a failure's output must show the fault")]
     fn suffer(&mut self, store_fault: StoreFault, server_fault: ServerFault) {
         eprintln!("store: {store_fault:?}, servers: {server_fault:?}");
@@ -190,7 +192,8 @@ impl Cluster {
         self.store.set(StoreFault::Healthy);
     }
 
-    /// Runs the clients through the faults, stops the servers, and returns the changes in zxid order.
+    /// Runs the clients while injecting each of the `faults`, then stops the servers. Returns the clients'
+    /// changes in zxid order.
     fn run(&mut self, faults: &[(StoreFault, ServerFault)]) -> Vec<Change> {
         /// Stops the clients even if the test fails.
         struct StopOnDrop<'a>(&'a AtomicBool);
@@ -242,8 +245,8 @@ fn served_nodes(program: Program, restored: &Path) -> Nodes {
     nodes_of(server.addr())
 }
 
-/// Restores to the last write and to random earlier ones, and compares each result with the model. ZooKeeper
-/// serves every 25th result too.
+/// Restores the archive to the last write and to random earlier writes, and compares each restored tree with
+/// the model. Every 25th restored tree is also checked by starting ZooKeeper on it.
 fn check_restores(url: &str, changes: &[Change], count: usize, zookeeper: Option<&ZooKeeperInstall>) {
     let mut rng = Rng::new(changes.len() as u64);
     for round in 0..count {
@@ -258,7 +261,8 @@ fn check_restores(url: &str, changes: &[Change], count: usize, zookeeper: Option
     }
 }
 
-/// Checks that the history lists exactly the clients' changes, and never names the wrong client.
+/// Checks that the archived history lists exactly the changes that the clients made, and never attributes a
+/// change to the wrong client.
 fn check_history(url: &str, changes: &[Change]) {
     let printed = succeed(&mut tool(&["history", "/", "--recursive", "--json", "--from", url]));
     let lines: Vec<Value> = printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();

@@ -58,7 +58,7 @@ fn metric(server: &ServerProcess, name: &str) -> Option<i64> {
         .find_map(|line| line.strip_prefix("zk_")?.strip_prefix(name)?.strip_prefix('\t')?.parse().ok())
 }
 
-/// Waits until a metric has a value that `is_reached` accepts.
+/// Waits until `is_reached` returns true for the value of the metric `name`.
 fn wait_for_metric(server: &ServerProcess, name: &str, is_reached: impl Fn(i64) -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !metric(server, name).is_some_and(&is_reached) {

@@ -1,5 +1,5 @@
-//! Clients that know exactly which of their writes took effect at which zxid, and the tree that follows from
-//! those writes. The model shares no code with the server.
+//! Test clients that record which of their writes took effect at which zxid, and a model that computes the
+//! expected tree from those writes. The model shares no code with the server.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ const WRITE_PAUSE: Duration = Duration::from_millis(5);
 /// The data, version and `mzxid` of each znode.
 pub(super) type Nodes = BTreeMap<String, (Vec<u8>, i32, i64)>;
 
-/// A change of one znode that took effect.
+/// A successfully applied change to one znode.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     pub(super) zxid: i64,
@@ -45,7 +45,7 @@ pub(super) fn nodes_at(changes: &[Change], zxid: i64) -> Nodes {
     nodes
 }
 
-/// Reads the writers' znodes from a running server.
+/// Reads the znodes that the test clients wrote from a running server.
 pub(super) fn nodes_of(server: SocketAddr) -> Nodes {
     let (mut client, _) = RawClient::connect(server, 30_000).unwrap();
     let (mut nodes, mut pending) = (Nodes::new(), vec![String::new()]);
@@ -121,7 +121,8 @@ impl<'a> Writer<'a> {
         changes
     }
 
-    /// Repeats a write that changes `root` until it succeeds or fails with `if_repeated`. Returns its zxid.
+    /// Retries a write that changes the znode `root` until it succeeds, or until it fails with `if_repeated`,
+    /// the error which shows that an earlier attempt was applied. Returns the write's zxid.
     fn apply_once(&mut self, root: &str, request: &RawRequest, if_repeated: KeeperError) -> i64 {
         let deadline = Instant::now() + TIMEOUT;
         loop {

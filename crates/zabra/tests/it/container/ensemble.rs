@@ -227,8 +227,9 @@ fn initial_member_catches_up_after_missing_first_reconfig() {
     assert_one_ensemble(&mut pods);
 }
 
-/// A server's own `0.0.0.0` address must not end up in the shared member list. The Strimzi operator writes
-/// that address into each server's own `server.N` line, and regenerates the file before each start.
+/// A server's own `0.0.0.0` address must not end up in the member list shared by the ensemble. This matters
+/// for the Strimzi operator, which regenerates each server's configuration before every start and puts that
+/// address in the server's own `server.N` line.
 #[test]
 #[ignore = "slow: restarts each server"]
 fn own_wildcard_address_is_not_propagated_to_peers() {

@@ -58,7 +58,8 @@ impl Container {
         self
     }
 
-    /// Creates a file in a directory that the server can write to, as a mount would.
+    /// Simulates mounting a file into the container, by creating it in a directory that the server can write
+    /// to.
     fn mount(&self, name: &str, text: &str) -> PathBuf {
         let file = self.path(name);
         let dir = file.parent().unwrap();

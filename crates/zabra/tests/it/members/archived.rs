@@ -20,7 +20,7 @@ fn archive_settings(root: &TempDir) -> String {
     format!("archive.url={}\narchive.interval=50ms\nadmin.rateLimiterIntervalInMS=0\n", archive_url(root))
 }
 
-/// Waits until the archive has a change of `path`, and returns the path's history.
+/// Waits until a change to the znode `path` has been archived, and returns that znode's history.
 fn wait_archived(root: &TempDir, server: &Server, path: &str) -> Vec<Value> {
     let mut lines = Vec::new();
     eventually(server, || {
@@ -31,8 +31,8 @@ fn wait_archived(root: &TempDir, server: &Server, path: &str) -> Vec<Value> {
     lines
 }
 
-/// Waits until the newest snapshot in the archive is from the server's current timeline, so that later writes
-/// are archived as transactions.
+/// Waits until the archive has a snapshot from the server's current timeline as its newest snapshot. Writes
+/// made after that are archived as individual transactions rather than as part of a snapshot.
 fn wait_for_snapshot(root: &TempDir, server: &Server, marker: &str) {
     server.write(marker);
     eventually(server, || {

@@ -9,8 +9,8 @@ use super::*;
 
 const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/members");
 
-/// Uses kazoo to reconfigure a one-server ensemble onto a different server. Curator and the Zabra client are
-/// given only the first server's address, and must keep their sessions.
+/// Uses kazoo to replace the only server of an ensemble with a different server. Checks that Curator and the
+/// Zabra client keep their sessions, although they were given only the first server's address.
 fn check_sessions_survive_server_replacement(
     zookeeper: &ZooKeeperInstall,
     python: &Path,

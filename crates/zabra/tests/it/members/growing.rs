@@ -221,8 +221,8 @@ fn server_removed_before_it_entered_the_member_list_does_not_join() {
     assert_stays_out(&one, &two);
 }
 
-/// A server that becomes the second voter briefly leaves the member list before it is promoted. A removal
-/// during that gap must still take effect.
+/// While a joining server is being promoted to the ensemble's second voter, it is briefly absent from the
+/// member list. Removing the server during that period must still take effect.
 #[test]
 fn server_removed_during_promotion_to_second_voter_stays_removed() {
     let root = TempDir::new().unwrap();

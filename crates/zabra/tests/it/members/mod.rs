@@ -95,7 +95,8 @@ impl Server {
         self.run(command);
     }
 
-    /// Starts this server with `--join`, giving it only the address of `member` and free local ports.
+    /// Starts this server with `--join`. It is configured only with the address of the existing server
+    /// `member` and with free local ports.
     fn join(&mut self, member: &Self, options: &[&str]) {
         let mut command = self.join_command(member);
         command.args(options);
@@ -577,8 +578,9 @@ fn old_zookeeper_server_cannot_rejoin_the_new_ensemble_after_quorum_loss_recover
     lost_servers_return_after_recovery(Some(&ZooKeeperInstall::require()));
 }
 
-/// Tests that two lost servers of a three-server ensemble can return after the third has been recovered into
-/// a new ensemble. If `zookeeper` is given, one of the two returns as a ZooKeeper server.
+/// Tests what happens when two lost servers of a three-server ensemble come back after
+/// `zabra ensemble recover` has created a new ensemble from the third. If `zookeeper` is given, one of the
+/// two comes back running ZooKeeper.
 fn lost_servers_return_after_recovery(zookeeper: Option<&ZooKeeperInstall>) {
     let root = TempDir::new().unwrap();
     let [mut one, mut two, mut three] = ["one", "two", "three"].map(|name| Server::new(&root, name));

@@ -26,8 +26,8 @@ fn create(spec: EnsembleSpec, port: u16) -> Ensemble {
     ensemble
 }
 
-/// Checks that observers 4 and 5 are connected to the follower `master` instead of the leader, and that one
-/// session can sync, read and write on each of these three servers in turn.
+/// Checks that observers 4 and 5 are connected to the follower `master` instead of the leader. Also checks
+/// that a session can move between these three servers, and can sync, read and write on each.
 fn assert_observers_served(ensemble: &Ensemble, leader: u8, master: u8) {
     wait_for_metric(ensemble.server(leader), "server_state", "leader");
     wait_for_metric(ensemble.server(master), "synced_observers", 2);
@@ -132,7 +132,8 @@ fn only_followers_open_observer_master_port_and_only_observers_may_connect() {
     write(ensemble.server(3), "/served");
 }
 
-/// The observer has the lowest id, so the voters must connect back to its election port.
+/// The observer has the lowest server id. Election connections are opened by the server with the higher id,
+/// so the voters must connect back to the observer's election port.
 #[test]
 fn observer_with_a_wildcard_address_can_connect_to_the_leader() {
     let mut ensemble = voters(3).create().unwrap();

@@ -1,5 +1,5 @@
-//! Sessions expire when the data is rolled back by `zabra restore`, by the admin command `restore` or by
-//! `zabra ensemble recover`.
+//! Tests that sessions expire when the data is rolled back by `zabra restore`, by the admin command `restore`
+//! or by `zabra ensemble recover`.
 
 use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::net::TcpStream;
@@ -56,8 +56,9 @@ impl Drop for ForeignHolders {
     }
 }
 
-/// Pairs of lock-holding clients that stay connected while the data is rolled back. In each pair, the first
-/// client holds the lock in the restored data, and the second acquired it in the transactions that are lost.
+/// Pairs of clients that compete for a lock and stay connected while the server's data is rolled back. In
+/// each pair, the first client holds the lock in the restored data. The second client acquired it later, in
+/// transactions that the rollback discards.
 struct Holders {
     clients: [Client; 2],
     guard: Guard,

@@ -1,4 +1,4 @@
-//! A learner that copies the leader's database over a slow link.
+//! Tests of a learner that receives the leader's snapshot over a slow connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -36,9 +36,9 @@ fn peak_memory(server: &ServerProcess) -> usize {
     line.trim_end_matches("kB").trim().parse::<usize>().unwrap() * 1024
 }
 
-/// Tests that an observer syncs a 20 MB database over a throttled link while writes continue. `during_copy`
-/// megabytes are written while the snapshot is sent, and `after_copy` megabytes while the observer receives
-/// those first writes.
+/// Tests that an observer syncs a 20 MB database over a throttled connection while writes continue. First,
+/// `during_copy` megabytes are written while the snapshot is being sent. Then `after_copy` megabytes are
+/// written while the observer is catching up on that first batch.
 fn catch_up(during_copy: usize, after_copy: usize) {
     let mut ensemble =
         helpers::voters(1).with_observers(1).with("standaloneEnabled", "false").create().unwrap();

@@ -18,8 +18,8 @@ pub(crate) struct Kdc {
 }
 
 impl Kdc {
-    /// Starts a KDC with the given principals. Each gets a keytab named after the part of the principal
-    /// before the `/`.
+    /// Starts a KDC with the given principals, and creates a keytab for each. The keytab's name is the part
+    /// of the principal before the `/`.
     pub(crate) fn start(principals: &[&str]) -> Self {
         let programs =
             ["krb5kdc", "kdb5_util", "kadmin.local"].map(|name| PathBuf::from("/usr/sbin").join(name));

@@ -93,8 +93,8 @@ fn kerberos_server_key_can_be_rotated_without_downtime() {
     bench(&cached);
 }
 
-/// The ticket cache and the keytab hold different principals, so the authenticated identity shows which one
-/// was used.
+/// The ticket cache and the keytab contain different principals, so the authenticated identity shows which of
+/// the two the client used to log in.
 #[test]
 #[ignore = "needs a KDC"]
 fn kerberos_login_accepts_keytab_urls_and_prefers_the_ticket_cache() {

@@ -1,5 +1,5 @@
-//! Compares how Zabra parses randomly generated JVM flags with the system properties that Java receives
-//! through ZooKeeper's scripts.
+//! Checks that Zabra derives the same system properties from randomly generated JVM flags as Java does when
+//! started by ZooKeeper's scripts.
 //!
 //! `ZABRA_TEST_SEED=N` selects other inputs.
 
@@ -97,7 +97,7 @@ impl Generator<'_> {
     }
 }
 
-/// Compiles stand-ins for ZooKeeper's main classes that only print the system properties.
+/// Compiles stub versions of ZooKeeper's main classes. The stubs only print the system properties.
 fn compile_main_classes(folder: &Path) {
     let mut javac = Command::new("javac");
     javac.arg("-d").arg(folder);

@@ -9,8 +9,8 @@ use zabra_testkit::{RawClient, free_port};
 use crate::secure::joining::start;
 use crate::secure::{eventually, fixture, text};
 
-/// Runs `zabra server` with the arguments `words` and the JVM flags `flags`, on a `zoo.cfg` that has an EC
-/// key store followed by `lines`. Returns the exit code and output.
+/// Runs `zabra server` with the arguments `words` and the JVM flags `flags`. Its `zoo.cfg` configures a key
+/// store with an EC key and then continues with `lines`. Returns the exit code and output.
 fn server(words: &[&str], lines: &str, flags: &str) -> (Option<i32>, String) {
     let dir = tempfile::tempdir().unwrap();
     let config = dir.path().join("zoo.cfg");

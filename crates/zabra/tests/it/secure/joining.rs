@@ -1,4 +1,5 @@
-//! `--join` does not add a server without client authentication to an ensemble that requires it.
+//! Tests that a server which does not require client authentication cannot `--join` an ensemble that requires
+//! it.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The client, the shell and the tools over TLS, configured like Java clients.
+//! Tests of the client, the shell and the tools over TLS, using the same TLS settings as Java clients.
 
 mod certificates;
 mod check;
@@ -236,8 +236,8 @@ fn check_tls_clients(port: u16) {
     assert!(!is_good && reported.contains(expected), "{reported}");
 }
 
-/// A server never reveals passwords in its log or in command output, however they were configured, even under
-/// misspelt keys.
+/// A server must never reveal passwords in its log or in command output. This applies to every way of
+/// configuring a password, even under a misspelt key.
 #[test]
 fn passwords_never_appear_in_logs_or_responses() {
     const SECRET: &str = "hunter2";

@@ -21,8 +21,9 @@ const CONFIG: &str = "[ca]\ndefault_ca=own\n[own]\ndatabase=index\nnew_certs_dir
                       certificate=ca.pem\nprivate_key=ca.key\ndefault_md=sha256\ndefault_days=2\ndefault_crl_days=2\n\
                       policy=any\n[any]\ncommonName=supplied\n";
 
-/// A test certificate authority with an HTTP server. `/list` serves the CRL, and `/NAME` is an OCSP responder
-/// that signs with the certificate `NAME`, or returns 503 if there is no such certificate.
+/// A test certificate authority with an HTTP server. The path `/list` serves the CRL. The path `/NAME` is an
+/// OCSP responder that signs its responses with the certificate `NAME`, or returns 503 if that certificate
+/// does not exist.
 pub(crate) struct TestCa {
     folder: Arc<TempDir>,
     address: SocketAddr,

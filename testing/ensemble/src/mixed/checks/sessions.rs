@@ -13,9 +13,11 @@ use crate::client::{Client, expect};
 const SHORT_TIMEOUT_MS: i32 = 1000;
 /// Maximum time for an abandoned session to expire.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout of the sessions that are kept alive. Long enough to ping in time on a busy machine.
+/// The timeout of the test sessions that must stay alive. It is long enough for their pings to arrive in time
+/// on a busy machine.
 const KEPT_TIMEOUT_MS: i32 = 4000;
-/// Minimum time for which the session expiry check verifies that sessions sending pings stay alive.
+/// The minimum time for which the session expiry test checks that sessions stay alive as long as they send
+/// pings.
 const KEPT_FOR: Duration = Duration::from_secs(9);
 
 pub(super) fn moving(stage: &MixedEnsemble, root: &str) -> Result<(), Failure> {

@@ -13,7 +13,8 @@ use crate::Failure;
 use crate::client::expect;
 use crate::tapped::wait_for;
 
-/// Checks that a session is local to its server until it creates an ephemeral znode, and can move afterwards.
+/// Checks that a local session is bound to one server until it creates an ephemeral znode, and that it can
+/// move to another server afterwards.
 pub(super) fn sessions(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     for id in ALL {
         let elsewhere = id % 4 + 1;
@@ -47,8 +48,8 @@ pub(super) fn sessions(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks that a server serves only read-only clients without a quorum, and all clients once the quorum is
-/// back.
+/// Checks that a server which has lost its quorum accepts only read-only clients, and that it accepts all
+/// clients again once the quorum is back.
 pub(super) fn read_only(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     stage.kill(&[2, 3])?;
     for id in [1, 4] {

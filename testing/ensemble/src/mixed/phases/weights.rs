@@ -8,7 +8,8 @@ use super::{write, write_everywhere};
 use crate::Failure;
 use crate::client::expect;
 
-/// A wait that is longer than an election would take if a quorum existed.
+/// How long to wait before concluding that no leader can be elected. An election would finish sooner if a
+/// quorum existed.
 const ELECTION_WAIT: Duration = Duration::from_secs(4);
 
 /// Checks that server 3, which has weight 3, forms a quorum by itself, and that the others cannot form one

@@ -15,7 +15,8 @@ use crate::messages::TxnId;
 use crate::nemesis::CrashPoint;
 
 impl Process {
-    /// Handles an applied transaction, which may complete a local client's request or end its session.
+    /// Handles a transaction that was just applied. It may complete a request from one of this server's
+    /// clients, or end such a client's session.
     pub(in crate::server) fn answer_txn(
         &mut self,
         machine: &Machine,
@@ -73,8 +74,8 @@ impl Process {
         }
     }
 
-    /// Sends the replies that were queued on a connection behind a write or `sync` that has now completed.
-    /// Stops at the next request that is still pending.
+    /// Sends the replies that were waiting on a connection for an earlier write or `sync`, which has now
+    /// completed. Stops at the next request that is still pending.
     fn run_released(&mut self, env: &mut Env, conn: ConnId) {
         while let Some(client) = self.app.conns.get_mut(&conn) {
             match client.gate.pop() {
@@ -103,7 +104,7 @@ impl Process {
         send(env, conn, &frame);
     }
 
-    /// Confirms that a local session is closed, then closes the connection.
+    /// Replies to a client's request to close its local session, then closes the connection.
     pub(super) fn confirm_local_close(&mut self, env: &mut Env, conn: ConnId, xid: Xid) {
         let mut frame = Vec::new();
         let begun = begin_frame(&mut frame);

@@ -33,7 +33,7 @@ const EXPIRE_MAX: usize = 100;
 #[derive(Debug)]
 pub(super) struct App {
     serving: Serving<Waiter>,
-    /// Always empty, because simulated clients set no watches.
+    /// The server's watch table. It is always empty, because simulated clients set no watches.
     watches: WatchTable,
     conns: BTreeMap<ConnId, Client>,
     conns_made: u32,
@@ -87,8 +87,8 @@ impl App {
         [self.serving.sessions().next_deadline(), self.serving.read_only_at()].into_iter().flatten().min()
     }
 
-    /// Returns the hints that this server saved when it prepared the transaction `zxid`. They let the tree
-    /// skip znode lookups when it applies the transaction.
+    /// Returns the lookup hints that this server saved when it prepared transaction `zxid`. The hints let the
+    /// data tree skip znode lookups when the transaction is applied.
     pub(super) fn hints(&self, zxid: Zxid) -> impl Iterator<Item = Hint> {
         self.serving.hints(zxid)
     }
@@ -255,8 +255,8 @@ impl Process {
         }
     }
 
-    /// Returns the zxid of the last applied transaction, which is the one reported to clients. The tree's own
-    /// zxid is not used, because it may already be the start of a later epoch.
+    /// Returns the zxid of the last applied transaction, which is the zxid reported to clients. The data
+    /// tree's own zxid is not used, because it may already have advanced to the first zxid of a later epoch.
     fn visible_zxid(&self) -> Zxid {
         self.history.last().map_or(Zxid::ZERO, |txn| txn.zxid)
     }

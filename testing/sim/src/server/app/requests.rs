@@ -78,8 +78,8 @@ impl Process {
         send(env, conn, &frame);
     }
 
-    /// Handles a packet from a learner that the Zab peer passed on, such as a forwarded request or session
-    /// revalidation.
+    /// Handles a packet from a learner that the Zab state machine leaves to the request layer, such as a
+    /// forwarded request or a session revalidation.
     pub(in crate::server) fn on_learner_packet(
         &mut self,
         machine: &Machine,
@@ -100,8 +100,8 @@ impl Process {
         }
     }
 
-    /// Handles a packet from the leader that the Zab peer passed on, such as the reply to a sync or session
-    /// revalidation.
+    /// Handles a packet from the leader that the Zab state machine leaves to the request layer, such as the
+    /// reply to a sync or to a session revalidation.
     pub(in crate::server) fn on_leader_packet(
         &mut self,
         machine: &Machine,

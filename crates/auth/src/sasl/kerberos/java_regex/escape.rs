@@ -5,7 +5,8 @@ use alloc::string::String;
 
 use super::unsupported;
 
-/// Replaces each `\Q…\E` with escapes for its characters. Java also does this before it parses a pattern.
+/// Expands each `\Q…\E` quotation in a regex by escaping the quoted characters individually. Java does the
+/// same before parsing a pattern.
 pub(super) fn remove_quoting(pattern: &str) -> String {
     let mut result = String::new();
     let mut chars = pattern.chars();
@@ -60,7 +61,7 @@ pub(super) fn eat(rest: &mut &str, prefix: &str) -> bool {
     rest.strip_prefix(prefix).map(|behind| *rest = behind).is_some()
 }
 
-/// Consumes a number of `min` to `max` digits.
+/// Consumes between `min` and `max` digits from `rest`, and returns their numeric value.
 pub(super) fn number(rest: &mut &str, radix: u32, min: usize, max: usize) -> Option<u32> {
     let len = rest.chars().take(max).take_while(|c| c.is_digit(radix)).count();
     let (digits, behind) = rest.split_at(len);

@@ -57,15 +57,16 @@ pub(super) fn range(first: char, last: char, flags: Flags) -> ClassUnicode {
     set
 }
 
-/// Returns two case variants of `c`: its upper-case form, and the lower-case form of that. As in Java, each
-/// conversion yields exactly one character.
+/// Returns the two forms of `c` used for case-insensitive matching: `upper(c)` and `lower(upper(c))`. As in
+/// Java, each conversion yields exactly one character.
 fn cases(c: char) -> (char, char) {
     let mut upper = c.to_uppercase();
     let upper = if upper.len() == 1 { upper.next().unwrap_or(c) } else { c };
     (upper, upper.to_lowercase().next().unwrap_or(upper))
 }
 
-/// Returns the set for `\d`, `\h`, `\s`, `\v` or `\w`, or its complement for an upper-case letter.
+/// Returns the character set for the regex escape `\d`, `\h`, `\s`, `\v` or `\w`. An upper-case letter, as in
+/// `\D`, gives the complement.
 pub(super) fn predefined(letter: char, flags: Flags) -> Option<ClassUnicode> {
     let mut set = parse(match (letter.to_ascii_lowercase(), flags.unicode_classes) {
         ('d', false) => "0-9",

@@ -12,8 +12,8 @@ use super::{escape, sets, unsupported};
 /// The maximum nesting depth of groups and classes, which bounds the recursion.
 const DEPTH_MAX: usize = 20;
 
-/// Java's inline regex flags, such as `(?i)`. The translator applies them itself and passes none on to
-/// `fancy-regex`.
+/// Java's inline regex flags, such as `(?i)`. Their effects are built into the translated pattern, so no
+/// flags are passed to `fancy-regex`.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Flags {
     pub(super) ignore_case: bool,
@@ -164,9 +164,9 @@ impl Translator<'_> {
         }))
     }
 
-    /// Returns a regex anchor for the end of a line. It always matches at the end of the input. It also
-    /// matches before every line terminator if `multiline` is set, and otherwise only before one that ends
-    /// the input.
+    /// Returns a regex fragment that matches the end of a line. The fragment always matches at the end of the
+    /// input. With `multiline`, it also matches before every line terminator; without, only before a
+    /// terminator at the very end of the input.
     fn line_end(&self, multiline: bool) -> Fragment {
         let terminator =
             if self.flags.unix_lines { r"\n" } else { r"(?:\r\n|[\r\x{85}\x{2028}\x{2029}]|(?<!\r)\n)" };
@@ -214,7 +214,8 @@ impl Translator<'_> {
         })
     }
 
-    /// Parses `{n}`, `{n,}` or `{n,m}` after the opening brace.
+    /// Parses a regex repetition count (`{n}`, `{n,}` or `{n,m}`). The opening brace has already been
+    /// consumed.
     fn count(&mut self) -> Option<(u32, Option<u32>)> {
         let min = escape::number(&mut self.rest, 10, 1, usize::MAX)?;
         let max = if !self.eat(",") {
@@ -227,7 +228,7 @@ impl Translator<'_> {
         self.eat("}").then_some((min, max))
     }
 
-    /// Parses a group after its `(`.
+    /// Parses a regex group. The opening `(` has already been consumed.
     fn group(&mut self) -> Result<Option<Fragment>, String> {
         let outer_flags = self.flags;
         let lookaround = ["?=", "?!", "?<=", "?<!"].into_iter().find(|kind| self.eat(kind));
@@ -306,7 +307,7 @@ impl Translator<'_> {
         }
     }
 
-    /// Parses an escape outside a character class, after its backslash.
+    /// Parses a regex escape sequence outside a character class. The backslash has already been consumed.
     fn escape(&mut self) -> Result<Fragment, String> {
         Ok(match self.next_char() {
             Some('A') => Fragment::zero_width(r"\A"),
@@ -370,7 +371,8 @@ impl Translator<'_> {
         Ok(Item::Set(set))
     }
 
-    /// Parses a character class after its `[`. A `^` negates the result of all unions and intersections.
+    /// Parses a regex character class whose opening `[` has already been consumed. A leading `^` negates the
+    /// whole class, after all unions and intersections are applied.
     fn class(&mut self) -> Result<ClassUnicode, String> {
         let is_negated = escape::eat(&mut self.rest, "^");
         let mut set = self.class_operand(true)?;

@@ -99,7 +99,8 @@ fn every_forwarded_request_becomes_a_transaction() {
     }
 }
 
-/// On every server, `sync` is answered in request order and after everything that the leader had proposed.
+/// Every server answers a `sync` in request order, and only after it has applied all transactions that the
+/// leader proposed before the `sync`.
 #[test]
 fn read_after_sync_sees_all_writes_that_were_proposed_earlier() {
     for at in 0..3 {
@@ -117,8 +118,8 @@ fn read_after_sync_sees_all_writes_that_were_proposed_earlier() {
     }
 }
 
-/// At shutdown, a connection may still have unhandled requests in its buffer, as any heavily pipelining
-/// client does. Those must be rejected, while requests already in flight are answered.
+/// At shutdown, a connection's input buffer may still contain unhandled requests, for example if the client
+/// pipelines heavily. The server must reject those requests, but still answer the ones already in flight.
 #[test]
 fn shutdown_rejects_new_requests() {
     for at in 0..3 {

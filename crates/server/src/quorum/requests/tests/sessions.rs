@@ -37,7 +37,8 @@ fn session_id_identifies_the_creating_server() {
     }
 }
 
-/// A write sent on an abandoned connection takes effect before the client reconnects, or not at all.
+/// If a client sends a write and then reconnects, the write on the old connection must either take effect
+/// before the reconnect or not at all.
 #[test]
 fn writes_on_a_replaced_connection_are_rejected() {
     let standalone = server(1, |config| config.mode = Mode::Standalone);

@@ -71,8 +71,7 @@ pub(super) struct TestEnsemble {
     pub(super) servers: Vec<Arc<Core>>,
     /// Proposals that are not committed yet.
     pub(super) proposed: VecDeque<Bytes>,
-    /// The messages in flight from each learner to the leader. `down` holds those from the leader to each
-    /// learner.
+    /// The messages in flight from each learner to the leader.
     up: Vec<VecDeque<QuorumPacket>>,
     down: Vec<VecDeque<LeaderMessage>>,
     /// If true, proposals are committed only by an explicit call to [`TestEnsemble::commit`].
@@ -234,7 +233,8 @@ fn apply(core: &Core, payload: &[u8]) {
     after.run(core);
 }
 
-/// Returns the sessions that a server expires at time `later` if there is no activity until then.
+/// Returns the sessions that a server would expire at the time `later`, assuming that their clients stay idle
+/// until then.
 pub(super) fn expired(core: &Core, later: Now) -> Vec<SessionId> {
     let tree = core.db.tree.read();
     let expired = core.serving_state.lock().serving.expire(&core.rules.context(&tree), later, 100, |_| None);
