@@ -39,8 +39,8 @@ pub struct HostSetup {
     /// The address on which this host serves VM images to other hosts, if the cloud has several hosts.
     /// Incoming live migrations use the next port number.
     pub address: Option<SocketAddr>,
-    /// A handle to the host's live migration tasks, which keep running after an agent stops. Pass the same
-    /// handle when restarting the agent within a process.
+    /// A handle to the host's live migration tasks, which may still be running after an agent stops. Pass the
+    /// same handle when restarting the agent within a process.
     pub transfers: TransferTasks,
     /// A handle to the task that maintains this host's networks. The task keeps running when the agent is
     /// restarted within the process.

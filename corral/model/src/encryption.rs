@@ -25,7 +25,7 @@ use crate::resource::{Directory, Entry, NoStatus, Resource, plain_resource, upda
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EncryptionStage {
-    /// Hosts have no WireGuard tunnel, and their traffic is unencrypted.
+    /// Hosts have no WireGuard tunnel, so they send guest traffic, disks and VM memory unencrypted.
     #[default]
     Off,
     /// Hosts accept encrypted traffic, but send plaintext.
@@ -47,7 +47,7 @@ pub struct Member {
     pub address: Option<SocketAddr>,
     /// The stage of the switch to encryption that the host has reached.
     pub stage: EncryptionStage,
-    /// The reason why the host cannot encrypt its traffic, including a shell command that fixes the problem.
+    /// The reason why the host cannot encrypt its traffic, usually with advice on how to fix the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The hosts with which no WireGuard handshake has succeeded. This is reported only in the stage

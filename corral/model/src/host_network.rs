@@ -24,7 +24,7 @@ pub struct AllocatedNic {
 /// The networks that a host must set up. This is empty unless multi-host networking is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostNetworkPlan {
-    /// The networks in which the host runs a VM or a gateway. The agent watches the records of these
+    /// The networks in which the host has a NIC or a gateway. The agent watches the records of these
     /// networks, and removes any other network from the host.
     pub networks: BTreeSet<NetworkId>,
     /// The NICs of each VM that runs on the host or migrates to it. The default NIC comes first.

@@ -130,7 +130,7 @@ pub struct Receipt {
 pub struct ReceiptEvent {
     /// The event type in the API, such as `LB.CREATE`.
     pub kind: String,
-    /// The type of the changed resource in the API.
+    /// The API's name for the type of the changed resource.
     pub resource_type: String,
     /// The id of the changed resource.
     pub resource: Uuid,

@@ -43,8 +43,8 @@ fn first_free(candidates: &mut Candidates, taken: &BTreeSet<Lease>) -> Option<Le
 
 struct Supply {
     taken: BTreeSet<Lease>,
-    /// The IP addresses that may still be free, in ascending order. Addresses are removed from the front or
-    /// back when they are found to be in use.
+    /// The IP addresses that may still be free, in ascending and in descending order. Addresses are removed
+    /// from the front of each sequence when they are found to be in use.
     ascending: Candidates,
     descending: Candidates,
 }

@@ -52,7 +52,7 @@ pub fn change(world: &World, setting: NetworkSetting) -> Result<Transaction, Str
 pub fn overlay_problem(facts: &Facts) -> Option<&str> {
     match &facts.network {
         Some(network) => network.overlay_problem.as_deref(),
-        None => Some("it runs an earlier version of Corral; upgrade it on that host"),
+        None => Some("it runs an earlier version of Corral; upgrade Corral on that host"),
     }
 }
 

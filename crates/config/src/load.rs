@@ -464,9 +464,10 @@ impl Draft {
     }
 
     /// Replaces a wildcard address such as `0.0.0.0` in this server's own `server.N` line with a reachable
-    /// address, if reconfig is enabled. Otherwise the wildcard would spread to other servers, which all adopt
-    /// the leader's member list. A server normally learns its own host name from other servers' election
-    /// votes. A server that forms a quorum on its own receives no votes, so it uses the machine's host name.
+    /// address, if reconfig is enabled. If left in place, the wildcard would spread to other servers, which
+    /// all adopt the leader's member list. A server normally learns its own host name from other servers'
+    /// election votes. A server that forms a quorum on its own receives no votes, so it uses the machine's
+    /// host name.
     fn replace_own_wildcard(&mut self, id: ServerId, membership: &mut Members) {
         if !self.config.reconfig_enabled || membership.version != 0 {
             return;
@@ -592,10 +593,7 @@ const ID_FILE: &str = "myid";
 fn missing_id(storage: &Storage, membership: &Members) -> String {
     let elsewhere = [storage.data_dir.join(zabra_storage::VERSION_DIR), storage.data_log_dir.clone()];
     match elsewhere.into_iter().map(|dir| dir.join(ID_FILE)).find(|path| path.is_file()) {
-        Some(found) => format!(
-            "is missing; move {} here: it must be directly in dataDir, not in a subdirectory",
-            found.display()
-        ),
+        Some(found) => format!("is missing; move {} here: it must be directly in dataDir", found.display()),
         None => match only_member_here(membership) {
             Some(id) => format!(
                 "is missing; write {id} into it, and nothing else: only server.{id} has an address of this machine"

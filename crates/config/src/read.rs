@@ -243,8 +243,8 @@ impl Settings {
     }
 
     /// Applies a `jute.maxbuffer` value that ZooKeeper would ignore, such as one in `zoo.cfg`, but only if
-    /// the value raises the limit. Raising the limit is harmless, whereas lowering it would break clients
-    /// that work with ZooKeeper.
+    /// the value raises the limit. A higher limit only admits requests that ZooKeeper would reject, whereas a
+    /// lower one would break clients that work with ZooKeeper.
     fn raise_max_buffer(&mut self, report: &mut Report) {
         let mut candidates = std::mem::take(&mut self.larger_buffers);
         candidates.sort_by_key(|(len, _)| std::cmp::Reverse(*len));

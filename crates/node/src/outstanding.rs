@@ -184,7 +184,7 @@ struct Undo {
     /// Whether a multi is being prepared.
     active: bool,
     /// The length of the list of pending znode changes when the multi began. A rollback truncates the list to
-    /// this length.
+    /// this length. `hints_len` does the same for the list of precomputed results.
     changes_len: usize,
     hints_len: usize,
     /// For each znode that the multi changed, the index of its pending entry and the state to restore on

@@ -72,8 +72,8 @@ async fn work(hosts: String, path: String, name: String) -> Result<(), Failure> 
 }
 
 /// Adds a deposit to the account with a read-modify-write, which must not interleave with another worker's.
-/// The account stores the highest fencing token it has seen and rejects lower ones. This keeps a stalled
-/// worker that has lost the lock from corrupting the balance.
+/// The account stores the highest fencing token it has seen and accepts only higher ones. This keeps a
+/// stalled worker that has lost the lock from corrupting the balance.
 async fn deposit(client: &Client, path: &str, fence: Fence) -> Result<(), Failure> {
     let (balance, highest) = read(client, path).await?;
     if fence.get() <= highest {

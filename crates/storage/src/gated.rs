@@ -1,4 +1,4 @@
-//! A wrapper around the real file system that lets a program pause or block the disk writes of servers that
+//! A wrapper around the real file system that lets a program pause or reject the disk writes of servers that
 //! it runs in-process.
 
 use std::io;

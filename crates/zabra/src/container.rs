@@ -244,7 +244,7 @@ fn add_line(file: &Path, line: &str) -> Result<(), Failure> {
 }
 
 /// Returns whether this server has been removed from the ensemble, meaning that its stored member list does
-/// not include it. If so, also deletes the `myid` file, which makes the server rejoin with a new id.
+/// not include it. If so, also deletes the `myid` file, which makes the server join as a new member.
 fn reset_id_if_removed(directories: &Directories) -> Result<bool, Failure> {
     let id_file = directories.data.join("myid");
     let Ok(id) = fs::read_to_string(&id_file) else { return Ok(false) };

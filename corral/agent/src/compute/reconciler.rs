@@ -229,8 +229,9 @@ impl ComputeReconciler {
         true
     }
 
-    /// Begins to live-migrate a VM from this host to `to`. `own` contains the VM's epoch and file paths on
-    /// this host, which are replaced with the destination host's values.
+    /// Starts live-migrating a VM to the destination `to`. The parameter `own` holds the VM's epoch and file
+    /// paths on this host. In the VM definition that the destination receives, they are replaced with that
+    /// host's values.
     pub(crate) fn send(&mut self, vm: VmId, to: Destination, own: HostSpecifics) -> Result<(), Error> {
         self.transfers.begin(TransferSide { vm, from: Some(own.epoch), to }, |wanted| {
             self.driver.send(

@@ -63,8 +63,9 @@ impl Segment {
         }
     }
 
-    /// Recomputes the network's desired state on this host, and returns whether it changed. `is_host_changed`
-    /// says whether any cluster state outside this network's own records has changed.
+    /// Recomputes the network's desired state on this host, and returns whether its layout changed. A change
+    /// to the security groups alone does not count. `is_host_changed` says whether any cluster state outside
+    /// this network's own records has changed.
     pub(super) fn plan(
         &mut self,
         view: &View,

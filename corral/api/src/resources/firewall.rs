@@ -167,7 +167,7 @@ fn create_egress(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     if let Some(outside) = action.sources.iter().find(|source| !source.overlaps(network.range)) {
         return Err(ApiError::parameter(format_args!(
-            "cidrlist lists the sources of outgoing connections, which must be inside the network, but {outside} is outside the network {}; pass destinations as destcidrlist",
+            "cidrlist lists the sources of outgoing connections, but {outside} is outside the network {}; pass destinations as destcidrlist",
             network.range
         )));
     }

@@ -173,7 +173,8 @@ fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<Publi
     on_uplink.chain(on_shared).filter(move |(ip, _)| !used.contains(ip)).skip(waiting.count())
 }
 
-/// Fails if the account has reached its limit of public IP addresses. Root administrators have no limit.
+/// Fails if the account has reached its limit of public IP addresses. The caller skips this check for
+/// root administrators.
 fn check_quota(world: &World, account: AccountId) -> Result<(), ApiError> {
     let own = || world.public_addresses.specs().map(|(_, spec)| spec).filter(|spec| spec.account == account);
     if own().filter(|spec| is_held(world, spec)).count() >= ACCOUNT_ADDRESSES_MAX {

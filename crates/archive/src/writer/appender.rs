@@ -57,8 +57,8 @@ pub(super) struct Appender {
     is_standing_in: bool,
     /// When the archive stopped making progress while lagging behind this server.
     stalled_since: Option<Instant>,
-    /// When this server started lacking the transactions that the archive needs next. Only time during which
-    /// the store is reachable counts.
+    /// When this server started lacking the transactions that the archive needs next. It is reset after a
+    /// failure, such as the store being unreachable.
     lacking_since: Option<Instant>,
     /// The starting zxid of the current epoch, if that epoch has no transactions yet and nothing is left to
     /// archive. Remembering it avoids reading the log again.

@@ -90,8 +90,8 @@ impl Membership {
         replace(&self.path, &format!("{}\n", line(place))).map_err(|error| self.failed(&error))
     }
 
-    /// Clears the record that this server's data belongs to the archive. Called when the server's log
-    /// contradicts that record.
+    /// Removes the marker which says that this server's data has the same history as the archive. Called when
+    /// the server's log turns out to differ from the archived history.
     pub(super) fn leave(&self) -> Result<()> {
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),

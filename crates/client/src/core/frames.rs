@@ -43,7 +43,7 @@ impl From<DecodeError> for ProtocolViolation {
 }
 
 impl Reply {
-    /// Returns an empty success reply. Used for operations whose result does not come from a server reply.
+    /// Returns an empty success reply. Used for operations that complete without a reply body.
     pub(crate) const fn empty_success() -> Self {
         Self { zxid: Zxid::ZERO, err: 0, body: Bytes::new() }
     }

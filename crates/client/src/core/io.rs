@@ -62,7 +62,7 @@ pub(crate) enum Input {
     RemoveWatcher(WatcherId),
     /// Replaces the server list.
     UpdateServers(Vec<Host>),
-    /// Closes the session after all earlier requests have completed. The call id is `None` if no caller is
+    /// Closes the session after all earlier requests have been sent. The call id is `None` if no caller is
     /// waiting for the result.
     Close(Option<CallId>),
     /// Disconnects after all earlier requests, without closing the session.

@@ -30,7 +30,7 @@ pub(super) struct Slots<T> {
     /// Accepted connections that are waiting to be served, with the time of their arrival.
     waiting: Vec<(IpAddr, (Instant, T))>,
     /// The maximum number of active connections. The same limit applies to queued connections. In addition,
-    /// up to `capacity / 4` connections that were asked to close may still be finishing a request.
+    /// up to a quarter as many (rounded up) may still be finishing a request after being asked to close.
     capacity: usize,
 }
 

@@ -73,7 +73,7 @@ pub(super) enum CacheRead {
     Children(String),
 }
 
-/// The result of a read. `None` if the node does not exist.
+/// The result of a read. Each variant holds `None` if the znode does not exist.
 #[derive(Clone, Debug)]
 pub(super) enum CacheReadResult {
     Data(Option<(Bytes, Stat)>),

@@ -64,7 +64,7 @@ impl fmt::Display for Loss {
 ///
 /// A guard may be moved to other tasks and threads and released there.
 #[derive(Debug)]
-#[must_use = "dropping the guard releases the lock or lease that it holds"]
+#[must_use = "dropping the guard releases the lock, lease or leadership that it holds"]
 pub struct Guard {
     path: String,
     fence: Fence,

@@ -87,8 +87,9 @@ pub(crate) fn purge_now(core: &Core) {
     }
 }
 
-/// Returns which transaction logs a purge must keep because they have not been archived yet. Returns `None`
-/// if the disk is nearly full, because a full disk would stop the server.
+/// Returns which transaction logs a purge must keep because they have not been archived yet, or `None` if
+/// archiving is disabled. On a nearly full disk, no logs are kept for the archive, because a full disk would
+/// stop the server.
 fn log_hold(core: &Core) -> Option<LogHold> {
     let after = core.feed.as_ref()?.archived().unwrap_or(Zxid::NONE);
     let is_short = core.storage.disk.is_shared() && space(&core.storage.dirs.logs).is_ok_and(is_nearly_full);

@@ -50,9 +50,9 @@ pub(crate) fn back_up(config: &Config) -> Result<(), BackUpError> {
     copied.map_err(|source| BackUpError { path: path.clone(), source })
 }
 
-/// Removes the `zoo.cfg.dynamic.next` file if it belongs to a reconfig whose transaction never reached this
-/// server's log. Otherwise, once later transactions have been logged, the server would wrongly treat that
-/// reconfig as pending.
+/// Removes the `zoo.cfg.dynamic.next` file. Call this if the file belongs to a reconfig whose transaction
+/// never reached this server's log. If the file stayed, the server would wrongly treat that reconfig as
+/// pending once later transactions have been logged.
 pub(super) fn discard_pending_change(config: &Config) {
     let Source::File { path, .. } = &config.source else { return };
     let next = with_suffix(path, NEXT);

@@ -9,8 +9,8 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::conns::Conn;
 
-/// The maximum number of client sockets that the transaction log thread writes replies to itself. Each write
-/// takes about 4 µs, so other threads handle larger batches to avoid delaying the next fsync.
+/// The maximum number of client sockets that the thread producing replies writes to itself. Each write takes
+/// about 4 µs, so other threads handle larger batches to avoid delaying the log thread's next fsync.
 const DIRECT_SEND_CONNS_MAX: usize = 64;
 
 /// The number of client sockets that an async send task writes to before it yields to other tasks.

@@ -54,8 +54,8 @@ pub enum DamageKind {
 impl Damage {
     /// Returns whether recovery may automatically truncate the log at this kind of damage, if the damage
     /// looks like a write torn by a power failure. This is true for all kinds except a checksum mismatch:
-    /// such an entry was written completely, so it may have been acknowledged and corrupted later. ZooKeeper
-    /// also rejects such an entry.
+    /// such an entry was written up to its end marker, so it may have been acknowledged and corrupted later.
+    /// ZooKeeper also rejects such an entry.
     pub(crate) fn may_drop_if_torn(&self) -> bool {
         !matches!(self.found, DamageKind::Stop { stop: StopReason::BadChecksum, .. })
     }

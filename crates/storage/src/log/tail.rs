@@ -156,8 +156,8 @@ impl TailBytes<'_> {
         None
     }
 
-    /// Returns whether the unreadable log entry has an all-zero disk sector before the offset `limit`, which
-    /// suggests that the sector was never written.
+    /// Returns whether the unreadable log entry's part of any disk sector before the offset `limit` is all
+    /// zeros, which suggests that the write never reached that sector.
     fn lacks_a_sector(&self, limit: u64, len: usize) -> bool {
         let entry_end = limit.min(self.offset + (ENTRY_HEAD_LEN + len) as u64 + 1);
         // The first four bytes of an entry are always zero, so skip them.

@@ -42,8 +42,8 @@ pub(crate) struct Key {
 pub(crate) struct Keys(Arc<[Key]>);
 
 impl Keys {
-    /// Loads the key store. Skips unusable keys and adds a warning to `notices` for each. Fails if no key is
-    /// usable.
+    /// Loads the key store. Skips unusable keys and adds a warning to `notices` for each. Fails if a key
+    /// store is configured but has no usable key.
     pub(crate) fn load(options: &TlsOptions, notices: &mut Vec<String>) -> Result<Self, TlsError> {
         let Some(store) = open(options.prefix, StoreRole::Key, &options.key_store)? else {
             return Ok(Self::default());

@@ -44,7 +44,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Arguments of `zabra server` for a server that joins an ensemble.
 #[derive(Args, Clone, Debug, Default)]
 pub struct JoinArguments {
-    /// Join the ensemble that SERVER (host:port) belongs to; once joined, this server restarts as a regular
+    /// Join the ensemble that SERVER (host:port) belongs to; on later starts, this server resumes as the same
     /// member
     #[arg(long, value_name = "SERVER", conflicts_with = "check")]
     pub join: Option<String>,

@@ -183,8 +183,8 @@ fn check_unused(survivors: &[Survivor], reason: &str, is_complete: bool) -> Resu
     Ok(())
 }
 
-/// Prevents all servers of the old ensemble from starting again. If a server's directory is on a read-only
-/// file system, prints a warning instead of failing.
+/// Prevents the old servers whose data directories were passed to the command from starting again. If a
+/// directory is on a read-only file system, prints a warning instead of failing.
 fn retire_all(survivors: &[Survivor], reason: &str) -> Result<(), Failure> {
     let disks = survivors.iter().filter(|survivor| survivor.medium == Medium::Disk);
     for dir in disks.map(|survivor| &survivor.files.data_dir) {

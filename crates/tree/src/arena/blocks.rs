@@ -201,8 +201,9 @@ impl Blocks {
         BlockRef(at << INDEX_BITS | u32::from(index))
     }
 
-    /// Frees a block. If that leaves its memory page less than half full, returns the page. The caller must
-    /// then immediately move the page's remaining blocks elsewhere, starting with [`Blocks::begin_move`].
+    /// Frees a block. Returns its memory page if the page is now less than half full and another page with
+    /// the same block size has room. The caller must then immediately move the page's remaining blocks
+    /// elsewhere, starting with [`Blocks::begin_move`].
     #[must_use]
     pub(super) fn remove(&mut self, block: BlockRef) -> Option<SparsePage> {
         let (at, index) = match locate(block) {

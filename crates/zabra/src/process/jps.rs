@@ -108,8 +108,8 @@ fn remove_stale_files(dir: &Path) {
     }
 }
 
-/// Returns whether an `hsperfdata` file was written by a Zabra server and is no longer locked. The lock is
-/// checked rather than the pid, because the server may be running in another container.
+/// Returns whether an `hsperfdata` file was written by a Zabra server and is no longer locked. Checking the
+/// pid alone is not enough, because the server may be running in another container.
 fn is_stale(path: &Path) -> bool {
     let has_our_size = fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() == SIZE);
     has_our_size

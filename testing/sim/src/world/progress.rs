@@ -206,8 +206,8 @@ impl World {
         self.different_trees()
     }
 
-    /// Returns a description of any session state that the servers still have after all clients have left, or
-    /// `None` if there is none.
+    /// Describes why the cleanup after the clients leave is incomplete: a session remains, a server is down,
+    /// or the servers' trees differ. Returns `None` if the cleanup is complete.
     fn unmet_cleanup_condition(&self) -> Option<String> {
         if let Some(client) = self.clients.iter().find(|client| client.phase != ClientPhase::Gone) {
             return Some(format!("{client:?} has not ended its session"));

@@ -70,8 +70,8 @@ pub(super) struct Instance {
     ruleset: String,
     /// The time at which the gateway began to drain the connections of each VM.
     draining: BTreeMap<(VmId, Epoch), Instant>,
-    /// For each of the gateway's public addresses, the number of ARP announcements sent and the time of the
-    /// last one.
+    /// For each of the gateway's public addresses on the uplink, the number of ARP announcements sent and the
+    /// time of the last one.
     announced: BTreeMap<Ipv4Addr, (u32, Instant)>,
     announcements: JoinSet<Result<String, Error>>,
 }

@@ -442,13 +442,13 @@ const fn is_overruled(command: VmCommand, wanted: TargetState) -> bool {
 /// Returns the advice shown when the VM's current state does not allow `command`.
 const fn remedy(command: VmCommand) -> &'static str {
     match command {
-        VmCommand::Deploy { .. } => "the VM is already deployed",
+        VmCommand::Deploy { .. } => "it is already deployed",
         VmCommand::Start { .. } => "only a stopped VM can be started",
         VmCommand::Stop { .. } => "only a running VM can be stopped",
         VmCommand::Reboot { .. } => "only a running VM can be rebooted",
         VmCommand::Restore { .. } => "only a running or stopped VM can be restored",
         VmCommand::Migrate { .. } => "only a running VM can be migrated",
-        VmCommand::Destroy { .. } => "the VM is already being deleted",
+        VmCommand::Destroy { .. } => "it is already being deleted",
         VmCommand::Recover => "only a destroyed VM can be recovered",
         VmCommand::UpdateNics => "try again later",
         VmCommand::Expunge => "destroy it first",

@@ -64,7 +64,7 @@ impl VmPlanner<'_, '_> {
         self.adopt(DeployedVm { allocation: &allocation, ..vm }, stray.host, stray.epoch);
     }
 
-    /// Restarts a running VM if another host drops the VM's network traffic as coming from an outdated
+    /// Restarts a running VM if some host drops the VM's network traffic as coming from an outdated
     /// instance. This happens after the cluster state is restored from a backup, if that host has seen a
     /// newer instance that neither the backup nor any disk records.
     pub(super) fn restart_if_outranked(&mut self, vm: DeployedVm<'_>, host: HostId) {

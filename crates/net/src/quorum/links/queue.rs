@@ -198,7 +198,7 @@ impl Queue {
         }
     }
 
-    /// Attaches the newly connected socket to this send queue and starts sending the queued data.
+    /// Subtracts `len` bytes that were written to the socket from the count of queued bytes.
     pub(super) fn sent(&self, len: usize) {
         self.waiting.lock().bytes -= len;
     }

@@ -140,8 +140,8 @@ impl Inspector {
         Ok(Found { matches, searched, after })
     }
 
-    /// Exports one page of znodes from the subtree at `path`. To get the next page, pass the last exported
-    /// path as `after`. An export of the root omits `/zookeeper`.
+    /// Exports one page of znodes from the subtree at `path`. To get the next page, pass the result's `after`
+    /// field as `after`. An export of the root omits `/zookeeper`.
     ///
     /// # Errors
     /// `NoNode`.

@@ -118,7 +118,8 @@ pub(crate) fn wall_time(clock: &Clock, at: Now) -> WallTime {
     WallTime::from_millis(Clock::wall().millis().saturating_add(offset))
 }
 
-/// Rounds `at` up to the next multiple of `interval`, in the same way as ZooKeeper's `ExpiryQueue`.
+/// Returns the first multiple of `interval` that is strictly after `at`. ZooKeeper's `ExpiryQueue` rounds in
+/// the same way.
 fn next_multiple(at: Now, interval: Duration) -> Now {
     let interval = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1);
     Now::new(Duration::from_millis((at.millis() / interval).saturating_add(1).saturating_mul(interval)))

@@ -65,8 +65,8 @@ pub(super) async fn check(
 }
 
 /// Makes the user in `credentials` the super user of the joining server, provided that the existing members
-/// have that super user and the joining server has none. Otherwise clients of the new server could not change
-/// the ensemble's membership.
+/// have that super user and the joining server has none. Without a super user, clients of the new server
+/// could not change the ensemble's membership.
 pub(super) async fn keep_super_user(
     ensemble: &EnsembleSession,
     configuration: &ClientConfiguration,
