@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_volume_is_attached_by_its_export_name() {
+    fn domain_xml_refers_to_a_storage_pool_volume_by_its_nbd_export_name() {
         let xml = sample_domain(7, true);
         assert!(
             xml.contains(r#"<source protocol="nbd" name="web@7"><host name="10.0.0.9" port="8094"/>"#),

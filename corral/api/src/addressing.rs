@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn subnet_needs_a_contiguous_mask_and_a_usable_gateway() {
+    fn subnet_is_rejected_if_its_netmask_or_gateway_is_invalid() {
         let read =
             |gateway, netmask| subnet(&parameters(&[("gateway", gateway), ("netmask", netmask)]), 16..=29);
         let (range, router) = read("10.1.2.9", "255.255.254.0").unwrap().unwrap();
@@ -285,7 +285,7 @@ mod tests {
         }
 
         #[test]
-        fn accepted_dns_suffix_has_no_special_characters(text in "[a-c.\\-/,#= \n]{1,6}") {
+        fn dns_suffix_is_accepted_only_if_it_consists_of_letters_digits_dots_and_hyphens(text in "[a-c.\\-/,#= \n]{1,6}") {
             if let Ok(Some(name)) = dns_suffix(&parameters(&[("networkdomain", &text)])) {
                 prop_assert!(name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)));
             }

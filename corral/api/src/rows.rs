@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn pagination_selects_rows_and_rejects_invalid_pages() {
+    fn list_returns_only_the_requested_page_and_rejects_invalid_page_parameters() {
         let listed = |pairs: &[_], count: u8| {
             Value::Object(page(pairs).unwrap().of("x", (0..count).collect()).into_fields())
         };

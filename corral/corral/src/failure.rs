@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tls_answer_to_plain_http_suggests_https() {
+    fn error_message_suggests_https_when_a_plain_http_request_reaches_a_tls_port() {
         let text = |endpoint| Failure::unreachable(endpoint, "invalid HTTP version".into()).to_string();
         assert!(text("http://localhost:1").contains("use https://"));
         assert!(text("https://localhost:1").contains("Is `corral up` running?"));

@@ -169,7 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn featured_image_is_assumed_to_belong_to_an_administrator_only_if_its_account_type_is_missing() {
+    fn image_counts_as_from_an_administrator_if_its_account_type_says_so_or_it_is_featured_and_has_no_account_type()
+     {
         assert!(!is_from_admin(&json!({"accounttype": 0, "isfeatured": true})));
         assert!(is_from_admin(&json!({"accounttype": 1, "isfeatured": false})));
         assert!(is_from_admin(&json!({"isfeatured": true})));

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generated_keys_have_64_hex_digits_and_imply_tls() {
+    fn generated_cloud_key_has_64_hex_digits_and_is_recognized_as_a_key_that_turns_on_tls() {
         let (key, other) = (CloudKey::generate(), CloudKey::generate());
         assert!(key.0.len() == 64 && key.0.bytes().all(|digit| digit.is_ascii_hexdigit()));
         assert!(key.implies_tls() && !key.is_weak() && key.0 != other.0);
@@ -160,7 +160,7 @@ mod tests {
 
     /// Checks that key derivation gives fixed results. The expected values come from Python's `hmac` module.
     #[test]
-    fn key_derivation_produces_the_same_keys_as_before() {
+    fn keys_derived_from_the_cloud_key_match_recorded_values() {
         let key = CloudKey::new("key".into());
         assert_eq!(STANDARD.encode(key.preshared_key()), "xFppBtfpF04ozYmzk9aq5R3gB7oyRD17n2XyeOJ/Iyk=");
         let ca = key.key_pair("ensemble").unwrap().serialize_der();

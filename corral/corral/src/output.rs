@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn short_rows_and_empty_tables_get_no_padding() {
+    fn table_formatting_adds_no_trailing_spaces_and_returns_empty_text_for_an_empty_table() {
         let rows = [vec!["a".into(), "b".into(), String::new()], vec!["long".into()]];
         assert_eq!(aligned(&rows), "a     b\nlong");
         assert_eq!(aligned(&[]), "");

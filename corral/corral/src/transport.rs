@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn plaintext_is_used_only_while_it_is_allowed() {
+    async fn connecting_to_a_server_without_tls_succeeds_only_while_plaintext_is_allowed() {
         let data = tempfile::tempdir().unwrap();
         let files = EnsembleFiles::write(data.path(), &CloudKey::generate()).unwrap();
         let (transport, address) = (Transport::new(&files).unwrap(), server_without_tls().await);

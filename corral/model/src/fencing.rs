@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn permission_to_write_a_disk_supersedes_only_permissions_granted_earlier() {
+    fn newer_permission_to_write_to_a_disk_overrides_an_older_one_but_not_the_reverse() {
         let host = |number| Some(HostId::from_bytes([number; 16]));
         let grant = |epoch, host| WriteGrant { epoch: Epoch(epoch), host };
         let order = [grant(1, host(2)), grant(1, None), grant(2, host(1)), grant(2, None)];

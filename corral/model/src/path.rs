@@ -300,7 +300,7 @@ mod tests {
     const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
 
     #[test]
-    fn record_paths_match_the_released_format_and_are_recognized_as_records() {
+    fn znode_paths_of_records_are_the_same_as_in_the_released_version_and_are_recognized() {
         for (path, released) in [
             (CLOUD.into(), "/cloud"),
             (zone(ID.into()), "/catalog/zones/ID"),
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn catalog_names_are_escaped() {
+    fn special_characters_in_a_catalog_name_are_percent_encoded_in_its_znode_path() {
         assert_eq!(catalog_name("users", 7, "a/ü b"), "/catalog/names/users:7:a%2F%C3%BC b");
     }
 }

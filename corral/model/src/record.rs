@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fields_survive_changes_at_every_depth() {
+    fn rewriting_a_record_keeps_unknown_json_fields_at_every_nesting_level() {
         let with = |size: u32| json!({"new": [1], "part": {"size": size, "new": 2}, "map": {"a/b": {"size": size, "new": 3}}});
         let changed = rewrite(&with(1), |sample| {
             sample.part.size = 7;
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn removed_fields_and_map_entries_stay_removed() {
+    fn rewriting_a_record_does_not_restore_fields_and_map_entries_that_were_removed() {
         let stored =
             json!({"name": "web", "new": 1, "map": {"a": {"size": 1, "new": 2}, "b": {"size": 2, "new": 3}}});
         let changed = rewrite(&stored, |sample| {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fields_survive_in_a_struct_that_is_omitted_when_empty() {
+    fn unknown_json_fields_of_a_nested_struct_are_kept_when_its_known_fields_are_set_or_cleared() {
         let (empty, filled) = (json!({"part": {"new": 1}}), json!({"part": {"size": 5, "new": 1}}));
         assert_eq!(rewrite(&empty, |sample| sample.part.size = 5), filled);
         assert_eq!(rewrite(&filled, |sample| sample.part.size = 0), empty);

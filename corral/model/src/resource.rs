@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn undecodable_data_leaves_the_table_unchanged() {
+    fn table_is_left_unchanged_if_the_data_of_a_znode_cannot_be_decoded() {
         let (mut table, spec) = (Table::default(), Alarm::path(ZONE, ID));
         assert_eq!(apply(&mut table, &spec, Some("7")), Some(false));
         assert!(table.is_empty());

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resource_is_skipped_only_after_its_transactions_keep_failing() {
+    fn resource_is_skipped_only_if_its_transactions_fail_repeatedly() {
         let (mut stall, begun, vm) =
             (Stall::default(), Instant::now(), Target::new(VmId::from_bytes([1; 16])));
         let mut round = |second, refused: Option<&str>| {

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sha1_identity_matches_reference_vector() {
+    fn sha1_digest_of_a_user_and_password_equals_the_known_value() {
         assert_eq!(DigestAlgorithm::Sha1.identity("u:p"), "u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=");
     }
 

@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn configured_and_empty_ensemble_names_are_accepted() {
+    fn ensemble_name_is_accepted_if_it_is_configured_or_empty_or_if_no_names_are_configured() {
         let names = BTreeSet::from(["blue".into(), "green".into()]);
         assert!(accepts_name(&names, b"blue") && accepts_name(&names, b"green") && accepts_name(&names, b""));
         assert!(!accepts_name(&names, b"red"));

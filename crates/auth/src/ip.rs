@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_match_networks_by_prefix() {
+    fn ip_acl_matches_a_client_only_if_its_address_is_within_the_network_prefix() {
         let cases = [
             ("10.1.2.3", "10.1.2.3", true),
             ("10.1.2.3", "10.1.2.4", false),

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn sasl_users_get_identities_and_match_acls() {
+    fn sasl_login_gives_the_user_an_identity_that_is_checked_against_acls() {
         let log_in = |providers: &Providers, user| {
             let mut identities = Vec::new();
             providers.add_sasl_user(user, &mut identities).map(|()| identities)
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_subjects_get_identities_and_match_acls() {
+    fn certificate_subject_becomes_an_x509_identity_that_matches_acl_entries_with_the_same_subject() {
         assert!(Providers::default().certificate_identities("CN=app").is_empty());
         let options = X509Options { super_user: Some("CN=admin".into()) };
         let providers = Providers::new(AuthOptions { x509: Some(options), ..AuthOptions::default() });

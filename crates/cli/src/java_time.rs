@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn extreme_timestamps_are_formatted() {
+    fn formatting_the_smallest_and_largest_timestamps_produces_non_empty_text() {
         for millis in [i64::MIN, i64::MAX, -1, 0] {
             assert!(!date(millis).is_empty());
             assert!(!iso(millis).is_empty());

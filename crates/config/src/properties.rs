@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn only_first_key_value_separator_is_consumed() {
+    fn separator_characters_after_the_first_separator_are_part_of_the_property_value() {
         for (file, key, value) in [
             ("a==b", "a", "=b"),
             ("a=:b", "a", ":b"),
@@ -417,7 +417,7 @@ mod tests {
         }
 
         #[test]
-        fn special_characters_round_trip_or_are_rejected(text in "[a-c=: \\\\#!u0-9\r\n\t\u{c}]{0,80}") {
+        fn properties_text_with_special_characters_is_either_read_back_unchanged_or_rejected(text in "[a-c=: \\\\#!u0-9\r\n\t\u{c}]{0,80}") {
             check_read_back(text.as_bytes())?;
         }
 

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_to_an_external_address_is_not_local() {
+    fn console_request_from_loopback_is_not_local_if_it_was_sent_to_an_external_address() {
         let (headers, sidecar) = (headers(&[("host", "localhost")]), IpAddr::from([127, 0, 0, 6]));
         assert!(!is_local(&headers, sidecar, Some([10, 0, 0, 1].into())));
         assert!(!is_local(&headers, sidecar, None));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_identities_are_recognised() {
+    fn ip_identity_counts_as_loopback_only_if_its_address_is_a_loopback_address() {
         for (id, expected) in [("127.0.0.6", true), ("0:0:0:0:0:0:0:1", true), ("10.0.0.1", false)] {
             let identity = Identity { scheme: "ip".to_owned(), id: id.to_owned() };
             assert_eq!(is_loopback_identity(&identity), expected, "{id}");

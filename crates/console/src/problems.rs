@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn healthy_servers_have_no_problems() {
+    fn no_problems_are_reported_for_healthy_servers() {
         let members = [Some(Role::Follower), Some(Role::Leader), Some(Role::Follower)];
         let members: Vec<_> = (1..).zip(members).map(|(id, role)| member(id, role)).collect();
         assert_eq!(problems(&server(Role::Follower), &members, Some(1), &vec![sample(5, 0); 60]), []);
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_quorum_is_reported_first() {
+    fn loss_of_quorum_is_listed_before_other_problems() {
         let members = [member(1, Some(Role::Looking)), member(2, None), member(3, None)];
         let found = problems(&server(Role::Looking), &members, None, &[]);
         assert_eq!(found[0].severity, Severity::Error);

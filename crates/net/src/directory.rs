@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_observer_with_a_wildcard_address_is_recognized() {
+    fn member_counts_as_a_wildcard_observer_only_if_it_is_an_observer_and_has_a_wildcard_address() {
         let lines = "server.1=0.0.0.0:1:2\nserver.2=0.0.0.0:1:2:observer\nserver.3=c:1:2:observer";
         let membership = watch::channel(Members::parse(lines).unwrap().into()).1;
         let directory = Directory::of_election_ports(ServerId::new(4), membership);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn kerberos_principal_uses_last_host_of_server_line() {
+    fn kerberos_principal_of_a_peer_with_several_addresses_uses_the_last_host_name() {
         let members = Members::parse("server.1=a1:2888:3888|b1:2888:3888").unwrap();
         let directory = Directory::of_quorum_ports(ServerId::new(2), watch::channel(members.into()).1);
         assert_eq!(directory.principal_host(ServerId::new(1)), Some(Host::new("b1")));

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn wildcard_address_is_dual_stack_in_any_notation() {
+    async fn listener_on_any_form_of_wildcard_address_accepts_both_ipv4_and_ipv6_connections() {
         for host in [Host::Any, Host::new("0.0.0.0"), Host::new("::")] {
             let port = bind(&Endpoint::new(host.clone(), 0), None).unwrap();
             assert!(reaches(&port, Ipv4Addr::LOCALHOST).await, "{host:?}");
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bind_falls_back_to_ipv4_without_ipv6() {
+    async fn listener_binds_to_ipv4_if_ipv6_is_unavailable() {
         let without = |address: SocketAddr| match address {
             SocketAddr::V6(_) => Err(io::Error::from(io::ErrorKind::Unsupported)),
             SocketAddr::V4(_) => bind_address(address, None),

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn reply_body_matches_the_operation() {
+    fn reply_to_each_type_of_write_contains_the_fields_defined_for_that_operation() {
         let stat = Stat { czxid: 0x0102, ..Stat::default() };
         let shown = Outcome::Stat(stat);
         let mut stat_bytes = Vec::new();

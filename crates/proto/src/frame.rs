@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn lengthen_frame_adds_to_the_length_prefix() {
+    fn lengthening_a_frame_increases_its_length_prefix_up_to_the_maximum() {
         let mut out = vec![9];
         let frame = begin_frame(&mut out);
         out.push(7);

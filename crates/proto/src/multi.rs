@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn create_kind_is_determined_by_flags() {
+    fn create_operation_in_a_multi_is_decoded_as_plain_container_or_ttl_according_to_its_flags() {
         use CreateKind::{Container, Create, Create2, Ttl};
         let bad_flags = |flags| Err(DecodeError { field: "flags", reason: DecodeReason::Unknown(flags) });
         let null_acl = Err(DecodeError { field: "acl", reason: DecodeReason::Null });

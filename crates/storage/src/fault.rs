@@ -589,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn torn_writes_end_at_sector_boundaries() {
+    fn simulated_crash_cuts_off_an_unsynced_write_only_at_a_sector_boundary() {
         let mut lens = BTreeSet::new();
         for seed in 0..100 {
             let (disk, mut file, path) = disk_with_file();

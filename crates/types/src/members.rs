@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn hierarchical_quorum_uses_group_weights() {
+    fn hierarchical_quorum_needs_a_majority_in_most_groups_and_ignores_groups_with_zero_weight() {
         let groups =
             "group.1=1:2:3\ngroup.2=4:5:6\ngroup.3=7:8:9\nweight.7=0\nweight.8=0\nweight.9=0\nversion=0";
         let members = members(9, groups);

@@ -201,7 +201,7 @@ mod tests {
 
     /// The fast check must agree with a naive one for boundary characters at every position and path length.
     #[test]
-    fn fast_path_validation_matches_naive_check_at_every_position() {
+    fn optimized_path_check_agrees_with_a_naive_check_wherever_a_special_character_appears() {
         for len in 2..30 {
             let plain = ['a'; 29];
             for at in 1..len {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn parent_of_strips_the_last_component() {
+    fn parent_path_is_the_path_without_its_last_component() {
         let cases = [("/", None), ("", None), ("a", None), ("/a", Some("/")), ("/a/b", Some("/a"))];
         for (path, expected) in cases {
             assert_eq!(parent_of(path), expected, "{path:?}");

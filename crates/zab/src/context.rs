@@ -335,7 +335,7 @@ mod tests {
     use crate::testing::disk::Disk;
 
     #[test]
-    fn epoch_is_raised_for_a_restore_only_while_the_history_ends_with_the_restored_database() {
+    fn new_epoch_must_exceed_the_restore_epoch_only_if_nothing_was_written_after_the_restore() {
         let (durable, recent, _) = Disk::default().start();
         let mut state = State::new(&durable, recent);
         state.restore_epoch = Epoch::new(70_000);

@@ -32,7 +32,7 @@ mod tests {
     }
 
     #[test]
-    fn epoch_jump_is_assumed_to_skip_a_restore_unless_the_previous_zxid_marks_a_restored_database() {
+    fn large_epoch_jump_counts_as_a_possibly_missed_restore_unless_it_starts_from_a_restored_database() {
         assert!(may_skip_restore(zxid(3, 7), zxid(3 + EPOCH_STEP, 1)));
         assert!(!may_skip_restore(zxid(3, RESTORED_COUNTER), zxid(3 + EPOCH_STEP, 1)));
         assert!(!may_skip_restore(zxid(3, 7), zxid(900, 1)));

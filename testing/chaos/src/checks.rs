@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn ephemeral_checker_reports_missing_and_leftover_znodes() {
+    fn checker_reports_ephemeral_znodes_that_disappear_too_early_or_outlive_their_session() {
         for (life, listing, faults) in [
             (life(Some(50), 40), seen(60, 61, true), 1),
             (life(Some(50), 40), seen(60, 61, false), 0),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn version_checker_reports_conflicting_values() {
+    fn checker_reports_two_reads_that_return_different_values_for_the_same_version() {
         let op = |value, version| Op {
             client: 0,
             key: 0,

@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_violation_is_detected() {
+    fn checker_detects_each_kind_of_lock_queue_and_counter_violation() {
         use Mode::{AtMost, Exclusive, Shared};
         let wrong: &[(&str, &[(&str, ContenderEvent<'_>)])] = &[
             (
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_queue_deliveries_are_tolerated_only_for_third_party_libraries() {
+    fn checker_allows_a_queue_item_to_be_delivered_twice_only_if_it_came_from_a_third_party_library() {
         let mut book = Ledger::default();
         for item in ["kazoo:1", "rust:1"] {
             book.record("a/0", ContenderEvent::Put { item, sure: true });

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ledger_rejects_conflicting_zxids_for_one_transaction() {
+    fn observing_two_different_zxids_for_the_same_transaction_is_an_error() {
         let mut ledger = Ledger::new(2);
         assert_eq!(ledger.see_zxid(Cause::Request(1), 7), Ok(()));
         assert_eq!(ledger.see_zxid(Cause::Request(1), 7), Ok(()));

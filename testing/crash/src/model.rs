@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn model_follows_znode_semantics() {
+    fn reference_model_returns_the_expected_result_for_each_znode_write() {
         let mut world = SlotModel::new(home(0), data(""), &Stat::default());
         world.apply(0, &RequestKind::Open(0));
         let write = |op| Action::Write(op);

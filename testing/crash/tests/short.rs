@@ -22,7 +22,7 @@ fn acknowledged_writes_survive_crashes() {
 /// End-to-end check that the harness detects a server that lost the tail of its transaction log.
 #[test]
 #[ignore = "needs a zabra binary in ZABRA_BIN"]
-fn truncated_log_is_detected() {
+fn crash_test_fails_when_the_transaction_log_is_deliberately_truncated() {
     let arguments = ["--rounds", "30", "--cut-log", "4000", "--fail-fast", "--discard"];
     let output = run(&arguments);
     assert!(last_line(&output).ends_with(", 1 failed"), "{output:?}");

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn inconsistent_and_implausible_times_are_flagged() {
+    fn reply_normaliser_marks_timestamps_that_are_inconsistent_or_far_from_the_current_time() {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
         let mut names = Normaliser::new(0);
         let stat = |mtime| Stat { czxid: 5, mzxid: 5, ctime: now, mtime, ..Stat::default() };

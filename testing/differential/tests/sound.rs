@@ -14,7 +14,7 @@ fn compare(args: &[&str]) -> (ExitStatus, String) {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn identical_servers_show_no_difference() {
+fn differential_test_passes_when_it_compares_two_identical_servers() {
     let (status, said) = compare(&["--ops", "300", "--seed", "2"]);
     assert!(status.success(), "{said}");
 }

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schema_walk_follows_references_and_stops_at_recursion() {
+    fn listing_the_fields_of_a_json_schema_follows_references_but_does_not_expand_recursive_ones() {
         let document = serde_json::json!({"Node": {"type": "object", "required": ["kind"], "properties": {
             "kind": {"enum": ["a"]}, "data": {}, "children": {"type": "array", "items": {"$ref": "#/Node"}},
         }}});

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_shape_lists_every_path_with_its_type() {
+    fn summary_of_a_json_document_lists_every_field_path_with_its_type() {
         let mut entries = Entries::default();
         add(&mut entries, "ls", &serde_json::json!([{"id": 1, "by": {"0x1": true}}, {"id": null}]));
         let expected = "ls $: array\nls $[]: object\nls $[].id: number\nls $[].id: null\n\

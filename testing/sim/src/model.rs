@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_at_earlier_zxids_return_earlier_state() {
+    fn model_returns_the_state_as_it_was_at_the_requested_zxid() {
         let mut model = Model::new();
         let set = Txn::SetData { path: "/a".into(), data: Some(b"y"), version: 1 };
         let close = Txn::CloseSession { paths: Some(vec!["/a/e".into()]) };

@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn blocked_link_queues_data_in_one_direction_only() {
+    fn simulated_network_delays_packets_only_in_the_direction_that_is_blocked() {
         let (mut network, mut schedule, id) = connected();
         network.block(A, B);
         network.send(&mut schedule, id, Side::Dialler, packet(1));

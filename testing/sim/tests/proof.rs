@@ -42,7 +42,7 @@ fn same_seed_produces_the_same_run() {
 }
 
 #[test]
-fn injected_bugs_are_detected() {
+fn simulator_reports_a_violation_for_each_injected_protocol_bug() {
     for sabotage in [
         Sabotage::AckBeforeFlush,
         Sabotage::CommitOutOfOrder,
@@ -59,6 +59,6 @@ fn injected_bugs_are_detected() {
 /// seed 632, that reconfiguration gives weight to a server that had none, and some voters have not received
 /// it.
 #[test]
-fn election_uses_weights_of_pending_reconfiguration() {
+fn leader_election_counts_votes_with_the_weights_of_a_pending_reconfiguration() {
     assert_eq!(run(632, Settings { regroup: true, ..Settings::default() }).violation, None);
 }

@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_multi_reply_from_the_protocol_reference_is_decoded() {
+    fn reply_decoder_reads_the_error_code_of_each_operation_in_a_failed_multi() {
         let frame = bytes(
             "00000003 0000000000000074 00000000 FFFFFFFF 00 00000000 00000000 FFFFFFFF 00 FFFFFF99 FFFFFF99
              FFFFFFFF 00 FFFFFFFE FFFFFFFE FFFFFFFF 01 FFFFFFFF",

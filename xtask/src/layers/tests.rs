@@ -51,7 +51,7 @@ fn independent_dependency_cycles_are_reported_separately() {
 }
 
 #[test]
-fn import_scan_finds_every_form_of_import() {
+fn import_scanner_detects_a_module_dependency_in_every_supported_syntax() {
     for code in [
         "use crate::b;",
         "use crate::{a::A, b::{self as other}};",
@@ -77,7 +77,7 @@ fn import_scan_finds_every_form_of_import() {
 }
 
 #[test]
-fn root_reexports_count_as_imports_of_their_source_module() {
+fn importing_an_item_reexported_by_the_crate_root_counts_as_importing_its_module() {
     for root in [
         "pub use b::B;",
         "use crate::b::{C as B};",

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn json_contains_relative_costs_and_first_nonlinear_size() {
+    fn growth_curve_json_contains_relative_costs_and_the_size_at_which_growth_stops_being_linear() {
         let json = curve(MetricKind::Cost, &[(1, Some(2.0)), (10, Some(8.0))]).json();
         assert_eq!(json["points"][1]["figures"]["us"]["cost_relative_to_smallest"], 4.0);
         assert_eq!(json["linear"]["us"]["from"], 10);

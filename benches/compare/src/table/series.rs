@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn median_handles_even_counts_and_nan() {
+    fn median_ignores_nan_and_averages_the_two_middle_values_of_an_even_sized_list() {
         assert_eq!(median(vec![3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median(vec![3.0, 1.0]), Some(2.0));
         assert_eq!(median(vec![f64::NAN, 5.0]), Some(5.0));

@@ -123,7 +123,7 @@ fn tap_device_carries_traffic_only_if_both_the_host_plan_and_the_address_record_
 }
 
 #[test]
-fn single_host_uses_no_vxlan() {
+fn network_on_a_single_host_needs_no_vxlan_tunnel() {
     let mut view = empty_view();
     place(&mut view, 2, 2, &[]);
     let layout = Layout::new(&view, (SHARED, &view.networks[&SHARED]), false).unwrap();

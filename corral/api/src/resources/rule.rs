@@ -375,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transaction_checks_that_rules_missing_from_the_cache_do_not_exist() {
+    fn creating_rules_also_checks_that_listed_rules_missing_from_the_cache_do_not_exist() {
         let [any, uncached, cached] = [1, 2, 3].map(|byte| Uuid::from_bytes([byte; 16]));
         let spec = json!({"account": any, "network": any, "source_nat": false, "created_ms": 0, "rules": [uncached, cached]});
         let spec = Versioned::new(serde_json::from_value::<PublicAddress>(spec).unwrap(), 7);

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reason_ends_with_one_full_stop() {
+    fn full_stop_is_appended_to_a_message_only_if_it_does_not_end_with_one() {
         assert_eq!([sentence("It starts."), sentence("It starts")], ["It starts."; 2]);
     }
 }

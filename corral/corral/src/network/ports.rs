@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_default_to_tcp_and_ignore_letter_case() {
+    fn port_parser_assumes_tcp_by_default_and_accepts_protocol_names_in_any_case() {
         for (text, normal) in [
             ("80", "80/tcp"),
             (" 53/UDP", "53/udp"),

@@ -300,7 +300,7 @@ fn damaged_vm_state_does_not_block_other_vms() {
 }
 
 #[test]
-fn stale_address_lease_does_not_block_other_vms() {
+fn leftover_ip_address_lease_does_not_block_jobs_for_other_vms() {
     let hosts = JoinedCloud::new();
     let (cloud, _host) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
     cloud.run_ok(&["run", "hello", "--name", "web"]);
@@ -368,7 +368,7 @@ fn down_command_waits_for_a_vm_that_is_already_stopping() {
 }
 
 #[test]
-fn copied_data_directory_is_rejected_as_second_host() {
+fn host_cannot_join_with_a_copy_of_the_data_directory_of_another_host() {
     let data = tempfile::tempdir().unwrap();
     let key = data.path().join("corral.key");
     std::fs::write(&key, corral(Path::new("/")).arg("key").output().unwrap().stdout).unwrap();

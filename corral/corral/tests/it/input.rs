@@ -26,7 +26,7 @@ fn try_key(user: &User, key: &str) -> Result<String, String> {
 }
 
 #[test]
-fn accepts_openssh_and_cloudstack_key_formats() {
+fn ssh_public_key_is_accepted_in_openssh_and_cloudstack_formats() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let admin = User::admin(&cloud);

@@ -249,7 +249,7 @@ fn vms_survive_a_corral_restart() {
 }
 
 #[test]
-fn new_cloud_runs_hello_image_without_setup() {
+fn vm_can_be_started_from_the_hello_image_in_a_new_cloud_without_any_setup() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     assert!(cloud.greeting.contains("Try: corral run hello"), "{}", cloud.greeting);

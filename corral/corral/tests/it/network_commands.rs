@@ -99,7 +99,7 @@ fn notices(cloud: &Cloud, line: &str) -> String {
 }
 
 #[test]
-fn load_balancer_is_restricted_explained_and_named_when_deleted() {
+fn cli_limits_a_load_balancer_to_given_sources_shows_its_health_and_names_it_when_it_is_deleted() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     run(&cloud, "run hello --name web");
@@ -120,7 +120,7 @@ fn load_balancer_is_restricted_explained_and_named_when_deleted() {
 }
 
 #[test]
-fn egress_rules_say_whether_they_allow_or_block() {
+fn cli_shows_whether_an_egress_rule_allows_or_blocks_traffic() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     for (name, option, action) in [("open", "", "block"), ("shut", " --closed", "allow")] {
@@ -131,7 +131,7 @@ fn egress_rules_say_whether_they_allow_or_block() {
 }
 
 #[test]
-fn network_errors_name_their_exact_cause() {
+fn rejected_network_commands_print_the_specific_reason() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     assert!(refusal(&cloud, "net create big --range 10.0.0.0/8").contains("from /16 to /29"));

@@ -132,7 +132,7 @@ fn isolated_network_is_created_used_and_deleted() {
 }
 
 #[test]
-fn nics_are_added_and_removed() {
+fn nics_can_be_added_to_and_removed_from_a_vm() {
     let (_cloud, admin, _data) = start();
     let (front, back) = (admin.create_network("name=front"), admin.create_network("name=back"));
     let twin = admin.create_network("name=twin gateway=10.1.1.1 netmask=255.255.255.0");
@@ -488,7 +488,7 @@ fn account_has_a_public_address_limit_and_cannot_be_deleted_while_it_holds_addre
 }
 
 #[test]
-fn invalid_input_is_refused_with_a_reason() {
+fn network_api_rejects_invalid_parameters_and_states_the_reason() {
     let (_cloud, admin, _data) = start();
     let network = admin.create_network("name=app");
     let (address, elsewhere) = (admin.acquire(&network), admin.deploy_in("startvm=false"));
@@ -579,7 +579,7 @@ fn only_one_of_many_concurrent_conflicting_rules_is_created() {
 }
 
 #[test]
-fn cloud_from_an_earlier_release_returns_the_same_responses_until_the_overlay_is_enabled() {
+fn cloud_created_by_an_earlier_release_offers_no_overlay_network_features_until_they_are_enabled() {
     let data = tempfile::tempdir().unwrap();
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/promises/data/e200f0f/corral/.");
     assert!(Command::new("cp").arg("-r").arg(released).arg(data.path()).status().unwrap().success());

@@ -22,7 +22,7 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn quick_start_prints_the_documented_output() {
+fn commands_in_the_quick_start_guide_print_the_documented_output() {
     // Cargo has already built the binary, and `Cloud` runs `corral up` with simulated VMs on a free port.
     let commands = blocks(QUICK_START, "sh");
     assert_eq!(commands[..2], ["cargo install --locked --path corral/corral\n", "corral up\n"]);
@@ -30,7 +30,7 @@ fn quick_start_prints_the_documented_output() {
 }
 
 #[test]
-fn networking_pages_print_the_documented_output() {
+fn commands_in_the_networking_docs_print_the_documented_output() {
     check(&blocks(NETWORKING, "sh"), &blocks(NETWORKING, "text"));
 }
 

@@ -104,7 +104,7 @@ impl TestZone {
 }
 
 #[test]
-fn placement_failure_counts_rejected_hosts_by_reason() {
+fn error_for_a_vm_that_fits_on_no_host_says_how_many_hosts_were_rejected_for_each_reason() {
     let mut zone = TestZone::new(Strategy::Spread, &[1000; 6]);
     zone.change_host(0, |host| host.alive = false);
     zone.change_host(1, |host| host.host.as_mut().unwrap().record.maintenance = true);

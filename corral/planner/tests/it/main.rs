@@ -119,7 +119,7 @@ fn vm_never_runs_on_two_hosts_at_once_and_all_jobs_finish() {
 }
 
 #[test]
-fn disk_has_one_writer_under_all_faults() {
+fn no_two_vm_instances_write_to_the_same_disk_under_all_faults() {
     for seed in 0..zabra_testkit::rounds(50) as u64 {
         let (hosts, pools) = (1 + (seed % 4) as u8, 1 + (seed % 2) as u8);
         let mut cloud = Cloud::with_pools(seed, hosts, pools, Rules::ALL);

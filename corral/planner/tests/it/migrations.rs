@@ -26,7 +26,7 @@ fn random_step_with_migrations(cloud: &mut Cloud) {
 }
 
 #[test]
-fn interrupted_migrations_keep_memory_and_disk_consistent() {
+fn vm_memory_and_disk_stay_consistent_when_migrations_are_interrupted() {
     let (runs, mut migrations) = (zabra_testkit::rounds(30), 0);
     for seed in 0..runs as u64 {
         let mut cloud = busy_cloud(seed, Rules::ALL);
@@ -38,7 +38,7 @@ fn interrupted_migrations_keep_memory_and_disk_consistent() {
 }
 
 #[test]
-fn disabling_a_migration_safety_rule_corrupts_a_disk() {
+fn simulation_detects_disk_corruption_if_a_migration_safety_rule_is_disabled() {
     for (rules, left_out) in [
         (Rules { pauses: false, ..Rules::ALL }, "VMs arrive paused"),
         (Rules { confirms: false, ..Rules::ALL }, "the handover waits until the VM has left the source"),

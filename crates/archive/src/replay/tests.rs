@@ -190,7 +190,7 @@ fn replay_target_must_be_a_logged_zxid_or_the_start_of_an_epoch() {
 }
 
 #[test]
-fn snapshot_reveals_a_log_gap_that_the_zxids_do_not_show() {
+fn replay_uses_a_snapshot_to_detect_transactions_missing_from_the_log_at_the_end_of_an_epoch() {
     let mut server = Server::new();
     server.create("/a", b"", false);
     server.log.roll().unwrap();

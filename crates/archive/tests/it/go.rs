@@ -12,7 +12,7 @@ const CHECKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/intero
 
 #[test]
 #[ignore = "needs Go and the modules that .ci/install downloads"]
-fn go_sumdb_packages_accept_our_checkpoints_and_proofs() {
+fn archive_checkpoints_and_proofs_pass_verification_by_the_go_sumdb_library() {
     let (site, server, checkpoints) = growing_pieces();
     let archive = site.open();
     let check = |proofs: &[Proof]| -> Output {

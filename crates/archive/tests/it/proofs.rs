@@ -55,7 +55,7 @@ fn proof_can_be_produced_for_every_archived_transaction_and_checkpoint() {
 }
 
 #[test]
-fn altered_and_untrusted_proofs_are_refused() {
+fn inclusion_proof_fails_verification_if_it_was_altered_or_has_no_trusted_signature() {
     let (site, server) = five_pieces(|_, _| {});
     let mut proof = site.open().prove_inclusion(zxid(0, 5), None).unwrap();
     let stranger = Signer::generate("one").unwrap().verifier();

@@ -124,7 +124,7 @@ fn server_archives_transactions_again_after_the_damaged_last_archive_file_is_del
 }
 
 #[test]
-fn deleted_start_of_the_log_is_not_mistaken_for_expired_data() {
+fn verification_reports_a_deleted_first_log_file_as_missing_instead_of_expired() {
     let (site, server) = five_pieces(|_, _| {});
     fs::remove_file(site.piece(0)).unwrap();
     assert_finds(&site, &trusting(&server, &[]), None, "piece 0 is missing");

@@ -294,7 +294,7 @@ Server { c.D required; };
 
     proptest! {
         #[test]
-        fn arbitrary_text_parses_or_reports_a_valid_line_number(
+        fn jaas_parse_errors_have_a_valid_line_number_for_arbitrary_input(
             text in "(S \\{ a required )?([a1.é{};=/*\"'\\\\$ \r\n-]|\\};){0,20}",
         ) {
             if let Err(error) = find_section(&text, "S") {

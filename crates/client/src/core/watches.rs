@@ -269,7 +269,7 @@ mod tests {
     ];
 
     #[test]
-    fn events_trigger_the_matching_watch_kinds() {
+    fn each_event_type_triggers_only_the_watches_that_apply_to_it() {
         let cases = [
             (NodeCreated, "/a/b", vec![1, 2, 4, 5, 6], vec![4, 5, 6]),
             (NodeDataChanged, "/a/b", vec![1, 2, 4, 5, 6], vec![4, 5, 6]),

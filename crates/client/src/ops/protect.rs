@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn protection_prefix_is_inserted_before_the_node_name() {
+    fn protected_node_path_has_a_guid_prefix_before_its_last_component() {
         let guid = Uuid::from_u128(0x1234);
         let mark = "_c_00000000-0000-0000-0000-000000001234-";
         let cases = [

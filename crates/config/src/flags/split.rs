@@ -131,7 +131,7 @@ mod tests {
         }
 
         #[test]
-        fn last_flag_in_variable_is_parsed_after_arbitrary_text(text in "[aD ='\"\\\\é@-]{0,20}") {
+        fn last_jvm_flag_in_an_environment_variable_is_parsed_whatever_text_precedes_it(text in "[aD ='\"\\\\é@-]{0,20}") {
             let text = format!("{text} -Dlast=1");
             prop_assert_eq!(script_variable(&text).pop(), Some("-Dlast=1".to_owned()));
             if let Ok(mut words) = java_variable(&text) {

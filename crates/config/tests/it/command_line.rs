@@ -38,7 +38,7 @@ fn command_line_flags_override_the_default_configuration() {
 }
 
 #[test]
-fn two_to_four_arguments_configure_standalone_server() {
+fn standalone_server_can_be_configured_with_command_line_arguments_instead_of_a_file() {
     let config = run(&["2182", "/nowhere/zabra"]).unwrap().config;
     assert_eq!(config.source, Source::Arguments);
     assert_eq!(config.mode, Mode::Standalone);

@@ -28,7 +28,7 @@ fn notice_kinds(loaded: &Loaded) -> Vec<NoticeKind> {
 }
 
 #[test]
-fn configuration_loads_in_every_encoding() {
+fn config_file_is_parsed_correctly_in_every_supported_text_encoding() {
     let text = "tickTime=1234\ndataDir=/nowhere/zabra\nclientPort=2181\n";
     for (form, bytes, zookeeper_accepts) in encodings(text) {
         let loaded = Config::from_bytes(Path::new("zoo.cfg"), &bytes, &Flags::default()).expect(form);

@@ -60,7 +60,7 @@ fn sample_config_file_of_kafka_is_accepted() {
 }
 
 #[test]
-fn kafka_sasl_tutorial_file_loads_with_notices() {
+fn config_from_the_kafka_sasl_tutorial_is_accepted_with_notices_about_keys_that_have_no_effect() {
     let loaded = read(
         "dataDir=/var/lib/zookeeper\nclientPort=2181\nmaxClientCnxns=0\n\
          authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n\
@@ -164,7 +164,7 @@ fn config_file_of_the_kubernetes_chart_is_accepted() {
 }
 
 #[test]
-fn legacy_config_file_is_accepted_with_notices() {
+fn legacy_config_file_is_accepted_and_its_ignored_or_risky_settings_are_reported() {
     let loaded = read(
         "tickTime=2000\ndataDir=/var/zookeeper\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n\
          traceFile=/tmp/trace\nforceSync=no\nfsync.warningthresholdms=50\nsnapCount=10000\n",

@@ -374,7 +374,7 @@ fn each_config_key_sets_the_corresponding_field_of_the_configuration() {
 }
 
 #[test]
-fn tls_keys_configure_client_and_quorum_ports_separately() {
+fn ssl_settings_apply_only_to_client_ports_and_ssl_quorum_settings_only_to_quorum_ports() {
     for (line, holds) in TLS_BOTH {
         let client = config(&format!("ssl.{line}\n"));
         assert!(holds(&client.client_tls) && !holds(&client.quorum_tls), "ssl.{line}");
@@ -454,7 +454,7 @@ fn numbers_are_parsed_as_in_java() {
 }
 
 #[test]
-fn zero_or_negative_values_disable_settings() {
+fn setting_is_disabled_or_uses_its_default_if_its_value_is_zero_or_negative() {
     let config = config(
         "snapSizeLimitInKb=0\npreAllocSize=-1\nmaxClientCnxns=-5\nclientPortListenBacklog=-1\n\
          minSessionTimeout=-1\nobserverMasterPort=-1\nznode.container.maxNeverUsedIntervalMs=0\n",

@@ -349,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcard_address_is_reached_through_loopback() {
+    fn wildcard_listen_address_is_converted_to_a_loopback_address_for_connecting() {
         for (bound, reached) in [
             ("0.0.0.0:2181", "127.0.0.1:2181"),
             ("[::]:2181", "[::1]:2181"),

@@ -35,7 +35,7 @@ fn console_data_needs_admin_login_when_client_certificates_are_required() {
 }
 
 #[test]
-fn console_data_needs_no_login_when_client_certificates_are_optional() {
+fn web_console_can_be_read_without_logging_in_when_client_certificates_are_optional() {
     TestServer::start_with(|config| tls_only(config, ClientAuth::Want)).get("node");
     let with_plain_port = TestServer::start_with(|config| {
         tls_only(config, ClientAuth::Need);
@@ -45,7 +45,7 @@ fn console_data_needs_no_login_when_client_certificates_are_optional() {
 }
 
 #[test]
-fn loopback_acl_does_not_match_dns_rebinding_or_proxied_requests() {
+fn acl_for_the_loopback_address_grants_no_access_to_requests_sent_through_a_proxy_or_dns_rebinding() {
     let running = TestServer::start(ConsoleMode::Full);
     let loopback = json!({ "scheme": "ip", "id": "127.0.0.1", "perms": "cdrwa" });
     running.import(vec![json!({ "path": "/here", "data": "old", "acl": [loopback] })]);

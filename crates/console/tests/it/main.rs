@@ -107,7 +107,7 @@ impl Drop for TestServer {
 }
 
 #[test]
-fn console_reads_need_a_login_only_from_remote_clients() {
+fn console_requires_a_login_for_reading_only_if_the_client_is_remote() {
     let running = TestServer::start(ConsoleMode::Full);
     let status = |headers: &[(&str, &str)]| running.request("GET", "/api/v1/server", headers, &Value::Null).0;
     assert_eq!(status(&[]), 200);
@@ -294,7 +294,7 @@ fn search_and_export_skip_unreadable_subtrees() {
 }
 
 #[test]
-fn sessions_and_lost_connections_are_listed() {
+fn console_api_lists_sessions_and_lost_client_connections() {
     let running = TestServer::start(ConsoleMode::Full);
     let (client, connected) = RawClient::connect(running.clients(), 10_000).unwrap();
     let id = format!("{:#x}", connected.session);

@@ -147,7 +147,7 @@ fn operations_on_stopped_server_fail_with_not_running() {
 }
 
 #[test]
-fn short_tick_time_allows_short_sessions() {
+fn session_timeout_can_be_as_low_as_20_ms_when_tick_time_is_10_ms() {
     let server = Server::builder().tick_time(Duration::from_millis(10)).start_blocking().unwrap();
     let (raw, connected) = zabra_testkit::RawClient::connect(server.address(), 1).unwrap();
     assert_eq!(connected.timeout_ms, 20);

@@ -386,7 +386,7 @@ fn watches_are_added_checked_and_removed() {
 /// The expected events depend on the fixture's zxids: the first znode is created with zxid 1, the second with
 /// zxid 2, and so on.
 #[test]
-fn set_watches_restores_watches_or_sends_missed_events() {
+fn set_watches_request_either_restores_each_watch_or_triggers_the_event_that_the_client_missed() {
     use EventType::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
     const DATA: usize = 0;
     const EXISTS: usize = 1;

@@ -212,7 +212,7 @@ mod tests {
     use zabra_proto::read_touches;
 
     #[test]
-    fn ping_reply_is_split_to_fit_the_size_limit() {
+    fn learner_splits_its_ping_reply_into_several_packets_if_it_lists_too_many_sessions() {
         let zxid = Zxid::from_raw(-7);
         let sessions =
             |count: i64| -> Vec<_> { (0..count).map(|n| (SessionId::from_raw(n), 4000)).collect() };

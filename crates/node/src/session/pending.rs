@@ -123,7 +123,7 @@ mod tests {
     /// The closeSession transaction of an expired session has xid 0. It must not be mistaken for the response
     /// to a client request with xid 0.
     #[test]
-    fn leader_initiated_transactions_match_no_client_request() {
+    fn session_transaction_created_by_the_leader_is_not_mistaken_for_the_result_of_a_pending_request() {
         for (op, kind, answers) in [
             (OpCode::Create, TxnType::CloseSession, false),
             (OpCode::Create, TxnType::CreateSession, false),

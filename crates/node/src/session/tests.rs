@@ -120,7 +120,7 @@ fn request_fails_with_session_moved_if_another_server_owns_the_session() {
 }
 
 #[test]
-fn local_session_cannot_move_or_own_ephemerals_until_upgraded() {
+fn local_session_cannot_move_to_another_server_or_own_ephemeral_nodes_until_it_becomes_global() {
     use KeeperError::{EphemeralOnLocalSession, SessionExpired};
     let mut sessions = tracker().with_local_sessions(true);
     let id = sessions.create_local(250, at(0));
@@ -153,7 +153,7 @@ fn local_session_cannot_move_or_own_ephemerals_until_upgraded() {
 }
 
 #[test]
-fn learner_reports_sessions_active_since_last_report() {
+fn learner_reports_only_the_sessions_that_were_active_since_its_previous_report() {
     let mut sessions = tracker();
     let [a, b, c, local] = [1, 2, 3, 4].map(SessionId::from_raw);
     sessions.track(local, 250, at(0));

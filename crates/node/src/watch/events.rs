@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_delivered_only_with_read_permission() {
+    fn watch_events_are_sent_only_to_clients_that_have_read_permission() {
         let alice = AclList::encode_entries(&[Acl::new(Perms::ALL, "digest", "alice:x")]);
         let alice = AclList::from_encoded(&alice).unwrap();
         for skip_acl in [false, true] {
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn delivered_frame_is_a_length_prefixed_watch_event() {
+    fn watch_event_is_sent_to_the_client_with_a_length_prefix() {
         let mut world = World::new();
         world.watch(3, WatchKind::Data, "/x");
         let clients = world.create("/x");

@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ancestor_search_matches_naive_check(watched in proptest::collection::vec(path(), 0..30), path in path()) {
+        fn lookup_of_recursive_watches_on_ancestors_finds_the_same_watches_as_a_linear_scan(watched in proptest::collection::vec(path(), 0..30), path in path()) {
             let mut recursive = RecursiveWatches::default();
             for (conn, path) in watched.iter().enumerate() {
                 recursive.add(path, conn as u32);

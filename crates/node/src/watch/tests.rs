@@ -34,7 +34,7 @@ fn trigger(table: &mut WatchTable, what: Trigger, path: &str) -> (Vec<u32>, Fire
 /// Checks, for each kind of watch, which changes to the watched znode or its descendants trigger it, and
 /// whether it stays registered afterwards.
 #[test]
-fn each_watch_kind_receives_its_events() {
+fn each_kind_of_watch_fires_only_for_the_changes_that_it_covers() {
     use Trigger::{Children, Data, Deleted};
     use WatchKind as K;
     let rows: &[(WatchKind, Trigger, &str, bool, bool)] = &[
@@ -72,7 +72,7 @@ fn each_watch_kind_receives_its_events() {
 
 /// A connection gets one event, regardless of how many matching watches it has on the node and its ancestors.
 #[test]
-fn connection_is_notified_once_per_event() {
+fn connection_with_several_matching_watches_is_notified_only_once_per_event() {
     let mut table = WatchTable::default();
     for kind in ALL_KINDS {
         table.add("/a/b", ConnId::new(1), kind);
@@ -275,7 +275,7 @@ fn step() -> impl Strategy<Value = WatchOp> {
 
 proptest! {
     #[test]
-    fn watch_table_matches_zookeeper_model(steps in proptest::collection::vec(step(), 1..60)) {
+    fn watch_table_behaves_like_a_model_of_zookeeper_under_random_operations(steps in proptest::collection::vec(step(), 1..60)) {
         let (mut table, mut model) = (WatchTable::new([5, 6]), Model::default());
         for step in &steps {
             match step {

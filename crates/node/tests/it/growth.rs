@@ -148,7 +148,7 @@ fn large_multi_checks_a_long_acl_only_once() {
 /// Closes a session with so many ephemeral znodes that only a tenth of their paths fit in the closeSession
 /// transaction.
 #[test]
-fn close_session_deletes_more_ephemerals_than_its_transaction_can_list() {
+fn closing_a_session_deletes_all_its_ephemeral_nodes_even_if_their_paths_do_not_fit_in_one_transaction() {
     let _guard = lock_measurements();
     const NODES: usize = 20_000;
     let mut world = World { limit: FieldLimit(92_000), ..World::new() };

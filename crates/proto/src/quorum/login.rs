@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn non_login_bytes_and_invalid_packets_are_rejected() {
+    fn login_packet_decoder_rejects_other_protocols_and_invalid_headers() {
         for first in [0, 0xff, 0x16] {
             assert_eq!(LoginPacket::is_next(&[first]), Some(false));
         }

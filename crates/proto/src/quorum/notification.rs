@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn notification_format_is_detected_by_length() {
+    fn election_notification_decoder_chooses_the_format_from_the_message_length() {
         let full = notification();
         let bare =
             |version, peer_epoch| Ok(Notification { version, peer_epoch, config: None, ..notification() });

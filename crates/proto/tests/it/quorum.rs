@@ -144,7 +144,7 @@ fn golden_packets() -> Vec<(&'static str, &'static str, QuorumPacket)> {
 }
 
 #[test]
-fn packets_match_zookeeper_bytes() {
+fn packets_are_encoded_to_the_same_bytes_as_in_zookeeper() {
     for (name, golden, packet) in golden_packets() {
         let golden = hex(golden);
         assert_eq!(encoded(&packet), golden, "{name}");
@@ -182,7 +182,7 @@ fn quorum_packet_bodies_from_zookeeper_can_be_decoded() {
 }
 
 #[test]
-fn election_hello_matches_zookeeper_bytes() {
+fn first_message_on_an_election_connection_is_encoded_as_in_zookeeper() {
     let golden = hex("ffffffffffff0000 0000000000000001 0000000e \"127.0.0.1:2381\"");
     let hello = ElectionHello { server: ServerId::new(1), addresses: vec!["127.0.0.1:2381".into()] };
     assert_eq!(ElectionHello::decode(&golden), Ok(Some((hello.clone(), golden.len()))));
@@ -268,7 +268,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_accepted_by_split_packet_always_decode(
+    fn quorum_packet_can_always_be_decoded_if_it_passes_the_framing_check(
         code in 0i32..25, bytes in proptest::collection::vec(prop_oneof![Just(0), Just(0xff), any::<u8>()], 0..120),
     ) {
         let bytes = [&code.to_be_bytes()[..], &bytes].concat();
@@ -279,7 +279,7 @@ proptest! {
     }
 
     #[test]
-    fn body_decoders_never_panic(data in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..40))) {
+    fn decoding_arbitrary_bytes_as_a_quorum_packet_body_never_panics(data in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..40))) {
         let data = data.as_deref();
         let _ = (LearnerInfo::decode(data), AckEpochData::decode(data), ForwardedRequest::decode(data));
         let _ = (RevalidateRequest::decode(data), RevalidateReply::decode(data), read_protocol_version(data));

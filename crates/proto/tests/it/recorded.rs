@@ -52,7 +52,7 @@ fn is_quorum(path: &Path) -> bool {
 }
 
 #[test]
-fn recorded_packets_round_trip() {
+fn recorded_quorum_packets_are_unchanged_after_decoding_and_encoding() {
     let mut kinds = BTreeSet::new();
     for (path, lines) in fixtures().iter().filter(|(path, _)| is_quorum(path)) {
         for (number, line) in lines.iter().enumerate().filter(|(_, line)| line.what != "DATABASE") {
@@ -144,7 +144,7 @@ fn check_request(request: &ForwardedRequest<'_>, at: &str) {
 }
 
 #[test]
-fn recorded_streams_split_at_packet_boundaries() {
+fn recorded_quorum_traffic_is_split_into_the_original_packets() {
     for (path, lines) in fixtures().iter().filter(|(path, _)| is_quorum(path)) {
         for side in [true, false] {
             let mut sent = lines.iter().filter(|line| line.from_initiator == side).peekable();

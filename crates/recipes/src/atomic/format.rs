@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encodings_match_curator_and_kazoo() {
+    fn numbers_are_encoded_in_the_same_formats_as_in_curator_and_kazoo() {
         assert_eq!(Int32::encode(-2)[..], [0xff, 0xff, 0xff, 0xfe]);
         assert_eq!(Int64::encode(0x0102_0304_0506_0708)[..], [1, 2, 3, 4, 5, 6, 7, 8]);
         assert_eq!(DecimalInt::encode(-12), "-12");
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn decode_rejects_invalid_data() {
+    fn number_decoders_reject_truncated_or_malformed_data() {
         assert_eq!(Int32::decode(&[1, 2, 3]), None);
         assert_eq!(Int32::decode(&[0, 0, 0, 7, 9]), Some(7));
         assert_eq!(Int64::decode(&[0; 7]), None);

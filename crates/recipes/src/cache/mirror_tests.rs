@@ -352,7 +352,7 @@ fn cache_of_the_root_path_loads_the_root_znode_and_its_children() {
 }
 
 #[test]
-fn failed_read_emits_an_event_and_loading_continues() {
+fn cache_reports_a_failed_read_as_an_event_and_still_finishes_loading() {
     let mut mirror = Mirror::new(scope("/r", 0, usize::MAX));
     let mut contents = Contents::new();
     mirror.begin(&contents);

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn dropped_listeners_are_removed() {
+    fn cache_removes_the_event_queue_of_a_listener_that_was_dropped() {
         let mut outlets = ListenerQueues::new(10);
         drop(outlets.open([]));
         outlets.publish(&CacheEvent::Resumed);

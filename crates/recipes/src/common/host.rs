@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn local_address_matches_the_route_to_the_server() {
+    fn local_address_used_to_reach_a_loopback_server_is_the_loopback_address() {
         assert_eq!(address_towards(SocketAddr::from(([127, 0, 0, 1], 2181))).as_deref(), Some("127.0.0.1"));
     }
 }

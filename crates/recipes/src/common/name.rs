@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_names_match_curator_and_kazoo() {
+    fn lock_node_names_have_the_same_format_as_in_curator_and_kazoo() {
         let curator = protected("lock-");
         assert_eq!((curator.len(), &curator[..3], &curator[39..]), (45, "_c_", "-lock-"));
         let kazoo = kazoo("__lock__");

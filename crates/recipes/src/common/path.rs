@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn path_helpers_handle_root_and_nested_paths() {
+    fn root_and_nested_paths_are_split_and_joined_correctly() {
         let cases: &[(&str, &[&str])] = &[("/", &[]), ("/a", &["/a"]), ("/a/b/c", &["/a", "/a/b", "/a/b/c"])];
         for (path, expected) in cases {
             assert_eq!(prefixes(path).collect::<Vec<_>>(), *expected, "{path}");

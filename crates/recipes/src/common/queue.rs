@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_contender_is_blocked_only_by_conflicting_children() {
+    fn new_lock_request_is_blocked_only_by_existing_lock_znodes_that_conflict_with_it() {
         let table: &[(Rule, &[&str], bool)] = &[
             (Rule::Exclusive, &[], false),
             (Rule::Exclusive, &["notes"], false),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn contender_waits_for_nearest_earlier_conflicting_contender() {
+    fn lock_request_waits_for_the_closest_earlier_request_that_conflicts_with_it() {
         const A: &str = "_c_z-lock-0000000001";
         const B: &str = "b__lock__0000000002";
         const C: &str = "_c_a-lock-0000000003";

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn json_matches_curator_byte_for_byte() {
+    fn service_instance_is_serialized_to_the_same_json_bytes_as_in_curator() {
         for (name, golden, instance) in recorded() {
             assert_eq!(instance.to_json(), golden.as_bytes(), "{name}");
         }

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn payload_is_written_in_jackson_format() {
+    fn service_payload_is_serialized_in_the_json_format_of_the_jackson_library() {
         for (payload, written) in [
             (Payload::from("text"), json!("text")),
             (Payload::from(json!(42)), json!(42)),

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn least_loaded_strategy_prefers_the_reported_load_to_the_use_count() {
+    fn least_loaded_strategy_chooses_the_instance_by_reported_load_before_comparing_use_counts() {
         let load = |instance: &ServiceInstance| match instance.id.as_str() {
             "not-a-number" => -f64::NAN,
             _ => instance.payload.as_ref().and_then(|payload| payload.get().ok()).unwrap_or(f64::NAN),

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn reentrant_mutex_owner_handle_counts_as_busy_while_it_has_clones() {
+    async fn reentrant_mutex_owner_is_reported_as_busy_while_a_clone_of_it_exists() {
         let client = zabra_client::Client::builder().start("127.0.0.1:1").unwrap();
         let owner = ReentrantMutex::new(Mutex::new(&client, "/lock").unwrap()).owner();
         assert!(!owner.is_busy());

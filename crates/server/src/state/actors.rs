@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn client_is_reported_as_unknown_once_too_many_identity_changes_are_recorded() {
+    fn author_of_a_transaction_is_unknown_once_the_limit_on_recorded_identity_changes_is_reached() {
         let mut actors = Actors::default();
         actors.record(SESSION, zxid(1, 1), &from("10.0.0.1"), || None);
         actors.runs = RUNS_MAX;

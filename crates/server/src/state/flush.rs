@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn parallel_fanout_sends_to_each_connection_once() {
+    async fn each_connection_receives_its_bytes_once_when_connections_are_flushed_in_parallel() {
         let (waker, wakes) = Flusher::new();
         let sender = tokio::spawn(wakes.run());
         let table = Connections::default();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_flush_wakes_only_connection_tasks_that_are_not_idle() {
+    async fn large_flush_writes_directly_to_idle_connections_and_wakes_the_tasks_of_busy_ones() {
         let (waker, wakes) = Flusher::new();
         let table = Connections::default();
         let mut touched = ConnsToFlush::default();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reply_is_not_delayed_by_watch_events() {
+    async fn reply_is_sent_without_waiting_for_watch_events_to_be_sent_to_other_connections() {
         let (waker, wakes) = Flusher::new();
         let table = Connections::default();
         let (writer, mut client) = connected(&table).await;

@@ -239,7 +239,7 @@ mod tests {
 
     /// The consumer thread repeatedly blocks on the empty queue, so a lost wake-up would hang this test.
     #[test]
-    fn starting_the_queue_always_wakes_an_idle_log_thread() {
+    fn idle_log_thread_always_wakes_up_when_queued_writes_are_submitted() {
         let queue = Arc::new(LogQueue::default());
         let taken = Arc::new(Mutex::new(Vec::new()));
         let thread = std::thread::spawn({

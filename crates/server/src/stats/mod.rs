@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn metrics_are_listed_under_their_names() {
+    fn recorded_metric_can_be_found_by_name_in_the_list_of_server_metrics() {
         let stats = ServerStats::default();
         stats.fsynctime.record(7);
         let (_, meter) = stats.metrics().find(|&(name, _)| name == "fsynctime").unwrap();

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_estimate_each_paths_share_of_requests() {
+    fn path_sampler_estimates_the_percentage_of_requests_that_each_path_receives() {
         for (turns, share) in [
             (&[("/a", 1), ("/b", 1), ("/a", 1), ("/c", 1)][..], 50),
             // The operations of a large multi arrive in one batch.
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn sampling_rate_recovers_after_burst() {
+    fn path_sampler_raises_its_sampling_rate_again_after_a_burst_of_requests_ends() {
         let (sampler, start) = (PathSampler::default(), Instant::now());
         sampler.start(start);
         simulate_requests(&sampler, start, 2, 1_000_000, &[("/burst", 1)]);

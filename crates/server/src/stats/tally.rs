@@ -196,7 +196,7 @@ mod tests {
     use crate::stats::{Sizes, Span};
 
     #[test]
-    fn batched_stats_match_recording_each_request_directly() {
+    fn request_statistics_are_the_same_whether_recorded_in_a_batch_or_one_at_a_time() {
         let stats = ServerStats::default();
         let mut tally = Tally::new(&stats);
         for (latency, len) in [(0, 20), (0, 16), (3, 90), (3, 90), (0, 40)] {

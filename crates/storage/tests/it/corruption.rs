@@ -103,7 +103,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn corrupt_log_can_be_loaded_either_directly_or_after_a_repair(harms in proptest::collection::vec(corruption(), 1..4), split in 1..20i64) {
+    fn corrupted_log_either_loads_as_it_is_or_loads_after_a_repair(harms in proptest::collection::vec(corruption(), 1..4), split in 1..20i64) {
         let disk = FaultDisk::new();
         let dir = Path::new(DIR);
         let mut bytes = log_bytes(20 + split);

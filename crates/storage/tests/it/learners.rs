@@ -164,7 +164,7 @@ fn searching_the_log_detects_that_transactions_were_purged() {
 }
 
 #[test]
-fn log_reader_detects_purge_after_sync_point_was_located() {
+fn log_reader_reports_an_error_if_its_starting_position_was_purged_after_being_found() {
     let disk = whole_server(&[1, 6, 13, 20], &[0, 3, 14, 16, 21]);
     let dirs = recover_options().dirs;
     let read = |disk: &FaultDisk, after| {
@@ -184,7 +184,7 @@ fn log_reader_detects_purge_after_sync_point_was_located() {
 }
 
 #[test]
-fn log_reader_detects_purge_of_all_requested_transactions() {
+fn log_reader_fails_if_the_requested_transactions_have_been_purged() {
     let disk = whole_server(&[1, 6, 13, 20], &[0, 3, 14, 16, 21]);
     let dirs = recover_options().dirs;
     let read = |disk: &FaultDisk, before| {
@@ -244,7 +244,7 @@ fn reading_a_range_of_the_log_ignores_a_partially_written_entry_after_that_range
 }
 
 #[test]
-fn log_being_written_is_readable_up_to_the_flushed_zxid() {
+fn flushed_transactions_can_be_read_while_the_log_is_still_being_written() {
     let disk = crate::common::disk_with_dir();
     let payloads = history_at(&ZXIDS);
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -303,7 +303,7 @@ fn recovery_loads_recent_history_into_memory() {
 }
 
 #[test]
-fn in_memory_history_stops_at_log_gap_before_the_snapshot() {
+fn recovery_loads_only_the_transactions_after_a_log_gap_into_the_in_memory_history() {
     let disk = whole_server(&[1, 6, 13, 16, 20], &[22]);
     let dir = Path::new(DIR);
     disk.remove(&dir.join(format!("log.{:x}", nth(16).raw()))).unwrap();

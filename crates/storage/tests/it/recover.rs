@@ -224,7 +224,7 @@ fn recovery_rejects_unusable_data_directories() {
 }
 
 #[test]
-fn recovery_from_logs_alone_requires_snapshot_trust_empty_setting() {
+fn recovery_without_a_snapshot_fails_unless_snapshot_trust_empty_is_enabled() {
     let (disk, payloads) = server_with(9, &[1], &[]);
     let error = run(&disk, &one_dir()).unwrap_err();
     assert!(matches!(error, RecoverError::NoSnapshot { .. }), "{error}");

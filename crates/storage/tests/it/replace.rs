@@ -351,7 +351,7 @@ fn log_truncation_and_snapshot_installation_work_with_separate_snapshot_and_log_
 }
 
 #[test]
-fn staged_restore_is_atomic_under_power_loss() {
+fn power_loss_during_a_restore_leaves_either_the_old_data_or_the_restored_data() {
     let (label, above) = (restored_zxid(Epoch::new(1)), Epoch::new(70_000));
     let mut restored = tree_of(&history_at(&OURS[..5]));
     restored.renumber(label);

@@ -218,7 +218,7 @@ mod tests {
         /// A peer controls the RSA key, the parameters and the signature, so arbitrary values must be
         /// rejected without a panic.
         #[test]
-        fn bogus_signature_is_rejected_for_arbitrary_rsa_keys(
+        fn rsa_verification_rejects_an_invalid_signature_for_any_public_key(
             modulus in prop::collection::vec(any::<u8>(), 126..132),
             exponent in prop_oneof![Just(vec![1, 0, 1]), prop::collection::vec(any::<u8>(), 0..200)],
             salt in prop::option::of(0..200_usize),

@@ -97,7 +97,7 @@ fn settings_that_prevent_client_handshakes_produce_warnings() {
 }
 
 #[test]
-fn oversized_ca_list_does_not_break_the_handshake() {
+fn tls_handshake_succeeds_when_the_trust_store_has_too_many_cas_to_advertise() {
     use base64::Engine as _;
 
     let template = CertificateDer::from_pem_file(fixture("certificates/name-long.pem")).unwrap();

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tail_returns_last_log_lines() {
+    fn excerpt_of_a_server_log_contains_its_last_twelve_lines() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("server.log");
         assert!(tail(&path).contains("cannot be read"));

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn unrelated_directories_and_conflicting_options_are_rejected() {
+    fn opening_a_local_cluster_fails_if_the_directory_has_unrelated_files_or_the_options_conflict_with_it() {
         let temp = tempfile::tempdir().unwrap();
         assert!(text_of(Layout::open(temp.path())).contains("holds no ensemble"));
         assert!(text_of(Layout::open(&temp.path().join("none"))).contains("holds no ensemble"));

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn unresponsive_running_process_is_shown_as_starting() {
+    fn server_is_shown_as_starting_if_its_process_is_running_but_unreachable() {
         let (layout, _) = ensemble(&["leader"]);
         let row = StatusRow::new(
             &layout.members[0],

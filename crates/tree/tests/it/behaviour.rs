@@ -108,7 +108,7 @@ impl ChangeSink for RecordingSink {
 }
 
 #[test]
-fn changes_are_reported_in_order_with_current_acls() {
+fn tree_reports_znode_changes_in_order_together_with_the_acls_in_effect_at_each_change() {
     let mut bench = new_test_tree();
     let read = AclList::encode_entries(&[Acl::new(Perms::READ, "ip", "::1")]);
     let read = AclList::from_encoded(&read).unwrap();
@@ -339,7 +339,7 @@ fn write_under_nested_quotas_counts_only_towards_the_deepest_quota() {
 /// Any client can create a quota on the root znode or a quota with unparsable text, and both crash a
 /// ZooKeeper server. Zabra must tolerate both.
 #[test]
-fn invalid_quota_nodes_are_tolerated() {
+fn invalid_quota_limits_are_ignored_and_invalid_usage_counts_are_recomputed() {
     let mut bench = new_test_tree();
     bench.create("/zookeeper/quota/zookeeper_limits", b"count=1,bytes=1");
     bench.create("/zookeeper/quota/zookeeper_stats", b"");
@@ -414,7 +414,7 @@ fn digests_are_recorded_and_are_compared_unless_the_tree_is_from_a_fuzzy_snapsho
 }
 
 #[test]
-fn digests_are_skipped_while_tree_is_marked_fuzzy() {
+fn tree_skips_digest_checks_while_it_is_marked_as_fuzzy() {
     let mut bench = new_test_tree();
     bench.tree.mark_fuzzy();
     for _ in 0..200 {
@@ -616,7 +616,7 @@ fn children_of_a_large_znode_are_listed_correctly_while_they_are_added_and_delet
 /// A znode is deleted and recreated after the snapshot has already written it. The new znode is stored in a
 /// position that the snapshot has yet to scan, but the path must not be written twice.
 #[test]
-fn path_recreated_during_snapshot_is_written_once() {
+fn znode_that_is_deleted_and_recreated_while_a_snapshot_is_written_appears_in_it_only_once() {
     let mut bench = new_test_tree();
     bench.create("/a", b"");
     bench.create("/a/x", b"");

@@ -86,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn snapshot_of_idle_tree_loads_as_same_tree(wishes in proptest::collection::vec(any_operation(), 0..80), zookeeper_order: bool) {
+    fn snapshot_taken_without_concurrent_writes_is_loaded_as_an_identical_tree(wishes in proptest::collection::vec(any_operation(), 0..80), zookeeper_order: bool) {
         let history = History::of(&wishes);
         check_fuzzy_snapshot(&history, wishes.len(), &[(0, 100)], zookeeper_order);
     }

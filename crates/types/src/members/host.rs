@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_parsed_and_displayed() {
+    fn endpoints_are_displayed_with_brackets_around_ipv6_addresses_and_wildcard_hosts_are_recognized() {
         for (text, shown) in [
             ("10.0.0.1", "10.0.0.1:2181"),
             ("::1", "[::1]:2181"),

@@ -15,7 +15,7 @@ use crate::testing::script::{self, Command, ScriptZxid, World};
 use crate::{Membership, Output};
 
 #[test]
-fn election_scripts_match_recorded_output() {
+fn scripted_election_scenarios_produce_the_expected_output() {
     script::run_folder("election", Ensemble::default);
 }
 

@@ -62,7 +62,7 @@ fn zookeeper_server_becomes_leader_as_soon_as_it_receives_the_deciding_vote() {
 }
 
 #[test]
-fn observer_sends_a_vote_without_a_candidate() {
+fn observer_starts_an_election_by_sending_a_vote_that_names_no_candidate() {
     let (_, out) = server(4).call(at(0), |election, ctx| election.begin(ctx));
     let vote = Notification {
         zxid: Zxid::from_raw(i64::MIN),
@@ -168,7 +168,7 @@ fn server_reports_the_looking_state_between_losing_its_role_and_starting_an_elec
 /// Votes cast before a membership change must not elect a leader when the timer that waits for better votes
 /// expires.
 #[test]
-fn abandoned_election_round_elects_no_leader_on_timeout() {
+fn server_that_left_an_election_does_not_choose_a_leader_when_the_timeout_passes() {
     let mut server = server(3);
     server.call(at(0), |election, ctx| election.begin(ctx));
     let (elected, _) = server.call(at(1), |election, ctx| election.handle(ctx, id(2), &looking(id(3), 1)));
@@ -268,7 +268,7 @@ proptest! {
     /// Whatever notifications arrive and in whatever order, the election must not panic, leave an expired
     /// deadline unhandled, send a message to its own server, or return a result that contradicts its state.
     #[test]
-    fn arbitrary_events_preserve_election_invariants(own in 1..=4_i64, missing: bool, happenings in prop::collection::vec(any_event(), 1..60)) {
+    fn election_invariants_hold_after_any_sequence_of_events(own in 1..=4_i64, missing: bool, happenings in prop::collection::vec(any_event(), 1..60)) {
         let zxid = if missing { Zxid::NONE } else { Zxid::from_raw(2) };
         let mut server = Server::new(id(own), &members(1..=3, [4]).into(), durable(1, zxid));
         let mut now = at(0);

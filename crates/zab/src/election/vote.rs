@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn vote_agreement_depends_on_server_state_and_version() {
+    fn fields_that_must_match_for_two_votes_to_agree_depend_on_server_state_and_protocol_version() {
         let cast = |vote, state, version| CastVote { vote, state, version };
         let (looking, following) = (ServerState::Looking, ServerState::Following);
         let a = vote(3, 5, 1, 1);

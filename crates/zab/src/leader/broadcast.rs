@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_point_is_the_zxid_persisted_by_a_majority() {
+    fn leader_commits_the_highest_zxid_that_a_majority_has_persisted() {
         for (places, expected) in [
             (&[9][..], 9),
             (&[9, 0, 0], 2),
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_point_respects_groups_and_weights() {
+    fn leader_commits_the_highest_zxid_acknowledged_by_a_quorum_of_weighted_groups() {
         let mut members = members(1..=6, []);
         members.groups =
             [(1, [1, 2].map(id).into()), (2, [3, 4].map(id).into()), (3, [5, 6].map(id).into())].into();

@@ -21,7 +21,7 @@ use crate::testing::{id, members, options};
 use crate::{Durable, LinkId, Membership, Options, Output, Role, StoreOp, SyncToken, Ticket};
 
 #[test]
-fn leader_scripts_match_recorded_output() {
+fn leader_produces_the_recorded_output_in_each_scripted_scenario() {
     script::run_folder("leader", LeaderWorld::default);
 }
 

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn sync_method_depends_on_the_learners_last_zxid() {
+    fn leader_chooses_diff_trunc_or_snap_based_on_the_last_zxid_of_the_learner() {
         let history = history();
         // (committed zxid, learner's last zxid, expected choice)
         for (committed, last, choice) in [

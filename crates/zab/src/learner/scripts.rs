@@ -16,7 +16,7 @@ use crate::testing::{self, trace};
 use crate::{Input, LinkId, Output, Peer};
 
 #[test]
-fn sync_scripts_match_recorded_output() {
+fn learner_produces_the_recorded_output_in_each_scripted_sync_scenario() {
     script::run_folder("sync", LearnerWorld::default);
 }
 

@@ -348,7 +348,7 @@ proptest! {
     #![proptest_config(super::tests::config(200))]
 
     #[test]
-    fn arbitrary_messages_preserve_peer_invariants(
+    fn peer_keeps_its_invariants_when_it_receives_arbitrary_messages(
         epoch in 1..3u32,
         len in 0..5u32,
         is_missing: bool,

@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn added_server_uses_its_own_host_name_in_client_address() {
+    fn generated_server_line_for_an_added_pod_uses_the_host_name_of_that_pod_as_its_client_address() {
         let named = variables(&[("ZOO_SERVERS", "server.1=zoo-0.zoo:2888:3888;zoo-0.zoo:2181")]);
         assert_eq!(
             stateful_set_member(&named, "zoo-3").unwrap().line,

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_in_either_env_file_prevent_startup() {
+    fn startup_is_refused_if_zookeeper_env_sh_or_java_env_sets_an_access_control_flag() {
         let flags = "# Access\nSERVER_JVMFLAGS=\"-Dzookeeper.enforce.auth.enabled=true\"\n";
         let utf16: Vec<_> = format!("\u{feff}{flags}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for name in ["zookeeper-env.sh", "java.env"] {

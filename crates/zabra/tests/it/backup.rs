@@ -322,7 +322,7 @@ fn history_command_lists_the_changes_that_clients_made() {
 }
 
 #[test]
-fn recorded_data_directories_are_backed_up_and_restored() {
+fn data_directory_fixture_can_be_backed_up_and_restored_into_a_running_server() {
     let mut rig = Rig::new();
     let source = format!("{FIXTURES}/datadir-plain");
     let nodes = rig.json(&["backup", "zk.backup", "--from", &source])["nodes"].as_u64().unwrap();
@@ -398,7 +398,7 @@ fn restore_rejected_by_the_rate_limit_reports_that_reason_even_if_the_upload_is_
 }
 
 #[test]
-fn a_restore_needs_proof_of_origin_and_names_the_backup() {
+fn restoring_a_backup_of_unverified_origin_requires_force_and_shows_where_it_was_taken() {
     let old = Rig::new();
     old.create("/theirs", "");
     let file = old.dir.path().join("old.backup").display().to_string();
@@ -416,7 +416,7 @@ fn a_restore_needs_proof_of_origin_and_names_the_backup() {
 }
 
 #[test]
-fn a_log_that_ends_inside_a_record_gives_a_warning() {
+fn backup_command_warns_if_the_transaction_log_ends_in_the_middle_of_a_record() {
     let mut rig = Rig::new();
     rig.create("/kept", "");
     rig.create("/cut", "the middle of the record");

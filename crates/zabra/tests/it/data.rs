@@ -43,7 +43,7 @@ fn stdout(output: &Output) -> String {
 }
 
 #[test]
-fn intact_log_needs_no_repair() {
+fn repair_command_reports_nothing_to_repair_if_the_log_is_intact() {
     let dir = zookeeper_data_dir();
     let output = zabra(&["data", "repair", "--apply"], &dir);
     assert!(output.status.success());

@@ -271,7 +271,7 @@ fn every_command_rejects_invalid_server_address() {
 }
 
 #[test]
-fn refused_four_letter_word_fails_with_advice() {
+fn ask_command_fails_and_suggests_a_fix_if_the_server_refuses_the_four_letter_word() {
     let temp = TempDir::new().unwrap();
     let up = Up::start(&temp.path().join("ensemble"), &["--servers", "2", "--port-base", "0"]);
     let state = up.wait_for(|state| state["serves"] == true);

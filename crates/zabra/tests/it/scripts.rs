@@ -262,7 +262,7 @@ fn missing_config_fails_without_writing_files() {
 }
 
 #[test]
-fn scripts_apply_the_zookeeper_env_sh_and_java_env_files() {
+fn server_script_reads_settings_from_the_zookeeper_env_sh_and_java_env_files() {
     let install = Install::new("");
     let pid_file = install.dir.path().join("run/zk.pid");
     let environment = format!("ZOOPIDFILE={}\nJMXDISABLE=true\n", pid_file.display());

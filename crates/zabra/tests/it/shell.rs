@@ -386,7 +386,7 @@ fn create_reports_missing_parent_unless_parents_flag_is_set() {
 }
 
 #[test]
-fn missing_chroot_is_reported() {
+fn shell_command_fails_with_an_explanation_if_the_chroot_path_does_not_exist() {
     let server = Server::start().unwrap();
     let hosts = format!("{}/apps/one", server.connect_string());
     let told = format!("the chroot /apps/one of {hosts} does not exist");

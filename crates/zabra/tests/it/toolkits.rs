@@ -84,7 +84,7 @@ fn comparable(output: &Output) -> Vec<String> {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn log_dump_matches_zookeeper() {
+fn log_command_prints_the_same_transactions_as_the_zookeeper_tool() {
     let zookeeper = ZooKeeperInstall::require();
     for file in fixtures("log.") {
         let path = file.to_str().unwrap();
@@ -107,7 +107,7 @@ fn damaged(dir: &TempDir, name: &str) -> PathBuf {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn log_repair_matches_zookeeper() {
+fn log_command_repairs_a_damaged_log_in_the_same_way_as_zookeeper() {
     let zookeeper = ZooKeeperInstall::require();
     let cases: [(&[&str], &str); 4] =
         [(&["-r", "-y"], ""), (&["-ry", "-v"], ""), (&["--recover"], "what\nYes\n"), (&["--recover"], "n\n")];
@@ -142,7 +142,7 @@ fn log_repair_matches_zookeeper() {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn log_chop_matches_zookeeper() {
+fn log_command_truncates_a_log_at_a_zxid_in_the_same_way_as_zookeeper() {
     let zookeeper = ZooKeeperInstall::require();
     let source = fixture("log.1a");
     for zxid in ["0x1c", "32", "042"] {
@@ -208,7 +208,7 @@ fn subtree_summary_matches_zookeeper() {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn snapshot_comparison_matches_zookeeper() {
+fn comparing_two_snapshots_prints_the_same_output_as_the_zookeeper_tool() {
     let zookeeper = ZooKeeperInstall::require();
     let [old, new] = ["snapshot.18", "snapshot.35"].map(|name| fixture(name).to_str().unwrap().to_owned());
     // Ignore the lines with timings, which vary.
@@ -237,7 +237,7 @@ fn snapshot_comparison_matches_zookeeper() {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn digest_command_matches_zookeeper() {
+fn digest_command_prints_the_same_password_hashes_as_zookeeper() {
     let zookeeper = ZooKeeperInstall::require();
     let class = "org.apache.zookeeper.server.auth.DigestAuthenticationProvider";
     let users = ["super:secret", "a:b:c", "\u{e9}:\u{6f22}"];

@@ -122,7 +122,7 @@ fn crash_checker_rejects_tampered_histories() {
 }
 
 #[test]
-fn partially_applied_in_flight_multi_is_detected() {
+fn checker_detects_an_unacknowledged_multi_request_that_was_only_partly_applied() {
     let mut applied = 0;
     for seed in 0..200 {
         let (mut round, mut observed) = fake::round(seed, 12);

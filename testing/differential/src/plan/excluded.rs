@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_crash_zookeeper_are_excluded() {
+    fn generated_tests_exclude_requests_that_are_known_to_crash_zookeeper() {
         let stats = |data: Option<&[u8]>| {
             let path = paths::some("/zookeeper/quota/a/zookeeper_stats");
             Request::SetData(path, Blob(data.map(<[u8]>::to_vec)), VersionRef::Exact(-1))

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn config_key_counts_as_unrecognized_if_it_triggers_the_unknown_key_warning() {
+    fn config_key_is_classified_as_unrecognized_if_the_report_says_no_such_key() {
         let keys = Entries::parse("gone\nkept\nquiet");
         let report = "zoo.cfg:1: gone=1: no such key; did you mean done?\nzoo.cfg:2: kept=1: not a path\n";
         assert!(recognized(&keys, report).is_err());

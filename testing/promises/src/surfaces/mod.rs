@@ -90,7 +90,7 @@ mod tests {
     use crate::records::Records;
 
     #[test]
-    fn each_recorded_interface_detects_a_missing_or_changed_entry() {
+    fn compatibility_check_fails_if_an_entry_of_any_released_interface_is_missing_or_changed() {
         let records = Records::new(Path::new(env!("CARGO_MANIFEST_DIR")));
         for surface in Surface::value_variants() {
             let releases = records.read(&surface.to_string()).unwrap();

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn moving_code_and_adding_optional_parameters_is_compatible() {
+    fn moving_a_python_method_or_adding_an_optional_parameter_is_not_a_breaking_change() {
         let moved = "class Base:\n def get(self, path, watch=None, timeout=1): ...\nclass Client(Base): ...";
         assert!(is_compatible(&[("api.py", "from ._moved import Client"), ("_moved.py", moved)]));
     }

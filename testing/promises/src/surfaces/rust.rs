@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn new_items_and_non_exhaustive_variants_are_compatible() {
+    fn adding_a_public_item_or_a_variant_of_a_non_exhaustive_enum_is_not_a_breaking_change() {
         for item in [
             "pub a::Shape::Flat",
             "pub fn a::Zoo::is_empty(&self) -> bool",

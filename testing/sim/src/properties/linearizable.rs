@@ -64,7 +64,7 @@ mod tests {
     use crate::messages::OpResult;
 
     #[test]
-    fn stale_read_is_allowed_only_without_sync() {
+    fn linearizability_checker_accepts_a_stale_read_unless_it_follows_a_sync() {
         let (get, set, sync) = (
             Op::Get("/".to_owned()),
             Op::SetData { path: "/".to_owned(), data: String::new(), version: -1 },

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn standard_sync_packet_order_passes_and_other_orders_fail() {
+    fn checker_accepts_learner_sync_packets_only_in_the_order_that_the_protocol_requires() {
         let book = [
             (true, FollowerInfo, 1 << 32),
             (false, LeaderInfo, EPOCH),

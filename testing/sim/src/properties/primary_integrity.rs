@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn delivering_old_transaction_that_new_leader_lacks_is_a_violation() {
+    fn checker_reports_delivery_of_an_old_transaction_that_the_new_leader_does_not_have() {
         let mut property = PrimaryIntegrity::default();
         let seen = [leads(1, 2, &[]), broadcast(1, 2, SECOND), delivered(0, 0, SECOND), delivered(2, 0, 1)];
         assert_eq!(verdicts(&mut property, &ground_truth(), &seen), [true, true, true, false]);

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflicting_or_outdated_membership_is_a_violation() {
+    fn checker_reports_a_server_that_uses_a_conflicting_or_outdated_membership() {
         let [first, other, next] =
             ["server.1=a:1:2\nversion=1", "server.2=b:1:2\nversion=1", "server.2=b:1:2\nversion=5"]
                 .map(|text| Members::parse(text).unwrap());

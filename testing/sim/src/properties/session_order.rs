@@ -38,7 +38,7 @@ mod tests {
     use zabra_types::Xid;
 
     #[test]
-    fn session_zxids_must_not_decrease() {
+    fn checker_reports_a_violation_if_the_zxids_in_the_replies_to_a_session_decrease() {
         let (get, close) = (Op::Get("/".to_owned()), Op::Close);
         let response = |op, zxid| Observation::Response {
             session: SessionId::from_raw(1),

@@ -342,7 +342,7 @@ fn unhealthy_and_draining_members_stay_disabled_when_haproxy_is_reloaded() {
 }
 
 #[test]
-fn reload_keeps_members_down_when_none_is_healthy() {
+fn load_balancer_member_that_is_down_stays_down_after_haproxy_reloads_even_if_no_member_is_healthy() {
     let records = balanced(&[2]);
     assert!(records.haproxy(&[(2, "DOWN")]).ends_with(" disabled\n"));
     let mut known = servers(&[(2, "DOWN")]);
@@ -351,7 +351,7 @@ fn reload_keeps_members_down_when_none_is_healthy() {
 }
 
 #[test]
-fn unchecked_member_is_up_only_if_it_was_up_before_the_reload() {
+fn load_balancer_member_awaiting_a_health_check_counts_as_up_only_if_it_was_up_before_haproxy_reloaded() {
     let unchecked = format!("UP 1/2{}* INI", ",".repeat(19));
     let mut known = servers(&[(2, "UP")]);
     known.update(servers(&[(2, &unchecked), (3, &unchecked)]));
@@ -429,7 +429,7 @@ proptest! {
     }
 
     #[test]
-    fn parsers_of_program_output_accept_any_text(text in "([0-9A-Fa-f.:, \n]|UP|nameserver|\\PC){0,200}") {
+    fn parsing_arbitrary_text_as_the_output_of_network_tools_never_panics(text in "([0-9A-Fa-f.:, \n]|UP|nameserver|\\PC){0,200}") {
         let lines = text.lines().count();
         prop_assert!(haproxy::open_connections(&text).count() <= lines);
         prop_assert!(dnsmasq::resolvers(&text).len() <= lines);

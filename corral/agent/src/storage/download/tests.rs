@@ -39,7 +39,7 @@ async fn fetch(url: &str, allows: AddressFilter<'_>) -> Result<String, String> {
 }
 
 #[tokio::test]
-async fn download_address_filter_applies_to_redirect_targets() {
+async fn download_does_not_follow_a_redirect_to_a_forbidden_address() {
     let ((first, start), second) = (listen(), TcpListener::bind("127.0.0.2:0").unwrap());
     let redirect = format!("302 Found\r\nLocation: http://{}/image\r\n\r\n", second.local_addr().unwrap());
     let url = format!("http://user:word@{start}/");
@@ -63,7 +63,7 @@ async fn download_address_filter_applies_to_redirect_targets() {
 }
 
 #[tokio::test]
-async fn download_address_filter_applies_to_resolved_host_names() {
+async fn download_is_refused_if_the_host_name_resolves_only_to_disallowed_addresses() {
     let (_listener, address) = listen();
     let error = fetch(&format!("http://localhost:{}/", address.port()), &|_| false).await.unwrap_err();
     assert!(error.contains("localhost has no public address"), "{error}");

@@ -184,7 +184,7 @@ fn address_records_become_stale_if_they_are_not_written_in_the_same_transaction_
 }
 
 #[test]
-fn restoring_a_backup_reconnects_a_fenced_vm_unless_agents_remember_epochs() {
+fn vm_network_does_not_revert_to_an_older_epoch_after_a_backup_is_restored_if_agents_remember_epochs() {
     for remembers_epochs in [true, false] {
         let (mut cloud, ..) = balanced_cloud(0, 3, 3);
         cloud.fences.remembers_epochs = remembers_epochs;
@@ -246,7 +246,7 @@ fn disabling_the_address_change_counter_lets_a_lagging_gateway_use_a_freed_addre
 }
 
 #[test]
-fn omitting_the_plan_number_from_host_reports_lets_a_lagging_host_start_a_removed_gateway() {
+fn public_address_is_freed_too_early_if_hosts_do_not_report_which_plan_they_have_applied() {
     for reports_serial in [true, false] {
         let mut cloud = overlay_cloud(0, 1);
         cloud.fences.reports_serial = reports_serial;
@@ -278,7 +278,7 @@ fn disabling_the_check_for_outdated_allocations_lets_a_new_gateway_use_a_freed_a
 }
 
 #[test]
-fn disabling_connection_draining_breaks_load_balancer_connections() {
+fn simulation_detects_cut_load_balancer_connections_when_draining_is_disabled() {
     let fails = |seed: u64| {
         let (mut cloud, ..) = balanced_cloud(seed, 3, 3);
         cloud.fences.awaits_connections = false;

@@ -43,7 +43,7 @@ fn corrupt_stream(random: &mut Rng) -> Vec<u8> {
 }
 
 #[test]
-fn every_call_completes_once_despite_corrupt_replies() {
+fn client_completes_every_call_exactly_once_when_replies_are_corrupt() {
     for seed in 0..20_000 {
         let mut random = Rng::with_seed(seed);
         let options = CoreOptions { renew_expired: random.bool(), ..options() };

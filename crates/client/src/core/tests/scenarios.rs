@@ -162,7 +162,7 @@ fn client_shuts_down_on_session_expiry_if_session_renewal_is_disabled() {
 }
 
 #[test]
-fn close_succeeds_after_connection_loss() {
+fn closing_the_client_succeeds_even_if_the_connection_is_lost_before_the_reply() {
     let mut world = connected(options());
     let id = world.next_call_id();
     world.input(Input::Close(Some(id)));

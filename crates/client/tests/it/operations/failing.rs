@@ -26,7 +26,7 @@ async fn setup() -> LossySetup {
 }
 
 #[tokio::test]
-async fn lost_reply_makes_the_outcome_unknown_only_for_writes() {
+async fn lost_reply_is_reported_as_an_unknown_outcome_for_a_write_but_not_for_a_read() {
     let LossySetup { client, other, proxy, server: _server } = setup().await;
     proxy.drop_next_reply();
     let error = client.set("/n", "1").await.unwrap_err();

@@ -162,7 +162,7 @@ async fn only_the_newest_vote_is_delivered_to_a_peer_when_it_comes_online() {
 }
 
 #[tokio::test]
-async fn disconnect_and_reconnect_are_reported_immediately() {
+async fn election_port_reports_when_a_peer_disconnects_and_when_it_reconnects() {
     let ports = ports([1, 2]);
     let mut one = start(options(1, &ports));
     let mut stream = connect(ports[&1]).await;

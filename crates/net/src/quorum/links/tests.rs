@@ -307,7 +307,7 @@ fn multi_with_create2() -> Bytes {
 }
 
 #[tokio::test]
-async fn snapshots_and_log_ranges_stay_in_order_with_packets() {
+async fn learner_receives_snapshots_log_entries_and_packets_in_the_order_they_were_sent() {
     const SESSIONS: i64 = 100_000;
     let (mut leader, theirs, mut learner, ours) = pair(TestHistory::new(SESSIONS)).await;
     let snap = QuorumPacket::bare(PacketKind::Snap, zxid(SESSIONS));
@@ -343,7 +343,7 @@ async fn snapshots_and_log_ranges_stay_in_order_with_packets() {
 }
 
 #[tokio::test]
-async fn log_purge_stays_suspended_between_sending_snapshot_and_log() {
+async fn log_files_cannot_be_purged_until_both_the_snapshot_and_the_log_are_sent_to_the_learner() {
     let history = TestHistory::new(3);
     let purge = Arc::clone(&history.1);
     let mut leader = start(history, 0, 1 << 20);

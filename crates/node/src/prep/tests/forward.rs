@@ -21,7 +21,7 @@ fn undecodable_requests_are_not_forwarded() {
 
 /// A learner waits for a transaction in response to every request it forwards, even an invalid one.
 #[test]
-fn rejected_learner_request_becomes_error_transaction() {
+fn leader_proposes_an_error_transaction_when_it_rejects_a_request_from_a_learner() {
     let mut world = World::new(NodeOptions::default());
     let owner = Owner::Learner(zabra_zab::LinkId(3));
     let from = Submitter { session: BOB, xid: Xid::from_raw(9), owner, identities: &[] };

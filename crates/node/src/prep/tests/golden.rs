@@ -10,7 +10,7 @@ fn world_read() -> Vec<Acl> {
 }
 
 #[test]
-fn recorded_session_reproduces_zookeeper_digests() {
+fn replaying_recorded_requests_produces_the_same_tree_digests_as_zookeeper() {
     let mut world = World::starting_at(extended(), Zxid::from_raw(0x1_0000_0000));
     let at = prepare_context(&world.tree, &world.sessions, 0);
     let session = world.preparer.create_session(&at, ALICE, Xid::default(), 10_000).unwrap();

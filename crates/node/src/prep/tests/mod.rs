@@ -307,7 +307,7 @@ fn show(txn: &Txn<'_>) -> String {
 }
 
 #[test]
-fn exhausted_zxid_counter_fails_the_write_or_starts_a_new_epoch() {
+fn write_fails_when_an_epoch_runs_out_of_zxids_unless_epoch_rollover_is_enabled() {
     let last = Zxid::from_raw(0x3_ffff_fffe);
     let mut world = World::starting_at(NodeOptions::default(), Zxid::from_raw(0x3_ffff_fffd));
     world.prepare(ALICE, &create("/a", 0));

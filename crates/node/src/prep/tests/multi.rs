@@ -162,7 +162,7 @@ fn undecodable_multi_is_rejected_as_a_whole() {
 /// ZooKeeper validates a createTTL operation in a multi when it prepares that operation, not when it decodes
 /// the multi.
 #[test]
-fn create_ttl_in_multi_is_validated_per_operation() {
+fn create_ttl_operation_in_a_multi_request_succeeds_or_fails_depending_on_its_flags_and_acl() {
     let make = |flags, acl: Option<&[Acl]>| create_with(OpCode::CreateTtl, Some("/t"), None, acl, flags, 60);
     let cases = [
         (make(5, Some(&open())), "ttl /t 1 60"),

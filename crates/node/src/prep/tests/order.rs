@@ -111,7 +111,7 @@ fn create_request_is_validated_in_the_same_order_as_in_zookeeper() {
 }
 
 #[test]
-fn creating_server_ids_znode_requires_write_permission_on_config() {
+fn client_without_write_permission_on_the_config_znode_cannot_create_the_server_ids_znode() {
     let record = || create("/zookeeper/server-ids", 0);
     let mut world = world(NodeOptions::default());
     assert_eq!(outcome(&world.prepare(ALICE, &record())), Err(NoAuth));
@@ -119,7 +119,7 @@ fn creating_server_ids_znode_requires_write_permission_on_config() {
 }
 
 #[test]
-fn opcode_and_flags_determine_the_node_type() {
+fn type_of_a_created_znode_depends_on_the_opcode_and_flags_of_the_request() {
     let make = |op, flags| create_with(op, Some("/n"), Some(b""), Some(&open()), flags, 9);
     assert_rows(
         extended(),

@@ -61,7 +61,7 @@ async fn queue_poll_interrupted_by_connection_loss_never_loses_the_item() {
 }
 
 #[tokio::test]
-async fn finishing_item_succeeds_after_another_consumer_recreates_its_lock_node() {
+async fn completing_a_queue_item_succeeds_and_keeps_a_lock_node_that_another_consumer_recreated() {
     let server = Server::start().await.unwrap();
     let other = Client::connect(&server.connect_string()).await.unwrap();
     let wire = Wire::healthy();
@@ -146,7 +146,7 @@ async fn write_reported_as_not_applied_leaves_znodes_unchanged() {
 }
 
 #[tokio::test]
-async fn shared_value_keeps_watching_after_connect_timeout() {
+async fn shared_value_still_receives_changes_after_an_outage_longer_than_the_connect_timeout() {
     let server = Server::builder().tick_time(Duration::from_millis(50)).start().await.unwrap();
     let short = Duration::from_secs(1);
     let hasty = start_and_wait_connected(

@@ -11,7 +11,7 @@ use zabra_recipes::membership::PartyStyle;
 use zabra_recipes::persistent::{self, NodeState};
 
 #[test]
-fn blocking_cache_and_configuration_report_changes() {
+fn blocking_versions_of_the_cache_and_configuration_recipes_report_znode_changes() {
     let server = Server::start().unwrap();
     let client = Client::connect(&server.connect_string()).unwrap();
     client.create("/t", "1").wait().unwrap();

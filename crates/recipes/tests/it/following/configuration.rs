@@ -168,7 +168,7 @@ pub(crate) async fn history_records_values_and_prunes_the_oldest(world: &World) 
 }
 
 #[tokio::test]
-async fn configuration_writes_apply_once_despite_a_lost_reply() {
+async fn configuration_write_is_applied_exactly_once_even_if_its_reply_is_lost() {
     let server = Server::start().await.unwrap();
     let wire = Wire::healthy();
     let direct = server.connect_string();

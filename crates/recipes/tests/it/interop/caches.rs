@@ -7,7 +7,7 @@ use crate::support::{format_event, soon};
 
 #[tokio::test]
 #[ignore = "needs Curator"]
-async fn cache_events_match_curator() {
+async fn cache_emits_the_same_events_as_the_curator_cache() {
     let meeting = InteropSetup::with_curator().await;
     let InteropSetup { server: _server, client, peer: mut curator } = meeting;
     for kind in ["tree", "single"] {

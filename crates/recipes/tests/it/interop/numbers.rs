@@ -39,7 +39,7 @@ async fn counters_interoperate_with_curator() {
 
 #[tokio::test]
 #[ignore = "needs Curator"]
-async fn curator_sees_shared_value_changes() {
+async fn curator_client_is_notified_when_a_zabra_client_changes_a_shared_value() {
     let meeting = InteropSetup::with_curator().await;
     let InteropSetup { server: _server, client, peer: mut curator } = meeting;
     let value = SharedValue::open(&client, "/value", "ours").await.unwrap();

@@ -7,7 +7,7 @@ use crate::support::until;
 
 #[tokio::test]
 #[ignore = "needs Curator"]
-async fn discovery_interoperates_with_curator() {
+async fn zabra_and_curator_clients_discover_the_services_that_the_other_registered() {
     let meeting = InteropSetup::with_curator().await;
     let InteropSetup { server, client, peer: mut curator } = meeting;
     curator.execute(&["discovery", "/services"]).await;

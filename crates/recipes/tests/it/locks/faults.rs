@@ -105,7 +105,7 @@ async fn lock_release_started_while_the_server_is_down_completes_after_it_restar
 }
 
 #[tokio::test]
-async fn waiter_fails_when_its_client_is_closed() {
+async fn waiting_for_a_lock_fails_when_the_client_is_closed() {
     let server = Server::start().await.unwrap();
     let (ours, theirs) = (connect(&server).await, connect(&server).await);
     let guard = Mutex::new(&theirs, "/lock").unwrap().acquire().await.unwrap();
@@ -160,7 +160,7 @@ async fn mutex_stays_exclusive_and_leaks_no_znodes_despite_repeated_connection_l
 /// Checks that a session expiry passes the lock to the next contender with a greater token, and that the old
 /// holder is notified.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn session_expiry_passes_lock_to_next_waiter_with_greater_token() {
+async fn next_waiter_gets_the_lock_and_a_higher_fencing_token_when_the_session_of_the_holder_expires() {
     let server = Server::start().await.unwrap();
     let (victim, other) = (connect(&server).await, connect(&server).await);
     let mut last = None;

@@ -79,7 +79,7 @@ async fn leader_latch_can_be_configured_to_keep_leadership_while_disconnected() 
 }
 
 #[tokio::test]
-async fn closing_the_client_closes_the_latch() {
+async fn leader_latch_gives_up_leadership_when_its_client_is_closed() {
     let server = Server::start().await.unwrap();
     let (client, other) = (connect(&server).await, connect(&server).await);
     let leader = LeaderLatch::start(&client, "/leader", "one").unwrap();
@@ -111,7 +111,7 @@ async fn waiting_participant_can_close_its_latch() {
 /// A latch must keep trying to rejoin the election during an outage that outlasts the client's connect
 /// timeout (`connect_within`), because nothing would restart it if it gave up.
 #[tokio::test]
-async fn latch_rejoins_election_after_outage_exceeding_connect_timeout() {
+async fn leader_latch_becomes_leader_again_after_an_outage_longer_than_the_connect_timeout() {
     let server = Server::builder().tick_time(Duration::from_millis(50)).start().await.unwrap();
     let short = Duration::from_secs(1);
     let client = start_and_wait_connected(

@@ -33,13 +33,13 @@ async fn check_lock_with_each_reply_lost(lock: impl Fn(&Client) -> Box<dyn Lock>
 }
 
 #[tokio::test]
-async fn mutex_survives_a_lost_reply() {
+async fn mutex_still_works_when_any_one_server_reply_is_lost() {
     check_lock_with_each_reply_lost(|client| Box::new(Mutex::new(client, "/app/lock").unwrap()), "/app/lock")
         .await;
 }
 
 #[tokio::test]
-async fn write_lock_survives_a_lost_reply() {
+async fn write_lock_works_correctly_when_any_one_server_reply_is_lost() {
     check_lock_with_each_reply_lost(
         |client| Box::new(RwLock::new(client, "/app/lock").unwrap().write()),
         "/app/lock",
@@ -48,7 +48,7 @@ async fn write_lock_survives_a_lost_reply() {
 }
 
 #[tokio::test]
-async fn semaphore_survives_a_lost_reply() {
+async fn semaphore_still_works_when_any_one_server_reply_is_lost() {
     check_lock_with_each_reply_lost(
         |client| Box::new(Semaphore::new(client, "/pool", 1).unwrap()),
         "/pool/leases",

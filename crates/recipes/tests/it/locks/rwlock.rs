@@ -83,7 +83,7 @@ async fn waiting_writer_stays_blocked_when_the_holder_downgrades_to_a_read_lock(
 }
 
 #[tokio::test]
-async fn rwlock_respects_kazoo_readers_and_writers() {
+async fn read_write_lock_cannot_be_acquired_while_a_kazoo_client_holds_a_conflicting_lock() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     client.create("/lock", "").await.unwrap();

@@ -54,7 +54,7 @@ async fn semaphore_znodes_are_named_as_in_curator() {
 }
 
 #[tokio::test]
-async fn kazoo_style_semaphore_stores_lease_count_in_its_znode() {
+async fn semaphore_in_kazoo_mode_stores_the_maximum_number_of_leases_in_its_znode() {
     let server = Server::start().await.unwrap();
     let client = connect(&server).await;
     let kazoo = |leases: usize| {

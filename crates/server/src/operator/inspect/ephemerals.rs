@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matching_parents_are_sorted_by_ephemeral_child_count() {
+    fn search_for_parents_of_ephemeral_nodes_lists_those_with_the_most_children_first() {
         let family = |path: &str, nodes: &[&str]| {
             let ephemeral = |node: &&str| Ephemeral {
                 node: (*node).to_owned(),

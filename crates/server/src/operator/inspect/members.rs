@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn client_endpoint_is_derived_from_member_host() {
+    fn client_address_of_a_member_uses_its_host_name_unless_a_specific_address_is_configured() {
         let hosts = ["zoo1", "zoo2", "here", "here"].map(Host::new);
         let at = |host: &Host, configured: Option<Endpoint>, own_port| {
             client_endpoint(host, configured.as_ref(), own_port, hosts.iter()).map(|found| found.to_string())

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn vote_reveals_whether_an_ensemble_already_has_data() {
+    fn ensemble_is_classified_as_empty_or_not_from_the_zxid_epoch_and_membership_version_in_a_vote() {
         for (zxid, epoch, version, expected) in [
             (-1, 0, 0, Some(Empty)),
             (0, 0, 0, Some(Empty)),

@@ -25,7 +25,7 @@ fn ids_of(zk: &mut RawClient, path: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn skip_acl_disables_permission_checks() {
+fn permissions_are_not_checked_when_the_skip_acl_setting_is_on() {
     for (lines, expected) in [("", -102), ("skipACL=yes\n", 0)] {
         let server = TestServer::start(lines);
         let mut zk = server.client();
@@ -68,7 +68,7 @@ fn digest_alg_setting_selects_hash_algorithm_for_digest_ids() {
 }
 
 #[test]
-fn super_digest_bypasses_acls() {
+fn client_authenticated_as_the_super_user_can_read_a_node_despite_its_acl() {
     // The hash of super:admin.
     let server =
         TestServer::start("DigestAuthenticationProvider.superDigest=super:xQJmxLMiHGwaqBvst5y6rkB6HQs=\n");

@@ -208,7 +208,7 @@ fn client_input_cannot_forge_audit_lines() {
 }
 
 #[test]
-fn ephemeral_deletion_on_expiry_is_audited_with_or_without_close_session_txn() {
+fn audit_log_records_ephemeral_nodes_deleted_by_session_expiry_regardless_of_the_close_session_txn_setting() {
     let _guard = lock_audit_log();
     for lines_of_file in ["audit.enable=true\n", "audit.enable=true\ncloseSessionTxn.enabled=false\n"] {
         let from = audit_lines_so_far();

@@ -46,7 +46,7 @@ fn periodic_check_deletes_emptied_containers_and_expired_ttl_nodes() {
 }
 
 #[test]
-fn max_never_used_interval_deletes_unused_containers() {
+fn container_that_never_had_children_is_deleted_after_the_max_never_used_interval() {
     let server = TestServer::start(
         "-Dznode.container.checkIntervalMs=20\n-Dznode.container.maxNeverUsedIntervalMs=1\n",
     );
@@ -56,7 +56,7 @@ fn max_never_used_interval_deletes_unused_containers() {
 }
 
 #[test]
-fn max_per_minute_limits_container_deletion_rate() {
+fn container_nodes_are_deleted_no_faster_than_the_configured_rate() {
     let server =
         TestServer::start("-Dznode.container.checkIntervalMs=20\n-Dznode.container.maxPerMinute=1\n");
     let mut zk = server.client();

@@ -83,7 +83,7 @@ fn close_session_txn_lists_deleted_ephemerals_only_when_enabled() {
 }
 
 #[test]
-fn serialize_last_processed_zxid_adds_snapshot_trailer() {
+fn snapshot_ends_with_the_last_processed_zxid_unless_that_setting_is_disabled() {
     let length = |lines: &str| {
         let dir = tempfile::tempdir().expect("a directory");
         drop(TestServer::start_in(dir.path(), lines));
@@ -97,7 +97,7 @@ fn serialize_last_processed_zxid_adds_snapshot_trailer() {
 }
 
 #[test]
-fn snapshot_compression_method_sets_file_format_and_suffix() {
+fn snapshots_are_written_with_the_configured_compression_and_the_matching_file_suffix() {
     for (method, ending) in [("gz", ".gz"), ("snappy", ".snappy"), ("", "")] {
         let dir = tempfile::tempdir().expect("a directory");
         let lines = format!("snapshot.compression.method={method}\nsnapCount=10\n");

@@ -75,7 +75,7 @@ fn lowering_jute_maxbuffer_keeps_larger_data_readable() {
 /// A short request can produce a much larger transaction, because the server replaces each `auth` ACL entry
 /// with all of the client's identities.
 #[test]
-fn jute_maxbuffer_extrasize_limits_transaction_size() {
+fn transaction_is_rejected_if_it_exceeds_jute_maxbuffer_plus_the_configured_extra_size() {
     let entry =
         |perms| AclEntry { perms: Perms::from_raw(perms), scheme: Some("auth".into()), id: Some("".into()) };
     let creator: Vec<_> = (1..=20).map(entry).collect();

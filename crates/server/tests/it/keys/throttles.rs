@@ -64,7 +64,7 @@ fn throttled_request_resumes_as_soon_as_capacity_is_free() {
 }
 
 #[test]
-fn throttle_applies_to_each_pipelined_request() {
+fn pipelined_requests_wait_at_the_request_throttle_and_are_answered_in_order() {
     let server = TestServer::start(ONE_AT_A_TIME);
     let mut zk = server.client();
     create(&mut zk, "/a", b"");
@@ -132,7 +132,7 @@ fn throttled_close_session_request_is_executed_even_after_client_disconnects() {
 /// The client's requests wait first for space in the connection's send buffer and then for the request
 /// throttler.
 #[test]
-fn half_closed_client_gets_replies_after_backpressure_and_throttling() {
+fn client_that_shuts_down_its_sending_side_still_gets_replies_to_its_delayed_and_throttled_requests() {
     let disk = BlockableDisk::default();
     let lines = format!("{ONE_AT_A_TIME}request_throttle_drop_stale=false\n");
     let server = TestServer::start_on(&lines, disk.disk());

@@ -51,7 +51,7 @@ fn server_without_an_archiver_refuses_to_start_if_archive_url_is_set() {
 }
 
 #[test]
-fn archive_feed_identifies_the_client_and_reports_lag() {
+fn transactions_passed_to_the_archiver_identify_their_client_and_mntr_reports_the_archive_lag() {
     let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
     let (server, feed, mut client) = start(&runtime, config(dir.path()));
     succeed(&mut client, &RawRequest::create("/anonymous", b"", 0));
@@ -100,7 +100,7 @@ fn unarchived_logs_within_the_size_limit_are_kept_across_purges_and_a_restart() 
 }
 
 #[test]
-fn archive_feed_still_delivers_pre_restore_transactions_after_a_restore() {
+fn transactions_written_before_a_restore_can_still_be_read_for_archiving_after_it() {
     let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
     let (server, feed, _client) = start(&runtime, config(dir.path()));
     let (address, (_, before)) = (server.client_address().unwrap(), feed.position());

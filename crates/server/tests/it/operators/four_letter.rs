@@ -193,7 +193,7 @@ fn enabling_read_only_mode_adds_isro_to_the_whitelist() {
 }
 
 #[test]
-fn telnet_close_sequence_closes_connection() {
+fn server_closes_the_connection_when_it_receives_a_telnet_interrupt_sequence() {
     let running = TestServer::start();
     let mut client = RawClient::open(running.address()).unwrap();
     client.send_bytes(&[0xff, 0xf4, 0xff, 0xfd]).unwrap();

@@ -116,7 +116,7 @@ fn mntr_with_null_metrics_provider_reports_only_version_and_state() {
 }
 
 #[test]
-fn quota_limits_usage_and_violations_are_reported() {
+fn metrics_include_quota_limits_and_quota_usage_and_quota_violations() {
     let running = TestServer::start_with(|config| config.tree.enforce_quota = true);
     let (mut client, _) = running.client();
     for request in [

@@ -99,7 +99,7 @@ fn restore_is_atomic_under_disk_faults() {
 }
 
 #[test]
-fn restore_advances_epoch_files_left_by_earlier_ensemble_membership() {
+fn restore_writes_a_higher_epoch_to_the_epoch_files_of_a_former_ensemble_member() {
     let disk = FaultDisk::new();
     let running = start(&disk);
     let (admin, dir) = (running.server().admin_address().unwrap(), Path::new("/data/version-2"));

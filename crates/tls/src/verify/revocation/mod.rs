@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn crl_determines_revocation_status() {
+    fn crl_check_rejects_a_certificate_that_is_revoked_or_has_no_distribution_point() {
         let revocation = checker_with_fetch(|url, _| {
             assert_eq!(url, "http://authority.invalid/ca.crl");
             std::fs::read(fixture("ca.crl"))
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn crl_with_a_different_scope_is_not_used() {
+    fn crl_is_not_used_for_a_certificate_outside_its_scope() {
         assert!(is_accepted(&checker_with_fetch(|_, _| read_fixture("list-of-holders"))));
         assert!(!is_accepted(&checker_with_fetch(|_, _| read_fixture("list-of-authorities"))));
         assert!(!is_accepted(&checker_with_fetch(|_, _| read_fixture("list-of-elsewhere"))));

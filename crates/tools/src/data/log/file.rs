@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn corrupt_entry_lengths_are_handled() {
+    fn log_reader_fails_on_a_negative_entry_length_and_stops_at_a_zero_or_oversized_one() {
         let log = |len: i32| {
             let mut bytes = b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0".to_vec();
             bytes.extend([0; 8]);

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn server_cannot_replace_itself() {
+    fn replace_command_fails_if_the_old_and_new_servers_have_the_same_id() {
         let (old, new) = (ServerId::new(2), "2=zoo2".parse().unwrap());
         let wish = MembershipCommand::Replace(ReplaceArguments { old, new, how: ApplyArguments::default() });
         assert!(

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn new_server_id_stays_within_ttl_node_limit_if_possible() {
+    fn new_server_gets_an_id_below_255_if_one_is_free() {
         let all_but_one = members((1..=254).filter(|id| *id != 7));
         assert_eq!(UsedIds::only(&all_but_one).next(&all_but_one).get(), 7);
         assert_eq!(UsedIds::default().next(&members(1..=255)).get(), 256);

@@ -580,7 +580,7 @@ mod tests {
 
     /// Configurations without reconfiguration often omit client addresses, so they have to be guessed.
     #[test]
-    fn silent_server_whose_address_was_guessed_counts_as_down_only_if_another_guess_proved_correct() {
+    fn unreachable_server_at_a_guessed_address_is_reported_down_only_if_another_guessed_address_responds() {
         let members = Members::parse("server.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888").unwrap();
         let silent = || Some(ProbeResult::Unreachable("nobody listens".to_owned()));
         let pulses = |first: Option<ProbeResult>| {

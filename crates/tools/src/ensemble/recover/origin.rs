@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_proof_of_different_origins_is_a_conflict() {
+    fn two_data_sets_conflict_only_if_znode_creation_zxids_and_times_prove_different_histories() {
         let old = evidence(&[(EPOCH + 2, 100), (EPOCH + 4, 200)], EPOCH + 5);
         for (nodes, is_conflict) in [
             (&[(EPOCH + 2, 100), (EPOCH + 7, 300)][..], false),

@@ -157,7 +157,7 @@ fn new_pods_form_an_ensemble_regardless_of_their_start_order() {
 
 #[test]
 #[ignore = "needs root"]
-fn wiped_initial_member_syncs_data_from_members_added_later() {
+fn initial_member_that_lost_its_data_gets_it_back_from_members_added_later() {
     // Test both orders: the later members start while the wiped initial member is still waiting for them, or
     // after it has accepted a write on its own.
     for has_served in [false, true] {
@@ -217,7 +217,7 @@ fn several_wiped_initial_members_sync_data_from_members_added_later() {
 
 #[test]
 #[ignore = "needs root"]
-fn initial_member_catches_up_after_missing_first_reconfig() {
+fn initial_member_that_was_down_during_the_first_reconfig_rejoins_after_a_restart() {
     let mut pods = stateful_set::<4>(3);
     grow(&mut pods[..3], 3);
     pods[2].stop();
@@ -232,7 +232,7 @@ fn initial_member_catches_up_after_missing_first_reconfig() {
 /// address in the server's own `server.N` line.
 #[test]
 #[ignore = "slow: restarts each server"]
-fn own_wildcard_address_is_not_propagated_to_peers() {
+fn peers_learn_the_real_address_of_a_server_that_lists_itself_with_a_wildcard_address() {
     let mut all = compose();
     for (id, container) in (1..).zip(&mut all) {
         let (_, servers) = container.variables.iter().find(|(name, _)| name == "ZOO_SERVERS").unwrap();

@@ -45,7 +45,7 @@ fn location_of_the_myid_file_is_taken_from_the_mounted_config_file() {
 }
 
 #[test]
-fn zabra_auth_variable_grants_super_user_with_any_digest_settings() {
+fn credentials_in_zabra_auth_give_super_user_access_regardless_of_the_digest_settings() {
     const SHA256: &str = "DigestAuthenticationProvider.digestAlg=SHA-256";
     let flag = format!("-Dzookeeper.{SHA256}");
     for (name, value) in [

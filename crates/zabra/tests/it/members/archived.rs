@@ -51,7 +51,7 @@ fn start_standalone(root: &TempDir, settings: &str) -> Server {
 }
 
 #[test]
-fn archive_records_which_client_wrote_and_can_be_restored_to_a_point_in_an_earlier_timeline() {
+fn archive_records_the_client_of_each_write_and_can_be_restored_to_a_point_before_an_earlier_restore() {
     let root = TempDir::new().unwrap();
     let (url, mut server) = (archive_url(&root), start_standalone(&root, &archive_settings(&root)));
     let address = server.client_address();
@@ -121,7 +121,7 @@ fn refuse(root: &TempDir, words: &[&str], expected: &str) {
 }
 
 #[test]
-fn taking_over_an_archive_needs_consent_and_can_be_undone() {
+fn restore_that_takes_over_an_archive_requires_confirmation_and_can_be_undone() {
     let root = TempDir::new().unwrap();
     let (url, mut server) = (archive_url(&root), start_standalone(&root, &archive_settings(&root)));
     let address = server.client_address();

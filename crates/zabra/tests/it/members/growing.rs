@@ -136,7 +136,7 @@ fn disabled_reconfig_error_lists_all_required_settings() {
 }
 
 #[test]
-fn documented_example_config_accepts_new_voter() {
+fn new_voter_can_join_servers_that_use_the_example_config_from_the_docs() {
     let page = include_str!("../../../../../docs/operate/members.md");
     let example = page.split("```properties\n").nth(1).unwrap().split("```").next().unwrap();
     let is_local = |line: &&str| ["dataDir", "clientPort", "server."].iter().any(|key| line.starts_with(key));

@@ -53,7 +53,7 @@ fn assert_observers_served(ensemble: &Ensemble, leader: u8, master: u8) {
 /// Voter 2 and observer 5 run ZooKeeper. All servers use TLS and SASL.
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn observer_master_works_in_a_mixed_ensemble() {
+fn observers_can_sync_through_a_follower_in_a_mixed_ensemble() {
     let zookeeper = ZooKeeperInstall::require();
     let mut jaas = tempfile::NamedTempFile::new().unwrap();
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";

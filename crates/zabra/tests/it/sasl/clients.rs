@@ -243,7 +243,7 @@ fn admin_server_hides_properties_referenced_by_jaas_file() {
 }
 
 #[test]
-fn connection_check_reports_that_login_is_required() {
+fn connection_check_command_fails_with_an_explanation_if_the_server_requires_authentication() {
     let folder = tempfile::tempdir().unwrap();
     let server = start(zabra(), folder.path(), &[("sessionRequireClientSASLAuth", "true")]);
     let mut check = Command::new(crate::zabra_bin());

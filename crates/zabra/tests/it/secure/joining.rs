@@ -30,7 +30,7 @@ fn address() -> String {
 }
 
 #[test]
-fn joining_server_must_require_authentication_like_the_ensemble() {
+fn server_cannot_join_an_ensemble_that_requires_authentication_unless_it_also_requires_it() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let jaas = "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_ann=\"pw\"; };\n\

@@ -87,7 +87,7 @@ fn tls_clients_work_with_zookeeper() {
 }
 
 #[test]
-fn tls_clients_work_with_zabra() {
+fn clients_connect_to_zabra_over_tls_and_the_config_check_describes_the_certificate() {
     let port = free_port().unwrap();
     let server = with_tls_port(ServerSpec::new(zabra_program()), port).start().unwrap();
     check_tls_clients(port);

@@ -16,7 +16,7 @@ use crate::secure::{builder, check_contains, eventually, text, zabra, zabra_prog
 
 #[test]
 #[ignore = "needs openssl and curl"]
-fn certificate_expiry_and_logins_are_reported() {
+fn server_reports_when_its_certificates_expire_and_records_certificate_logins() {
     let ca = TestCa::new();
     ca.issue_with("long", "subjectAltName=IP:127.0.0.1", "-enddate 21000101000000Z");
     ca.self_signed("stranger", "");
@@ -80,7 +80,7 @@ fn concurrent_tls_handshakes_are_limited() {
 }
 
 #[test]
-fn super_digest_is_rotated_without_downtime() {
+fn super_user_password_can_be_changed_without_restarting_the_server() {
     let [old, new] = ["super:old", "super:new"].map(|login| DigestAlgorithm::Sha1.identity(login));
     let key = "DigestAuthenticationProvider.superDigest";
     let server =
@@ -162,7 +162,7 @@ fn ensemble_tools_connect_over_tls() {
 
 #[test]
 #[ignore = "needs openssl and curl"]
-fn zabra_authorizes_snapshot_download_by_certificate() {
+fn zabra_uses_the_client_certificate_to_decide_who_may_download_a_snapshot() {
     check_snapshot_authorization(zabra_program());
 }
 

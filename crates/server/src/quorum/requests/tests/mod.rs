@@ -75,7 +75,7 @@ fn error_reply_to_a_malformed_request_is_sent_in_request_order() {
 /// The learner waits for a transaction for every forwarded request, so even an invalid request must produce
 /// one.
 #[test]
-fn every_forwarded_request_becomes_a_transaction() {
+fn leader_turns_a_malformed_or_unsupported_forwarded_request_into_an_error_transaction() {
     let mut world = TestEnsemble::new();
     let session = world.client(1).conn.session();
     let leader = &world.servers[0];
@@ -121,7 +121,7 @@ fn read_after_sync_sees_all_writes_that_were_proposed_earlier() {
 /// At shutdown, a connection's input buffer may still contain unhandled requests, for example if the client
 /// pipelines heavily. The server must reject those requests, but still answer the ones already in flight.
 #[test]
-fn shutdown_rejects_new_requests() {
+fn server_that_is_shutting_down_answers_pending_requests_but_rejects_new_ones() {
     for at in 0..3 {
         let mut world = TestEnsemble::new();
         let client = world.client(at);

@@ -96,7 +96,7 @@ fn session_can_move_to_any_server_in_the_ensemble() {
 }
 
 #[test]
-fn pipelined_writes_after_session_move_close_the_connection() {
+fn old_connection_is_closed_if_it_sends_pipelined_writes_after_its_session_has_moved() {
     let mut world = TestEnsemble::new();
     let old = world.client(1);
     let session = old.conn.session();

@@ -118,7 +118,7 @@ fn servers_with_unknown_status_do_not_count_towards_quorum() {
 
 /// A voter that is down must not count as up just because the requested membership includes it.
 #[test]
-fn down_voter_in_requested_membership_does_not_count_towards_quorum() {
+fn membership_change_is_refused_if_too_many_of_the_resulting_voters_are_down() {
     let refused = ensemble_state(&[1, 2, 3, 4, 5], &[1, 3], &[]).steps(&goal(&[3], &[], &[2])).unwrap_err();
     assert_eq!(refused, PlanError::WouldLoseQuorum { voters: 4, away: vec![id(1), id(3)] });
 }

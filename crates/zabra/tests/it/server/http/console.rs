@@ -24,7 +24,7 @@ fn root_url_redirects_to_the_web_console_if_the_console_is_enabled() {
 }
 
 #[test]
-fn console_login_explains_failures_and_marks_unknown_users_unverified() {
+fn console_explains_how_to_set_a_password_when_login_fails_and_treats_unknown_users_as_unverified() {
     let server = Server::start("", "");
     for (headers, status) in [(REMOTE.to_owned(), 401), (login("admin:guess") + REMOTE, 403)] {
         let refused = server.request("GET /api/v1/login", &headers, "");
@@ -38,7 +38,7 @@ fn console_login_explains_failures_and_marks_unknown_users_unverified() {
 }
 
 #[test]
-fn console_password_comes_from_config_or_environment() {
+fn console_password_can_be_set_in_the_config_file_or_in_an_environment_variable() {
     for (setup, lines) in [("", "admin.consolePassword=s3cret"), ("export ZABRA_CONSOLE_PASSWORD=s3cret", "")]
     {
         let server = Server::start(setup, lines);
