@@ -22,8 +22,11 @@ pub(crate) fn normalize(checksum: &str) -> Result<String, ApiError> {
         )));
     };
     if digest.len() != digits || !digest.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        let hint =
-            if prefixed.is_some() { "" } else { "; put any other algorithm first, as in {SHA-256}HEX" };
+        let hint = if prefixed.is_some() {
+            ""
+        } else {
+            "; to use another algorithm, put its name before the digits, as in {SHA-256}HEX"
+        };
         return Err(ApiError::parameter(format_args!(
             "checksum must have {digits} hexadecimal digits for {algorithm}{hint}"
         )));

@@ -36,7 +36,7 @@ pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result
     let client = Client::from_data_dir(data)?;
     if named.endpoint() != client.endpoint() {
         return Err(Failure::Refused(format!(
-            "the environment points to the cloud at {}, but the data directory {} holds a different cloud; pass --data to choose which to stop",
+            "the environment variables select the cloud at {}, but the data directory {} holds a different cloud; pass --data to choose which cloud to stop",
             named.endpoint(),
             data.display()
         )));

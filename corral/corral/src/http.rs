@@ -112,7 +112,7 @@ async fn limit(
     };
     answer.await.unwrap_or_else(|Exhausted| {
         let text =
-            "other large requests are using all memory of the API; try again later, or ask for smaller pages";
+            "other large requests are using all the memory that the API may use; try again later, or ask for smaller pages";
         refuse(&uri, &body, StatusCode::SERVICE_UNAVAILABLE, text.to_owned())
     })
 }

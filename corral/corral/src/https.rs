@@ -89,7 +89,9 @@ impl<In: Transport> Connector<In> for Tls {
         let mut socket = TransportAdapter::new(socket.boxed(), Arc::clone(&details.current_time));
         session.complete_io(&mut socket).map_err(|error| {
             let reason = zabra_tls::explain(&error);
-            std::io::Error::other(format!("{reason}. CLOUDSTACK_VERIFY names the file with the CA to trust"))
+            std::io::Error::other(format!(
+                "{reason}. To choose which CA to trust, set CLOUDSTACK_VERIFY to its certificate file"
+            ))
         })?;
         let buffers =
             LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());

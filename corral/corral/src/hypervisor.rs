@@ -19,8 +19,8 @@ pub(crate) enum HypervisorChoice {
     Qemu(LibvirtOptions),
     /// libvirt's test driver, whose VMs run nothing.
     TestDriver(LibvirtOptions),
-    /// Simulated VMs, which have only states and addresses. Contains the missing dependency if simulation was
-    /// chosen because QEMU or libvirt is unavailable.
+    /// Simulates VMs, tracking only their states and addresses. If simulation was chosen because QEMU or
+    /// libvirt is unavailable, the field says which one is missing.
     Simulated(Option<MissingDependency>),
 }
 

@@ -124,7 +124,7 @@ impl Connection {
             Ok(result) => result.map_err(Error::Refused),
             Err(_) => Err(Error::Closed(match &*lock(&self.calls) {
                 Calls::Closed(reason) => reason.clone(),
-                Calls::Open(_) => "the call was dropped before libvirt replied".into(),
+                Calls::Open(_) => "the request was discarded before libvirt replied".into(),
             })),
         }
     }

@@ -28,7 +28,12 @@ pub fn set(world: &World, encrypted: bool) -> Result<Transaction, String> {
         },
         (current, true) => current,
         (EncryptionStage::Off | EncryptionStage::Accepting, false) => EncryptionStage::Off,
-        (_, false) => return Err("encryption cannot be turned off once hosts use it".into()),
+        (_, false) => {
+            return Err(
+                "encryption cannot be turned off after the hosts have started to send encrypted traffic"
+                    .into(),
+            );
+        }
     };
     move_to(world, next)
         .ok_or_else(|| "cannot change encryption, because the cluster state has no zone yet".into())
@@ -52,9 +57,9 @@ pub fn status(world: &World) -> String {
     let current = stage(world);
     let step = match current {
         EncryptionStage::Off => return "off".into(),
-        EncryptionStage::Accepting => "switching (hosts still send plaintext)",
-        EncryptionStage::Sending => "switching (hosts still accept plaintext)",
-        EncryptionStage::Enforcing => "incomplete",
+        EncryptionStage::Accepting => "switching to encryption (hosts still send unencrypted traffic)",
+        EncryptionStage::Sending => "switching to encryption (hosts still accept unencrypted traffic)",
+        EncryptionStage::Enforcing => "incomplete (encryption is not confirmed on every host)",
     };
     match obstacles(world, current) {
         Some(obstacles) => format!("{step}: {obstacles}"),
@@ -107,7 +112,7 @@ fn participants(world: &World) -> BTreeMap<HostId, &str> {
 /// Describes the hosts that prevent the cloud from advancing beyond the encryption stage `stage`, or returns
 /// `None` if there are none.
 fn obstacles(world: &World, stage: EncryptionStage) -> Option<String> {
-    const ABSENT: &str = "is offline or runs an earlier release. Start this release on that host";
+    const ABSENT: &str = "is offline or runs an earlier release. Start this release of Corral on that host";
     let participants = participants(world);
     let mut found = Vec::new();
     for (id, name) in &participants {

@@ -75,7 +75,7 @@ pub enum Error {
     /// The data is outdated, because a restore has since started a newer timeline (a separate history) in the
     /// archive.
     #[error(
-        "the archive continues in timeline {timeline}, which a restore started, but this data is in epoch \
+        "a restore started timeline {timeline} in the archive, but this server still has older data, from epoch \
          {epoch}; stop the servers that still have the old data, or give them another archive"
     )]
     Superseded {

@@ -64,7 +64,10 @@ pub(crate) fn read_id(store: &Store) -> Result<Option<String>> {
 pub(crate) fn create_archive(store: &Store) -> Result<()> {
     store.prepare()?;
     if !timelines(store)?.is_empty() {
-        return Err(Error::damaged(store, "the location has timelines but no archive.json"));
+        return Err(Error::damaged(
+            store,
+            "this location contains archived data (timelines), but its archive.json file is missing",
+        ));
     }
     let root =
         serde_json::json!({ "format": FORMAT, "id": to_hex(&random::<16>()), "created": now().millis() });

@@ -83,7 +83,7 @@ impl Archiver {
         let ended = self.appender_ended.lock().map(|ended| ended.recv_timeout(patience));
         if matches!(ended, Ok(Err(mpsc::RecvTimeoutError::Timeout))) {
             warn!(
-                "stopped archiving before {} answered; the newest transactions may be missing",
+                "the archiver stopped before {} responded; the newest transactions may be missing from the archive",
                 self.shared.store
             );
         }

@@ -34,7 +34,7 @@ pub struct Target {
 /// Where a command got its list of servers from. The variants are in order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetSource {
-    /// The command line.
+    /// The server was specified on the command line.
     Named,
     /// The `ZABRA_SERVER` environment variable.
     Variable,

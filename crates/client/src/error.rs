@@ -286,7 +286,7 @@ fn describe_keeper_error(error: &KeeperError, op: &str) -> &'static str {
         KeeperError::ReconfigDisabled => "the servers do not allow reconfiguration",
         KeeperError::ReconfigInProgress => "another reconfiguration is in progress",
         KeeperError::NewConfigNoQuorum => {
-            "the new members have no quorum that is connected and in sync with the leader"
+            "too few servers of the new configuration are connected and in sync with the leader to form a quorum"
         }
         KeeperError::RuntimeInconsistency => "an earlier operation of the transaction failed",
     }

@@ -477,7 +477,7 @@ impl Draft {
         let own = membership.servers.get_mut(&id).into_iter().flat_map(|server| &mut server.addresses);
         for address in own.filter(|address| address.host.is_any()) {
             let (subject, wildcard) = (self.subject(&format!("server.{id}")), address.host.clone());
-            let mut name = "its name in the other servers' lines".to_owned();
+            let mut name = "the host name that the other servers have for this server".to_owned();
             if needs_no_votes {
                 let Some(host) = machine_name() else {
                     let text = format!(
@@ -490,7 +490,7 @@ impl Draft {
             }
             if !std::mem::replace(&mut self.config.quorum.listen_on_all_ips, true) || needs_no_votes {
                 let text = format!(
-                    "with reconfigEnabled=true all servers share one list of members, in which this server replaces {wildcard} \
+                    "reconfigEnabled=true makes all servers share one member list, so in that list the address {wildcard} is replaced \
                      with {name}; set quorumListenOnAllIPs=true to keep listening on all addresses after a restart with that list"
                 );
                 self.report.notice(NoticeKind::Adjusted, subject, text);

@@ -257,7 +257,7 @@ impl ProblemList {
             self.add(
                 Severity::Warning,
                 format!("{refused} connections were refused in the last few minutes because a connection limit was reached."),
-                "The server's log names the limit. Raise that limit, or use the Sessions page to find the client that opens so many connections.",
+                "See the server's log to find out which connection limit was reached. Raise that limit, or use the Sessions page to find the client that opens so many connections.",
             );
         }
         let expired = sum(|sample| sample.expired_sessions);

@@ -7,7 +7,7 @@ use zabra_admin_api::Member;
 pub(crate) const TLS_ONLY: &str =
     "that server accepts only TLS clients, and the console queries it without TLS";
 pub(crate) const NO_CLIENT_ADDRESS: &str =
-    "this server knows no plaintext client address for that server, so it cannot be queried";
+    "the console cannot query that server, because no plaintext client address is known for it";
 
 /// Returns whether a member's status is unknown because it cannot be queried.
 pub(crate) fn is_unknown(member: &Member) -> bool {

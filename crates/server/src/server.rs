@@ -100,7 +100,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The SASL configuration is invalid.
-    #[error("cannot start with SASL")]
+    #[error("cannot set up SASL authentication")]
     Sasl(#[source] SaslError),
     /// A thread cannot be started.
     #[error("cannot start a thread")]

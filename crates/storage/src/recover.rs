@@ -209,7 +209,7 @@ impl RecoverError {
             Self::NoSnapshot { .. } => {
                 or_resync!(
                     "If dataDir is wrong or the snapshots were moved, correct that. After an upgrade from \
-                     ZooKeeper 3.4, which may never have written one, start once with snapshot.trust.empty=true."
+                     ZooKeeper 3.4, which may never have written a snapshot, start once with snapshot.trust.empty=true."
                 )
             }
             Self::NoValidSnapshot { .. } => {

@@ -121,7 +121,7 @@ fn move_into(disk: &dyn Disk, files: &[NamedFile], dir: &Path, name: &str) -> Re
         let to = folder.join(path.file_name().unwrap_or_default());
         disk.rename(path, &to).io_context(DiskOperation::Rename, path)?;
     }
-    info!(files = files.len(), folder = %folder.display(), "moved the files of the database that the restore replaces into a subdirectory");
+    info!(files = files.len(), folder = %folder.display(), "moved the old database files into a subdirectory to make room for the restored database");
     disk.sync_dir(&folder).io_context(DiskOperation::SyncDir, &folder)?;
     disk.sync_dir(dir).io_context(DiskOperation::SyncDir, dir)
 }

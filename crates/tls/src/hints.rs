@@ -52,7 +52,7 @@ fn explain_alert(alert: AlertDescription) -> String {
         }
         AlertDescription::CertificateExpired => "our certificate has expired",
         AlertDescription::CertificateRevoked => "our certificate is revoked",
-        AlertDescription::UnknownCA => "the issuer of our certificate is not in its trust store",
+        AlertDescription::UnknownCA => "the issuer of our certificate is not in the peer's trust store",
         AlertDescription::HandshakeFailure => {
             "no cipher suite in common, or it requires a client certificate and received no acceptable one"
         }

@@ -61,7 +61,7 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
     if is_stdout && io::stdout().is_terminal() {
         return Err(Failure::new(
             Code::Invocation,
-            "a backup is binary; redirect standard output or name a file",
+            "cannot write a binary backup to a terminal; redirect standard output or name a file",
         ));
     }
     // Create the file first, so that a wrong path fails before the server does any work.

@@ -259,7 +259,9 @@ impl Remote {
         })?;
         // With forwarded ports, another server may be listening there.
         if server.survey.instance.as_deref() != answer["instance"].as_str() {
-            return Err(format!("its admin port is {port}, but {admin} belongs to another server. {advice}"));
+            return Err(format!(
+                "the server reports admin port {port}, but {admin} belongs to another server. {advice}"
+            ));
         }
         Ok(server)
     }

@@ -133,13 +133,14 @@ impl Source {
                             .into(),
                     ),
                     SnapshotProblem::WrongMagic if is_gzip => damaged(
-                        "this is a gzip file; unpack it first, and name the backup or directory in it".into(),
+                        "this is a gzip file; unpack it first, and specify the unpacked backup or directory"
+                            .into(),
                     ),
                     problem => {
                         damaged(format!("not a valid backup or snapshot, at byte {offset}: {problem}"))
                     }
                 })?;
-                let fuzzy = "a snapshot is exact only if no client wrote while it was taken; `zabra backup` is always exact (one point in time)";
+                let fuzzy = "a snapshot shows a single point in time only if no client wrote while it was taken; a backup from `zabra backup` always does";
                 let replayed =
                     Replayed { tree: loaded.tree, last_write: None, warnings: vec![fuzzy.to_owned()] };
                 State::new(replayed, None, self.owner_rules)
@@ -189,7 +190,7 @@ impl Source {
             Kind::Backup(_) | Kind::Snapshot(_) => Err(Failure::new(
                 Code::Invocation,
                 format!(
-                    "{} holds a single state and no history; name an archive, a zoo.cfg or a data directory",
+                    "{} holds the data of only one point in time and no history; specify an archive, a zoo.cfg or a data directory",
                     self.name
                 ),
             )),
@@ -225,9 +226,12 @@ impl Source {
             ReplayError::ZxidTooEarly { .. } | ReplayError::NoSuchZxid { .. } => {
                 (Code::Invocation, String::new())
             }
-            ReplayError::Interrupted { last, .. } if has_point => {
-                (Code::Storage, format!(". To use the data up to there, pass --zxid {last}"))
-            }
+            ReplayError::Interrupted { last, .. } if has_point => (
+                Code::Storage,
+                format!(
+                    ". To use the data up to the last transaction that could be replayed, pass --zxid {last}"
+                ),
+            ),
             ReplayError::Uncovered { .. } if is_before_restore(Path::new(&self.name)) => {
                 (Code::Storage, format!(". {}", locate::COUNTERPART_ADVICE))
             }

@@ -45,7 +45,7 @@ impl NetworkDriver {
                 return Ok(network);
             }
             return Err(Error::Network(format!(
-                "libvirt has a permanent network {NETWORK} that is not active with the addresses {addresses}. Remove it with \
+                "libvirt has a permanent network {NETWORK} that is inactive or does not use the addresses {addresses}. Remove it with \
                  `virsh net-destroy {NETWORK}` and `virsh net-undefine {NETWORK}`"
             )));
         }
@@ -55,7 +55,7 @@ impl NetworkDriver {
         if has_guests {
             return Err(Error::Network(format!(
                 "libvirt's network {NETWORK} is in use and does not have the addresses {addresses}. Stop all VMs on this host, \
-                 and Corral replaces it"
+                 so that Corral can recreate the network"
             )));
         }
         if is_used(&self.connection, &description).await? {

@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .only_for(Role::DomainAdmin),
     Command::change(
         "disableAccount",
-        "Locks an account's users out, and stops its VMs unless lock is true",
+        "Locks an account's users out; with lock=false, also stops the account's VMs",
         disable,
     )
     .takes(&[id("id"), text("account"), id("domainid"), flag("lock").required()])

@@ -266,7 +266,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         && network.rules().any(|(_, rule)| matches!(rule.action, RuleAction::Egress(_)))
     {
         return Err(ApiError::parameter(
-            "the new offering has the opposite default egress policy, which would reverse the meaning of the network's egress rules; delete them first",
+            "the new offering has the opposite default egress policy, which would reverse the meaning of the network's egress rules; delete the egress rules first",
         ));
     }
     let transaction = Transaction::default().set(NetworkSpec::path(network.zone, network.id), known, &spec);

@@ -138,10 +138,10 @@ fn check_new_nic(
             let reason = if other.range.overlaps(network.range) {
                 "their ranges overlap"
             } else {
-                "their MAC addresses would overlap; the ranges must differ in more than the first byte"
+                "their ranges overlap if the first byte is ignored, so two NICs could get the same MAC address"
             };
             return Err(ApiError::parameter(format_args!(
-                "one VM cannot be in both {} ({}) and {} ({}), because {reason}, from which MAC addresses are derived",
+                "one VM cannot be in both {} ({}) and {} ({}), because {reason} (MAC addresses are derived from IP addresses)",
                 other.name, other.range, network.name, network.range
             )));
         }
@@ -198,7 +198,7 @@ fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     if is_target(request.world, id, removed.network) {
         return Err(ApiError::parameter(
-            "port forwarding, static NAT or a load balancer uses this NIC; remove the VM from them first",
+            "port forwarding, static NAT or a load balancer uses this NIC; first delete the port forwarding rules, disable static NAT, or remove the VM from the load balancer",
         ));
     }
     let changed =

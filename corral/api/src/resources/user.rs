@@ -154,7 +154,9 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
     let account = request.account(request.parameters.required("account")?, domain)?;
     let known = request.world.accounts.get(&account).ok_or_else(|| ApiError::no_such("account", account))?;
     if known.role > request.caller.role {
-        return Err(ApiError::denied("the account has a higher role than yours"));
+        return Err(ApiError::denied(
+            "you cannot create a user in an account that has a higher role than yours",
+        ));
     }
     let (id, user) = new(request, account, domain, password)?;
     let transaction = Transaction::default()

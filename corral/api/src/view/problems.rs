@@ -73,7 +73,7 @@ fn hosts(world: &World, found: &mut Vec<Problem>) {
             found.push(problem(
                 Severity::Warning,
                 format!("Host {} runs {} missing from the cluster state.", host.name, count_with_noun(strays, "VM")),
-                "Corral does not touch them. The cluster state may have been restored from a backup. Run virsh list on the host to see them.",
+                "Corral does not manage or stop such VMs. The cluster state may have been restored from a backup. Run virsh list on the host to see them.",
             ));
         }
     }
@@ -99,7 +99,7 @@ fn host_down(world: &World, id: HostId, entry: &HostEntry) -> Problem {
         return problem(
             Severity::Notice,
             format!("Corral was stopped on {name}, leaving {machines} running."),
-            "Restart Corral on that host within five minutes. After that, VMs whose disks are in a storage pool restart on other hosts.",
+            "Restart Corral on that host within five minutes. Otherwise, its VMs whose disks are in a storage pool restart on other hosts.",
         );
     }
     let mut advice = "Check that the host is running, and restart Corral on it.".to_owned();

@@ -473,7 +473,7 @@ impl Appender {
         {
             error!(
                 "the archive has a gap from {} to {after}, because this server's log does not have those \
-                 transactions; sending a new base",
+                 transactions; uploading a new base snapshot",
                 old.header.last
             );
             self.shared.update(|status| status.gaps += 1);

@@ -434,7 +434,7 @@ impl Inner {
         accepted: Accepted,
     ) {
         let Ok(permit) = Arc::clone(&self.pending_logins).try_acquire_owned() else {
-            warn!(%remote, "too many connections to the quorum port that have not logged in; closing one");
+            warn!(%remote, "too many connections to the quorum port have not logged in yet; closing the new connection");
             return;
         };
         let inner = Arc::clone(self);

@@ -229,7 +229,7 @@ impl AtomicValue {
         let tried = tried.await;
         // Losing the lock does not affect the result, which depends only on the version check.
         if let Err(error) = guard.release().await {
-            tracing::debug!(path = self.path, %error, "lost the promotion lock during an atomic update");
+            tracing::debug!(path = self.path, %error, "lost the lock that an atomic update takes after its lock-free attempts fail");
         }
         tried
     }

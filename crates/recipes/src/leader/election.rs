@@ -279,7 +279,7 @@ impl Candidacy {
             };
             let close_request = self.lead(&guard, &mut work, &mut closed).await;
             if let Err(error) = guard.release().await {
-                tracing::debug!(path = self.election.lock.path(), %error, "leadership was lost before it was released");
+                tracing::debug!(path = self.election.lock.path(), %error, "this participant lost the leadership before it could step down");
             }
             if let Some(answer) = close_request {
                 return drop(answer.map(|answer| answer.send(())));

@@ -102,7 +102,7 @@ impl Keeper {
                     Some(answer) => drop(answer.send(result)),
                     None => {
                         if let Err(error) = result {
-                            tracing::warn!(path = self.spec.path, %error, "cannot delete the persistent node on close");
+                            tracing::warn!(path = self.spec.path, %error, "cannot delete the znode while closing the persistent node recipe");
                         }
                     }
                 }

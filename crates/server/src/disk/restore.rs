@@ -93,7 +93,7 @@ pub(crate) enum RestoreError {
     /// the old or the restored data.
     #[error(
         "this server lost the leadership during the restore, and the new leader has either the old or the restored \
-         data. All servers agree on it; check the data, and restore again if it is the old data"
+         data. Either way, all servers have the same data. Check it, and restore again if it is the old data"
     )]
     Unconfirmed,
 }
@@ -203,7 +203,10 @@ fn replace(
         if let Err(error) = remove_durably(&*core.storage.disk, &path, &dirs.snapshots) {
             state::fail(
                 core,
-                format!("{} may hold a database that was not restored: {error}", path.display()),
+                format!(
+                    "cannot remove {}, which may hold the data of a failed restore: {error}",
+                    path.display()
+                ),
             );
         }
         return Err(failure.into());

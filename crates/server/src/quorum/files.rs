@@ -86,7 +86,7 @@ pub(crate) fn store(config: &Config, own: ServerId, membership: &Membership) -> 
         Err(error) if membership.proposed().is_none() && is_unchanged => {
             warn!(
                 file = %path.display(), %error,
-                "cannot write the dynamic configuration next to this file. The members are unchanged, so the server continues; do not \
+                "cannot write the dynamic configuration file in the directory of this configuration file. The members are unchanged, so the server continues; do not \
                  use reconfig until both the file and its directory are writable"
             );
             Ok(())

@@ -36,7 +36,7 @@ pub(super) async fn answer_queries(core: &Core) {
                     info!(%file, "the quorum oracle does not allow this server to continue without the other voter")
                 }
                 Err(error) => {
-                    warn!(%file, %error, "cannot read oraclePath, so this server is not allowed to continue without the other voter; write 1 or 0 into the file")
+                    warn!(%file, %error, "cannot read oraclePath, so this server is not allowed to continue without the other voter; write 1 (allow) or 0 (deny) into the file")
                 }
             }
         }

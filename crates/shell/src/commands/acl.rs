@@ -182,7 +182,7 @@ pub(crate) fn invalid_acl_hint(call: &Call) -> Option<String> {
         _ => None,
     });
     let nobody = || {
-        "the auth scheme refers to this session's authenticated identities; run `addauth` first".to_owned()
+        "the ACL scheme `auth` grants access to the identities that this session has authenticated as; run `addauth` first".to_owned()
     };
     wrong.or_else(|| acl.iter().any(|entry| entry.scheme == "auth").then(nobody))
 }

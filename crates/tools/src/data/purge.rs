@@ -17,7 +17,7 @@ pub(super) fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
     let wanted = arguments.retain.as_deref().map(count).transpose()?;
     let PurgeTarget { dirs, retain } = purge_target(arguments)?;
     let Some(retain) = wanted.or(retain) else {
-        let text = "-n COUNT is missing: specify how many snapshots to keep, or pass a zoo.cfg to take the count from";
+        let text = "-n COUNT is missing: specify how many snapshots to keep, or pass a zoo.cfg to use its autopurge.snapRetainCount";
         return Err(Failure::new(Code::Invocation, text));
     };
     if !dirs.snapshots.is_dir() {

@@ -48,7 +48,7 @@ pub(super) async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failur
         let problem = match raise_counter(client, path, *needed).await {
             Ok(true) => None,
             Ok(false) => Some(
-                "only the super user can raise the counter by more than 100,000, and only if the leader runs Zabra".to_owned(),
+                "only the super user can raise a sequence counter by more than 100,000, and only if the leader runs Zabra".to_owned(),
             ),
             Err(error) => Some(format!("{error}{}", advice(&error))),
         };

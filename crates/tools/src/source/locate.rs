@@ -32,7 +32,7 @@ pub(crate) const USUAL_RULES: OwnerRules = OwnerRules { extended_types: true, em
 
 /// The server's `zoo.cfg` is no help for such a directory, because it names the current data.
 pub(super) const COUNTERPART_ADVICE: &str = "If dataLogDir is separate, dataDir and dataLogDir each have a directory of this \
-    name; copy the log.* files next to the snapshots, and name the directory in dataDir";
+    name; copy the log.* files next to the snapshots, and specify the directory that is inside dataDir";
 
 /// Returns whether `dir` holds the files that a restore has replaced.
 pub(crate) fn is_before_restore(dir: &Path) -> bool {

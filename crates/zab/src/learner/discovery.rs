@@ -143,7 +143,7 @@ fn truncate(ctx: &mut Context<'_>, line: &LeaderLink, epoch: Epoch, last: Zxid) 
 fn check_sync_point(epoch: Epoch, zxid: Zxid) -> Result<(), CloseReason> {
     if epoch_of(zxid)? > epoch {
         return Err(CloseReason::Malformed(
-            "the leader asked to sync to a zxid from an epoch later than its own",
+            "the leader asked this server to sync to a zxid from an epoch later than the leader's epoch",
         ));
     }
     Ok(())

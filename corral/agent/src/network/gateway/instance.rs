@@ -256,7 +256,7 @@ impl Instance {
             // The interface stays disabled until it has its fence.
             program::nft(Some(&self.home.namespace), &fence::render(plan)).await.map_err(|error| {
                 Error::Network(format!(
-                    "cannot load the nftables rules that silence an outdated gateway by dropping its packets (the rules need Linux 5.16 or later): {error}"
+                    "cannot load the nftables rules that drop the packets of an outdated gateway (the rules need Linux 5.16 or later): {error}"
                 ))
             })?;
             self.ip(&configure(true)).await

@@ -94,9 +94,9 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     ) {
         (None, ..) => Some(format!("{stays}: its disk is local to that host. Stop the VM.")),
         (_, Err(reason), _) => Some(format!("{stays}: {reason}. Add a host or stop other VMs.")),
-        (.., Some(MigrationState::CalledOff(reason))) => {
-            Some(format!("{stays}: {reason}. Corral will retry. Rebooting the VM starts it on another host."))
-        }
+        (.., Some(MigrationState::CalledOff(reason))) => Some(format!(
+            "{stays}: {reason}. Corral will retry the migration. You can also reboot the VM to move it to another host."
+        )),
         _ => None,
     }
 }

@@ -356,7 +356,7 @@ impl VmPlanner<'_, '_> {
         self.find_host(vm, None, None).map(drop).map_err(|refusals| Failure {
             kind: FailureKind::NoRoom,
             text: format!(
-                "the VM was left running because it could not be started again: {}",
+                "the VM was not stopped, because no host would be able to start it again: {}",
                 refusals.explain()
             ),
         })

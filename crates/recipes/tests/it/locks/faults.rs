@@ -71,7 +71,7 @@ async fn disconnected_lock_holder_reports_in_doubt_until_session_resumes() {
 }
 
 #[tokio::test]
-async fn lock_is_lost_after_a_session_timeout_without_connection() {
+async fn lock_is_lost_when_disconnected_for_longer_than_the_session_timeout() {
     let server = Server::builder().tick_time(Duration::from_millis(50)).start().await.unwrap();
     let client = Client::builder()
         .session_timeout(Duration::from_millis(200))

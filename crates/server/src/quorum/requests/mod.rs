@@ -30,7 +30,7 @@ use crate::stats::{Tally, millis};
 pub(crate) fn on_role_change(core: &Core, serving_state: &mut ServingState, role: Role) {
     let left = serving_state.serving.change_role(role, &core.db.tree.read(), core.clock.now());
     if let Role::Leading(epoch) = role {
-        info!(%epoch, sessions = serving_state.serving.sessions().len(), "leading; tracking expiry for all sessions");
+        info!(%epoch, sessions = serving_state.serving.sessions().len(), "this server is now the leader and tracks the expiry of all sessions");
         core.db.reported_zxid_min.store(Zxid::new(epoch, 0).raw(), Relaxed);
         let tree = core.db.tree.read();
         if is_restored_zxid(tree.last_zxid()) {

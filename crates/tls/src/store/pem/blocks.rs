@@ -79,7 +79,7 @@ pub(super) fn blocks(bytes: &[u8], role: StoreRole) -> Result<Vec<Block>, StoreF
             // `openssl ecparam -genkey` writes the parameters before the key. The key repeats them, so no
             // warning is needed.
             if body.is_some() && marker.label != "ECPARAMETERS" {
-                skip("the block that it starts is neither a certificate nor a private key");
+                skip("the block that begins on this line is neither a certificate nor a private key");
             }
             continue;
         };

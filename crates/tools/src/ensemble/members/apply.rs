@@ -227,7 +227,7 @@ pub(crate) fn reconfig_disabled_message(servers: &str) -> String {
 
 fn catch_up_failure(view: &EnsembleView, id: ServerId, patience: Duration) -> Failure {
     let text = format!(
-        "server {id} has not caught up within {} s. Its status at {}: {}. Start it with the members and itself in its zoo.cfg, as \
+        "server {id} has not caught up within {} s. Its status at {}: {}. Start that server with a zoo.cfg that lists both the current members and the server itself, as \
          `zabra server --join` does, then run this command again to resume",
         patience.as_secs(),
         view.client_address(id),

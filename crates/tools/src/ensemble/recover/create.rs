@@ -88,8 +88,8 @@ pub(super) fn line(
         }
         (None, None) => {
             return Err(wrong(
-                "no old server is known to have been on this machine; pass --address HOST:PORT:PORT to set the address of the new \
-                 one"
+                "none of the old ensemble's servers is known to have run on this machine; pass --address HOST:PORT:PORT to set the address of the new \
+                 server"
                 .into(),
             ));
         }

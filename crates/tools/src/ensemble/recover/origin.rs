@@ -45,8 +45,8 @@ pub(super) fn check_common(survivors: &[Survivor]) -> Result<(), Failure> {
             seen.iter().find_map(|(other, its)| Some((other, conflict(its, &evidence)?)))
         {
             let text = format!(
-                "nothing was changed: {} and {} hold the data of different ensembles: {proof}. Leave out the one that does not \
-                 belong; `zabra ensemble recover DIR` shows each on its own",
+                "nothing was changed: {} and {} hold the data of different ensembles: {proof}. Omit the directory that does not \
+                 belong; `zabra ensemble recover DIR` shows what a single directory contains",
                 other.files.data_dir.display(),
                 disk.files.data_dir.display()
             );

@@ -81,8 +81,8 @@ pub(crate) fn restore_into_directory(
     let archive = match (options.archive, in_settings.as_ref().map(SurvivingArchive::get)) {
         (None, Some(Err(problem))) if !options.force => {
             let text = format!(
-                "nothing was changed: the archive in the zoo.cfg cannot be read: {problem}. The new server must start above \
-                 the archive's epoch to write there. To do without that archive, pass --force"
+                "nothing was changed: the archive in the zoo.cfg cannot be read: {problem}. The new server needs an epoch higher than \
+                 the archive's epoch to write to the archive. To recover without that archive, pass --force"
             );
             return Err(Failure::new(Code::Storage, text));
         }

@@ -27,7 +27,10 @@ pub(super) fn run(arguments: &RetireArguments) -> Result<(), Failure> {
         let place = ServerFiles::read(named)?;
         let guarded = guard(&RealDisk, &place.dirs, false, "zabra ensemble retire");
         let _guard = guarded.map_err(|in_use| {
-            Failure::new(Code::Unexpected, format!("{in_use}; stop it first, or it will keep running"))
+            Failure::new(
+                Code::Unexpected,
+                format!("{in_use}; stop it first, because retiring does not stop a running server"),
+            )
         })?;
         retire(&place.data_dir, "this server was retired")
             .map_err(|error| unusable(&place.data_dir, &error))?;

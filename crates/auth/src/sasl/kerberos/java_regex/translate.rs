@@ -182,7 +182,7 @@ impl Translator<'_> {
         } else if self.eat("+") {
             (1, None)
         } else if self.eat("{") {
-            self.count().ok_or("a { does not start a count such as {2} or {2,5}")?
+            self.count().ok_or("an opening { must begin a repetition count such as {2} or {2,5}")?
         } else {
             return Ok(atom);
         };
