@@ -52,6 +52,9 @@ impl Servers {
                 "UP" if fields.get(CHECK_STATUS).is_some_and(|status| status.ends_with("INI")) => {
                     State::Unchecked
                 }
+                // HAProxy shows this status briefly, after the deciding check has failed and before it marks
+                // the server as down.
+                "UP" if fields[17].starts_with("UP 0/") => State::Down,
                 "UP" => State::Up,
                 "DOWN" => State::Down,
                 "DRAIN" => State::Drain,

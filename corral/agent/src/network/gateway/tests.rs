@@ -147,6 +147,15 @@ fn servers(states: &[(u8, &str)]) -> Servers {
     Servers::parse(&states.iter().map(line).collect::<String>())
 }
 
+#[test]
+fn member_whose_deciding_health_check_just_failed_counts_as_down() {
+    let plan = balanced(&[2]).plan();
+    let service = plan.tcp_balancers().next().unwrap();
+    let state = |status| servers(&[(2, status)]).state(service, &service.members[0]);
+    assert_eq!(state("UP 1/3"), Some(haproxy::State::Up));
+    assert_eq!(state("UP 0/3"), Some(haproxy::State::Down));
+}
+
 fn balancer(protocol: BalancerProtocol, members: &[u8]) -> Balancer {
     Balancer {
         name: "free text".into(),
