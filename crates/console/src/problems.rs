@@ -417,7 +417,7 @@ mod tests {
             describe(&problems(&server, &[], None, &[]))
         };
         assert_eq!(found(ArchiveState::Standby, 6000, 0), "");
-        assert!(found(ArchiveState::Standby, 61_000, 0).starts_with("Warning: The archive is 61 s behind."));
+        assert!(found(ArchiveState::Standby, 61_000, 0).starts_with("Warning: The archive is 61 s behind"));
         assert!(
             found(ArchiveState::Failing, 0, 0)
                 .contains("cannot use the archive. The bucket is gone. Clients")

@@ -78,6 +78,9 @@ mod tests {
     fn debug_output_includes_the_cause() {
         let taken = io::Error::from(io::ErrorKind::AddrInUse);
         let text = format!("{:?}", Error::Port(taken));
-        assert_eq!(text, "cannot reserve a port on the loopback address: address in use");
+        assert_eq!(
+            text,
+            "cannot reserve a port on the loopback address for the embedded server: address in use"
+        );
     }
 }

@@ -89,5 +89,5 @@ fn notice_is_reported_for_whitespace_that_zookeeper_would_reject() {
 #[test]
 fn config_file_filled_with_nul_bytes_is_reported_as_corrupt() {
     let error = Config::from_bytes(Path::new("zoo.cfg"), &[0; 100], &Flags::default()).unwrap_err();
-    assert_eq!(error.to_string(), "zoo.cfg: the file is binary or corrupt: byte 0 is zero");
+    assert_eq!(error.to_string(), "zoo.cfg: the file is binary or corrupt: byte 0 is zero (NUL)");
 }

@@ -106,7 +106,7 @@ fn invalid_server_lines_are_reported() {
             "observr is not a role; expected participant or observer; did you mean observer?".to_owned(),
         ),
         ("zoo1:2888:3888:observer:1", format!("{FORM}; an IPv6 address must be in brackets")),
-        ("[::1:2888:3888", "[::1:2888:3888 begins with [ but has no ]".to_owned()),
+        ("[::1:2888:3888", "[::1:2888:3888 begins with [ but has no closing ]".to_owned()),
         ("[::1]2888:3888", "expected : after [::1]".to_owned()),
         ("[::1]:", "[::1]: has no port after the colon".to_owned()),
         ("zoo1:2888:3888;2181;2281", format!("{FORM}; only one ; is allowed")),
@@ -136,7 +136,7 @@ fn missing_member_settings_are_reported() {
         home.problems(&format!("clientPort=2181\n{THREE}")),
         "3 settings are wrong:\n  \
          zoo.cfg: initLimit: is missing: how long a learner may take to connect and synchronize, in ticks\n  \
-         zoo.cfg: syncLimit: is missing: how far a learner may fall behind, in ticks\n  \
+         zoo.cfg: syncLimit: is missing: how far a learner may fall behind the leader, in ticks\n  \
          data/myid: is missing; write the N of this server's own server.N line into it, and nothing else: \
          1 on zoo1, 2 on zoo2, 3 on zoo3"
     );
@@ -174,14 +174,14 @@ fn error_for_a_missing_myid_file_mentions_one_found_in_the_wrong_directory() {
     fs::write(home.path("data/version-2/myid"), "1").unwrap();
     assert_eq!(
         home.problems(&format!("{LIMITS}{THREE}")),
-        "data/myid: is missing; move data/version-2/myid here: it must be directly in dataDir"
+        "data/myid: is missing; move data/version-2/myid here: it must be directly in dataDir, not in a subdirectory"
     );
     fs::create_dir(home.path("logs")).unwrap();
     fs::remove_file(home.path("data/version-2/myid")).unwrap();
     fs::write(home.path("logs/myid"), "1").unwrap();
     assert_eq!(
         home.problems(&format!("{LIMITS}{THREE}dataLogDir={}\n", home.path("logs").display())),
-        "data/myid: is missing; move logs/myid here: it must be directly in dataDir"
+        "data/myid: is missing; move logs/myid here: it must be directly in dataDir, not in a subdirectory"
     );
 }
 
@@ -222,7 +222,7 @@ fn member_addresses_that_peers_cannot_reach_produce_a_notice() {
     assert_eq!(home.load(&lines).unwrap().notices, []);
     assert_eq!(
         ConfigDir::new(Some("2")).problems(&lines),
-        "zoo.cfg:5: server.1=0.0.0.0:2888:3888: no server can be reached at 0.0.0.0; a wildcard address is allowed only in a server's own line"
+        "zoo.cfg:5: server.1=0.0.0.0:2888:3888: no server can be reached at 0.0.0.0; a wildcard address is allowed only in a server's own line (the server.N line with its own id)"
     );
 }
 
@@ -358,7 +358,7 @@ fn role_in_the_server_line_overrides_the_peer_type_setting() {
     assert_eq!(ensemble(&loaded).role(), PeerRole::Observer);
     assert_eq!(
         loaded.notices[0].text,
-        "this server's server.N line sets the role observer, which overrides participant"
+        "this server's server.N line sets the role observer, which overrides the value participant"
     );
 }
 

@@ -202,7 +202,7 @@ fn suspicious_settings_are_accepted_with_notice() {
             "dataLogDir=/logs\\new",
             Literal,
             "zoo.cfg:3: dataLogDir=/logs\\new: the value is taken literally, as in ZooKeeper; \
-             write each backslash twice",
+             write each backslash twice (a single backslash starts an escape sequence)",
         ),
         (
             "clientPortAddress=",
@@ -219,7 +219,7 @@ fn suspicious_settings_are_accepted_with_notice() {
         (
             "autopurge.purgeInterval=2d",
             RefusedByZooKeeper,
-            "zoo.cfg:3: autopurge.purgeInterval=2d: ZooKeeper 3.9 accepts only a number of hours here and would not start with a unit",
+            "zoo.cfg:3: autopurge.purgeInterval=2d: ZooKeeper 3.9 accepts only a number of hours here and would not start with a unit in the value",
         ),
         ("forceSync=no", Risk, "zoo.cfg:3: forceSync=no: acknowledged writes can be lost in a power failure"),
         (
@@ -280,7 +280,7 @@ fn suspicious_settings_are_accepted_with_notice() {
         (
             "SASLAuthenticationProvider.superPassword=secret\nSASLAuthenticationProvider.superPassword=other",
             Overridden,
-            "zoo.cfg:3: SASLAuthenticationProvider.superPassword=***: overridden by line 4, which sets the same key",
+            "zoo.cfg:3: SASLAuthenticationProvider.superPassword=***: overridden by line 4, which sets the same key again",
         ),
         (
             "4lw.commands.whitelist=mnrt",
@@ -290,7 +290,7 @@ fn suspicious_settings_are_accepted_with_notice() {
         (
             "snapCount=5\nsnapCount=6",
             Overridden,
-            "zoo.cfg:3: snapCount=5: overridden by line 4, which sets the same key",
+            "zoo.cfg:3: snapCount=5: overridden by line 4, which sets the same key again",
         ),
         (
             "connection_throttle_local_session_weight=9\nconnection_throttle_renew_session_weight=9",

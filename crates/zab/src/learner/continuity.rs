@@ -23,7 +23,9 @@ pub(super) fn check_continuity(epoch: Epoch, last: Zxid, next: Zxid) -> Result<C
         return Ok(Continuity::Duplicate);
     }
     if next.epoch() > epoch {
-        return Err(CloseReason::Malformed("the leader sent a transaction from an epoch later than its own"));
+        return Err(CloseReason::Malformed(
+            "the leader sent a transaction from an epoch later than the leader's epoch",
+        ));
     }
     let first_of_epoch = next.epoch() > last.epoch() && next.counter() == 1;
     if last.next() == Some(next) || first_of_epoch {
@@ -57,7 +59,9 @@ mod tests {
             (
                 z(3, 7),
                 z(5, 1),
-                Err(CloseReason::Malformed("the leader sent a transaction from an epoch later than its own")),
+                Err(CloseReason::Malformed(
+                    "the leader sent a transaction from an epoch later than the leader's epoch",
+                )),
             ),
             (z(3, u32::MAX), z(4, 1), Ok(Continuity::Next)),
             (z(3, 7), Zxid::from_raw(i64::MIN + 1), Ok(Continuity::Duplicate)),

@@ -282,7 +282,10 @@ fn export_and_import_round_trip(world: &World) {
     );
     let reported = world.run(&["import", &file, "/back"]);
     assert_eq!(reported.stdout, b"created 6 nodes below /back\n");
-    assert_eq!(reported.stderr, b"1 ephemeral node left out: ephemeral nodes belong to their session\n");
+    assert_eq!(
+        reported.stderr,
+        b"1 ephemeral node left out: ephemeral nodes belong to their session and cannot be imported\n"
+    );
     assert_eq!(world.data("/back/config/key"), [0xff, 0x00]);
     assert_eq!(world.client.get("/back/empty").or_null().wait().unwrap().0, None);
     assert_eq!(world.client.acl("/back/empty").wait().unwrap().0, acl);

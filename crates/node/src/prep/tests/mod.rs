@@ -318,7 +318,7 @@ fn write_fails_when_an_epoch_runs_out_of_zxids_unless_epoch_rollover_is_enabled(
     let (op, body) = create("/b", 0);
     let at = prepare_context(&world.tree, &world.sessions, 0);
     let used_up = world.preparer.prepare(&at, &from, op, &body).unwrap_err();
-    assert_eq!(used_up.to_string(), "epoch 3 has no transaction numbers left");
+    assert_eq!(used_up.to_string(), "epoch 3 has no transaction numbers left: its zxid counter is exhausted");
     assert_eq!(world.preparer.last_zxid(), last);
 
     let mut world = World::starting_at(NodeOptions { rolls_epochs: true, ..NodeOptions::default() }, last);

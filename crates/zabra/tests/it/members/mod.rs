@@ -361,7 +361,7 @@ fn server_removed_while_joining_does_not_rejoin() {
     let mut command = three.join_command(&one);
     command.env("SERVER_JVMFLAGS", format!("-Djava.security.auth.login.config={}", logins.display()));
     three.run(command);
-    eventually(&three, || three.log().contains("waiting until server 3 has caught up"));
+    eventually(&three, || three.log().contains("waiting until server 3 has caught up with the leader"));
     assert!(members().contains("server.3="));
     change(&["remove", "3"], &one);
     eventually(&three, || three.log().contains("server 3 was removed while joining"));

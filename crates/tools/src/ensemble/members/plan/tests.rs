@@ -44,13 +44,17 @@ fn plan_lines(standing: &EnsembleState, goal: &Goal) -> Vec<String> {
 fn new_server_joins_as_observer_and_votes_after_catching_up() {
     assert_eq!(
         plan_lines(&ensemble_state(&[1, 2, 3], &[], &[]), &goal(&[4], &[], &[])),
-        ["server 4 joins as an observer", "wait until server 4 has caught up", "server 4 gets a vote"]
+        [
+            "server 4 joins as an observer",
+            "wait until server 4 has caught up with the leader",
+            "server 4 gets a vote"
+        ]
     );
     assert_eq!(
         plan_lines(&ensemble_state(&[1, 2, 3], &[2], &[]), &goal(&[4], &[], &[2])),
         [
             "server 4 joins as an observer",
-            "wait until server 4 has caught up",
+            "wait until server 4 has caught up with the leader",
             "server 4 gets a vote, server 2 leaves"
         ]
     );
@@ -62,13 +66,13 @@ fn new_server_joins_as_observer_and_votes_after_catching_up() {
 fn observer_needed_for_the_new_quorum_first_becomes_a_non_voting_follower() {
     assert_eq!(
         plan_lines(&ensemble_state(&[1], &[], &[]), &goal(&[2], &[], &[])),
-        ["wait until server 2 has caught up", "server 2 gets a vote"]
+        ["wait until server 2 has caught up with the leader", "server 2 gets a vote"]
     );
     assert_eq!(
         plan_lines(&ensemble_state(&[1], &[], &[2]), &goal(&[2], &[], &[])),
         [
             "server 2 switches from observer to non-voting follower, so that the leader counts it towards the new quorum",
-            "wait until server 2 has caught up",
+            "wait until server 2 has caught up with the leader",
             "server 2 gets a vote"
         ]
     );
