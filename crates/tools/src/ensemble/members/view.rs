@@ -538,7 +538,7 @@ mod tests {
         );
         assert_eq!(
             view.quorum_summary(),
-            "1 of 3 voters are up (down: 2, unknown: 3); the quorum depends on servers that cannot be queried"
+            "1 of 3 voters are up (down: 2, unknown: 3); the quorum depends on servers that cannot be queried for their status"
         );
         let goal = Goal { unwanted: [ServerId::new(2), ServerId::new(3)].into(), ..Goal::default() };
         assert_eq!(
