@@ -174,14 +174,14 @@ fn error_for_a_missing_myid_file_mentions_one_found_in_the_wrong_directory() {
     fs::write(home.path("data/version-2/myid"), "1").unwrap();
     assert_eq!(
         home.problems(&format!("{LIMITS}{THREE}")),
-        "data/myid: is missing; move data/version-2/myid here: it must be directly in dataDir, not in a subdirectory"
+        "data/myid: is missing; move data/version-2/myid here: it must be directly in dataDir"
     );
     fs::create_dir(home.path("logs")).unwrap();
     fs::remove_file(home.path("data/version-2/myid")).unwrap();
     fs::write(home.path("logs/myid"), "1").unwrap();
     assert_eq!(
         home.problems(&format!("{LIMITS}{THREE}dataLogDir={}\n", home.path("logs").display())),
-        "data/myid: is missing; move logs/myid here: it must be directly in dataDir, not in a subdirectory"
+        "data/myid: is missing; move logs/myid here: it must be directly in dataDir"
     );
 }
 
