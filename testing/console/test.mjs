@@ -54,7 +54,7 @@ const sees = (page, text) => page.getByText(text).first().waitFor({ timeout: PAT
 /** Waits until the overview finds nothing wrong but, perhaps, that the disk of this machine is nearly full. */
 const isWell = (page) => until("all is well", async () => {
   const said = await page.locator(".well, .problems li").allTextContents();
-  assert.deepEqual(said.filter((text) => !/Healthy:|The disk of/.test(text)), []);
+  assert.deepEqual(said.filter((text) => !/Healthy:|The disk that holds/.test(text)), []);
   return said.length > 0;
 });
 

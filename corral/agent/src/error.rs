@@ -33,14 +33,14 @@ pub enum Error {
     },
     /// A disk that was created on this host is missing.
     #[error(
-        "the VM's disk {} is missing. Restore the file or mount the file system that contains it, and start the VM again, or remove the VM",
+        "the VM's disk {} is missing. Restore the file or mount its file system, then start the VM again. If the disk is lost, remove the VM",
         .0.display()
     )]
     Missing(PathBuf),
     /// Another agent is already running with the same host id, because one data directory is a copy of the
     /// other.
     #[error(
-        "{other} is already running with this host's id: the data directory {} has the same host.id, so one directory is a copy of the other. Start the copy with an empty \
+        "another Corral process ({other}) is already running with the host.id of the data directory {}, so one directory is a copy of the other. Start the copy with an empty \
          --data directory",
         .directory.display()
     )]

@@ -74,7 +74,7 @@ impl Presence {
                 }
                 Err(_) if matches!(node.state(), NodeState::Waiting { .. }) => {
                     let other = holder(store, path).await?;
-                    let other = other.map_or_else(|| "another process".into(), |other| other.at);
+                    let other = other.map_or_else(|| "location unknown".into(), |other| other.at);
                     return Err(Error::Copied { directory: directory.into(), other });
                 }
                 // The ensemble is not responding.

@@ -180,7 +180,7 @@ pub(crate) fn for_destination(
     ] {
         if !domain.replace_attribute(name, old, new) {
             return Err(Error::Migration(format!(
-                "libvirt's description of the VM lacks {name}='{old}'; reboot the VM first"
+                "libvirt's XML for the VM lacks the expected attribute {name}='{old}'; reboot the VM before migrating it"
             )));
         }
     }

@@ -173,7 +173,7 @@ impl<'a> Request<'a> {
             return Ok(());
         }
         Err(ApiError::parameter(format_args!(
-            "{feature} need networks that span hosts; an administrator enables such networks with the setting network.overlay=true"
+            "{feature} need overlay networking, which is turned off; ask an administrator to set network.overlay=true"
         )))
     }
 

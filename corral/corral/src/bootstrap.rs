@@ -57,7 +57,7 @@ pub(crate) async fn first_networking(
     }
     if let Some(problem) = detect_network_facts().await.overlay_problem {
         print_notice(format_args!(
-            "this cloud starts without isolated networks, load balancers and networks that span hosts: {problem}. Then run \
+            "this cloud starts without isolated networks, load balancers and networks that span hosts: {problem}. After you fix that, run \
              `corral set network.overlay true`"
         ));
         networking.overlay = false;

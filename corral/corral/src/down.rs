@@ -44,7 +44,7 @@ pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result
     let process = client::process(data).ok_or_else(|| Failure::NoCloud(data.into()))?;
     if !all && client.call("listHosts", &[])?["count"].as_u64() > Some(1) {
         return Err(Failure::Refused(format!(
-            "this would stop the VMs on all hosts; pass --all to confirm. To stop only this host: corral host drain HOST, then kill {process}"
+            "this would stop the VMs on all hosts; pass --all to confirm. To stop only this host, run `corral host drain HOST`, then `kill {process}`"
         )));
     }
     stop_all(&client, force, process)?;
@@ -93,7 +93,7 @@ fn stop_all(client: &Client, force: bool, process: i32) -> Result<(), Failure> {
             }
         }
         let awaited: Vec<_> = active.iter().filter_map(|machine| machine["name"].as_str()).collect();
-        let awaited = if awaited.is_empty() { "open jobs".to_owned() } else { awaited.join(", ") };
+        let awaited = if awaited.is_empty() { "unfinished jobs".to_owned() } else { awaited.join(", ") };
         if active.len() < fewest {
             (fewest, progress_at) = (active.len(), Instant::now());
         } else if progress_at.elapsed() > timeout {

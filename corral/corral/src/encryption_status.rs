@@ -47,10 +47,10 @@ pub(crate) fn await_switch(client: &Client) -> Result<(), Failure> {
             (last, since, is_printed) = (current, Instant::now(), false);
         } else if since.elapsed() > STALL_TIMEOUT {
             return Err(Failure::Refused(format!(
-                "encryption is {last}. The switch to encryption continues by itself once that is fixed; `corral hosts` shows its state"
+                "stopped waiting for encryption. Status: {last}. The switch continues by itself once the cause is fixed; `corral hosts` shows its status"
             )));
         } else if since.elapsed() > NOTICE_DELAY && !std::mem::replace(&mut is_printed, true) {
-            print_notice(format_args!("encryption is {last}"));
+            print_notice(format_args!("encryption status: {last}"));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -63,6 +63,6 @@ pub(crate) fn warn_about_plaintext(client: &Client) {
         Some("off") => print_notice(format_args!(
             "traffic between hosts is not encrypted; run `corral set {SETTING} true`"
         )),
-        Some(other) => print_notice(format_args!("encryption is {other}")),
+        Some(other) => print_notice(format_args!("encryption status: {other}")),
     }
 }

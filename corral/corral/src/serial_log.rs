@@ -19,7 +19,7 @@ pub(crate) fn read(data: &Path, id: &str) -> Result<Option<Vec<u8>>, Failure> {
         }
     }
     let Some(file) = denied else { return Ok(text) };
-    let advice = format!("only root can read the latest output, in {}; use sudo", file.display());
+    let advice = format!("only root can read the VM's latest serial output, in {}; use sudo", file.display());
     if text.is_none() {
         return Err(Failure::Local(advice));
     }

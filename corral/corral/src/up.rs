@@ -218,7 +218,7 @@ fn lock_data_dir(data: &Path) -> Result<File, Failure> {
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(error) => Err(Failure::Local(format!(
-            "another `corral up` uses {}: {error}. Choose another directory with --data",
+            "another `corral up` uses the data directory {} (cannot lock it: {error}). Choose another directory with --data",
             data.display()
         ))),
     }
@@ -485,8 +485,11 @@ fn libvirt_failure(error: corral_agent::Error) -> Failure {
         return Failure::Local(text);
     }
     let is_denied = text.contains("ermission denied");
-    let help =
-        if is_denied { "sudo usermod -aG libvirt $USER, and log in again" } else { "see libvirt's log" };
+    let help = if is_denied {
+        "to get access, run `sudo usermod -aG libvirt $USER` and log in again"
+    } else {
+        "see libvirt's log"
+    };
     Failure::Local(format!("{text}; {help}. To run without libvirt: corral up --pretend"))
 }
 

@@ -50,20 +50,26 @@ enum Refusal {
 }
 
 impl Refusal {
-    const fn description(self) -> &'static str {
+    /// Returns the phrase that follows "1 host", and the one that follows "2 hosts".
+    const fn description(self) -> (&'static str, &'static str) {
         match self {
-            Self::CurrentHost => "already running the VM",
-            Self::Unreachable => "unreachable",
-            Self::Maintenance => "in maintenance",
-            Self::NotRequested => "not the requested host",
-            Self::Network => "unable to provide networks that span hosts",
-            Self::Labels => "without the required labels",
-            Self::Groups => "ruled out by affinity groups",
-            Self::Cpu => "without enough CPU",
-            Self::Memory => "without enough memory",
-            Self::Disk => "without enough disk",
+            Self::CurrentHost => ("already runs the VM", "already run the VM"),
+            Self::Unreachable => ("is unreachable", "are unreachable"),
+            Self::Maintenance => ("is in maintenance", "are in maintenance"),
+            Self::NotRequested => ("is not the requested host", "are not the requested host"),
+            Self::Network => ("lacks overlay network support", "lack overlay network support"),
+            Self::Labels => ("lacks the required labels", "lack the required labels"),
+            Self::Groups => ("is ruled out by affinity groups", "are ruled out by affinity groups"),
+            Self::Cpu => ("has too little free CPU", "have too little free CPU"),
+            Self::Memory => ("has too little free memory", "have too little free memory"),
+            Self::Disk => ("has too little free disk space", "have too little free disk space"),
         }
     }
+}
+
+/// Returns a clause such as "1 host is unreachable" or "2 hosts are unreachable".
+fn counted(count: u32, noun: &str, (singular, plural): (&str, &str)) -> String {
+    if count == 1 { format!("1 {noun} {singular}") } else { format!("{count} {noun}s {plural}") }
 }
 
 /// The number of hosts that were rejected for each reason.
@@ -74,11 +80,11 @@ impl Refusals {
     /// Returns a message that explains why no host can accept the VM.
     pub fn explain(&self) -> String {
         let reasons: Vec<_> =
-            self.0.iter().map(|(reason, count)| format!("{count} {}", reason.description())).collect();
+            self.0.iter().map(|(reason, &count)| counted(count, "host", reason.description())).collect();
         if reasons.is_empty() {
             "there are no hosts".into()
         } else {
-            format!("no host has room: {}", reasons.join(", "))
+            format!("no host can accept the VM: {}", reasons.join(", "))
         }
     }
 }
@@ -313,10 +319,19 @@ pub(crate) fn find_pool(
     match best {
         Some((_, id)) => Ok(Some(id)),
         None if world.pools.is_empty() => Ok(None),
-        None => Err(format!(
-            "no storage pool has room for the VM's disk: {silent} unreachable, {full} without enough disk, \
-                 {crowded} at the limit of {VOLUMES_MAX} volumes"
-        )),
+        None => {
+            let limit = format!("reached the limit of {VOLUMES_MAX} volumes");
+            let reasons: Vec<_> = [
+                (silent, Refusal::Unreachable.description()),
+                (full, Refusal::Disk.description()),
+                (crowded, (limit.as_str(), limit.as_str())),
+            ]
+            .into_iter()
+            .filter(|&(count, _)| count > 0)
+            .map(|(count, phrases)| counted(count, "pool", phrases))
+            .collect();
+            Err(format!("no storage pool can hold the VM's disk: {}", reasons.join(", ")))
+        }
     }
 }
 

@@ -230,7 +230,8 @@ impl Archive {
 
 /// An iterator over archived transactions; see [`Archive::entries`].
 ///
-/// It yields [`Error::Gap`] where transactions are missing, and then continues. Any other error ends it.
+/// If transactions are missing from the archive, the iterator yields [`Error::Gap`] and then continues with
+/// the next archived transaction. After any other error, iteration stops.
 pub struct Entries {
     pieces: Option<Pieces>,
     identities: Identities,

@@ -95,7 +95,8 @@ impl Layout {
     /// Opens the existing ensemble in `dir`.
     pub fn open(dir: &Path) -> Result<Self, Failure> {
         Self::find(dir)?.ok_or_else(|| {
-            let text = format!("{} holds no ensemble; `zabra ensemble up --dir` creates one", dir.display());
+            let text =
+                format!("{} holds no ensemble; create one with `zabra ensemble up --dir DIR`", dir.display());
             Failure::new(Code::Invocation, text)
         })
     }

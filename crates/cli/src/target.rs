@@ -106,7 +106,7 @@ impl fmt::Display for Target {
 pub fn validate_connect_string<'a>(servers: &'a str, place: &str) -> Result<&'a str, Failure> {
     let text = if let Some((scheme, _)) = servers.split_once("://") {
         format!(
-            "{servers} is a URL ({scheme}); specify the server without {scheme}://, as its host and clientPort, as in \
+            "{servers} is a URL, not a server address; remove {scheme}:// and give the server's host and client port, as in \
              {DEFAULT_SERVER}"
         )
     } else {

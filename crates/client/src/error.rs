@@ -130,7 +130,7 @@ pub enum Error {
     },
     /// No server could be reached within the time that a request may wait (`connect_within`). Nothing was
     /// sent.
-    #[error("{op} {path}: no connection within {within:?}")]
+    #[error("{op} {path}: cannot connect to any server within {within:?}")]
     NotConnected {
         /// The time limit.
         within: Duration,
@@ -140,7 +140,7 @@ pub enum Error {
         path: String,
     },
     /// No session could be established within the time limit.
-    #[error("no session within {within:?}: {last}")]
+    #[error("cannot establish a session within {within:?}: {last}")]
     CannotConnect {
         /// The time limit.
         within: Duration,
@@ -268,7 +268,7 @@ fn describe_keeper_error(error: &KeeperError, op: &str) -> &'static str {
         KeeperError::NodeExists => "the node already exists",
         KeeperError::NotEmpty => "the node has children",
         KeeperError::BadVersion => "the node's version does not match",
-        KeeperError::NoAuth => "the access control list does not allow it",
+        KeeperError::NoAuth => "the access control list does not allow this operation",
         KeeperError::InvalidAcl => "the access control list is invalid",
         KeeperError::NoChildrenForEphemerals => "an ephemeral node cannot have children",
         KeeperError::BadArguments => "a path, flag or number is invalid",

@@ -56,7 +56,7 @@ pub(super) fn check(
                         format!("server {other}'s")
                     };
                     let text = format!(
-                        "the {} {}:{port} is also {whose} {}; give each server its own ports",
+                        "the {} {}:{port} is also {whose} {}; change one of the two ports",
                         what.label(),
                         place.key().1,
                         other_use.label()

@@ -119,7 +119,7 @@ impl Draft {
                 let default = Storage::default().snapshot_size_factor;
                 self.report_adjustment(
                     "snapshotSizeFactor",
-                    format!("must not be greater than 1; {default} is used"),
+                    format!("must not be greater than 1; the default, {default}, is used instead"),
                 );
             }
             Some(factor) => storage.snapshot_size_factor = factor,
@@ -206,8 +206,9 @@ impl Draft {
         if scheme == "x509" {
             providers.push(AuthProvider { suffix: scheme, class: ProviderClass::X509 });
         } else {
-            let text =
-                format!("the secure port needs a provider for this scheme; set authProvider.{scheme}=…");
+            let text = format!(
+                "the TLS client port needs an authentication provider with this name; set authProvider.{scheme}=…"
+            );
             self.report_error("ssl.authProvider", text);
         }
     }

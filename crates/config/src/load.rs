@@ -72,7 +72,7 @@ impl Config {
         base.storage.purge.after_snapshots = true;
         let mut draft = Draft::new(base, Place::CommandLine);
         if !(2..=NAMES.len()).contains(&arguments.len()) {
-            let text = "expected a configuration file, or port dataDir [tickTime] [maxClientCnxns]";
+            let text = "expected either a configuration file or the arguments: port dataDir [tickTime] [maxClientCnxns]";
             draft.report.problem(Subject::whole(Place::CommandLine), text);
             return draft.into_loaded(Mode::Standalone);
         }
@@ -171,7 +171,7 @@ fn read_properties(bytes: &[u8], home: &Place, report: &mut Report) -> Option<Pr
             }
             TextEncoding::Utf16 => format!("is saved as {form}, which ZooKeeper cannot read"),
         };
-        let text = format!("{text}; save it as plain text");
+        let text = format!("{text}; save the file as ASCII text without a byte-order mark");
         report.notice(NoticeKind::RefusedByZooKeeper, Subject::whole(home.clone()), text);
     }
     let bytes = &*file.latin_1();
@@ -368,7 +368,7 @@ impl Draft {
             && !self.has_problem_with(&path)
         {
             let text = format!(
-                "{}; the server needs it to find its client port in the server.N lines",
+                "{}; the server needs its id to find its client port in the server.N lines",
                 missing_id(&self.config.storage, membership)
             );
             self.report.problem(Subject::whole(Place::file(&path)), text);
@@ -454,8 +454,8 @@ impl Draft {
         }
         for LoopbackName { name, address } in loopback_names(id, membership) {
             let text = format!(
-                "{name} is {address} on this machine, so this server listens only there and servers on other machines \
-                 cannot reach it; give {name} this machine's network address in /etc/hosts, or set \
+                "{name} is {address} on this machine, so this server listens only on loopback and servers on other machines \
+                 cannot reach it; map {name} to this machine's network address in /etc/hosts, or set \
                  quorumListenOnAllIPs=true"
             );
             let subject = self.subject(&format!("server.{id}"));
@@ -507,13 +507,17 @@ impl Draft {
         dynamic_file: Option<PathBuf>,
     ) -> Mode {
         for (key, limit, what) in [
-            ("initLimit", self.init_limit_ticks, "how long a learner may take to connect and synchronize"),
-            ("syncLimit", self.sync_limit_ticks, "how far a learner may fall behind the leader"),
+            (
+                "initLimit",
+                self.init_limit_ticks,
+                "how long a follower or observer may take to connect to the leader and synchronize",
+            ),
+            ("syncLimit", self.sync_limit_ticks, "how far a follower or observer may fall behind the leader"),
         ] {
             if limit.unwrap_or(0) == 0 {
                 let subject = self.subject(key);
                 let lack = if self.was_given(key) { "expected at least 1" } else { "is missing" };
-                self.report.problem(subject, format!("{lack}: {what}, in ticks"));
+                self.report.problem(subject, format!("{lack}; set it to {what}, in multiples of tickTime"));
             }
         }
         if let Some(id) = id {
@@ -539,15 +543,15 @@ impl Draft {
             (Some(id), None) if membership.version > 0 => {
                 let text = format!(
                     "contains {id}, but server {id} is not a member and may have been removed; to add it again, start it with a zoo.cfg that \
-                     lists the current members ({}) and itself",
+                     lists both the current members ({}) and server {id}",
                     format_server_ids(&membership)
                 );
                 self.report.problem(Subject::whole(Place::file(&path)), text);
             }
             (Some(id), None) => {
                 let text = format!(
-                    "contains {id}, but there is no server.{id}; write the N of this server's own server.N line into \
-                     the file: {}",
+                    "contains {id}, but there is no server.{id}; write this server's id (the N of its server.N line) into \
+                     the file; the configured ids are {}",
                     format_server_ids(&membership)
                 );
                 self.report.problem(Subject::whole(Place::file(&path)), text);
@@ -593,13 +597,16 @@ const ID_FILE: &str = "myid";
 fn missing_id(storage: &Storage, membership: &Members) -> String {
     let elsewhere = [storage.data_dir.join(zabra_storage::VERSION_DIR), storage.data_log_dir.clone()];
     match elsewhere.into_iter().map(|dir| dir.join(ID_FILE)).find(|path| path.is_file()) {
-        Some(found) => format!("is missing; move {} here: it must be directly in dataDir", found.display()),
+        Some(found) => format!(
+            "is missing; move {} to this path, because myid must be directly in dataDir",
+            found.display()
+        ),
         None => match only_member_here(membership) {
             Some(id) => format!(
-                "is missing; write {id} into it, and nothing else: only server.{id} has an address of this machine"
+                "is missing; create the file with only the id {id} in it, because server.{id} is the only line with an address of this machine"
             ),
             None => format!(
-                "is missing; write the N of this server's own server.N line into it, and nothing else: {}",
+                "is missing; create the file with only this server's id (the N of its server.N line) in it; the configured ids are {}",
                 format_server_ids(membership)
             ),
         },

@@ -40,7 +40,7 @@ pub(super) fn server(lines: &mut MemberLines, number: &str, value: &str) -> Resu
 /// Parses a `group.N` line.
 pub(super) fn group(lines: &mut MemberLines, number: &str, value: &str) -> Result<(), InvalidValue> {
     let group = java::parse_integer(number)
-        .ok_or_else(|| InvalidValue::expected("expected a number after group."))?;
+        .ok_or_else(|| InvalidValue::expected("the N in group.N must be a number"))?;
     let ids = java::split(value, ':').into_iter().map(|id| java::parse_integer(id).map(ServerId::new));
     let ids = ids.collect::<Option<_>>();
     let ids =
@@ -68,7 +68,7 @@ pub(super) fn version(lines: &mut MemberLines, value: &str) -> Result<(), Invali
 fn server_id(number: &str, word: &str) -> Result<ServerId, InvalidValue> {
     java::parse_integer(number)
         .map(ServerId::new)
-        .ok_or_else(|| InvalidValue::expected(format!("expected a number after {word}.")))
+        .ok_or_else(|| InvalidValue::expected(format!("the N in {word}.N must be a number")))
 }
 
 /// The server settings that affect how the `server.N`, `group.N` and `weight.N` lines are validated.

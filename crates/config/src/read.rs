@@ -157,7 +157,7 @@ impl Settings {
                 .push((len, SuppliedSetting { key, name, value, subject, rank: Precedence::Key }));
             return;
         }
-        let text = format!("has no effect, as in ZooKeeper; {proper}");
+        let text = format!("has no effect in this form, as in ZooKeeper; {proper}");
         report.notice(NoticeKind::Spelling, subject.clone(), text);
         self.misspelt.insert(name, subject);
     }
@@ -258,7 +258,7 @@ impl Settings {
                 }
                 None => {
                     let text = format!(
-                        "raises the limit, but ZooKeeper ignores it and could not load the larger data; to be able to go back \
+                        "Zabra applies this higher limit, but ZooKeeper ignores the setting in this form and could not load data above its own limit; to be able to go back \
                          to ZooKeeper, add the flag -D{MAX_BUFFER}={} to SERVER_JVMFLAGS",
                         given.value
                     );
@@ -338,7 +338,7 @@ fn unknown(name: &str) -> String {
 }
 
 fn java_only(why: &str) -> String {
-    format!("accepted, has no effect here: {why}")
+    format!("accepted, but has no effect in Zabra: {why}")
 }
 
 /// Returns whether trailing whitespace after this value would stop ZooKeeper from starting. ZooKeeper trims
@@ -359,11 +359,13 @@ fn trailing_whitespace_matters(name: &str, value: &str) -> bool {
 fn taken_literally(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     if value.contains(" #") || value.contains("\t#") {
-        Some("put the comment on its own line")
+        Some("a # after a value is part of the value, as in ZooKeeper; put the comment on its own line")
     } else if is_quoted('"') || is_quoted('\'') {
-        Some("write it without quotation marks")
+        Some("quotation marks are part of the value, as in ZooKeeper; remove them")
     } else if value.contains(|c: char| c.is_ascii_control()) {
-        Some("write each backslash twice (a single backslash starts an escape sequence)")
+        Some(
+            "the value contains a control character, probably because a single backslash starts an escape sequence; write each backslash twice",
+        )
     } else {
         None
     }
@@ -373,8 +375,9 @@ fn taken_literally(value: &str) -> Option<&'static str> {
 /// backslash. A properties file does not interpret these as a shell would.
 fn path_taken_literally(path: &str) -> Option<&'static str> {
     let is_for_a_shell = path.starts_with('~') || path.contains('$');
-    taken_literally(path)
-        .or_else(|| is_for_a_shell.then_some("~ and $ are not expanded, so write the full path"))
+    taken_literally(path).or_else(|| {
+        is_for_a_shell.then_some("~ and $ are not expanded, as in ZooKeeper; write the full path")
+    })
 }
 
 /// Returns a suffix for an error message that points out the first non-ASCII character in `text`. Such a
@@ -391,7 +394,7 @@ fn non_ascii_hint(text: &str) -> String {
         '\u{2010}'..='\u{2015}' | '\u{2212}' => ", a dash",
         _ => "",
     };
-    format!("; it contains the character U+{:04X}{name}", u32::from(found))
+    format!("; the text contains the character U+{:04X}{name}", u32::from(found))
 }
 
 fn proper_name(key: &Key, name: &str) -> String {
@@ -491,8 +494,7 @@ fn apply(given: &SuppliedSetting, draft: &mut Draft) {
     };
     let Err(wrong) = parse(key, name, value, draft) else {
         if let Some(advice) = literally.filter(|_| !key.secret && !matches!(key.parse, Parse::Ignored)) {
-            let text = format!("the value is taken literally, as in ZooKeeper; {advice}");
-            draft.report.notice(NoticeKind::Literal, subject.clone(), text);
+            draft.report.notice(NoticeKind::Literal, subject.clone(), advice);
         }
         return;
     };

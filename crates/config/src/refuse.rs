@@ -25,7 +25,7 @@ impl Config {
         refuse(
             client_tls && has_custom_verifier && self.client_tls.client_auth != ClientAuth::None,
             "ssl.authProvider",
-            "names a class that cannot be loaded, and without that class any certificate from a trusted CA would be accepted",
+            "names a provider whose Java class Zabra cannot use to check client certificates; without that check, any certificate from a trusted CA would be accepted",
         );
         if let Some(enforced) = &self.access.enforced {
             for scheme in &enforced.schemes {

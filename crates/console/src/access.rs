@@ -136,7 +136,7 @@ fn verify(inspector: &Inspector, identities: &[Identity], proof: &str) -> Result
     if hash(proof) == hash(&format!("{CONSOLE_USER}:{}", password.expose())) {
         Ok(true)
     } else {
-        Err(ApiError::new(StatusCode::UNAUTHORIZED, format!("The password of {CONSOLE_USER} is wrong.")))
+        Err(ApiError::new(StatusCode::UNAUTHORIZED, format!("Wrong password for user {CONSOLE_USER}.")))
     }
 }
 

@@ -85,10 +85,11 @@ impl ProblemList {
         let unknown: Vec<_> = members.iter().filter(|member| is_unknown(member)).collect();
         if let Some(why) = unknown.first().and_then(|member| member.silent_because.as_deref()) {
             let names: Vec<_> = unknown.iter().map(|member| member.id.to_string()).collect();
+            let servers = if names.len() == 1 { "server" } else { "servers" };
             self.add(
                 Severity::Notice,
-                format!("The status of server {} is unknown: {why}.", names.join(", ")),
-                "Open the web console of each of these servers to check its status.",
+                format!("The status of {servers} {} is unknown: {why}.", names.join(", ")),
+                "To check a server's status, open that server's own web console.",
             );
         }
         let left = match may_fail {
@@ -182,7 +183,7 @@ impl ProblemList {
             archive.error.as_deref().unwrap_or("See the server's log for the cause").trim_end_matches('.');
         let lag = archive.lag_ms / 1000;
         if matches!(archive.state, ArchiveState::Refused | ArchiveState::Superseded) {
-            self.add(Severity::Error, "This server does not archive its transactions.", format!("{cause}."));
+            self.add(Severity::Error, "This server is not archiving its transactions.", format!("{cause}."));
         } else if archive.state == ArchiveState::Failing || archive.lag_ms > ARCHIVE_LAG_MAX_MS {
             let what = if lag > 0 {
                 format!(
@@ -199,7 +200,7 @@ impl ProblemList {
                 Severity::Warning,
                 "The archive has a gap: some transactions were removed from the log before they could be archived.",
                 "Times within the gap cannot be restored. The archive continues from a new base snapshot. To survive longer outages \
-                 of the store, raise archive.keepLogBytes.",
+                 of the archive storage, raise archive.keepLogBytes.",
             );
         }
     }
@@ -212,7 +213,7 @@ impl ProblemList {
         let severity = if free < DISK_FREE_MIN { Severity::Error } else { Severity::Warning };
         self.add(
             severity,
-            format!("The disk of {} has {} MiB left. The server stops when the disk is full.", disk.directory, free >> 20),
+            format!("The disk that holds {} has {} MiB left. The server stops when the disk is full.", disk.directory, free >> 20),
             format!(
                 "Snapshots and logs take {} MiB. Free up space, or have the server purge old snapshots and logs by setting autopurge.snapRetainCount=3 and \
                  autopurge.purgeInterval=1.",
@@ -237,7 +238,7 @@ impl ProblemList {
         if slow > 0 {
             self.add(
                 Severity::Warning,
-                format!("{slow} fsyncs of the transaction log exceeded fsync.warningthresholdms in the last few minutes, which delayed writes."),
+                format!("Slow fsyncs of the transaction log delayed writes: {slow} took longer than fsync.warningthresholdms in the last few minutes."),
                 "Put the transaction log on a dedicated disk (dataLogDir).",
             );
         }
@@ -256,7 +257,7 @@ impl ProblemList {
         if refused > 0 {
             self.add(
                 Severity::Warning,
-                format!("{refused} connections were refused in the last few minutes because a connection limit was reached."),
+                format!("A connection limit was reached. Connections refused in the last few minutes: {refused}."),
                 "See the server's log to find out which connection limit was reached. Raise that limit, or use the Sessions page to find the client that opens so many connections.",
             );
         }
@@ -422,7 +423,7 @@ mod tests {
             found(ArchiveState::Failing, 0, 0)
                 .contains("cannot use the archive. The bucket is gone. Clients")
         );
-        assert!(found(ArchiveState::Refused, 0, 0).starts_with("Error: This server does not archive"));
+        assert!(found(ArchiveState::Refused, 0, 0).starts_with("Error: This server is not archiving"));
         assert!(found(ArchiveState::Archiving, 0, 1).contains("has a gap"));
     }
 
@@ -450,7 +451,7 @@ mod tests {
         let found = problems(&busy, &[], None, &vec![sample(2000, 1); 60]);
         let text = describe(&found);
         assert_eq!(found.len(), 4, "{text}");
-        assert!(text.starts_with("Error: The disk of /d has 5 MiB left"), "{text}");
+        assert!(text.starts_with("Error: The disk that holds /d has 5 MiB left"), "{text}");
         for part in ["950 of 1000 file descriptors", "At least 2000 requests", "60 sessions expired"] {
             assert!(text.contains(part), "{text}");
         }

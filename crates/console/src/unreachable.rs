@@ -5,9 +5,9 @@ use zabra_admin_api::Member;
 /// The explanation shown when the console cannot query an ensemble member because that member accepts only
 /// TLS connections. The member may still be healthy.
 pub(crate) const TLS_ONLY: &str =
-    "that server accepts only TLS clients, and the console queries it without TLS";
+    "the console queries other servers without TLS, but the client port requires TLS";
 pub(crate) const NO_CLIENT_ADDRESS: &str =
-    "the console cannot query that server, because no plaintext client address is known for it";
+    "the console queries other servers at their plaintext client address, and none is known";
 
 /// Returns whether a member's status is unknown because it cannot be queried.
 pub(crate) fn is_unknown(member: &Member) -> bool {

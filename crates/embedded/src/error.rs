@@ -54,7 +54,7 @@ pub enum Error {
     Servers(usize),
     /// The ensemble did not start serving clients in time.
     #[error(
-        "the ensemble has no leader, or not all of its running servers are serving, after {waited:?}: {standings:?}"
+        "timed out after {waited:?} waiting for the ensemble to have a leader and for all running servers to serve; server states: {standings:?}"
     )]
     NoLeader {
         /// The time spent waiting.

@@ -100,7 +100,7 @@ impl Account {
     fn cached_credential(&self, cache: Option<&str>) -> Result<Credential, GssError> {
         self.credential(cache.map(|cache| ("ccache", cache)).as_slice(), |who| match cache {
             Some(cache) => format!("no Kerberos ticket for {who} in the ticket cache {cache}"),
-            None => format!("no Kerberos ticket for {who}; run kinit to obtain one"),
+            None => format!("no Kerberos ticket for {who} (run kinit to obtain one)"),
         })
     }
 

@@ -59,7 +59,7 @@ pub enum StartError {
     #[error("{}", refusal_list(.0))]
     Refused(Vec<Refusal>),
     /// The data cannot be recovered, or the data directory is unusable.
-    #[error("cannot start on {}", .data_dir.display())]
+    #[error("cannot start with the data in {}", .data_dir.display())]
     Data {
         /// The data directory.
         data_dir: PathBuf,
@@ -77,7 +77,7 @@ pub enum StartError {
         data_dir: PathBuf,
     },
     /// An ensemble member's `acceptedEpoch` or `currentEpoch` file is unusable.
-    #[error("cannot start on {}", .data_dir.display())]
+    #[error("cannot start with the data in {}", .data_dir.display())]
     Epochs {
         /// The data directory.
         data_dir: PathBuf,

@@ -51,7 +51,7 @@ pub enum EpochError {
     },
     /// `currentEpoch` is greater than `acceptedEpoch`, which is impossible for a valid member.
     #[error(
-        "{} says {current}, but {} {}: the current epoch cannot be later than the accepted epoch",
+        "{} contains epoch {current}, but {} {}: the current epoch cannot be later than the accepted epoch",
         dir.join(CURRENT_NAME).display(), ACCEPTED_NAME, AcceptedEpochDisplay(*accepted, *last_zxid)
     )]
     NeverAccepted {
@@ -72,7 +72,7 @@ struct AcceptedEpochDisplay(Option<Epoch>, Zxid);
 impl std::fmt::Display for AcceptedEpochDisplay {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
-            Some(accepted) => write!(f, "says {accepted}"),
+            Some(accepted) => write!(f, "contains {accepted}"),
             None => write!(f, "is missing, and the last transaction, {}, is of an earlier epoch", self.1),
         }
     }

@@ -200,7 +200,7 @@ impl RecoverError {
             }
             Self::Disk(_) | Self::Install(InstallError::Disk(_)) => "Check the disk; nothing was changed.",
             Self::Install(_) => {
-                or_resync!("Files were removed or changed by hand.")
+                or_resync!("Files in the data directory were removed or changed by hand.")
             }
             Self::Unfinished { .. } => {
                 "Start the server once: it finishes the installation of the leader's database at startup."

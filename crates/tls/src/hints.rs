@@ -45,18 +45,18 @@ fn explain_alert(alert: AlertDescription) -> String {
         }
         // Java sends this alert when the client presents no certificate.
         AlertDescription::BadCertificate => {
-            "it requires a client certificate and received none, or cannot parse ours; we may have none from a CA in its trust store"
+            "it requires a client certificate and received none, or cannot parse ours; check that our certificate is from a CA in its trust store"
         }
         AlertDescription::CertificateUnknown | AlertDescription::UnsupportedCertificate => {
-            "the peer does not trust our certificate; see its log, and check that its trust store has our CA"
+            "it does not trust our certificate; see its log, and check that its trust store has our CA"
         }
         AlertDescription::CertificateExpired => "our certificate has expired",
         AlertDescription::CertificateRevoked => "our certificate is revoked",
         AlertDescription::UnknownCA => "the issuer of our certificate is not in the peer's trust store",
         AlertDescription::HandshakeFailure => {
-            "no cipher suite in common, or it requires a client certificate and received no acceptable one"
+            "it supports none of our cipher suites, or it requires a client certificate and received no acceptable one"
         }
-        AlertDescription::ProtocolVersion => "no TLS version in common with the peer",
+        AlertDescription::ProtocolVersion => "it supports none of our TLS versions",
         AlertDescription::DecryptError => {
             "the peer could not verify a signature; our certificate may not match our private key"
         }

@@ -102,7 +102,9 @@ impl AdminServer {
         };
         let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         if !has_port {
-            let text = format!("{url} has no port: `zabra server` prints the console address at startup");
+            let text = format!(
+                "{url} has no port; add the admin server's port (`zabra server` prints the console address at startup)"
+            );
             return Err(Failure::new(Code::Invocation, text));
         }
         Ok(Self { address: address.to_owned(), login })

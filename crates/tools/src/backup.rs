@@ -53,7 +53,7 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
     let unwritable =
         |error: io::Error| Failure::new(Code::Storage, format!("cannot write {}: {error}", path.display()));
     if path.to_string_lossy().contains("://") {
-        let text = "a backup goes to a file, or to standard output with -, and not to a URL. Upload the file afterwards, or set \
+        let text = "cannot write a backup to a URL. Name a file (or - for standard output) and upload the backup afterwards, or set \
                     archive.url for continuous archiving";
         return Err(Failure::new(Code::Invocation, text));
     }

@@ -92,8 +92,9 @@ pub fn run(arguments: &HistoryArguments) -> Result<(), Failure> {
             Some(since) => format!("since {}", java_time::sortable(since.millis())),
             None => format!("after {start}"),
         };
-        let advice = if arguments.recursive { "" } else { "; --recursive includes its descendants" };
-        print_stderr(&format!("{} has no changes of {} {period}{advice}", source.name, arguments.path));
+        let advice =
+            if arguments.recursive { "" } else { "; pass --recursive to include the znode's descendants" };
+        print_stderr(&format!("{} records no changes to {} {period}{advice}", source.name, arguments.path));
     } else if start != Zxid::ZERO && arguments.since.is_none() {
         print_stderr(&format!("the history in {} starts after {start}", source.name));
     }

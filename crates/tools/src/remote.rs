@@ -210,12 +210,12 @@ impl Remote {
                     return Ok(found);
                 }
                 Ok(_) => {}
-                Err(error) => problem = format!(" ({address}: {error})"),
+                Err(error) => problem = format!(": {address}: {error}"),
             }
         }
-        let id = survey.leader_id.map(|id| format!(", server {id}")).unwrap_or_default();
+        let id = survey.leader_id.map(|id| format!(" (server {id})")).unwrap_or_default();
         let text = format!(
-            "cannot reach the leader of {}{id}{problem}. Pass the addresses of all members with -s. The leader must run Zabra",
+            "cannot reach the leader{id} of the ensemble at {}{problem}. Pass the addresses of all members with -s. The leader must run Zabra",
             member.name
         );
         Err(Failure::new(Code::Unexpected, text))
@@ -277,7 +277,7 @@ impl Remote {
                     return (text.to_owned(), Value::Null);
                 }
                 ErrorKind::ConnectionAborted => {
-                    ". If the port uses TLS, pass --secure or --client-configuration. Apache ZooKeeper does not have this command: \
+                    ". If the port uses TLS, pass --secure or --client-configuration. If the server runs Apache ZooKeeper, which does not support this command, \
                      back it up with --from and its zoo.cfg, and restore it with --to"
                 }
                 _ => "",

@@ -176,7 +176,9 @@ impl Source {
         let (counters, error) = replay::later_counters(self.history().ok()?, tree, &|| bar.inc(1));
         drop(bar);
         if let Some(error) = error {
-            print_stderr(&format!("warning: some sequence numbers may be assigned again, because {error}"));
+            print_stderr(&format!(
+                "warning: some sequence numbers may be assigned again, because not all later transactions could be read: {error}"
+            ));
         }
         Some(counters)
     }

@@ -78,7 +78,7 @@ pub(crate) enum Fault {
 /// The way in which a process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Crash {
-    /// What the crash does to data that was written but not yet fsynced.
+    /// How much of the data that was written but not yet fsynced is lost in the crash.
     pub(crate) loss: Loss,
     /// Whether the whole machine dies with the process. If so, peers are not notified that their connections
     /// to it have closed.

@@ -76,11 +76,11 @@ impl Calls {
         self.pending.iter().filter(move |(_, began)| now - **began >= CALL_OVERDUE_AFTER).map(|(&(vm, call), _)| {
             let remedy = match call {
                 Call::PowerOff => "Check the host's storage.",
-                _ => "`corral stop --force` kills the VM.",
+                _ => "To kill the VM, run `corral stop --force`.",
             };
             let text = format!(
                 "libvirt has not answered the request to {call} for over {} seconds. The VM's QEMU process is probably hung, for \
-                 example on a disk. {remedy}",
+                 example waiting for disk I/O. {remedy}",
                 CALL_OVERDUE_AFTER.as_secs()
             );
             (vm, text)

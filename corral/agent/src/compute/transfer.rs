@@ -187,7 +187,7 @@ impl Transfer {
     }
 
     async fn await_message<T: DeserializeOwned>(&self, step: &str, limit: Duration) -> Result<T, Error> {
-        let what = format!("the other host to send \"{step}\"");
+        let what = format!("the other host's \"{step}\" message");
         let letter =
             self.with_timeout_or_cancel(limit, &what, self.store.collect(&self.path(step))).await??;
         serde_json::from_slice(&letter).map_err(|error| {

@@ -79,7 +79,7 @@ impl NetworkTask {
             let facts = facts::detect_network_facts().await;
             if let (None, Some(problem)) = (&facts.overlay_problem, &facts.gateway_problem) {
                 tracing::warn!(
-                    "this host cannot run the gateways of isolated networks, public addresses and load balancers: \
+                    "this host cannot run gateways, which isolated networks, public addresses and load balancers need: \
                      {problem}. Then restart `corral up`"
                 );
             }

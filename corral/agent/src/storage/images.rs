@@ -104,7 +104,7 @@ impl Images {
         }
         let reason = failure.unwrap_or_else(|| "that host was removed or has no QEMU".into());
         Err(Error::Image(format!(
-            "the image cannot be copied from the host on which it was added ({reason}) or from any other. If that host is gone \
+            "cannot copy the image from any host. Copying from the host on which it was added failed: {reason}. If that host is gone \
              permanently, add the image again"
         )))
     }

@@ -208,7 +208,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         || world.groups.values().any(|group| group.account == id);
     if has_things {
         let text = format_args!(
-            "{} still has VMs, templates, SSH key pairs or affinity groups; remove them first",
+            "the account {} still has VMs, templates, SSH key pairs or affinity groups; remove them first",
             known.name
         );
         return Err(ApiError::in_use(text));
@@ -221,7 +221,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         || security_groups(world).any(|(_, group)| group.account == id);
     if has_networking {
         return Err(ApiError::in_use(format_args!(
-            "{} still has networks, public addresses or security groups; remove them first",
+            "the account {} still has networks, public addresses or security groups; remove them first",
             known.name
         )));
     }

@@ -273,7 +273,7 @@ fn assign(request: &Request<'_>) -> Result<Change, ApiError> {
         transaction = address.check_target(request, ("virtualmachineids", vm), ip, transaction)?;
         if !action.members.insert(vm) {
             return Err(ApiError::parameter(format_args!(
-                "the VM {vm} is already a member of {}",
+                "the VM {vm} is already a member of the load balancer {}",
                 action.name
             )));
         }
@@ -299,7 +299,10 @@ fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut action = found.action.clone();
     for vm in requested_members(request.parameters)?.into_keys() {
         if !action.members.remove(&vm) {
-            return Err(ApiError::parameter(format_args!("the VM {vm} is not a member of {}", action.name)));
+            return Err(ApiError::parameter(format_args!(
+                "the VM {vm} is not a member of the load balancer {}",
+                action.name
+            )));
         }
     }
     let transaction =

@@ -82,7 +82,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         || world.domains.values().any(|domain| domain.parent == Some(id));
     if is_used {
         return Err(ApiError::in_use(format_args!(
-            "{} still has accounts or domains; remove them first",
+            "the domain {} still has accounts or subdomains; remove them first",
             known.name
         )));
     }

@@ -77,7 +77,7 @@ fn requested_check(parameters: &Parameters) -> Result<HealthCheck, ApiError> {
         |character: char| character.is_ascii_alphanumeric() || PATH_PUNCTUATION.contains(character);
     if !path.starts_with('/') || !path.chars().all(is_allowed) {
         return Err(ApiError::parameter(format_args!(
-            "pingpath={path:?} must begin with / and have only letters, digits and {PATH_PUNCTUATION}"
+            "pingpath={path:?} must begin with / and contain only letters, digits and these characters: {PATH_PUNCTUATION}"
         )));
     }
     // As in CloudStack, 0 selects the default.

@@ -86,7 +86,7 @@ fn store_public_key(request: &Request<'_>, key: &str, private_key: Option<&str>)
         }
         if other.fingerprint == pair.fingerprint {
             return Err(ApiError::parameter(format_args!(
-                "this key is already registered as {}",
+                "this key is already registered as the key pair {}",
                 other.name
             )));
         }

@@ -138,17 +138,17 @@ fn check_new_nic(
             let reason = if other.range.overlaps(network.range) {
                 "their ranges overlap"
             } else {
-                "their ranges overlap if the first byte is ignored, so two NICs could get the same MAC address"
+                "their ranges overlap in the last three bytes, from which MAC addresses are derived, so two NICs could get the same MAC address"
             };
             return Err(ApiError::parameter(format_args!(
-                "one VM cannot be in both {} ({}) and {} ({}), because {reason} (MAC addresses are derived from IP addresses)",
+                "a VM cannot be attached to both the network {} ({}) and the network {} ({}), because {reason}",
                 other.name, other.range, network.name, network.range
             )));
         }
     }
     match address {
         Some(address) if !network.is_assignable(address) => Err(ApiError::parameter(format_args!(
-            "{address} is not an address for VMs in the network {} ({})",
+            "{address} is not an address for VMs in the network {}; choose one in {} other than the first, the last and the gateway's",
             network.name, network.range
         ))),
         Some(address) if network.is_in_use(address) => Err(ApiError::no_capacity(format_args!(

@@ -114,8 +114,8 @@ fn check_shifted_ports(address: &Address<'_>, id: RuleId, action: &ForwardRule) 
     let used: usize = others.filter_map(|(_, rule)| forward(&rule.action)).map(shifted).sum();
     if shifted(action) > SHIFTED_PORTS_MAX.saturating_sub(used) {
         return Err(ApiError::limit(format_args!(
-            "an account can forward at most {SHIFTED_PORTS_MAX} ports of a network in ranges whose public and private \
-             ports differ; use the same ports on both sides"
+            "port ranges that are forwarded to different private ports can cover at most {SHIFTED_PORTS_MAX} ports per \
+             account and network; use the same public and private ports"
         )));
     }
     Ok(())

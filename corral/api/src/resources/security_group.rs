@@ -262,7 +262,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     if security_groups(world).any(|(other_id, other)| other_id != id && refers_to_it(other)) {
         return Err(ApiError::in_use(format_args!(
-            "a rule of another security group refers to {}; revoke that rule first",
+            "the security group {} is used by a rule of another security group; revoke that rule first",
             group.name
         )));
     }

@@ -33,7 +33,7 @@ struct Setting {
     name: &'static str,
     kind: &'static str,
     description: &'static str,
-    /// A description of the accepted values, for error messages.
+    /// A description of the accepted values, for error messages. Empty if the setting is read-only.
     accepted_values: &'static str,
     get: fn(&Zone, &World) -> String,
     /// A function that converts a new value for this setting into an update of the zone's record. It returns
@@ -107,7 +107,7 @@ const SETTINGS: &[Setting] = &[
         name: "network.encryption.status",
         kind: "String",
         description: "The progress of the hosts in applying network.encryption; read-only",
-        accepted_values: "no value, because this setting is read-only",
+        accepted_values: "",
         get: |zone, world| if zone.networking.encrypted { encryption::status(world) } else { "off".into() },
         set: |_, _| None,
     },
@@ -173,6 +173,9 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         ApiError::parameter(format_args!("there is no setting {name}; available settings: {names}"))
     })?;
     let id = scope(request)?;
+    if setting.accepted_values.is_empty() {
+        return Err(ApiError::parameter(format_args!("the setting {name} is read-only")));
+    }
     let known = &request.world.zones[&id];
     let mut zone = known.record.clone();
     let update = (setting.set)(zone.placement, value).ok_or_else(|| {

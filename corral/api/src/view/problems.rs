@@ -53,7 +53,7 @@ fn storage(world: &World, found: &mut Vec<Problem>) {
         found.push(problem(
             Severity::Error,
             format!(
-                "The storage pool {} is not responding. {} stalled.",
+                "The storage pool {} is not responding, which has stalled {}.",
                 pool.name,
                 count_with_noun(waiting, "VM")
             ),
@@ -72,7 +72,7 @@ fn hosts(world: &World, found: &mut Vec<Problem>) {
         if strays > 0 {
             found.push(problem(
                 Severity::Warning,
-                format!("Host {} runs {} missing from the cluster state.", host.name, count_with_noun(strays, "VM")),
+                format!("Host {} runs {} that the cluster state does not list.", host.name, count_with_noun(strays, "VM")),
                 "Corral does not manage or stop such VMs. The cluster state may have been restored from a backup. Run virsh list on the host to see them.",
             ));
         }

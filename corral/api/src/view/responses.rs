@@ -234,7 +234,7 @@ fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) 
                 String::new()
             };
             return Some(format!(
-                "The storage pool{name}, which holds the VM's disk, is not responding. The VM resumes when the pool is back."
+                "The VM's storage pool{name} is not responding. The VM resumes when the pool is back."
             ));
         }
         if is_host_silent && place.pool.is_none() {

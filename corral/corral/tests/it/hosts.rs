@@ -433,7 +433,7 @@ fn vms_migrate_and_fail_over_on_apache_zookeeper() {
     cloud.run_ok(&["set", "placement.strategy", "pack"]);
     cloud.run_ok(&["host", "drain", &b]);
     assert!(cloud.run_ok(&["run", "debian", "--name", "web", "--size", "large"]).contains("10.80.0.2"));
-    assert!(cloud.run_err(&["move", "web"]).contains("1 already running the VM, 1 in maintenance"));
+    assert!(cloud.run_err(&["move", "web"]).contains("1 host already runs the VM, 1 host is in maintenance"));
     assert!(cloud.run_err(&["move", "web", &a]).contains("already runs on that host"));
     cloud.run_ok(&["host", "return", &b]);
     cloud.run_ok(&["run", "debian", "--name", "db", "--size", "large"]);
@@ -475,7 +475,9 @@ fn vms_migrate_and_fail_over_on_apache_zookeeper() {
     until("all VMs run on the host that is left", || counts()[0] == 3);
     drop(first);
     until("the reason is reported", || {
-        cloud.run_ok(&["why", "web"]).contains("no host has room: 2 unreachable. Add a host")
+        cloud
+            .run_ok(&["why", "web"])
+            .contains("no host can accept the VM: 2 hosts are unreachable. Add a host")
     });
     zookeeper.kill().unwrap();
 }

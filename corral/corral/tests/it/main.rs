@@ -159,7 +159,7 @@ fn no_vms_are_placed_on_a_host_in_maintenance_mode() {
     let hosts: Value = serde_json::from_str(&cloud.run_ok(&["hosts", "--json"])).unwrap();
     let name = hosts[0]["name"].as_str().unwrap();
     assert!(cloud.run_ok(&["host", "drain", name]).ends_with("Maintenance\n"));
-    assert!(cloud.run_err(&["run", "hello"]).contains("1 in maintenance"));
+    assert!(cloud.run_err(&["run", "hello"]).contains("1 host is in maintenance"));
     assert!(cloud.run_ok(&["host", "return", name]).ends_with("Enabled\n"));
     assert!(cloud.run_ok(&["run", "hello"]).ends_with("Running\n"));
 }

@@ -116,14 +116,14 @@ fn error_for_a_vm_that_fits_on_no_host_says_how_many_hosts_were_rejected_for_eac
     zone.change_host(2, |host| host.host.as_mut().unwrap().record.labels.clear());
     assert_eq!(
         zone.place(1, 9000, 10, with_ssd).unwrap_err(),
-        "no host has room: 1 unreachable, 1 in maintenance, \
-        1 without the required labels, 3 without enough CPU"
+        "no host can accept the VM: 1 host is unreachable, 1 host is in maintenance, \
+        1 host lacks the required labels, 3 hosts have too little free CPU"
     );
     for number in 0..3 {
         zone.place(number, 100, 900, with_ssd).unwrap();
     }
     let refusal = zone.place(9, 100, 900, with_ssd).unwrap_err();
-    assert!(refusal.ends_with("3 without enough memory"), "{refusal}");
+    assert!(refusal.ends_with("3 hosts have too little free memory"), "{refusal}");
 }
 
 #[test]

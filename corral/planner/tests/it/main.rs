@@ -196,7 +196,7 @@ fn deployment_without_an_available_host_fails_with_a_reason_and_frees_the_vm_nam
     let (vm, job) = (*world.vms.keys().next().unwrap(), world.jobs.values().next().unwrap());
     let failure =
         job.outcome.as_ref().and_then(|outcome| outcome.failure.clone()).expect("the deployment fails");
-    assert_eq!(failure.text, "no host has room: 1 in maintenance");
+    assert_eq!(failure.text, "no host can accept the VM: 1 host is in maintenance");
     assert_eq!(VmState::of(world, vm), VmState::Error);
     assert_eq!(cloud.names(), 0);
     cloud.submit(vm, VmCommand::Expunge);
@@ -412,7 +412,9 @@ fn host_in_maintenance_is_drained() {
         assert_eq!(cloud.hosts_of(vm), [1], "a VM with no other host should keep running");
         let why = controller::obstacle(cloud.world(), vm, 0).unwrap();
         assert!(
-            why.contains("cannot migrate: no host has room: 1 already running the VM, 1 in maintenance"),
+            why.contains(
+                "cannot migrate: no host can accept the VM: 1 host already runs the VM, 1 host is in maintenance"
+            ),
             "{why}"
         );
     }

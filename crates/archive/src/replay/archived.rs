@@ -122,7 +122,7 @@ impl Source for Archived {
         match self.stored.iter().find(|base| base.timeline > timeline) {
             Some(next) => Err(ReplayError::Interrupted {
                 last,
-                reason: format!("the data was restored, and the history continues at {}", next.zxid),
+                reason: format!("the data was restored, and the history continues at zxid {}", next.zxid),
             }),
             None => Ok(()),
         }

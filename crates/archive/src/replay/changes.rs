@@ -70,7 +70,7 @@ pub struct Change<'a> {
     pub actor: Option<&'a Actor>,
     /// For a part of a multi, its position (from 1) and the number of parts.
     pub part: Option<(usize, usize)>,
-    /// What happened.
+    /// The kind of change that was made to the znode.
     pub kind: ChangeKind,
     /// The path of the znode.
     pub path: &'a str,

@@ -87,7 +87,7 @@ pub enum ReplayError {
         reason: String,
     },
     /// The requested zxid is earlier than the first state that can be rebuilt from the oldest snapshot.
-    #[error("{wanted} is too old: the earliest state that can be rebuilt is {earliest}")]
+    #[error("zxid {wanted} is too old: the earliest state that can be rebuilt is at zxid {earliest}")]
     ZxidTooEarly {
         /// The requested zxid.
         wanted: Zxid,

@@ -54,7 +54,7 @@ impl<'a> Replay<'a> {
         }
         let check = self.exact.as_ref().map(|tree| tree.check_digest(entry.zxid, digest));
         if let Some(DigestCheck::Mismatch { expected, actual }) = check {
-            let problem = format!("its digest is {expected:#x}, but the restored tree has {actual:#x}");
+            let problem = format!("its digest is {expected:#x}, but replaying the log gives {actual:#x}");
             return Err(Error::damaged(name(), problem));
         }
         self.reach(entry.zxid)?;

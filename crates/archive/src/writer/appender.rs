@@ -261,7 +261,7 @@ impl Appender {
         let is_behind = applied < head.header.last;
         if is_behind && matches!(role, Role::Standalone | Role::Leader) {
             return Err(Error::Foreign(format!(
-                "{} has reached {}, but this server is at {applied}; the archive belongs to another ensemble, or \
+                "the archive {} ends at zxid {}, but this server is at zxid {applied}; the archive belongs to another ensemble, or \
                  this server has old data. Use an empty location, or run `zabra restore`",
                 view.place.store, head.header.last
             )));
@@ -294,7 +294,7 @@ impl Appender {
             Comparison::Different if !is_restored(head.header.last.epoch(), applied.epoch()) => {
                 self.membership.leave()?;
                 let text = format!(
-                    "{} holds another history than this server: the two transaction histories differ at zxid {}. Give each ensemble its own \
+                    "the archive {} and this server have different transaction histories: they differ at zxid {}. Give each ensemble its own \
                      archive location",
                     place.store, head.header.last
                 );
@@ -457,7 +457,7 @@ impl Appender {
                 let name = view.place.store.name(&view.place.key("log"));
                 return Err(Error::damaged(
                     name,
-                    "it has been deleted; configure an empty location for the archive",
+                    "this log has been deleted; configure an empty location for the archive",
                 ));
             }
             None => Predecessor::Claim { archive, timeline: *timeline, hash: view.claim.hash },

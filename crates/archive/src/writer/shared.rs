@@ -79,13 +79,13 @@ impl Shared {
         inner.status.error = inner.problems.iter().flatten().next().cloned();
         inner.status.errors += u64::from(problem.is_some());
         drop(inner);
-        let activity = ["archiving", "archiving a base", "cleaning up the archive"][task as usize];
+        let activity = ["archiving", "archiving a snapshot", "cleaning up the archive"][task as usize];
         // The text of a store's error differs with each request.
         let is_repeat =
             previous.is_some() && (previous == text || matches!(problem, Some(Error::Store { .. })));
         match text {
             Some(text) if !is_repeat => error!("{activity} failed and will be retried: {text}"),
-            None if previous.is_some() => info!("{activity} no longer fails"),
+            None if previous.is_some() => info!("{activity} works again"),
             _ => {}
         }
         self.update(|_| {});

@@ -294,7 +294,7 @@ fn archiver_refuses_to_write_to_the_archive_of_another_ensemble() {
     type Prepare = fn(&Server);
     let cases: [(&str, Prepare); 4] = [
         ("but this server is at", |server| drop(server.write(3))),
-        ("another history", |server| {
+        ("different transaction histories", |server| {
             // The fingerprint includes the time, which must differ from the first ensemble's.
             std::thread::sleep(Duration::from_millis(2));
             server.write(20);

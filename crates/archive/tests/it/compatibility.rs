@@ -1,7 +1,8 @@
 //! A recorded archive of format 1, which every later version must read, verify and continue.
 //!
-//! It has a joined object, a gap, an encrypted piece and base, expired pieces and two timelines. Its keys
-//! protect nothing else. Never record it again: add another archive for a later format.
+//! The fixture covers log files concatenated into one object, a gap in the transactions, an encrypted log
+//! file, an encrypted base snapshot, expired log files and two timelines. Its keys are used only for this
+//! fixture. Never regenerate it; when the format changes, add a new fixture instead.
 
 use std::fs;
 use std::path::Path;

@@ -166,7 +166,7 @@ fn earlier_checkpoint_reveals_that_the_log_was_rewritten_even_if_the_server_key_
     assert_finds(&site, &trusting(&server, std::slice::from_ref(&fifth)), Some(1), "rewritten");
     assert!(site.open().prove_consistency(&fifth, None).is_err());
 
-    // A genuine piece does not fit onto a forged one.
+    // Put the original log file 4 back. Verification must report that it does not continue the forged file 3.
     fs::write(site.piece(4), fourth).unwrap();
     assert_finds(&site, &trusting(&server, &[]), Some(10), "does not continue");
 }

@@ -202,7 +202,7 @@ impl Parser<'_> {
             if let Some(value) = expand(&value, self.property) {
                 module.options.insert(name, value);
             } else {
-                let expected = "a flag -DNAME=VALUE for each ${NAME} in the value of an option";
+                let expected = "every ${NAME} in an option's value to be defined with -DNAME=VALUE";
                 unset.get_or_insert(self.tokens.expected(expected));
             }
         }

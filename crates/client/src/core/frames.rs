@@ -32,7 +32,10 @@ enum ProtocolViolation {
     Tls,
     #[error("cannot decode a record: {0}")]
     Record(DecodeError),
-    #[error("got a reply to request {found}, but expected {expected:?}")]
+    #[error(
+        "got a reply to request {found}, but expected {}",
+        .expected.as_ref().map_or_else(|| "no reply".to_owned(), |xid| format!("a reply to request {xid}"))
+    )]
     OutOfOrder { expected: Option<Xid>, found: Xid },
 }
 

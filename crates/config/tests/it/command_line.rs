@@ -55,7 +55,7 @@ fn standalone_server_can_be_configured_with_command_line_arguments_instead_of_a_
 
 #[test]
 fn invalid_arguments_are_reported() {
-    let many = "command line: expected a configuration file, or port dataDir [tickTime] [maxClientCnxns]";
+    let many = "command line: expected either a configuration file or the arguments: port dataDir [tickTime] [maxClientCnxns]";
     for (arguments, message) in [
         (&["port", "/d"][..], "command line: clientPort=port: expected a port, 0 to 65535"),
         (&["1", ""], "command line: dataDir=: expected a path"),

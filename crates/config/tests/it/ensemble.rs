@@ -120,7 +120,10 @@ fn invalid_server_lines_are_reported() {
         assert_eq!(home.problems(&lines), format!("zoo.cfg:7: server.1={value}: {message}"));
     }
     let home = ConfigDir::new(Some("1"));
-    assert_eq!(home.problems("server.x=a:1:2"), "zoo.cfg:2: server.x=a:1:2: expected a number after server.");
+    assert_eq!(
+        home.problems("server.x=a:1:2"),
+        "zoo.cfg:2: server.x=a:1:2: the N in server.N must be a number"
+    );
     assert_eq!(home.problems("weight.1=x"), "zoo.cfg:2: weight.1=x: expected a whole number of votes");
     assert_eq!(
         home.problems("group.1=1,2"),
@@ -135,14 +138,14 @@ fn missing_member_settings_are_reported() {
     assert_eq!(
         home.problems(&format!("clientPort=2181\n{THREE}")),
         "3 settings are wrong:\n  \
-         zoo.cfg: initLimit: is missing: how long a learner may take to connect and synchronize, in ticks\n  \
-         zoo.cfg: syncLimit: is missing: how far a learner may fall behind the leader, in ticks\n  \
-         data/myid: is missing; write the N of this server's own server.N line into it, and nothing else: \
+         zoo.cfg: initLimit: is missing; set it to how long a follower or observer may take to connect to the leader and synchronize, in multiples of tickTime\n  \
+         zoo.cfg: syncLimit: is missing; set it to how far a follower or observer may fall behind the leader, in multiples of tickTime\n  \
+         data/myid: is missing; create the file with only this server's id (the N of its server.N line) in it; the configured ids are \
          1 on zoo1, 2 on zoo2, 3 on zoo3"
     );
     assert_eq!(
         ConfigDir::new(Some("7")).problems(&format!("{LIMITS}{THREE}")),
-        "data/myid: contains 7, but there is no server.7; write the N of this server's own server.N line into the file: \
+        "data/myid: contains 7, but there is no server.7; write this server's id (the N of its server.N line) into the file; the configured ids are \
          1 on zoo1, 2 on zoo2, 3 on zoo3"
     );
     assert_eq!(
@@ -161,7 +164,7 @@ fn error_for_a_missing_myid_file_suggests_the_id_of_the_only_member_on_this_host
     };
     assert_eq!(
         home.problems(&lines("192.0.2.3")),
-        "data/myid: is missing; write 2 into it, and nothing else: only server.2 has an address of this machine"
+        "data/myid: is missing; create the file with only the id 2 in it, because server.2 is the only line with an address of this machine"
     );
     let error = home.problems(&lines("127.0.0.2"));
     assert!(error.ends_with("1 on 192.0.2.1, 2 on 127.0.0.1, 3 on 127.0.0.2"), "{error}");
@@ -174,14 +177,14 @@ fn error_for_a_missing_myid_file_mentions_one_found_in_the_wrong_directory() {
     fs::write(home.path("data/version-2/myid"), "1").unwrap();
     assert_eq!(
         home.problems(&format!("{LIMITS}{THREE}")),
-        "data/myid: is missing; move data/version-2/myid here: it must be directly in dataDir"
+        "data/myid: is missing; move data/version-2/myid to this path, because myid must be directly in dataDir"
     );
     fs::create_dir(home.path("logs")).unwrap();
     fs::remove_file(home.path("data/version-2/myid")).unwrap();
     fs::write(home.path("logs/myid"), "1").unwrap();
     assert_eq!(
         home.problems(&format!("{LIMITS}{THREE}dataLogDir={}\n", home.path("logs").display())),
-        "data/myid: is missing; move logs/myid here: it must be directly in dataDir"
+        "data/myid: is missing; move logs/myid to this path, because myid must be directly in dataDir"
     );
 }
 
@@ -196,7 +199,7 @@ fn servers_cannot_share_an_address_and_port() {
         let lines = format!("{LIMITS}server.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888\nserver.3={third}\n");
         assert_eq!(
             ConfigDir::new(Some("1")).problems(&lines),
-            format!("zoo.cfg:7: server.3={third}: {message}; give each server its own ports")
+            format!("zoo.cfg:7: server.3={third}: {message}; change one of the two ports")
         );
     }
     // All servers may run on one machine if their ports differ.
@@ -343,8 +346,8 @@ fn client_address_is_read_from_the_server_line_that_describes_this_server() {
     // Without `myid`, the server cannot identify its own line.
     assert_eq!(
         ConfigDir::new(None).problems(&line("10.0.0.1:2181")),
-        "data/myid: is missing; write the N of this server's own server.N line into it, and nothing else: 1 on zoo1; \
-         the server needs it to find its client port in the server.N lines"
+        "data/myid: is missing; create the file with only this server's id (the N of its server.N line) in it; the configured ids are 1 on zoo1; \
+         the server needs its id to find its client port in the server.N lines"
     );
 }
 
@@ -478,7 +481,7 @@ fn membership_errors_in_dynamic_file_are_only_warnings() {
     let lines = "server.1=a:1:2\nserver.2=a:1:3\ngroup.1=1:2:9\nweight.9=1\n";
     let plain = home.problems(&format!("{LIMITS}{lines}"));
     assert!(
-        plain.contains("there is no server.9") && plain.contains("give each server its own ports"),
+        plain.contains("there is no server.9") && plain.contains("change one of the two ports"),
         "{plain}"
     );
     let dynamic = home.path("zoo.cfg.dynamic.10000001a");

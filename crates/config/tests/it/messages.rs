@@ -56,16 +56,16 @@ fn invalid_values_are_reported_with_line_key_and_value() {
         ),
         (
             "tickTime=2000 # ms",
-            "zoo.cfg:3: tickTime=2000 # ms: expected a whole number of at least 1 (ms); put the comment on its own line",
+            "zoo.cfg:3: tickTime=2000 # ms: expected a whole number of at least 1 (ms); a # after a value is part of the value, as in ZooKeeper; put the comment on its own line",
         ),
         (
             "tickTime=\"2000\"",
-            "zoo.cfg:3: tickTime=\"2000\": expected a whole number of at least 1 (ms); write it without quotation marks",
+            "zoo.cfg:3: tickTime=\"2000\": expected a whole number of at least 1 (ms); quotation marks are part of the value, as in ZooKeeper; remove them",
         ),
         (
             "tickTime=2000\u{a0}",
             "zoo.cfg:3: tickTime=2000\u{c2}\u{a0}: expected a whole number of at least 1 (ms); \
-             it contains the character U+00A0, a non-ASCII space",
+             the text contains the character U+00A0, a non-ASCII space",
         ),
         ("a=\\u12", "zoo.cfg:3: \\u must be followed by four hexadecimal digits; write \\\\ for a backslash"),
     ] {
@@ -112,7 +112,7 @@ fn conflicting_settings_are_reported() {
         ),
         (
             "dataDir=/d\nsecureClientPort=1\nssl.authProvider=own",
-            "zoo.cfg:3: ssl.authProvider=own: the secure port needs a provider for this scheme; set authProvider.own=…",
+            "zoo.cfg:3: ssl.authProvider=own: the TLS client port needs an authentication provider with this name; set authProvider.own=…",
         ),
         (
             "dataDir=/d\nquorum.auth.serverRequireSasl=true",
@@ -154,7 +154,7 @@ fn suspicious_settings_are_accepted_with_notice() {
         (
             "snapshotSizeFactor=2",
             Adjusted,
-            "zoo.cfg:3: snapshotSizeFactor=2: must not be greater than 1; 0.33 is used",
+            "zoo.cfg:3: snapshotSizeFactor=2: must not be greater than 1; the default, 0.33, is used instead",
         ),
         (
             "snapCount=lots",
@@ -185,24 +185,24 @@ fn suspicious_settings_are_accepted_with_notice() {
         (
             "dataLogDir=/log # the fast disk",
             Literal,
-            "zoo.cfg:3: dataLogDir=/log # the fast disk: the value is taken literally, as in ZooKeeper; \
-             put the comment on its own line",
+            "zoo.cfg:3: dataLogDir=/log # the fast disk: \
+             a # after a value is part of the value, as in ZooKeeper; put the comment on its own line",
         ),
         (
             "dataLogDir='/log'",
             Literal,
-            "zoo.cfg:3: dataLogDir='/log': the value is taken literally, as in ZooKeeper; write it without quotation marks",
+            "zoo.cfg:3: dataLogDir='/log': quotation marks are part of the value, as in ZooKeeper; remove them",
         ),
         (
             "dataLogDir=~/log",
             Literal,
-            "zoo.cfg:3: dataLogDir=~/log: the value is taken literally, as in ZooKeeper; ~ and $ are not expanded, so write the full path",
+            "zoo.cfg:3: dataLogDir=~/log: ~ and $ are not expanded, as in ZooKeeper; write the full path",
         ),
         (
             "dataLogDir=/logs\\new",
             Literal,
-            "zoo.cfg:3: dataLogDir=/logs\\new: the value is taken literally, as in ZooKeeper; \
-             write each backslash twice (a single backslash starts an escape sequence)",
+            "zoo.cfg:3: dataLogDir=/logs\\new: \
+             the value contains a control character, probably because a single backslash starts an escape sequence; write each backslash twice",
         ),
         (
             "clientPortAddress=",
@@ -236,28 +236,28 @@ fn suspicious_settings_are_accepted_with_notice() {
         (
             "zookeeper.snapCount=9",
             Spelling,
-            "zoo.cfg:3: zookeeper.snapCount=9: has no effect, as in ZooKeeper; write snapCount=9",
+            "zoo.cfg:3: zookeeper.snapCount=9: has no effect in this form, as in ZooKeeper; write snapCount=9",
         ),
         (
             "requestThrottleLimit=9",
             Spelling,
-            "zoo.cfg:3: requestThrottleLimit=9: has no effect, as in ZooKeeper; write request_throttle_max_requests=9",
+            "zoo.cfg:3: requestThrottleLimit=9: has no effect in this form, as in ZooKeeper; write request_throttle_max_requests=9",
         ),
         (
             "jute.maxbuffer=9",
             Spelling,
-            "zoo.cfg:3: jute.maxbuffer=9: has no effect, as in ZooKeeper; add the flag -Djute.maxbuffer=9 to SERVER_JVMFLAGS",
+            "zoo.cfg:3: jute.maxbuffer=9: has no effect in this form, as in ZooKeeper; add the flag -Djute.maxbuffer=9 to SERVER_JVMFLAGS",
         ),
         (
             "watchManagerName=x",
             NoEffect,
-            "zoo.cfg:3: watchManagerName=x: accepted, has no effect here: there is only one watch table implementation, \
+            "zoo.cfg:3: watchManagerName=x: accepted, but has no effect in Zabra: there is only one watch table implementation, \
              and it is already compact",
         ),
         (
             "jaasLoginRenew=3600000",
             NoEffect,
-            "zoo.cfg:3: jaasLoginRenew=3600000: accepted, has no effect here: ZooKeeper also ignores this \
+            "zoo.cfg:3: jaasLoginRenew=3600000: accepted, but has no effect in Zabra: ZooKeeper also ignores this \
              key, although many examples set it",
         ),
         (
@@ -354,17 +354,17 @@ fn messages_about_a_flag_show_it_as_the_user_typed_it() {
         (
             "-Dzookeeper.tickTime=5",
             Spelling,
-            "SERVER_JVMFLAGS: -Dzookeeper.tickTime=5: has no effect, as in ZooKeeper; set tickTime=5 in the file",
+            "SERVER_JVMFLAGS: -Dzookeeper.tickTime=5: has no effect in this form, as in ZooKeeper; set tickTime=5 in the file",
         ),
         (
             "-Dzookeeper.jute.maxbuffer=5",
             Spelling,
-            "SERVER_JVMFLAGS: -Dzookeeper.jute.maxbuffer=5: has no effect, as in ZooKeeper; use -Djute.maxbuffer=5",
+            "SERVER_JVMFLAGS: -Dzookeeper.jute.maxbuffer=5: has no effect in this form, as in ZooKeeper; use -Djute.maxbuffer=5",
         ),
         (
             "-DsnapCount=5",
             Spelling,
-            "SERVER_JVMFLAGS: -DsnapCount=5: has no effect, as in ZooKeeper; use -Dzookeeper.snapCount=5",
+            "SERVER_JVMFLAGS: -DsnapCount=5: has no effect in this form, as in ZooKeeper; use -Dzookeeper.snapCount=5",
         ),
         (
             "-Dzookeeper.snapcount=5",

@@ -119,8 +119,8 @@ fn jute_maxbuffer_in_config_file_can_raise_but_not_lower_the_limit() {
         let requests = super::config(lines).requests;
         assert_eq!((requests.packet_max, requests.extra_size), (limit, limit), "{lines}");
     }
-    let warning = "zoo.cfg:3: jute.maxbuffer=8388608: raises the limit, but ZooKeeper ignores it and could not load the larger \
-                   data; to be able to go back to ZooKeeper, add the flag -Djute.maxbuffer=8388608 to SERVER_JVMFLAGS";
+    let warning = "zoo.cfg:3: jute.maxbuffer=8388608: Zabra applies this higher limit, but ZooKeeper ignores the setting in this form and could not load data above its own \
+                   limit; to be able to go back to ZooKeeper, add the flag -Djute.maxbuffer=8388608 to SERVER_JVMFLAGS";
     assert_eq!(super::notices("jute.maxbuffer=8388608"), [(NoticeKind::Risk, warning.to_owned())]);
     assert_eq!(super::notices("jute.maxbuffer=8388608\n-Djute.maxbuffer=8388608"), []);
 }

@@ -124,8 +124,8 @@ fn only_error_in_the_clickhouse_example_config_is_the_missing_myid_file() {
     // The configuration is complete except for the `myid` file.
     assert_eq!(
         loaded.unwrap_err().to_string(),
-        "/opt/zookeeper/data/myid: is missing; write the N of this server's own server.N line into it, and \
-         nothing else: 1 on zk1, 2 on zk2, 3 on zk3"
+        "/opt/zookeeper/data/myid: is missing; create the file with only this server's id (the N of its server.N line) in it; the configured ids are \
+         1 on zk1, 2 on zk2, 3 on zk3"
     );
 }
 

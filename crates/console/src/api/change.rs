@@ -143,7 +143,7 @@ pub(super) async fn delete(console: &Console, call: &ApiRequest) -> ApiResult {
     let deleted = delete.await;
     finish(&client, deleted).await.map_err(|refusal| match gone {
         0 => refusal,
-        gone => refusal.and(&format!(" {gone} of {} nodes were deleted.", nodes.len())),
+        gone => refusal.and(&format!(" Deleted before the error: {gone} of {} nodes.", nodes.len())),
     })?;
     to_json(&Deleted { nodes: nodes.len() as u64 })
 }

@@ -270,7 +270,9 @@ impl ApiRequest {
     /// Parses a numeric parameter, returning `otherwise` if it is absent.
     fn number<T: std::str::FromStr>(&self, name: &str, otherwise: T) -> Result<T, ApiError> {
         self.parameter(name).map_or(Ok(otherwise), |text| {
-            text.parse().map_err(|_| ApiError::bad_request(format!("{name} must be a number, not {text}.")))
+            text.parse().map_err(|_| {
+                ApiError::bad_request(format!("The parameter {name} must be a number, not {text:?}."))
+            })
         })
     }
 

@@ -313,7 +313,7 @@ impl Inner {
         if from == self.options.id {
             warn!(
                 %remote, id = %from,
-                "closing a connection to the election port: another server has the id of this one; check the myid file of both servers"
+                "closing a connection to the election port: another server has the same id as this server; check the myid file of both servers"
             );
         } else if from > self.options.id {
             self.serve_connection(from, stream, rest, false).await;

@@ -94,8 +94,8 @@ pub enum SaslError {
         file: PathBuf,
         /// The section's name.
         section: String,
-        /// What is wrong with the JAAS section, such as "must set both username and password". In the error
-        /// message, this phrase follows the section's name.
+        /// A description of the problem, such as "must set both username and password". It is appended to
+        /// "section NAME of the JAAS file PATH" to form the error message.
         why: String,
     },
 }

@@ -66,7 +66,7 @@ pub(crate) enum LoginError {
     #[error("the peer's login failed: {}{}", .0.why, .0.who.as_ref().map(|who| format!(" ({})", who.escape_debug())).unwrap_or_default())]
     Refused(LoginFailure),
     /// The peer rejected this server's credentials.
-    #[error("the peer refused our login; check the {what} of {name} in section {section}")]
+    #[error("the peer refused our login as {name} (JAAS section {section}); check {what}")]
     RefusedUs {
         /// A hint for the error message, saying what the operator should check: this server's password, or
         /// the host name in its Kerberos principal.
@@ -178,8 +178,8 @@ impl QuorumLogin {
             let LoginPacket { status, token } = receive(stream, ahead).await?;
             if status == LoginStatus::Error {
                 let what = match *account {
-                    Account::Password { .. } => "password",
-                    Account::Ticket { .. } => "host (it must be a member's host) in the principal",
+                    Account::Password { .. } => "the user name and password",
+                    Account::Ticket { .. } => "that the host in the principal is a member of the ensemble",
                 };
                 return Err(LoginError::RefusedUs {
                     what,

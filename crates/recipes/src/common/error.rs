@@ -23,7 +23,7 @@ pub enum Error {
     #[error(transparent)]
     Client(#[from] zabra_client::Error),
     /// The lock, lease or leadership was lost before this call. See [`Loss`] for the causes.
-    #[error("no longer held: {0}")]
+    #[error("the lock, lease or leadership is no longer held: {0}")]
     Lost(Loss),
     /// The path is not a valid znode path.
     #[error("{path:?} is not a valid znode path: {source}")]
@@ -69,7 +69,7 @@ pub enum Error {
     #[error("the queue is full")]
     Full,
     /// Some items that were enqueued in the background failed or have an unknown outcome.
-    #[error("{} items were not enqueued, or it is unknown whether they were", .0.len())]
+    #[error("enqueuing failed, or its outcome is unknown, for {} of the items", .0.len())]
     NotPut(Vec<NotPut>),
     /// The outcome of this write is unknown, because another process is using the same receipt znode. That
     /// znode records which writes were applied, and must be used by only one process.

@@ -47,7 +47,7 @@ pub(super) fn note_closed(core: &Core, conn: &Conn, closed: &Closed) {
         Closed::Socket(error) => format!("The connection failed: {error}."),
         Closed::Stuck => "The client stopped reading responses.".to_owned(),
         Closed::ProtocolError(why) | Closed::ProtocolErrorAfterFlush(why) => {
-            format!("The client sent a malformed request: {why}.")
+            format!("This server rejected a request and closed the connection: {why}.")
         }
         Closed::ByServer => closed_by_server(&core.lifecycle, conn, silent),
     };

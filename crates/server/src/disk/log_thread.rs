@@ -57,7 +57,7 @@ impl LogThread<'_> {
         let core = self.core;
         let flush_policy = FlushPolicy::new(&core.config.storage);
         if core.ensemble.is_none() {
-            self.snapshots.after_start(core, &mut self.log).map_err(|error| log_failure("roll", &error))?;
+            self.snapshots.after_start(core, &mut self.log).map_err(|error| log_failure("rotate", &error))?;
         }
         let mut ops = Vec::new();
         while core.storage.log_queue.take_batch(&mut ops, &flush_policy) {
@@ -87,7 +87,7 @@ impl LogThread<'_> {
         logged.add(self.flush_and_report()?);
         if logged.entries > 0 {
             let Self { core, log, snapshots, .. } = self;
-            snapshots.after_flush(core, log, logged).map_err(|error| log_failure("roll", &error))?;
+            snapshots.after_flush(core, log, logged).map_err(|error| log_failure("rotate", &error))?;
             // Preallocate now that all replies are out: an fsync that does not grow the file takes half the
             // time.
             log.preallocate().map_err(|error| log_failure("extend", &error))?;

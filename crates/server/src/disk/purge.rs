@@ -141,8 +141,8 @@ fn low_space_warning(dir: &str, free: u64, held: u64, is_unconfigured: bool) -> 
         format!("low disk space: {dir} has {} MiB left; the server stops when the disk is full", mib(free));
     if is_unconfigured {
         text += &format!(
-            ". Snapshots and logs take {} MiB there, and old ones are never deleted. Restart with {AUTOPURGE_SETTINGS} in a \
-             configuration file, or run zabra data purge with that file now",
+            ". Snapshots and logs take {} MiB there, and old ones are never deleted. Set {AUTOPURGE_SETTINGS} in a \
+             configuration file, then restart the server or run zabra data purge with that file",
             mib(held)
         );
     }

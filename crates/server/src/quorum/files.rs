@@ -86,8 +86,8 @@ pub(crate) fn store(config: &Config, own: ServerId, membership: &Membership) -> 
         Err(error) if membership.proposed().is_none() && is_unchanged => {
             warn!(
                 file = %path.display(), %error,
-                "cannot write the dynamic configuration file in the directory of this configuration file. The members are unchanged, so the server continues; do not \
-                 use reconfig until both the file and its directory are writable"
+                "cannot write the dynamic configuration file next to the main configuration file. The members are unchanged, so the server continues; do not \
+                 use reconfig until the main file and its directory are writable"
             );
             Ok(())
         }

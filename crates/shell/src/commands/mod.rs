@@ -166,8 +166,8 @@ impl Command {
     fn extra_arguments_error(&self, parsed: &Parsed) -> Fault {
         let first = self.arguments.len() + 1;
         let words: Vec<_> = parsed.words.iter().skip(first).map(|(_, word)| word.as_str()).collect();
-        let are = if words.len() == 1 { "is" } else { "are" };
-        let fault = Fault::new(format!("{} {are} left over; nothing was done", words.join(" ")));
+        let noun = if words.len() == 1 { "argument" } else { "arguments" };
+        let fault = Fault::new(format!("unexpected {noun} {}; nothing was done", words.join(" ")));
         let hint = if self.arguments.contains(&Argument::Data) {
             "put data that contains spaces in quotes".to_owned()
         } else {
@@ -242,7 +242,7 @@ impl Call {
         if nodes > 0 {
             let nodes = format::counted(nodes, "node");
             self.out.note(format!(
-                "(skipped {nodes} and everything below them: no read permission; use addauth to log in)"
+                "(skipped {nodes} that this session may not read, including any descendants; use addauth to log in)"
             ));
         }
     }

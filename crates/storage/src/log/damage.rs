@@ -91,11 +91,12 @@ impl Damage {
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the transaction log {} is damaged at offset {}", self.file.display(), self.offset)?;
+        write!(f, ", after transaction {}", self.last)?;
         match &self.found {
-            DamageKind::ShortHeader => f.write_str(": it ends inside its header")?,
-            DamageKind::WrongMagic(magic) => write!(f, ": it begins with {magic:02x?}, not ZKLG")?,
-            DamageKind::Gap { zxid } => write!(f, ": transaction {zxid} follows")?,
-            DamageKind::BadRecord(error) => write!(f, ": the record cannot be read, {error};")?,
+            DamageKind::ShortHeader => f.write_str(": the file ends inside its header")?,
+            DamageKind::WrongMagic(magic) => write!(f, ": the file begins with {magic:02x?}, not ZKLG")?,
+            DamageKind::Gap { zxid } => write!(f, ": transactions are missing before {zxid}")?,
+            DamageKind::BadRecord(error) => write!(f, ": the record cannot be decoded: {error}")?,
             DamageKind::Stop { stop, .. } => match stop {
                 StopReason::Ended => f.write_str(": the file ends inside an entry")?,
                 StopReason::ZeroLength => f.write_str(
@@ -107,11 +108,10 @@ impl fmt::Display for Damage {
                 StopReason::TooShort(len) => write!(f, ": an entry of {len} bytes is too short")?,
             },
         }
-        write!(f, " after transaction {}", self.last)?;
         if let DamageKind::Stop { hidden: Some(hidden), .. } = &self.found {
             write!(
                 f,
-                ", with {} intact transactions after it, {} to {}",
+                "; intact transactions after the damage: {} ({} to {})",
                 hidden.entries, hidden.first, hidden.last
             )?;
         }

@@ -101,12 +101,12 @@ fn invalid_epoch_files_are_rejected_and_left_unchanged() {
     }
     let why = "the current epoch cannot be later than the accepted epoch";
     let error = load(&disk_with(Some("2"), Some("3"), None), zxid(0x3_0000_0001)).unwrap_err();
-    assert_eq!(error.to_string(), format!("{CURRENT} says 3, but acceptedEpoch says 2: {why}"));
+    assert_eq!(error.to_string(), format!("{CURRENT} contains epoch 3, but acceptedEpoch contains 2: {why}"));
     let error = load(&disk_with(None, Some("3"), None), zxid(0x1_0000_0001)).unwrap_err();
     assert_eq!(
         error.to_string(),
         format!(
-            "{CURRENT} says 3, but acceptedEpoch is missing, and the last transaction, 0x100000001, is of an earlier \
+            "{CURRENT} contains epoch 3, but acceptedEpoch is missing, and the last transaction, 0x100000001, is of an earlier \
              epoch: {why}"
         )
     );

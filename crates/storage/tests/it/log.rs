@@ -345,7 +345,7 @@ fn overwritten_field_in_middle_log_entry_is_reported_as_damage() {
         let DamageKind::Stop { stop: found, hidden } = damage.found else { panic!("{what}: {damage}") };
         assert_eq!(found, stop, "{what}");
         assert_eq!(hidden.map(|hidden| (hidden.entries, hidden.first)), Some((1, zxid(3))), "{what}");
-        assert!(damage.to_string().contains("1 intact transactions after it"), "{damage}");
+        assert!(damage.to_string().contains("after the damage: 1 ("), "{damage}");
     }
 }
 

@@ -181,7 +181,7 @@ impl ResolvesClientCert for Keys {
         let key = best(accepted, Purpose::Client, |_| ());
         if let (None, Some(Key { summary, .. })) = (key, self.default_for(Purpose::Client)) {
             tracing::warn!(
-                "connecting without a certificate: the server does not accept {}, issued by {}; check that its trust store \
+                "connecting without a client certificate: the server does not accept our certificate {}, issued by {}; check that the server's trust store \
                  has this CA",
                 summary.subject,
                 summary.issuer

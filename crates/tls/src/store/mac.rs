@@ -46,7 +46,7 @@ impl<'a> StoreMac<'a> {
             "2.16.840.1.101.3.4.2.6" => self.verify_with::<Sha512_256>(password),
             oid => {
                 return Err(StoreFault::Unsupported(format!(
-                    "its integrity cannot be verified, because its MAC algorithm ({oid}) is not supported; export it again \
+                    "the store's integrity cannot be verified, because its MAC algorithm ({oid}) is not supported; export the store again \
                      with openssl pkcs12 -export -macalg sha256"
                 )));
             }

@@ -229,7 +229,7 @@ impl Anchors {
             let subject = java_name(certificate.subject());
             if let Some(key) = anchor.key.unsupported() {
                 return Some(format!(
-                    "{subject} has {key}, whose signatures cannot be verified, so peers whose certificates rely on it are rejected; use a \
+                    "the trusted certificate {subject} has {key}, which is not supported, so peer certificates that depend on it are rejected; use a \
                      CA with RSA, P-256, P-384, P-521 or Ed25519"
                 ));
             }
@@ -238,8 +238,8 @@ impl Anchors {
             let algorithm = Algorithm::of(&certificate.signature_algorithm).err()?;
             check_anchor(anchor).is_ok().then(|| {
                 format!(
-                    "{subject} is signed with {algorithm}, which cannot be verified; certificates that it signs in the same \
-                     way are rejected"
+                    "the trusted certificate {subject} is signed with {algorithm}, which is not supported; certificates \
+                     that this CA signs with the same algorithm are rejected"
                 )
             })
         };

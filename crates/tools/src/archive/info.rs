@@ -55,7 +55,13 @@ fn describe(timeline: &Timeline) -> Vec<String> {
                 let end = if zxid == span.last { time } else { span.last_time };
                 row("Restorable", format!("{} to {}", point(zxid, time), point(span.last, end)));
             }
-            None => row("No base", format!("for the log after {} up to {}", span.after, span.last)),
+            None => row(
+                "No base",
+                format!(
+                    "the transactions after {} up to {} cannot be restored without a base snapshot",
+                    span.after, span.last
+                ),
+            ),
         }
     }
     if let Some(base) = timeline.bases.last() {

@@ -68,7 +68,7 @@ fn check_matches(layout: &Layout, wanted: LayoutOptions) -> Result<(), Failure> 
     };
     let text = format!(
         "{} already holds {what}: omit --servers, --observers and --port-base to reuse that ensemble, choose another \
-             --dir, or remove it",
+             --dir, or remove the directory",
         layout.dir.display()
     );
     Err(Failure::new(Code::Invocation, text))

@@ -72,7 +72,7 @@ pub(super) async fn change(wish: &MembershipCommand) -> Result<(), Failure> {
         }
         if !gone.is_empty() {
             print_stderr(&format!(
-                "removed from the ensemble: server {}; stop it now if it is still running",
+                "server ids removed from the ensemble: {}; stop any removed server that is still running",
                 format_ids(gone)
             ));
         }

@@ -174,7 +174,7 @@ fn check_unused(survivors: &[Survivor], reason: &str, is_complete: bool) -> Resu
         // Allow rerunning the same command after an interruption.
         if let Some(before) = before.filter(|before| before != reason || is_complete) {
             let text = format!(
-                "{0}: {before}. Start that server instead. If it is permanently lost and you need to recover again, run: mv {0}/myid.retired {0}/myid",
+                "{0}: {before}. Start that server (the recovered one) instead. If it is permanently lost and you need to recover again, run: mv {0}/myid.retired {0}/myid",
                 dir.display()
             );
             return Err(Failure::new(Code::Invocation, text));

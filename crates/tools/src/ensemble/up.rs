@@ -166,7 +166,7 @@ fn refuse_second_run(layout: &Layout) -> Result<(), Failure> {
     let text = format!(
         "servers in {} are already running ({}); stop the `zabra ensemble up` that started them or, if it has exited, run: kill {}",
         layout.dir.display(),
-        list(&|(id, pid)| format!("{id} as process {pid}")).join(", "),
+        list(&|(id, pid)| format!("server {id} as process {pid}")).join(", "),
         list(&|(_, pid)| pid.to_string()).join(" ")
     );
     Err(Failure::new(Code::Invocation, text))

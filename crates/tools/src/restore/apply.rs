@@ -55,7 +55,7 @@ pub(super) async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failur
         if let Some(problem) = problem {
             bar.suspend(|| {
                 print_stderr(&format!(
-                    "warning: the sequence counter of {path} is below {needed}, so the names of sequential znodes can repeat: {problem}"
+                    "warning: the sequence counter of {path} is below {needed}, so the names of sequential znodes can repeat. The counter could not be raised: {problem}"
                 ));
             });
         }

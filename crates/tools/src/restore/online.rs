@@ -39,7 +39,7 @@ pub(super) fn restore(
         return Err(Failure::new(Code::Invocation, text));
     }
     print_stderr(&format!(
-        "This replaces all data of {target} ({} znodes at {}), and all sessions expire.",
+        "This replaces all data of {target} (currently {} znodes, at zxid {}), and all sessions expire.",
         leader.survey.node_count,
         Zxid::from_raw(leader.survey.last_zxid)
     ));

@@ -84,7 +84,7 @@ fn compare_and_write(
         format!("nothing was changed; a restore of {to} would have this result: {summary}")
     } else {
         if !arguments.yes {
-            print_stderr(&format!("Restoring {to} gives: {summary}."));
+            print_stderr(&format!("Restoring {to} will have this result: {summary}."));
             confirm()?;
         }
         remote.runtime.block_on(apply(client, &plan))?;

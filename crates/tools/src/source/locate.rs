@@ -150,7 +150,10 @@ impl Source {
         if let Err(error) = fs::read_dir(&dirs.logs) {
             return Err(invalid(
                 name,
-                &format!("names {}, which cannot be read: {error}", dirs.logs.display()),
+                &format!(
+                    "specifies the transaction log directory {}, which cannot be read: {error}",
+                    dirs.logs.display()
+                ),
             ));
         }
         let emulate_353_ttl = value("emulate353TTLNodes").is_some_and(|on| on.eq_ignore_ascii_case("true"));

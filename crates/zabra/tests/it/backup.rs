@@ -201,7 +201,7 @@ fn invalid_backup_sources_are_rejected_without_side_effects() {
         (&["restore", &rig.config(), "--yes", "--time", "2001-01-01"], "before the oldest data"),
         (&["restore", "missing"], "missing cannot be read"),
         (&["history", "/", "--from", "good"], "no history"),
-        (&["backup", "s3://bucket/zk"], "goes to a file"),
+        (&["backup", "s3://bucket/zk"], "cannot write a backup to a URL"),
         (&["restore", "file://my arch"], "file:///ABSOLUTE/DIR"),
         (&["backup", "bad"], "is not a backup"),
         (&["backup", "no/such/dir"], "cannot write no/such/dir"),

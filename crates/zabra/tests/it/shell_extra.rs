@@ -298,7 +298,7 @@ fn export_and_import_round_trip(world: &World) {
     let dry = world.run_ok(&["import", "--overwrite", "--dry-run", &file, "/back"]);
     assert!(dry.contains("would set /back/config\n"), "{dry}");
     let reported = world.run_ok(&["import", "--overwrite", &file, "/back"]);
-    assert_eq!(reported, "created 0 nodes and set 6 below /back\n");
+    assert_eq!(reported, "created 0 nodes and overwrote 6 below /back\n");
     assert_eq!(world.data("/back/config"), b"{\"colour\":\"green\"}");
 
     // `import -` reads standard input, unless the shell is reading its commands from there.

@@ -161,7 +161,10 @@ impl GatewayPlan {
         };
         for (&id, address) in &status.addresses {
             if let Err(reason) = plan.add_address(id, address) {
-                plan.omissions.push(format!("cannot hold {}: {reason}", address.allocation.address));
+                plan.omissions.push(format!(
+                    "cannot configure the public address {}: {reason}",
+                    address.allocation.address
+                ));
             }
         }
         for (&id, rule) in &entry.rules {

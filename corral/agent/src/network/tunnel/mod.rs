@@ -82,7 +82,8 @@ impl Tunnel {
             ));
         }
         let no_daemon = program::missing(&[WIREGUARD_GO]).or_else(|| {
-            (!Path::new("/dev/net/tun").exists()).then(|| "/dev/net/tun is missing: sudo modprobe tun".into())
+            (!Path::new("/dev/net/tun").exists())
+                .then(|| "/dev/net/tun is missing; run `sudo modprobe tun`".into())
         })?;
         let probe = format!("cwgp{}", std::process::id());
         if run("ip", &["link", "add", &probe, "type", "wireguard"], "").await.is_err() {

@@ -6,7 +6,7 @@ use crate::error::Error;
 /// account may read them.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImportError {
-    #[error("the image is {0}, not a disk; use a qcow2 or raw disk image")]
+    #[error("the file is not a usable disk image: it is {0}; use a qcow2 or raw disk image")]
     NoDisk(&'static str),
     #[error("the image is a {0} disk; convert it first: qemu-img convert -O qcow2 FILE disk.qcow2")]
     OtherFormat(&'static str),

@@ -60,7 +60,7 @@ fn read_header<F: Read + Seek>(source: &mut Source<F>) -> Result<Header, ImportE
     let features = match field(4, 4) {
         2 => 0,
         3 => field(72, 8),
-        _ => return Err(ImportError::Damaged("the image's qcow2 version is neither 2 nor 3")),
+        _ => return Err(ImportError::Damaged("its qcow2 version is neither 2 nor 3")),
     };
     if field(8, 8) != 0 || features & EXTERNAL_DATA_FILE != 0 {
         return Err(ImportError::NotSelfContained);
@@ -77,9 +77,9 @@ fn read_header<F: Read + Seek>(source: &mut Source<F>) -> Result<Header, ImportE
     };
     let damage = [
         (features & CORRUPT != 0, "QEMU has marked it as corrupt"),
-        (!(9..=21).contains(&header.cluster_bits), "the image's qcow2 cluster size is not valid"),
-        (header.l1_entries * 8 > L1_BYTES_MAX, "the image's qcow2 L1 table is too large"),
-        (header.disk_bytes == 0, "the image's virtual size is 0"),
+        (!(9..=21).contains(&header.cluster_bits), "its qcow2 cluster size is not valid"),
+        (header.l1_entries * 8 > L1_BYTES_MAX, "its qcow2 L1 table is too large"),
+        (header.disk_bytes == 0, "its virtual size is 0"),
     ];
     if let Some((_, reason)) = damage.into_iter().find(|(is_damaged, _)| *is_damaged) {
         return Err(ImportError::Damaged(reason));

@@ -117,7 +117,9 @@ pub(super) fn template_tags(world: &World, template: TemplateId) -> BTreeSet<Str
 pub(super) fn root_disk_gib(parameters: &Parameters) -> Result<Option<u32>, ApiError> {
     let details: Vec<_> = parameters.pairs("details")?.into_iter().collect();
     if let Some((name, _)) = details.iter().find(|(name, _)| !name.eq_ignore_ascii_case("rootdisksize")) {
-        return Err(ApiError::parameter(format_args!("Corral does not support the detail {name}; omit it")));
+        return Err(ApiError::parameter(format_args!(
+            "Corral does not support the key {name} in the details parameter; omit it"
+        )));
     }
     Ok(Parameters::new(&details).read("rootdisksize")?.or(parameters.read("rootdisksize")?))
 }

@@ -153,6 +153,6 @@ fn replace_stopped(
             let (zone, _) = request.zone()?;
             Ok(replace(request, id, known, vm)?.check(path::allocation(zone, id), place))
         }
-        None => Err(ApiError::parameter(format_args!("{} is {state}; stop it first", known.name))),
+        None => Err(ApiError::parameter(format_args!("the VM {} is {state}; stop it first", known.name))),
     }
 }

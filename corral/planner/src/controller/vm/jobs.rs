@@ -186,7 +186,10 @@ impl VmPlanner<'_, '_> {
                     job,
                     vm,
                     FailureKind::Refused,
-                    format!("the VM can start only on host {host}, which holds its disk locally"),
+                    format!(
+                        "the VM can start only on host {}, which holds its disk locally",
+                        host::name(self.world, host)
+                    ),
                 );
             }
             (None, None) if vm.allocation.epoch != NEVER_STARTED => {
@@ -356,7 +359,7 @@ impl VmPlanner<'_, '_> {
         self.find_host(vm, None, None).map(drop).map_err(|refusals| Failure {
             kind: FailureKind::NoRoom,
             text: format!(
-                "the VM was not stopped, because no host would be able to start it again: {}",
+                "the VM was not stopped, because starting it again would fail: {}",
                 refusals.explain()
             ),
         })

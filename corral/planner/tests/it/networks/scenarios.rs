@@ -211,7 +211,7 @@ fn vms_and_gateways_are_not_placed_on_hosts_that_lack_the_required_networking() 
     cloud.set_abilities(0, Some(NetworkFacts { overlay_problem: problem, ..NetworkFacts::default() }));
     let (_, deploy) = cloud.deploy_with(Vec::new());
     cloud.settle();
-    assert_eq!(cloud.error_of(deploy), "no host has room: 1 unable to provide networks that span hosts");
+    assert_eq!(cloud.error_of(deploy), "no host can accept the VM: 1 host lacks overlay network support");
 }
 
 #[test]

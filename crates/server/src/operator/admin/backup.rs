@@ -26,7 +26,7 @@ use crate::state::Core;
 const LATE_SEQUENCE_NUMBERS: &str =
     " Sequence numbers that were assigned during the restore can be assigned again below any parent znode.";
 
-const NO_LAST_ZXID: &str = "serializeLastProcessedZxid.enabled=false: with this setting, snapshots do not record their zxid and cannot be restored";
+const NO_LAST_ZXID: &str = "this command is unavailable because serializeLastProcessedZxid.enabled=false: snapshots then do not record their zxid and cannot be restored";
 
 /// The reason a command is rejected.
 struct Rejection {

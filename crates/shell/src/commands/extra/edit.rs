@@ -44,7 +44,7 @@ fn edit<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         let draft = Draft::write(path, &form.encode(&data))?;
         let status = run(&editor, &draft.0).await?;
         if !status.success() {
-            return Err(Fault::new(format!("{editor} failed with {status}; nothing was changed")));
+            return Err(Fault::new(format!("the editor {editor} failed ({status}); nothing was changed")));
         }
         let edited = std::fs::read(&draft.0)
             .map_err(|error| Fault::new(format!("cannot read the edited temporary file: {error}")))?;
@@ -127,14 +127,14 @@ impl EditFormat {
 fn from_hex(text: &[u8]) -> Result<Vec<u8>, String> {
     let digits: Vec<u8> = text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
     if digits.len() % 2 == 1 {
-        return Err("odd number of hex digits".to_owned());
+        return Err("the edited text has an odd number of hex digits".to_owned());
     }
     let digit = |byte: u8| {
         char::from(byte).to_digit(16).ok_or_else(|| format!("{} is not a hex digit", char::from(byte)))
     };
     let byte = |pair: &[u8]| match pair {
         [high, low] => Ok((digit(*high)? << 4 | digit(*low)?) as u8),
-        _ => Err("odd number of hex digits".to_owned()),
+        _ => Err("the edited text has an odd number of hex digits".to_owned()),
     };
     digits.chunks(2).map(byte).collect()
 }

@@ -106,7 +106,9 @@ fn import<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         drop(progress);
         let text = match (new.len(), old.len()) {
             (created, 0) => format!("created {} below {target}", counted(created, "node")),
-            (created, set) => format!("created {} and set {set} below {target}", counted(created, "node")),
+            (created, set) => {
+                format!("created {} and overwrote {set} below {target}", counted(created, "node"))
+            }
         };
         call.out.text_or_json(
             text,

@@ -76,7 +76,9 @@ fn sessions<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
             print(call, *session, known, *session == own)?;
         }
         for line in &silent {
-            call.out.note(format!("({line}; sessions without ephemeral nodes are missing from this list)"));
+            call.out.note(format!(
+                "({line}; this list omits that server's sessions that have no ephemeral nodes)"
+            ));
         }
         call.note_skipped(subtree.refused());
         Ok(())

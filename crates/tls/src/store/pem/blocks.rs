@@ -69,7 +69,7 @@ pub(super) fn blocks(bytes: &[u8], role: StoreRole) -> Result<Vec<Block>, StoreF
         let skip = |why: &str| tracing::warn!("line {line} of the PEM {} is ignored: {why}", role.setting());
         if !marker.is_begin {
             if marker.kind().is_some() {
-                skip("it ends a block that has no -----BEGIN marker");
+                skip("its -----END marker has no matching -----BEGIN marker");
             }
             continue;
         }
@@ -86,7 +86,7 @@ pub(super) fn blocks(bytes: &[u8], role: StoreRole) -> Result<Vec<Block>, StoreF
         if marker.is_commented
             && body.is_none_or(|body| body.contains('#') || body.contains("\n//") || !body.contains('\n'))
         {
-            skip("the block that it starts is commented out");
+            skip("the block that begins on this line is commented out");
             continue;
         }
         match decode(kind, body, line) {

@@ -57,7 +57,7 @@ pub(super) async fn check(
     }
     own.map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
     let text = format!(
-        "cannot join {servers}: the members require authentication, but this server would serve clients without it. Give it \
+        "cannot join {servers}: the members require authentication, but this server would serve clients without it. Give this server \
          the members' sessionRequireClientSASLAuth or enforce.auth.* settings and authentication providers, in a zoo.cfg or \
          in SERVER_JVMFLAGS"
     );

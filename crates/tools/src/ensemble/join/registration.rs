@@ -75,7 +75,7 @@ impl Registration<'_> {
         if self.is_newcomer && own.role == PeerRole::Observer && !self.arguments.observer {
             say(&format!(
                 "server {0} stays an observer: its address {1} is not on any member's subnet and may be unreachable. If the members can reach that address, \
-                 run on one of their machines: zabra ensemble promote {0}. Otherwise remove it, and join again from an empty directory with \
+                 run on one of their machines: zabra ensemble promote {0}. Otherwise remove server {0} from the ensemble, and join again from an empty directory with \
                  --address set to a name or address that they can reach",
                 own.id, own.addresses[0]
             ));

@@ -201,7 +201,7 @@ pub(super) fn not_authorized_message(ensemble: &EnsembleSession) -> String {
         "changing members needs the super user's credentials, or write permission on /zookeeper/config";
     if ensemble.has_credentials {
         format!(
-            "{rule}, and {} did not accept the credentials as the super user's. Either the password is wrong, or that server \
+            "{rule}. The server at {} did not accept the credentials as the super user's. Either the password is wrong, or that server \
              has no superDigest. Every member needs this line in its zoo.cfg, where it takes effect without a restart: \
              {SUPER_DIGEST}",
             ensemble.servers
@@ -221,7 +221,7 @@ pub(crate) fn reconfig_disabled_message(servers: &str) -> String {
         "{servers}: this ensemble does not allow changing its members while it runs. Add these lines to the zoo.cfg of every \
          server, and restart the servers one by one:\n  reconfigEnabled=true\n  {SUPER_DIGEST}\n\
          Then repeat this command with ZABRA_AUTH=digest:super:PASSWORD in the environment.\n\
-         To change the members by restarts instead, put `zabra ensemble plan` in front of the change"
+         To change the members with a rolling restart instead, pass the change to `zabra ensemble plan`, which prints the steps"
     )
 }
 

@@ -265,9 +265,10 @@ impl fmt::Display for PlanError {
             Self::WouldLoseQuorum { voters, away } => {
                 let majority = voters / 2 + 1;
                 let answer = if away.len() == 1 { "is down" } else { "are down" };
+                let servers = if away.len() == 1 { "server" } else { "servers" };
                 write!(
                     f,
-                    "this change would stop the ensemble: {majority} of the {voters} resulting voters must be up, but {} {answer}. \
+                    "this change would stop the ensemble: {majority} of the {voters} resulting voters must be up, but {servers} {} {answer}. \
                      Restart or remove the servers that are down first",
                     format_ids(away.iter().copied()),
                 )

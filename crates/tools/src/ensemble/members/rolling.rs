@@ -37,7 +37,7 @@ pub(super) fn instructions(view: &EnsembleView, goal: &Goal) -> Result<Vec<Strin
         lines.push(format!("      {}", restarts(view, there)));
         if !away.is_empty() {
             lines.push(format!(
-                "  - put these lines into zoo.cfg before you start any server that is now down: server {}",
+                "  - put these lines into zoo.cfg before you start any server that is now down (server ids: {})",
                 format_ids(away)
             ));
         }

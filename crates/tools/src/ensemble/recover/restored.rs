@@ -97,7 +97,7 @@ pub(crate) fn restore_into_directory(
     };
     if archive.is_some() {
         print_stderr(
-            "This takes over the archive: a new timeline starts there, and the old servers can no longer write to it. For an \
+            "The restored server takes over the archive: a new timeline starts there, and the old servers can no longer write to it. For an \
              isolated copy, add --drill.",
         );
     }

@@ -327,7 +327,7 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
     };
     let _ = write!(
         text,
-        "May be missing: writes after {}{when}. {who} may have acknowledged more writes",
+        "Writes after {}{when} may be missing. {who} may have acknowledged more writes",
         database.last
     );
     text

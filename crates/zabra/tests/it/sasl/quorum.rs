@@ -113,7 +113,7 @@ fn rolling_restart_enables_sasl_and_tls_without_data_loss() {
     let server = ensemble.server_mut(2);
     server.stop().unwrap();
     server.spawn().unwrap();
-    let told = "the peer refused our login; check the password of servers in section QuorumLearner";
+    let told = "the peer refused our login as servers (JAAS section QuorumLearner); check the user name";
     let begun = Instant::now();
     while !server.log_tail(100).contains(told) {
         assert!(begun.elapsed() < TEST_TIMEOUT, "{}", server.log_tail(40));

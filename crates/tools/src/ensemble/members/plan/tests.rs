@@ -97,7 +97,7 @@ fn membership_change_plan_removes_the_leader_last() {
 fn planner_rejects_a_target_membership_that_cannot_be_reached() {
     let now = ensemble_state(&[1, 2, 3], &[3], &[4]);
     for (wish, why) in [
-        (goal(&[], &[], &[2]), "2 of the 2 resulting voters must be up, but 3 is down"),
+        (goal(&[], &[], &[2]), "2 of the 2 resulting voters must be up, but server 3 is down"),
         (goal(&[], &[], &[1, 2, 3]), "no voting server would be left"),
         (goal(&[], &[1], &[]), "server 1 is a voter; to make it an observer"),
         (
