@@ -106,6 +106,7 @@ pub(crate) async fn bootstrap(
     let records = OFFERINGS.iter().fold(records, |records, (name, cpus, memory_mib)| {
         let size = Size { cpus: *cpus, mhz: 500, memory_mib: *memory_mib, disk_mib: 0 };
         let offering = Offering {
+            storage: corral_model::StorageNeeds::default(),
             name: (*name).into(),
             display_text: None,
             size,

@@ -8,6 +8,7 @@ use core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use crate::capacity::Size;
+use crate::disk::StorageNeeds;
 use crate::id::{AccountId, GroupId, HostId, KeyPairId, OfferingId, TemplateId, ZoneId};
 use crate::notes::Notes;
 use crate::peer::ZoneNetworking;
@@ -164,6 +165,9 @@ pub struct Offering {
     /// Additional settings that only the API uses.
     #[serde(default, skip_serializing_if = "Notes::is_empty")]
     pub notes: Notes,
+    /// The storage that the root volumes of the offering's VMs may use.
+    #[serde(default, skip_serializing_if = "StorageNeeds::is_empty")]
+    pub storage: StorageNeeds,
 }
 
 /// A disk image from which VMs are created.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::capacity::Resources;
 use crate::fencing::Epoch;
 use crate::host_network::{HostNetworkPlan, HostNetworkReport};
+use crate::host_storage::{HostStoragePlan, HostStorageReport, StorageFacts};
 use crate::id::{HostId, PoolId, TemplateId, VmId};
 use crate::migration::{Departure, MigrationRole};
 use crate::peer::NetworkFacts;
@@ -53,6 +54,9 @@ pub struct Facts {
     /// of Corral.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<NetworkFacts>,
+    /// The storage features that the host supports. `None` if an earlier version of Corral wrote the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageFacts>,
 }
 
 /// The hypervisor that runs a host's VMs.
@@ -75,6 +79,9 @@ pub struct HostPlan {
     /// The networks, NICs and gateways that the host must provide.
     #[serde(default, skip_serializing_if = "HostNetworkPlan::is_empty")]
     pub network: HostNetworkPlan,
+    /// The disks and storage tasks of the host.
+    #[serde(default, skip_serializing_if = "HostStoragePlan::is_empty")]
+    pub storage: HostStoragePlan,
 }
 
 impl HostPlan {
@@ -169,6 +176,9 @@ pub struct HostReport {
     /// The observed state of the host's networks, NICs and gateways.
     #[serde(default, skip_serializing_if = "HostNetworkReport::is_empty")]
     pub network: HostNetworkReport,
+    /// The observed state of the host's disks and storage tasks.
+    #[serde(default, skip_serializing_if = "HostStorageReport::is_empty")]
+    pub storage: HostStorageReport,
 }
 
 /// The observed state of one VM on a host.

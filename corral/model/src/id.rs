@@ -69,6 +69,11 @@ pub(crate) use define_ids;
 define_ids! {
     /// The id of an account.
     AccountId = "Account",
+    /// The id of a disk. It identifies the disk in storage pool plans and write grants, and in the names of
+    /// files, NBD exports and RBD images.
+    DiskId = "Disk",
+    /// The id of a disk offering.
+    DiskOfferingId = "DiskOffering",
     /// The id of a domain of accounts.
     DomainId = "Domain",
     /// The id of an affinity group.
@@ -97,14 +102,19 @@ define_ids! {
     OfferingId = "ServiceOffering",
     /// The id of a storage pool.
     PoolId = "StoragePool",
+    /// The id of a snapshot.
+    SnapshotId = "Snapshot",
+    /// The id of a snapshot policy.
+    SnapshotPolicyId = "SnapshotPolicy",
+    /// The id of a storage task.
+    TaskId = "Task",
     /// The id of a template.
     TemplateId = "Template",
     /// The id of a user.
     UserId = "User",
     /// The id of a VM.
     VmId = "VirtualMachine",
-    /// The id of a volume. It identifies the volume in storage pool plans, write grants, disk file names and
-    /// NBD export names.
+    /// The id of a volume.
     VolumeId = "Volume",
     /// The id of a zone.
     ZoneId = "Zone",
@@ -118,6 +128,18 @@ impl VolumeId {
 
     /// Returns the id of the VM whose root volume has this id. This is the inverse of
     /// [`root_of`](Self::root_of). If the volume is not a root volume, the result matches no VM.
+    pub const fn vm_if_root(self) -> VmId {
+        VmId(self.0)
+    }
+}
+
+impl DiskId {
+    /// Returns the id of the disk with which a VM is created, which is the same UUID as the VM's.
+    pub const fn root_of(vm: VmId) -> Self {
+        Self(vm.0)
+    }
+
+    /// Returns the id of the VM that was created with this disk. For any other disk, the result matches no VM.
     pub const fn vm_if_root(self) -> VmId {
         VmId(self.0)
     }

@@ -3,7 +3,7 @@
 //! Each stored kind implements [`Resource`], which gives its id, path, spec and status. A [`World`] holds one [`Table`] per
 //! kind, and a [`Transaction`] changes records if their versions are unchanged. Start with [`Vm`] and [`VmAllocation`].
 //!
-//! [`Volume`], [`Nic`] and [`Network`] have no znodes. They are derived from other records, so they are correct
+//! [`Volume`], [`Nic`] and [`Network`] are views without znodes. They are derived from other records, so they are correct
 //! whichever version of Corral wrote those records. [`Cloud::LAYOUT`] explains which format changes are compatible.
 //!
 //! This crate has no I/O, reads no clock and makes no decisions. `corral-planner` makes those.
@@ -13,12 +13,15 @@ extern crate alloc;
 
 mod capacity;
 mod catalog;
+mod ceph;
 mod cidr;
+mod disk;
 mod encryption;
 mod fencing;
 mod history;
 mod host;
 mod host_network;
+mod host_storage;
 mod id;
 mod identity;
 mod job;
@@ -35,8 +38,10 @@ mod record;
 mod resource;
 mod restoration;
 mod rule;
+mod snapshot;
 mod state;
 mod target;
+mod task;
 mod transaction;
 mod usage;
 mod vm;
@@ -48,7 +53,12 @@ pub use catalog::{
     Affinity, Cloud, Group, ImageFormat, KeyPair, Offering, Placement, Removed, Strategy, Template,
     TemplateState, Tombstone, Zone,
 };
+pub use ceph::{CephAccess, CephKey, Monitor};
 pub use cidr::Cidr;
+pub use disk::{
+    AttachedDisk, Disk, DiskSource, ROOT_DEVICE, SharedExport, StorageNeeds, StoredSnapshot, Upload,
+    VolumeLocation,
+};
 pub use encryption::{EncryptionStage, Member, MemberEntry, TunnelPeer};
 pub use fencing::{Epoch, WriteGrant};
 pub use history::{Event, EventKind, History};
@@ -57,10 +67,11 @@ pub use host::{
     Hypervisor,
 };
 pub use host_network::{AllocatedNic, GatewayReport, HostNetworkPlan, HostNetworkReport};
+pub use host_storage::{GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe, StorageFacts};
 pub use id::{
-    AccountId, DomainId, GroupId, HostId, JobId, KeyPairId, NetworkId, NicId, OfferingId, PeerPageId, PoolId,
-    PublicAddressId, PublicRangeId, ResourceId, RuleId, SecurityGroupId, TemplateId, UserId, VmId, VolumeId,
-    ZoneId,
+    AccountId, DiskId, DiskOfferingId, DomainId, GroupId, HostId, JobId, KeyPairId, NetworkId, NicId,
+    OfferingId, PeerPageId, PoolId, PublicAddressId, PublicRangeId, ResourceId, RuleId, SecurityGroupId,
+    SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VolumeId, ZoneId,
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Failure, FailureKind, Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
@@ -73,7 +84,7 @@ pub use network_records::{
 pub use nic::Nic;
 pub use notes::Notes;
 pub use peer::{NetworkFacts, Peer, PeerPage, ZoneNetworking};
-pub use pool::{Pool, PoolEntry, PoolPlan, PoolReport, VolumePlan, VolumeReport, VolumeState};
+pub use pool::{Pool, PoolEntry, PoolPlan, PoolReport, PoolSettings, VolumePlan, VolumeReport, VolumeState};
 pub use public_address::{PublicAddress, PublicAllocation, PublicRange};
 pub use record::{Record, Versioned, Znode};
 pub use resource::{Directory, Entry, Managed, NoStatus, Resource, Table};
@@ -82,13 +93,19 @@ pub use rule::{
     Algorithm, Balancer, BalancerProtocol, EgressRule, FirewallRule, ForwardRule, GroupRule, HealthCheck,
     Ports, Remote, Rule, RuleAction, SecurityGroup, Traffic, Transport,
 };
+pub use snapshot::{
+    Extract, Interval, Snapshot, SnapshotAllocation, SnapshotCommand, SnapshotPolicy, SnapshotState,
+};
 pub use state::VmState;
 pub use target::{JobCommand, Target};
+pub use task::{Instance, Original, Task, TaskReport, TaskReports, TaskResult, Tasks};
 pub use transaction::{Transaction, Write};
 pub use usage::Usage;
 pub use vm::{
     Drain, NicRequest, Restore, Seed, SshKey, TargetState, USER_DATA_MAX, Vm, VmAllocation, VmCommand,
     VmEntry,
 };
-pub use volume::{Volume, VolumeLocation};
+pub use volume::{
+    Attachment, DiskOffering, Volume, VolumeAllocation, VolumeCommand, VolumeOrigin, VolumeSpec,
+};
 pub use world::World;

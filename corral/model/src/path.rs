@@ -22,6 +22,12 @@
 //! /ZONE/pools/ID                             Pool
 //! /ZONE/pools/ID/alive                       ephemeral: the pool's agent is connected
 //! /ZONE/pools/ID/plan|report                 PoolPlan, PoolReport
+//! /ZONE/volumes/HH/ID                        VolumeSpec
+//! /ZONE/volumes/HH/ID/place                  VolumeAllocation
+//! /ZONE/snapshots/HH/ID                      Snapshot
+//! /ZONE/snapshots/HH/ID/place                SnapshotAllocation
+//! /ZONE/snapshotpolicies/ID                  SnapshotPolicy
+//! /ZONE/extracts/ID                          Extract
 //! /ZONE/nets/ID                              NetworkSpec
 //! /ZONE/nets/ID/place|page.N                 NetworkAllocation, Page
 //! /ZONE/nets/ID/rule.ID|group.ID             Rule, SecurityGroup

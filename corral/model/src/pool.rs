@@ -1,16 +1,18 @@
 //! Storage pools, which serve volumes to VMs on any host. Only one instance of a VM, identified by its epoch
 //! (start number), can write to a volume at a time.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ceph::CephAccess;
 use crate::fencing::{Epoch, WriteGrant};
-use crate::id::{HostId, PoolId, TemplateId, VolumeId};
+use crate::id::{DiskId, HostId, PoolId, TemplateId};
 use crate::record::{Versioned, Znode};
 use crate::resource::{Directory, Entry, Resource, decode_session, update, version_of};
 use crate::restoration::{Restoration, Restored};
+use crate::task::{TaskReports, Tasks};
 
 /// The spec of a storage pool, which its agent writes at startup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,13 +26,46 @@ pub struct Pool {
     /// Whether the pool is simulated. Its volumes then hold no data and serve only simulated VMs.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_pretended: bool,
+    /// How hosts reach a Ceph pool, or `None` for a storage host. A Ceph pool has no agent, plan or report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ceph: Option<CephAccess>,
+    /// The administrator's settings, which the agent keeps when it rewrites this record.
+    #[serde(default, skip_serializing_if = "PoolSettings::is_empty")]
+    pub settings: PoolSettings,
+}
+
+/// The settings that an administrator chose for a storage pool.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolSettings {
+    /// The tags that offerings can require.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub tags: BTreeSet<String>,
+    /// The capacity in MiB that the scheduler may allocate, instead of the detected one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity_mib: Option<u64>,
+    /// Whether the pool gets no new disks.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_disabled: bool,
+    /// Whether the pool is in maintenance. It then gets no new disks, and can be removed once it is empty.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub maintenance: bool,
+}
+
+impl PoolSettings {
+    /// Returns whether all settings have their defaults.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The desired state of a storage pool. The controller writes it and the pool's agent applies it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolPlan {
     /// The volumes assigned to this pool.
-    pub volumes: BTreeMap<VolumeId, VolumePlan>,
+    pub volumes: BTreeMap<DiskId, VolumePlan>,
+    /// The tasks to run.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tasks: Tasks,
 }
 
 impl PoolPlan {
@@ -51,8 +86,9 @@ pub struct VolumePlan {
     pub beside: Option<WriteGrant>,
     /// The volume's size in MiB.
     pub disk_mib: u64,
-    /// The template from which a new volume is created.
-    pub template: TemplateId,
+    /// The template from which the disk is created if it is new. `None` for a disk that a task creates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub template: Option<TemplateId>,
     /// A pending request to recreate the volume from a template, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restoration: Option<Restoration>,
@@ -66,7 +102,7 @@ pub struct VolumePlan {
 pub struct PoolReport {
     /// The state of every volume for which the pool has stored a write grant, including volumes that the
     /// controller no longer lists.
-    pub volumes: BTreeMap<VolumeId, VolumeReport>,
+    pub volumes: BTreeMap<DiskId, VolumeReport>,
     /// The highest epoch (fencing token) of any volume that the pool has deleted. New volumes start at a
     /// higher epoch. Otherwise, after the cluster state is restored from a backup, an old VM instance could
     /// mistake a new volume for its own.
@@ -74,11 +110,14 @@ pub struct PoolReport {
     pub forgotten: Epoch,
     /// The results of the disk replacements that the controller requested.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub restored: BTreeMap<VolumeId, Restored>,
+    pub restored: BTreeMap<DiskId, Restored>,
     /// The ID of the ZooKeeper session in which the agent wrote this report. `None` in reports from earlier
     /// versions of Corral.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<i64>,
+    /// The state of the tasks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tasks: TaskReports,
 }
 
 impl PoolReport {

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::capacity::Size;
+use crate::disk::{AttachedDisk, StorageNeeds};
 use crate::fencing::Epoch;
 use crate::history::History;
 use crate::host_network::AllocatedNic;
@@ -59,6 +60,12 @@ pub struct Vm {
     /// The security groups that filter the VM's NIC in the shared network.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub security_groups: BTreeSet<SecurityGroupId>,
+    /// The storage that the root volume may use.
+    #[serde(default, skip_serializing_if = "StorageNeeds::is_empty")]
+    pub storage: StorageNeeds,
+    /// Whether the VM boots with UEFI instead of a BIOS.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub uefi: bool,
 }
 
 /// A NIC as the user requested it.
@@ -141,6 +148,10 @@ pub struct VmAllocation {
     /// The latest request to drain the VM, that is, to stop load balancers from sending it new connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<Drain>,
+    /// All disks of the VM, the root disk first. An empty list means only a root disk with the VM's id, in
+    /// `pool` or on `host`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<AttachedDisk>,
 }
 
 /// A request to drain a VM before it stops or migrates: load balancers must send it no new connections.

@@ -1,63 +1,246 @@
-//! Volumes. Each VM has a root volume, which is derived from the VM's records.
+//! Volumes. Data volumes have records of their own, and a root volume is derived from its VM's records.
 
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::id::{AccountId, HostId, PoolId, TemplateId, VmId, VolumeId, derive};
+use crate::disk::{Disk, ROOT_DEVICE, StorageNeeds, Upload, VolumeLocation};
+use crate::fencing::Epoch;
+use crate::id::{AccountId, DiskId, DiskOfferingId, PoolId, SnapshotId, TemplateId, VmId, VolumeId, derive};
+use crate::notes::Notes;
+use crate::resource::{Directory, Managed, Resource, plain_resource};
+use crate::target::JobCommand;
 use crate::vm::{Vm, VmAllocation};
 
-/// A virtual disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Volume {
-    /// The volume's internal id, used in the records of hosts and pools and in file names.
-    pub id: VolumeId,
-    /// The volume id shown by the API. For a root volume it differs from `id`, because `id` equals the VM's
-    /// id and API ids must be unique.
-    pub api_id: Uuid,
-    /// The VM that the volume is attached to.
-    pub vm: VmId,
-    /// The account that owns the volume.
-    pub account: AccountId,
-    /// The template that the volume is cloned from.
-    pub template: TemplateId,
-    /// The virtual size in MiB.
-    pub size_mib: u64,
-    /// The host or pool that stores the volume. `None` before the VM's first start, and after the host with a
-    /// local volume was removed.
-    pub location: Option<VolumeLocation>,
+plain_resource!(DiskOffering, DiskOfferingId, Directory::Catalog("diskofferings"));
+
+/// A disk offering: a size and kind of storage that users can choose for a data volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskOffering {
+    /// The offering's name.
+    pub name: String,
+    /// The description shown to users.
+    pub display_text: String,
+    /// The size in MiB, or `None` if the user chooses the size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_mib: Option<u64>,
+    /// The storage that the offering's volumes may use.
+    #[serde(default, skip_serializing_if = "StorageNeeds::is_empty")]
+    pub storage: StorageNeeds,
+    /// The creation time, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// Additional settings that only the API uses.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
 }
 
-/// The storage that holds a volume.
+/// The spec of a data volume, as requested by the user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeSpec {
+    /// The volume's name.
+    pub name: String,
+    /// The account that owns the volume.
+    pub account: AccountId,
+    /// The chosen disk offering.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offering: Option<DiskOfferingId>,
+    /// The initial size in MiB. Zero for an upload, whose size is known only after the download.
+    pub size_mib: u64,
+    /// The initial contents.
+    pub origin: VolumeOrigin,
+    /// The storage that the volume may use.
+    #[serde(default, skip_serializing_if = "StorageNeeds::is_empty")]
+    pub storage: StorageNeeds,
+    /// Whether commands that delete the volume are refused.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_protected: bool,
+    /// The creation time, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// Tags and other data that only the API uses.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
+}
+
+/// The initial contents of a data volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeOrigin {
+    /// All zeros. The volume gets a disk when it is first attached, unless the user chose a pool.
+    Blank,
+    /// A copy of a snapshot.
+    Snapshot(SnapshotId),
+    /// An image file at a URL.
+    Upload(Upload),
+}
+
+/// The controller's decisions about a data volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeAllocation {
+    /// The complete disk that holds the volume's data, or `None` until one has been created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Disk>,
+    /// The current size in MiB.
+    pub size_mib: u64,
+    /// The highest epoch with which an earlier attachment could write to the disk.
+    pub epoch: Epoch,
+    /// The VM that the volume belongs to, from the start of an attach job to the end of a detach job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attachment: Option<Attachment>,
+    /// The time at which the user destroyed the volume, in milliseconds since 1970. A destroyed volume can
+    /// be recovered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub destroyed_ms: Option<i64>,
+    /// The reason why the volume is unusable, such as a failed upload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+}
+
+/// The VM and device number to which a data volume is attached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    /// The VM.
+    pub vm: VmId,
+    /// CloudStack's device number.
+    pub device: u8,
+    /// The time of the attachment, in milliseconds since 1970.
+    pub since_ms: i64,
+}
+
+impl Resource for VolumeSpec {
+    type Id = VolumeId;
+    type Spec = Self;
+    type Status = VolumeAllocation;
+    type Entry = Managed<Self, VolumeAllocation>;
+
+    const DIRECTORY: Directory = Directory::Sharded("volumes");
+}
+
+/// The command of a job that targets a root or data volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeCommand {
+    /// Creates a new data volume from its [`VolumeOrigin`].
+    Create {
+        /// The VM to attach the volume to afterwards.
+        attach_to: Option<VmId>,
+    },
+    /// Attaches a data volume to a running or stopped VM.
+    Attach {
+        /// The VM.
+        vm: VmId,
+        /// The device number, or `None` for the lowest free one.
+        device: Option<u8>,
+    },
+    /// Detaches a data volume from its VM.
+    Detach,
+    /// Grows the volume.
+    Resize {
+        /// The new size in MiB.
+        size_mib: u64,
+        /// The disk offering that the volume has afterwards, if it changes.
+        offering: Option<DiskOfferingId>,
+    },
+    /// Takes the snapshot whose spec was created together with this job.
+    Snapshot(SnapshotId),
+    /// Replaces the volume's contents with a snapshot. The volume's VM must be stopped.
+    Revert(SnapshotId),
+    /// Moves the volume to another location, also while its VM runs.
+    Move {
+        /// The destination.
+        to: VolumeLocation,
+        /// The disk offering that the volume has afterwards, if it changes.
+        offering: Option<DiskOfferingId>,
+    },
+    /// Fills the template that was created together with this job with the volume's contents.
+    MakeTemplate(TemplateId),
+    /// Copies the volume to a file that can be downloaded. The file's [`Extract`](crate::Extract) record has
+    /// the job's id.
+    Extract,
+    /// Marks a detached data volume as destroyed.
+    Destroy {
+        /// Whether to also delete its disk and records permanently.
+        expunge: bool,
+    },
+    /// Makes a destroyed volume usable again.
+    Recover,
+}
+
+impl JobCommand for VolumeCommand {
+    type Target = VolumeId;
+}
+
+/// A root or data volume, as derived from the stored records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VolumeLocation {
-    /// A file on a host. The VM can run only on that host.
-    Host(HostId),
-    /// The volume is in a storage pool, so the VM can run on any host. The pool allows writes only from the
-    /// holder of the current [`WriteGrant`](crate::WriteGrant).
-    Pool(PoolId),
+pub struct Volume {
+    /// The volume's internal id. A root volume has the id of its VM.
+    pub id: VolumeId,
+    /// The volume id shown by the API. For a root volume it differs from `id`, because API ids must be
+    /// unique.
+    pub api_id: Uuid,
+    /// The VM that the volume is attached to, and the device number.
+    pub attached: Option<(VmId, u8)>,
+    /// The account that owns the volume.
+    pub account: AccountId,
+    /// The template from which a root volume is cloned.
+    pub template: Option<TemplateId>,
+    /// The virtual size in MiB.
+    pub size_mib: u64,
+    /// The disk that holds the data. `None` until the disk is first needed, and after the host with a local
+    /// disk was removed.
+    pub disk: Option<Disk>,
 }
 
 impl Volume {
     /// Returns the volume that a VM boots from.
     pub fn root(id: VmId, vm: &Vm, allocation: Option<&VmAllocation>) -> Self {
-        let location = allocation.and_then(|allocation| {
-            allocation.pool.map(VolumeLocation::Pool).or(allocation.host.map(VolumeLocation::Host))
-        });
         Self {
             id: VolumeId::root_of(id),
             api_id: derive(id.as_bytes(), 2),
-            vm: id,
+            attached: Some((id, ROOT_DEVICE)),
             account: vm.account,
-            template: vm.template,
+            template: Some(vm.template),
             size_mib: vm.size.disk_mib,
-            location,
+            disk: allocation.and_then(|allocation| allocation.root_disk(id)),
         }
     }
 
-    /// Returns the storage pool that holds the volume, if one does.
-    pub const fn pool(&self) -> Option<PoolId> {
-        match self.location {
-            Some(VolumeLocation::Pool(pool)) => Some(pool),
-            _ => None,
+    /// Returns a data volume.
+    pub fn data(id: VolumeId, spec: &VolumeSpec, allocation: Option<&VolumeAllocation>) -> Self {
+        Self {
+            id,
+            api_id: id.into(),
+            attached: allocation.and_then(|it| it.attachment).map(|it| (it.vm, it.device)),
+            account: spec.account,
+            template: None,
+            size_mib: allocation.map_or(spec.size_mib, |allocation| allocation.size_mib),
+            disk: allocation.and_then(|allocation| allocation.disk),
         }
+    }
+
+    /// Returns whether a VM boots from this volume.
+    pub const fn is_root(&self) -> bool {
+        self.template.is_some()
+    }
+
+    /// Returns the host or pool that holds the volume's disk.
+    pub fn location(&self) -> Option<VolumeLocation> {
+        Some(self.disk?.location)
+    }
+
+    /// Returns the storage pool that holds the volume, if one does.
+    pub fn pool(&self) -> Option<PoolId> {
+        self.disk?.location.pool()
+    }
+}
+
+impl VmAllocation {
+    /// Returns the disk of the root volume of the VM `id`, which this record belongs to.
+    pub fn root_disk(&self, id: VmId) -> Option<Disk> {
+        let listed = self.disks.iter().find(|attached| attached.device == ROOT_DEVICE);
+        listed.map(|attached| attached.disk).or_else(|| {
+            let location = self.pool.map(VolumeLocation::Pool).or(self.host.map(VolumeLocation::Host))?;
+            Some(Disk { id: DiskId::root_of(id), location })
+        })
     }
 }

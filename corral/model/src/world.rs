@@ -15,9 +15,10 @@ use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
 use crate::public_address::{PublicAddress, PublicRange};
 use crate::record::{Versioned, Znode};
 use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_of};
+use crate::snapshot::{Extract, Snapshot, SnapshotPolicy};
 use crate::transaction::{Transaction, Write};
 use crate::vm::{Vm, VmAllocation};
-use crate::volume::Volume;
+use crate::volume::{DiskOffering, Volume, VolumeSpec};
 
 macro_rules! define_world {
     ($($(#[$doc:meta])* $table:ident: $kind:ty,)+) => {
@@ -56,6 +57,16 @@ define_world! {
     tunnels: TunnelPeer,
     /// Storage pools.
     pools: Pool,
+    /// Data volumes.
+    data_volumes: VolumeSpec,
+    /// Snapshots.
+    snapshots: Snapshot,
+    /// The policies that schedule snapshots.
+    snapshot_policies: SnapshotPolicy,
+    /// The copies of volumes that can be downloaded.
+    extracts: Extract,
+    /// Disk offerings.
+    disk_offerings: DiskOffering,
     /// Networks that span hosts, with their addresses, rules and security groups.
     nets: NetworkSpec,
     /// The highest VXLAN identifier and gateway epoch of each zone.
@@ -180,6 +191,9 @@ impl World {
 
     /// Looks up a volume.
     pub fn volume(&self, id: VolumeId) -> Option<Volume> {
+        if let Some(entry) = self.data_volumes.get(&id) {
+            return Some(Volume::data(id, entry.spec.as_ref()?, entry.status.as_deref()));
+        }
         let vm = id.vm_if_root();
         let entry = self.vms.get(&vm)?;
         Some(Volume::root(vm, entry.spec.as_ref()?, entry.status.as_deref()))
@@ -187,7 +201,8 @@ impl World {
 
     /// Iterates over all volumes.
     pub fn volumes(&self) -> impl Iterator<Item = Volume> {
-        self.vms.keys().filter_map(|&vm| self.volume(VolumeId::root_of(vm)))
+        let roots = self.vms.keys().map(|&vm| VolumeId::root_of(vm));
+        roots.chain(self.data_volumes.keys().copied()).filter_map(|id| self.volume(id))
     }
 
     /// The name of an offering, even after its removal.
@@ -223,8 +238,8 @@ impl World {
 
     /// Returns the storage pool's report on a VM's root volume, if the volume is in a pool.
     pub fn root_volume_report(&self, vm: VmId) -> Option<&VolumeReport> {
-        let pool = self.vms.status(vm)?.pool?;
-        self.pools.get(&pool)?.report.as_ref()?.volumes.get(&VolumeId::root_of(vm))
+        let disk = self.vms.status(vm)?.root_disk(vm)?;
+        self.pools.status(disk.location.pool()?)?.volumes.get(&disk.id)
     }
 
     /// Returns whether a VM is known to be off. This is true if any of these holds: the VM has no host, its

@@ -255,8 +255,14 @@ mod tests {
         assert!(old_server.contains("10.0.0.7:8091") && !old_server.contains("10.0.0.1"), "{old_server}");
         let old_pool = refusal(&|world| {
             let id = PoolId::from_bytes([5; 16]);
-            let pool =
-                Pool { name: "disks".into(), address: String::new(), disk_mib: 1, is_pretended: false };
+            let pool = Pool {
+                name: "disks".into(),
+                address: String::new(),
+                disk_mib: 1,
+                is_pretended: false,
+                ceph: None,
+                settings: Default::default(),
+            };
             put(world, &path::pool(ZONE, id), &json!(pool));
             put(world, &path::pool_alive(ZONE, id), &json!(1));
         });

@@ -6,9 +6,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Assignment, Departure, DesiredState, Destination, Ending, Epoch, GuestReport, GuestState, HostId,
-    HostPlan, HostReport, MigrationRole, PoolEntry, Restoration, Restored, VmId, VolumeId, VolumeReport,
-    VolumeState, World, WriteGrant,
+    Assignment, Departure, DesiredState, Destination, DiskId, Ending, Epoch, GuestReport, GuestState, HostId,
+    HostPlan, HostReport, MigrationRole, PoolEntry, Restoration, Restored, VmId, VolumeReport, VolumeState,
+    World, WriteGrant,
 };
 
 /// How long a guest may take to shut down before its VM is powered off, in milliseconds.
@@ -69,7 +69,7 @@ pub fn volumes(
     guests: &BTreeMap<VmId, Guest>,
 ) -> BTreeMap<VmId, VolumeAccess> {
     let access = |vm, epoch, pool: &PoolEntry| {
-        let report = pool.report.as_ref().and_then(|report| report.volumes.get(&VolumeId::root_of(vm)))?;
+        let report = pool.report.as_ref().and_then(|report| report.volumes.get(&DiskId::root_of(vm)))?;
         Some(VolumeAccess::of(report, WriteGrant { epoch, host: Some(host) }))
     };
     let planned = plan.guests.iter().filter_map(|(&vm, assignment)| {

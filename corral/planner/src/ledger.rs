@@ -7,7 +7,7 @@
 use alloc::collections::BTreeMap;
 
 use corral_model::{
-    Facts, HostId, HostPlan, Placement, PoolId, PoolPlan, Resources, Versioned, VolumeId, VolumeLocation,
+    DiskId, Facts, HostId, HostPlan, Placement, PoolId, PoolPlan, Resources, Versioned, VolumeLocation,
     VolumePlan, World,
 };
 
@@ -44,7 +44,7 @@ impl<'a> Ledger<'a> {
         self.hosts.get(&host).map(|planned| &planned.plan.record)
     }
 
-    pub(crate) fn volume_plan(&self, pool: PoolId, volume: VolumeId) -> Option<VolumePlan> {
+    pub(crate) fn volume_plan(&self, pool: PoolId, volume: DiskId) -> Option<VolumePlan> {
         self.pools.get(&pool)?.plan.volumes.get(&volume).copied()
     }
 
@@ -117,7 +117,7 @@ impl PlannedPool {
 
     /// Sets a volume's desired state in this pool, or removes the volume if `volume` is `None`. Returns
     /// whether that modified the pool's desired state.
-    pub(crate) fn set(&mut self, id: VolumeId, volume: Option<VolumePlan>) -> bool {
+    pub(crate) fn set(&mut self, id: DiskId, volume: Option<VolumePlan>) -> bool {
         let before = match volume {
             Some(volume) => self.plan.record.volumes.insert(id, volume),
             None => self.plan.record.volumes.remove(&id),

@@ -14,7 +14,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Epoch, PoolPlan, PoolReport, Restoration, Restored, TemplateId, VolumeId, VolumePlan, VolumeReport,
+    DiskId, Epoch, PoolPlan, PoolReport, Restoration, Restored, TemplateId, VolumePlan, VolumeReport,
     VolumeState, WriteGrant,
 };
 
@@ -22,18 +22,18 @@ use corral_model::{
 #[derive(Clone, Debug, Default)]
 pub struct ObservedPool {
     /// The latest write grant of each volume, as stored on disk.
-    pub grants: BTreeMap<VolumeId, WriteGrant>,
+    pub grants: BTreeMap<DiskId, WriteGrant>,
     /// The highest epoch (fencing token) that any deleted volume of this pool had, as stored on disk.
     pub forgotten: Epoch,
     /// The volumes that are currently exported to hosts, each with the write grant (fencing token) for which
     /// the export was opened.
-    pub open: BTreeSet<(VolumeId, WriteGrant)>,
+    pub open: BTreeSet<(DiskId, WriteGrant)>,
     /// The volumes whose files exist.
-    pub disks: BTreeSet<VolumeId>,
+    pub disks: BTreeSet<DiskId>,
     /// The results of the disk restorations attempted in this pool.
-    pub restored: BTreeMap<VolumeId, Restored>,
+    pub restored: BTreeMap<DiskId, Restored>,
     /// The volumes that could not be created or opened, with the attempted write grant and the error.
-    pub failures: BTreeMap<VolumeId, (WriteGrant, String)>,
+    pub failures: BTreeMap<DiskId, (WriteGrant, String)>,
 }
 
 /// An action that a pool's agent performs on a volume.
@@ -73,7 +73,7 @@ pub enum PoolAction {
 pub struct Decision {
     /// The actions to perform, in order. If one fails, the remaining actions on the same volume are skipped
     /// until the next decision.
-    pub actions: Vec<(VolumeId, PoolAction)>,
+    pub actions: Vec<(DiskId, PoolAction)>,
     /// The status report to write, which describes the volumes as they were before `actions` are performed.
     pub report: PoolReport,
 }
@@ -133,7 +133,7 @@ struct ObservedVolume {
 }
 
 impl ObservedVolume {
-    fn of(id: VolumeId, here: &ObservedPool) -> Self {
+    fn of(id: DiskId, here: &ObservedPool) -> Self {
         let open = here.open.range((id, WriteGrant { epoch: Epoch(0), host: None })..);
         let open = open.take_while(|(of, _)| *of == id).map(|(_, promise)| *promise).collect();
         let forgotten = WriteGrant { epoch: here.forgotten, host: None };
@@ -156,7 +156,9 @@ impl ObservedVolume {
         let (standby, earlier): (Vec<_>, Vec<_>) = unwanted.partition(|open| self.is_standby(open));
         let mut acts: Vec<_> = standby.into_iter().map(PoolAction::Close).collect();
         if !self.has_disk && !wanted.erase && self.grant.is_none() {
-            acts.push(PoolAction::Create { template: wanted.template, disk_mib: wanted.disk_mib });
+            // A disk without a template is created by a task.
+            let Some(template) = wanted.template else { return acts };
+            acts.push(PoolAction::Create { template, disk_mib: wanted.disk_mib });
         }
         if is_new && (self.has_disk || !wanted.erase) {
             acts.push(PoolAction::Grant(grant));

@@ -57,6 +57,7 @@ impl Libvirt {
             disk_mib: 0,
             exports: None,
             network: None,
+            storage: None,
         })
     }
 

@@ -44,6 +44,7 @@ impl SimulatedHypervisor {
             disk_mib: 0,
             exports: None,
             network: None,
+            storage: None,
         }
     }
 

@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::str::FromStr;
 use std::time::Duration;
 
-use corral_model::{Restoration, Seed, TemplateId, VmId, VolumeId};
+use corral_model::{DiskId, Restoration, Seed, TemplateId, VmId};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -74,7 +74,7 @@ impl Disks {
     }
 
     /// Returns the path of a volume's file.
-    pub fn disk(&self, volume: VolumeId) -> PathBuf {
+    pub fn disk(&self, volume: DiskId) -> PathBuf {
         self.directory.join(format!("{}/{volume}.qcow2", self.disks))
     }
 
@@ -110,14 +110,14 @@ impl Disks {
     }
 
     /// Returns the volumes whose files exist.
-    pub(crate) fn all(&self) -> Result<BTreeSet<VolumeId>, Error> {
+    pub(crate) fn all(&self) -> Result<BTreeSet<DiskId>, Error> {
         ids(&self.directory.join(self.disks))
     }
 
     /// Creates a volume as a copy-on-write overlay of a template's image, unless the volume exists.
     pub(crate) async fn create(
         &self,
-        volume: VolumeId,
+        volume: DiskId,
         template: TemplateId,
         disk_mib: u64,
     ) -> Result<(), Error> {
@@ -130,13 +130,13 @@ impl Disks {
 
     /// Resets a volume by recreating it from the template in `new`. The volume must not be in use. If the new
     /// volume cannot be created, the old one is kept.
-    pub(crate) async fn restore(&self, volume: VolumeId, new: Restoration) -> Result<(), Error> {
+    pub(crate) async fn restore(&self, volume: DiskId, new: Restoration) -> Result<(), Error> {
         self.create_or_replace(volume, new.template, new.disk_mib).await
     }
 
     async fn create_or_replace(
         &self,
-        volume: VolumeId,
+        volume: DiskId,
         template: TemplateId,
         disk_mib: u64,
     ) -> Result<(), Error> {
@@ -188,7 +188,7 @@ impl Disks {
 
     /// Deletes a volume's file. For a VM's root volume, also deletes the VM's serial log and cloud-init seed
     /// disk.
-    pub(crate) fn erase(&self, volume: VolumeId) -> Result<(), Error> {
+    pub(crate) fn erase(&self, volume: DiskId) -> Result<(), Error> {
         let vm = volume.vm_if_root();
         log::remove_backups(&self.log(vm)).map_err(Error::file("removing the backups of", self.log(vm)))?;
         for path in [self.log(vm), self.seed(vm), self.disk(volume)] {
@@ -368,14 +368,14 @@ mod tests {
         for template in [old, new] {
             Import { image: disks.image(template), is_admin: true }.run(&raw).await.unwrap();
         }
-        disks.create(VolumeId::root_of(vm), old, 1).await.unwrap();
+        disks.create(DiskId::root_of(vm), old, 1).await.unwrap();
         let order =
             |template| Restoration { job: corral_model::JobId::from_bytes([4; 16]), template, disk_mib: 1 };
-        disks.restore(VolumeId::root_of(vm), order(new)).await.unwrap();
+        disks.restore(DiskId::root_of(vm), order(new)).await.unwrap();
         disks.prune_images(&BTreeSet::new(), &[vm].into()).unwrap();
         assert_eq!(disks.images().unwrap(), [new]);
-        assert!(disks.restore(VolumeId::root_of(vm), order(old)).await.is_err());
-        assert_eq!(backing_file(&disks.disk(VolumeId::root_of(vm))), Some(disks.image(new)));
+        assert!(disks.restore(DiskId::root_of(vm), order(old)).await.is_err());
+        assert_eq!(backing_file(&disks.disk(DiskId::root_of(vm))), Some(disks.image(new)));
     }
 
     #[test]
@@ -388,7 +388,7 @@ mod tests {
 
         let files = [
             disks.image(TemplateId::from_bytes([3; 16])),
-            disks.disk(VolumeId::root_of(vm)),
+            disks.disk(DiskId::root_of(vm)),
             disks.seed(vm),
             disks.log(vm),
         ];
@@ -410,12 +410,12 @@ mod tests {
         let image = disks.image(TemplateId::from_bytes([3; 16]));
         for file in [
             &image,
-            &disks.disk(VolumeId::root_of(vm)),
-            &disks.disk(VolumeId::root_of(unfinished)).with_extension("next"),
+            &disks.disk(DiskId::root_of(vm)),
+            &disks.disk(DiskId::root_of(unfinished)).with_extension("next"),
         ] {
             std::fs::write(file, "").unwrap();
         }
-        assert_eq!(disks.all().unwrap(), [VolumeId::root_of(vm)].into());
+        assert_eq!(disks.all().unwrap(), [DiskId::root_of(vm)].into());
         disks.prune_images(&BTreeSet::new(), &BTreeSet::new()).unwrap();
         assert!(image.exists(), "the disk of an unknown VM may need the image");
         disks.prune_images(&BTreeSet::new(), &[vm].into()).unwrap();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 
-use corral_model::{Epoch, HostId, TemplateId, VolumeId, WriteGrant};
+use corral_model::{DiskId, Epoch, HostId, TemplateId, WriteGrant};
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::sync::Mutex;
@@ -22,7 +22,7 @@ pub struct Exports(Arc<Mutex<ExportBackend>>);
 #[derive(Debug)]
 enum ExportBackend {
     /// Tracks which volumes are exported without starting an NBD server, because simulated VMs need no disks.
-    Simulated(BTreeSet<(VolumeId, WriteGrant)>),
+    Simulated(BTreeSet<(DiskId, WriteGrant)>),
     /// QEMU's storage daemon.
     Daemon(Daemon),
 }
@@ -36,7 +36,7 @@ struct Daemon {
 
 /// Returns the NBD export name of a volume. The name includes the VM's epoch (start number) and the host that
 /// may write to the volume, so a stale copy of the VM cannot connect.
-pub(crate) fn volume_name(volume: VolumeId, grant: WriteGrant) -> String {
+pub(crate) fn volume_name(volume: DiskId, grant: WriteGrant) -> String {
     format!("{volume}@{grant}")
 }
 
@@ -68,7 +68,7 @@ impl Exports {
 
     /// Returns the volumes that are currently exported over NBD, each with the host and VM epoch that may
     /// write to it.
-    pub(crate) async fn open_volumes(&self) -> Result<BTreeSet<(VolumeId, WriteGrant)>, Error> {
+    pub(crate) async fn open_volumes(&self) -> Result<BTreeSet<(DiskId, WriteGrant)>, Error> {
         match &mut *self.0.lock().await {
             ExportBackend::Simulated(open) => Ok(open.clone()),
             ExportBackend::Daemon(daemon) => {
@@ -78,7 +78,7 @@ impl Exports {
     }
 
     /// Exports a volume over NBD, writable only by the host and VM epoch named in `grant`.
-    pub(crate) async fn open(&self, volume: VolumeId, grant: WriteGrant, disk: &Path) -> Result<(), Error> {
+    pub(crate) async fn open(&self, volume: DiskId, grant: WriteGrant, disk: &Path) -> Result<(), Error> {
         match &mut *self.0.lock().await {
             ExportBackend::Simulated(open) => {
                 open.insert((volume, grant));
@@ -94,7 +94,7 @@ impl Exports {
 
     /// Removes the volume's NBD export for the host and VM epoch in `grant`, and disconnects its client. On
     /// return, none of that client's requests are in flight.
-    pub(crate) async fn close(&self, volume: VolumeId, grant: WriteGrant) -> Result<(), Error> {
+    pub(crate) async fn close(&self, volume: DiskId, grant: WriteGrant) -> Result<(), Error> {
         match &mut *self.0.lock().await {
             ExportBackend::Simulated(open) => {
                 open.remove(&(volume, grant));
@@ -106,7 +106,7 @@ impl Exports {
 
     /// Makes `qemu-storage-daemon` close a volume's file. Otherwise the daemon would keep using the old file
     /// after it is replaced. Fails while the volume is exported.
-    pub(crate) async fn release(&self, volume: VolumeId) -> Result<(), Error> {
+    pub(crate) async fn release(&self, volume: DiskId) -> Result<(), Error> {
         let ExportBackend::Daemon(daemon) = &mut *self.0.lock().await else { return Ok(()) };
         let node = node(volume.as_bytes());
         if daemon.has_node(&node).await? {
@@ -278,12 +278,12 @@ fn node(id: &[u8; 16]) -> String {
 
 /// Returns the id that `qemu-storage-daemon` uses for a volume's export. The id encodes the volume id and the
 /// permitted writer (a host and a VM epoch).
-fn id(volume: VolumeId, grant: WriteGrant) -> String {
+fn id(volume: DiskId, grant: WriteGrant) -> String {
     let host = grant.host.map(|host| host.to_string()).unwrap_or_default();
     format!("v{volume}.{}.{host}", grant.epoch)
 }
 
-fn parse_export_id(id: &str) -> Option<(VolumeId, WriteGrant)> {
+fn parse_export_id(id: &str) -> Option<(DiskId, WriteGrant)> {
     let mut parts = id.strip_prefix('v')?.split('.');
     let (volume, epoch, host) = (parts.next()?, parts.next()?, parts.next()?);
     let host: HostId = host.parse().ok()?;
@@ -294,7 +294,7 @@ fn parse_export_id(id: &str) -> Option<(VolumeId, WriteGrant)> {
 mod tests {
     use super::*;
 
-    const VOLUME: VolumeId = VolumeId::from_bytes([0xab; 16]);
+    const VOLUME: DiskId = DiskId::from_bytes([0xab; 16]);
 
     fn grant(epoch: u64) -> WriteGrant {
         WriteGrant { epoch: Epoch(epoch), host: Some(HostId::from_bytes([3; 16])) }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use corral_model::{VmId, VolumeId};
+use corral_model::{DiskId, VmId};
 
 use crate::error::Error;
 use crate::saved::Saved;
@@ -26,7 +26,7 @@ impl LocalDisks {
         let mut made: Saved<BTreeSet<VmId>> = Saved::open(directory.join("made.json"))?;
         // An agent may have exited between creating a disk and recording it.
         let existing = disks.all()?;
-        made.change(|made| made.extend(existing.into_iter().map(VolumeId::vm_if_root)))?;
+        made.change(|made| made.extend(existing.into_iter().map(DiskId::vm_if_root)))?;
         Ok(Self { disks, created: made })
     }
 
@@ -40,7 +40,7 @@ impl LocalDisks {
     /// # Errors
     /// The disk was created earlier and is now missing.
     pub(crate) fn is_new(&self, vm: VmId) -> Result<bool, Error> {
-        let disk = self.disks.disk(VolumeId::root_of(vm));
+        let disk = self.disks.disk(DiskId::root_of(vm));
         let is_there = disk.try_exists().map_err(Error::file("checking for", &disk))?;
         if !is_there && self.created.contains(&vm) {
             return Err(Error::Missing(disk));
@@ -57,7 +57,7 @@ impl LocalDisks {
 
     /// Deletes a VM's disk, cloud-init seed disk and serial log, if they exist.
     pub(crate) fn erase(&mut self, vm: VmId) -> Result<(), Error> {
-        self.disks.erase(VolumeId::root_of(vm))?;
+        self.disks.erase(DiskId::root_of(vm))?;
         self.created.change(|made| {
             made.remove(&vm);
         })
@@ -77,14 +77,14 @@ mod tests {
         let mut own = open();
         assert!(own.is_new(noted).unwrap());
         for vm in [noted, found] {
-            std::fs::write(disks.disk(VolumeId::root_of(vm)), "").unwrap();
+            std::fs::write(disks.disk(DiskId::root_of(vm)), "").unwrap();
         }
         own.record_created(noted).unwrap();
         assert!(!own.is_new(noted).unwrap());
 
         let mut own = open();
         for vm in [noted, found] {
-            std::fs::remove_file(disks.disk(VolumeId::root_of(vm))).unwrap();
+            std::fs::remove_file(disks.disk(DiskId::root_of(vm))).unwrap();
             let error = own.is_new(vm).unwrap_err().to_string();
             assert!(error.contains(&format!("{vm}.qcow2 is missing")), "{error}");
         }

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use corral_model::{
-    Epoch, HostId, Pool, PoolId, PoolPlan, PoolReport, Restoration, Restored, Transaction, Versioned,
-    VolumeId, World, WriteGrant, ZoneId, path,
+    DiskId, Epoch, HostId, Pool, PoolId, PoolPlan, PoolReport, PoolSettings, Restoration, Restored,
+    Transaction, Versioned, World, WriteGrant, ZoneId, path,
 };
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
 use corral_store::{StateCache, Store};
@@ -50,7 +50,7 @@ pub struct PoolSetup {
 /// number) that may write to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredGrants {
-    volumes: BTreeMap<VolumeId, WriteGrant>,
+    volumes: BTreeMap<DiskId, WriteGrant>,
     forgotten: Epoch,
 }
 
@@ -65,8 +65,8 @@ pub struct PoolAgent {
     images: Images,
     fetches: Fetches,
     grants: Saved<StoredGrants>,
-    failures: BTreeMap<VolumeId, (WriteGrant, String)>,
-    restored: BTreeMap<VolumeId, Restored>,
+    failures: BTreeMap<DiskId, (WriteGrant, String)>,
+    restored: BTreeMap<DiskId, Restored>,
     /// The last status report that this pool's agent wrote to the ensemble.
     reported: Versioned<PoolReport>,
     /// For each host, the subset of the pool's status report that concerns that host, as last written to the
@@ -94,6 +94,8 @@ impl PoolAgent {
             address: setup.address.to_string(),
             disk_mib: if setup.is_simulated { SIMULATED_CAPACITY_MIB } else { volumes.capacity_mib()? },
             is_pretended: setup.is_simulated,
+            ceph: None,
+            settings: PoolSettings::default(),
         };
         store.create_missing_znodes([path::pools(zone), path::excerpts(zone)].into_iter()).await?;
         let cache = StateCache::of_pool(&store, zone, id).await?;
@@ -164,7 +166,7 @@ impl PoolAgent {
 
     /// Performs the volume actions that can run now. Returns whether anything changed, in which case the
     /// control loop should run again without waiting.
-    async fn carry_out(&mut self, plan: &PoolPlan, acts: Vec<(VolumeId, PoolAction)>) -> bool {
+    async fn carry_out(&mut self, plan: &PoolPlan, acts: Vec<(DiskId, PoolAction)>) -> bool {
         let (mut skipped, mut acted) = (BTreeSet::new(), false);
         let (mut new_grants, mut afterwards) = (BTreeMap::new(), Vec::new());
         for (volume_id, act) in acts {
@@ -216,7 +218,7 @@ impl PoolAgent {
         true
     }
 
-    fn save_grants(&mut self, new: impl IntoIterator<Item = (VolumeId, WriteGrant)>) -> Result<(), Error> {
+    fn save_grants(&mut self, new: impl IntoIterator<Item = (DiskId, WriteGrant)>) -> Result<(), Error> {
         self.grants.change(|promises| promises.volumes.extend(new))
     }
 
@@ -236,7 +238,7 @@ impl PoolAgent {
             self.restored.extend(order.map(|order| (volume_id, order.result(Some(error.to_string())))));
         }
         let waiting = plan.volumes.iter().filter(|(volume_id, volume)| {
-            volume.template == template && !self.grants.volumes.contains_key(volume_id)
+            volume.template == Some(template) && !self.grants.volumes.contains_key(volume_id)
         });
         self.failures
             .extend(waiting.map(|(&volume_id, volume)| (volume_id, (volume.promise, error.to_string()))));
@@ -275,7 +277,7 @@ impl PoolAgent {
         Ok(())
     }
 
-    async fn act(&mut self, volume_id: VolumeId, act: PoolAction) -> Result<(), Error> {
+    async fn act(&mut self, volume_id: DiskId, act: PoolAction) -> Result<(), Error> {
         match act {
             PoolAction::Create { template, disk_mib } => {
                 self.images.obtain(template).await?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use corral_model::{
-    Epoch, HostId, HostPlan, HostReport, Restoration, Restored, Vm, VmId, Volume, VolumeId, World, WriteGrant,
+    DiskId, Epoch, HostId, HostPlan, HostReport, Restoration, Restored, Vm, VmId, Volume, World, WriteGrant,
 };
 use corral_planner::host::ObservedHost;
 
@@ -58,15 +58,17 @@ impl StorageReconciler {
         epoch: Epoch,
         records: &World,
     ) -> Result<GuestDisk, Error> {
+        let ((vm, _), template) = volume.attached.zip(volume.template).ok_or_else(Error::records_gone)?;
+        let disk = DiskId::root_of(vm);
         if let Some(pool) = volume.pool() {
             let address = records.pools.spec(pool).and_then(|pool| pool.address.parse().ok());
             let address = address.ok_or_else(Error::records_gone)?;
-            return Ok(GuestDisk::Volume { address, name: self.export_name(volume.id, epoch) });
+            return Ok(GuestDisk::Volume { address, name: self.export_name(disk, epoch) });
         }
-        if self.own_disks.is_new(volume.vm)? {
-            self.images.obtain(volume.template).await?;
-            self.disks.create(volume.id, volume.template, volume.size_mib).await?;
-            self.own_disks.record_created(volume.vm)?;
+        if self.own_disks.is_new(vm)? {
+            self.images.obtain(template).await?;
+            self.disks.create(disk, template, volume.size_mib).await?;
+            self.own_disks.record_created(vm)?;
         }
         Ok(GuestDisk::Local)
     }
@@ -79,7 +81,7 @@ impl StorageReconciler {
 
     pub(crate) fn files(&self, vm: VmId) -> GuestFiles {
         GuestFiles {
-            disk: self.disks.disk(VolumeId::root_of(vm)),
+            disk: self.disks.disk(DiskId::root_of(vm)),
             seed: self.disks.seed(vm),
             log: self.disks.log(vm),
         }
@@ -88,7 +90,7 @@ impl StorageReconciler {
     pub(crate) fn host_specifics(&self, vm: VmId, epoch: Epoch) -> HostSpecifics {
         let [seed, log] =
             [self.disks.seed(vm), self.disks.log(vm)].map(|file| file.to_string_lossy().into_owned());
-        HostSpecifics { epoch, volume: self.export_name(VolumeId::root_of(vm), epoch), seed, log }
+        HostSpecifics { epoch, volume: self.export_name(DiskId::root_of(vm), epoch), seed, log }
     }
 
     /// Replaces a VM's local root volume with a new one, and records the result for the agent's next status
@@ -96,7 +98,7 @@ impl StorageReconciler {
     pub(crate) async fn restore(&mut self, vm: VmId, order: Restoration) {
         let replaced = async {
             self.images.obtain(order.template).await?;
-            self.disks.restore(VolumeId::root_of(vm), order).await?;
+            self.disks.restore(DiskId::root_of(vm), order).await?;
             self.own_disks.record_created(vm)
         };
         let failure = replaced.await.err().map(|error| error.to_string());
@@ -108,7 +110,7 @@ impl StorageReconciler {
         self.own_disks.erase(vm)
     }
 
-    fn export_name(&self, volume: VolumeId, epoch: Epoch) -> String {
+    fn export_name(&self, volume: DiskId, epoch: Epoch) -> String {
         volume_name(volume, WriteGrant { epoch, host: Some(self.host) })
     }
 }

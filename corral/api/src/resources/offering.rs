@@ -118,6 +118,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut notes = Notes::default();
     recorded::store(&mut notes, RECORDED, parameters)?;
     let offering = Offering {
+        storage: corral_model::StorageNeeds::default(),
         name: parameters.required("name")?.into(),
         display_text: parameters.text("displaytext")?.map(Into::into),
         size: Size {

@@ -47,8 +47,9 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
     let location = Location::new(parameters)?;
     let volumes = world.volumes().filter(|volume| {
         owners.include(volume.account)
-            && of_machine.is_none_or(|wanted| wanted == volume.vm)
-            && location.fits(world, volume.vm)
+            && volume.attached.is_some_and(|(vm, _)| {
+                of_machine.is_none_or(|wanted| wanted == vm) && location.fits(world, vm)
+            })
     });
     let mut rows = to_rows(volumes.filter_map(|volume| VolumeAnswer::new(world, &volume)));
     keep(&mut rows, parameters, &["type", "state", "zoneid", "serviceofferingid"])?;
@@ -89,8 +90,9 @@ struct VolumeAnswer {
 
 impl VolumeAnswer {
     fn new(world: &World, volume: &Volume) -> Option<Self> {
-        let (vm, zone) = (world.vms.spec(volume.vm)?, world.zone());
-        let image_mib = world.templates.get(&volume.template).and_then(|template| match template.state {
+        let (id, _) = volume.attached?;
+        let (vm, zone) = (world.vms.spec(id)?, world.zone());
+        let image_mib = world.templates.get(&volume.template?).and_then(|template| match template.state {
             TemplateState::Ready { disk_mib, .. } => Some(disk_mib),
             _ => None,
         });
@@ -98,13 +100,13 @@ impl VolumeAnswer {
             id: volume.api_id.to_string(),
             name: format!("ROOT-{}", vm.name),
             kind: "ROOT",
-            state: if volume.location.is_some() { "Ready" } else { "Allocated" },
+            state: if volume.disk.is_some() { "Ready" } else { "Allocated" },
             size: volume.size_mib.max(image_mib.unwrap_or(0)) << 20,
             deviceid: 0,
-            virtualmachineid: volume.vm,
+            virtualmachineid: id,
             vmname: vm.name.clone(),
             vmdisplayname: vm.display_name.clone(),
-            vmstate: VmState::of(world, volume.vm).to_string(),
+            vmstate: VmState::of(world, id).to_string(),
             attached: time(vm.created_ms),
             created: time(vm.created_ms),
             serviceofferingid: vm.offering,

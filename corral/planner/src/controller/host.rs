@@ -5,7 +5,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use corral_model::{
-    Assignment, DesiredState, GuestState, HostId, Resources, TemplateId, Transaction, VmId, VolumeId, World,
+    Assignment, DesiredState, DiskId, GuestState, HostId, Resources, TemplateId, Transaction, VmId, World,
     path,
 };
 
@@ -81,7 +81,7 @@ fn stop_fenced_strays(round: &mut Round<'_>) {
     for (&host, entry) in world.hosts.iter().filter(|(_, entry)| entry.alive && !entry.is_quiet()) {
         let Some(report) = &entry.report else { continue };
         for (&vm, &epoch) in report.strays.iter().filter(|(vm, _)| !world.vms.contains_key(vm)) {
-            let pool = volume::pool_that_fenced(world, VolumeId::root_of(vm), epoch);
+            let pool = volume::pool_that_fenced(world, DiskId::root_of(vm), epoch);
             if pool.is_none() || round.ledger.host_plan(host).is_none_or(|plan| plan.guests.contains_key(&vm))
             {
                 continue;

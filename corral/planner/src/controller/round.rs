@@ -10,9 +10,8 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use corral_model::{
-    Assignment, Endpoint, HostId, HostPlan, Lease, NetworkId, NetworkSpec, Page, PoolId, PoolPlan,
-    Resource as _, ResourceId, Target, Transaction, Versioned, VmId, VolumeId, VolumePlan, World, Write,
-    ZoneId, path,
+    Assignment, DiskId, Endpoint, HostId, HostPlan, Lease, NetworkId, NetworkSpec, Page, PoolId, PoolPlan,
+    Resource as _, ResourceId, Target, Transaction, Versioned, VmId, VolumePlan, World, Write, ZoneId, path,
 };
 
 use crate::address_book::{AddressBook, PageKey};
@@ -237,7 +236,7 @@ impl<'a> Round<'a> {
         &mut self,
         transaction: Transaction,
         pool: PoolId,
-        id: VolumeId,
+        id: DiskId,
         volume: Option<VolumePlan>,
     ) -> Transaction {
         let Some(planned) = self.ledger.pools.get_mut(&pool) else {
@@ -342,7 +341,7 @@ fn check_unless_empty<T>(transaction: Transaction, path: String, plan: &Versione
 
 /// Updates the network part of a host's plan. Removes the NICs of VMs that no longer need networking on the
 /// host, then recomputes which networks the host needs.
-fn derive_networks(HostPlan { guests, network }: &mut HostPlan, shared: NetworkId) {
+fn derive_networks(HostPlan { guests, network, .. }: &mut HostPlan, shared: NetworkId) {
     network.nics.retain(|vm, _| guests.get(vm).is_some_and(Assignment::needs_network));
     // A gateway may have public addresses from the shared network.
     let shared = (network.address.is_some() || !network.gateways.is_empty()).then_some(shared);

@@ -9,7 +9,7 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Destination, Epoch, PoolId, Restoration, Transaction, Volume, VolumeId, VolumePlan, VolumeReport,
+    Destination, DiskId, Epoch, PoolId, Restoration, Transaction, Volume, VolumePlan, VolumeReport,
     VolumeState, World, WriteGrant,
 };
 
@@ -18,19 +18,19 @@ use crate::schedule::find_pool;
 
 /// Iterates over the storage pools' reports on a volume. After a restore from a backup, the reports can be
 /// newer than the controller's records.
-fn reports(world: &World, id: VolumeId) -> impl Iterator<Item = (PoolId, &VolumeReport)> {
+fn reports(world: &World, id: DiskId) -> impl Iterator<Item = (PoolId, &VolumeReport)> {
     world.pools.statuses().filter_map(move |(pool, report)| Some((pool, report.volumes.get(&id)?)))
 }
 
 /// Returns the storage pool that reports holding the volume, even if the controller has not assigned the
 /// volume to it.
-pub(super) fn reporting_pool(world: &World, id: VolumeId) -> Option<PoolId> {
+pub(super) fn reporting_pool(world: &World, id: DiskId) -> Option<PoolId> {
     reports(world, id).last().map(|(pool, _)| pool)
 }
 
 /// Returns a storage pool that has revoked write access for the VM instance with this `epoch` (start number)
 /// by granting the volume to a newer instance. Returns `None` if no pool has.
-pub(super) fn pool_that_fenced(world: &World, id: VolumeId, epoch: Epoch) -> Option<PoolId> {
+pub(super) fn pool_that_fenced(world: &World, id: DiskId, epoch: Epoch) -> Option<PoolId> {
     let has_fenced = |report: &VolumeReport| {
         !matches!(report.state, VolumeState::Failed(_)) && report.promise.epoch > epoch
     };
@@ -39,13 +39,13 @@ pub(super) fn pool_that_fenced(world: &World, id: VolumeId, epoch: Epoch) -> Opt
 
 /// Returns the epoch (fencing token) that the volume's next writer must exceed. This is the highest epoch
 /// that any storage pool reports for this volume, or that `pool` reports for volumes it has deleted.
-pub(super) fn highest_epoch(world: &World, id: VolumeId, pool: Option<PoolId>) -> Option<Epoch> {
+pub(super) fn highest_epoch(world: &World, id: DiskId, pool: Option<PoolId>) -> Option<Epoch> {
     let forgotten = pool.and_then(|pool| Some(world.pools.status(pool)?.forgotten));
     reports(world, id).map(|(_, report)| report.promise.epoch).chain(forgotten).max()
 }
 
 /// Chooses the pool for a new volume. Returns `Ok(None)` if the zone has no pools, so that the volume is local to its host.
-pub(super) fn choose_pool(round: &Round<'_>, id: VolumeId, size_mib: u64) -> Result<Option<PoolId>, String> {
+pub(super) fn choose_pool(round: &Round<'_>, id: DiskId, size_mib: u64) -> Result<Option<PoolId>, String> {
     match reporting_pool(round.world, id) {
         Some(pool) => Ok(Some(pool)),
         None => find_pool(round.world, &round.ledger.pools, size_mib),
@@ -66,7 +66,7 @@ pub(super) fn check_reachable(world: &World, volume: &Volume) -> Result<(), Stri
 /// Fails with an explanation if the volume's host or pool has no room for it to grow to `size_mib`.
 pub(super) fn check_room(round: &Round<'_>, volume: &Volume, size_mib: u64) -> Result<(), String> {
     let more_mib = size_mib.saturating_sub(volume.size_mib);
-    match volume.location.and_then(|location| round.ledger.free_disk_mib(location)) {
+    match volume.location().and_then(|location| round.ledger.free_disk_mib(location)) {
         Some(free_mib) if more_mib > free_mib => Err(format!(
             "the new disk needs {more_mib} MiB more, but its host or storage pool has only {free_mib} MiB left; \
              choose a smaller disk or deploy a new VM"
@@ -85,7 +85,7 @@ pub(super) fn grant(
     grant: WriteGrant,
     erase: bool,
 ) -> Transaction {
-    let Some(pool) = volume.pool() else { return transaction };
+    let Some((pool, disk)) = volume.pool().zip(volume.disk) else { return transaction };
     let plan = VolumePlan {
         promise: grant,
         beside: None,
@@ -94,27 +94,27 @@ pub(super) fn grant(
         restoration: None,
         erase,
     };
-    round.set_volume(transaction, pool, volume.id, Some(plan))
+    round.set_volume(transaction, pool, disk.id, Some(plan))
 }
 
 /// Removes an erased volume from its storage pool's desired state, which frees its space.
 pub(super) fn forget(round: &mut Round<'_>, transaction: Transaction, volume: &Volume) -> Transaction {
-    let Some(pool) = volume.pool() else { return transaction };
-    round.set_volume(transaction, pool, volume.id, None)
+    let Some((pool, disk)) = volume.pool().zip(volume.disk) else { return transaction };
+    round.set_volume(transaction, pool, disk.id, None)
 }
 
 /// A volume that is assigned to a storage pool, with its desired state.
 #[derive(Clone, Copy)]
 pub(super) struct PooledVolume {
-    id: VolumeId,
+    id: DiskId,
     pool: PoolId,
     plan: VolumePlan,
 }
 
 impl PooledVolume {
     pub(super) fn find(round: &Round<'_>, volume: &Volume) -> Option<Self> {
-        let pool = volume.pool()?;
-        Some(Self { id: volume.id, pool, plan: round.ledger.volume_plan(pool, volume.id)? })
+        let (pool, id) = (volume.pool()?, volume.disk?.id);
+        Some(Self { id, pool, plan: round.ledger.volume_plan(pool, id)? })
     }
 
     /// Returns whether the pool reports that the volume is writable by the host and epoch that the controller

@@ -47,6 +47,7 @@ impl TestZone {
                 disk_mib: 1000,
                 exports: None,
                 network: None,
+                storage: None,
             };
             let id = HostId::from_bytes([number; 16]);
             let host = Some(read(Host::default()));
@@ -67,6 +68,8 @@ impl TestZone {
     ) -> Result<usize, String> {
         let id = VmId::from_bytes([number; 16]);
         let mut vm = Vm {
+            storage: corral_model::StorageNeeds::default(),
+            uefi: false,
             name: String::new(),
             display_name: String::new(),
             account: AccountId::from_bytes([1; 16]),

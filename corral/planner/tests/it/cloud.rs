@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use corral_model::{
-    AccountId, DesiredState, Ending, Facts, GuestState, Host, HostId, HostPlan, HostReport, Hypervisor, Job,
-    JobId, Member, NetworkFacts, Notes, OfferingId, Placement, Pool, PoolId, PoolPlan, PoolReport,
-    Resource as _, Restore, Seed, Size, TemplateId, Transaction, Vm, VmCommand, VmId, VolumeId, World, Zone,
-    ZoneId, path,
+    AccountId, DesiredState, DiskId, Ending, Facts, GuestState, Host, HostId, HostPlan, HostReport,
+    Hypervisor, Job, JobId, Member, NetworkFacts, Notes, OfferingId, Placement, Pool, PoolId, PoolPlan,
+    PoolReport, Resource as _, Restore, Seed, Size, TemplateId, Transaction, Vm, VmCommand, VmId, World,
+    Zone, ZoneId, path,
 };
 use corral_planner::{capacity, controller};
 
@@ -114,6 +114,7 @@ impl Cloud {
                 disk_mib: 20_000,
                 exports: None,
                 network: Some(NetworkFacts { wants_address: number == 0, ..NetworkFacts::default() }),
+                storage: None,
             };
             let host = Host { name: format!("h{number}"), ..Host::default() };
             first = first.create(path::host(ZONE, id), &host).create(path::facts(ZONE, id), &facts);
@@ -126,6 +127,8 @@ impl Cloud {
         for number in 0..pools {
             let id = PoolId::from_bytes([number + 100; 16]);
             let pool = Pool {
+                ceph: None,
+                settings: Default::default(),
                 name: format!("s{number}"),
                 address: "127.0.0.1:1".into(),
                 disk_mib: 20_000,
@@ -161,6 +164,8 @@ impl Cloud {
         let id = VmId::from_bytes(self.rng.u128(..).to_be_bytes());
         let size = Size { cpus: 1, mhz: 500, memory_mib: self.rng.u32(100..600), disk_mib: 1000 };
         let mut vm = Vm {
+            storage: corral_model::StorageNeeds::default(),
+            uefi: false,
             name: format!("vm-{}", self.count),
             display_name: String::new(),
             account: ACCOUNT,
@@ -632,7 +637,7 @@ impl Cloud {
         let place = world.vms.status(vm);
         let plans = world.hosts.values().map(|host| host.plan.as_ref().unwrap().guests.get(&vm));
         let volumes =
-            world.pools.values().map(|pool| pool.plan.as_ref().unwrap().volumes.get(&VolumeId::root_of(vm)));
+            world.pools.values().map(|pool| pool.plan.as_ref().unwrap().volumes.get(&DiskId::root_of(vm)));
         let mut jobs: Vec<_> =
             world.jobs.values().filter(|job| job.target.id() == Some(vm)).map(|job| &job.record).collect();
         jobs.sort_by_key(|job| job.created_ms);

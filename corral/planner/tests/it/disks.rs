@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use corral_model::{HostId, JobId, PoolId, VmId, VolumeId, World, WriteGrant};
+use corral_model::{DiskId, HostId, JobId, PoolId, VmId, World, WriteGrant};
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
 
 /// A number that identifies one run of a VM. Numbers are assigned in start order, and a migrated VM gets a
@@ -83,12 +83,12 @@ pub(crate) struct ModelPool {
     rules: Rules,
     observed: ObservedPool,
     /// The write grants that survive a power failure.
-    synced: BTreeMap<VolumeId, WriteGrant>,
+    synced: BTreeMap<DiskId, WriteGrant>,
     /// Volume exports that the pool reports as closed but that still accept writes. Used only when a test
     /// disables the rule that exports are closed.
-    leaks: BTreeSet<(VolumeId, WriteGrant)>,
+    leaks: BTreeSet<(DiskId, WriteGrant)>,
     /// Writes that were sent and have not reached the disk.
-    in_flight: Vec<(VolumeId, WriteGrant, Boot)>,
+    in_flight: Vec<(DiskId, WriteGrant, Boot)>,
     /// The agent's cached cluster state.
     pub(crate) view: Arc<World>,
     pub(crate) is_partitioned: bool,
@@ -107,13 +107,13 @@ impl ModelPool {
         }
     }
 
-    pub(crate) fn is_open(&self, volume: VolumeId, promise: WriteGrant) -> bool {
+    pub(crate) fn is_open(&self, volume: DiskId, promise: WriteGrant) -> bool {
         self.observed.open.contains(&(volume, promise))
     }
 
     /// Queues a write by the VM instance `boot` through the volume's export for the write grant `promise`.
     /// Returns whether that export accepted the write.
-    pub(crate) fn send(&mut self, volume: VolumeId, promise: WriteGrant, boot: Boot) -> bool {
+    pub(crate) fn send(&mut self, volume: DiskId, promise: WriteGrant, boot: Boot) -> bool {
         let is_open = self.is_open(volume, promise) || self.leaks.contains(&(volume, promise));
         if is_open {
             self.in_flight.push((volume, promise, boot));
@@ -175,7 +175,7 @@ impl ModelPool {
         (decision.report, acted)
     }
 
-    fn act(&mut self, id: PoolId, volume: VolumeId, act: PoolAction, oracle: &mut Oracle) {
+    fn act(&mut self, id: PoolId, volume: DiskId, act: PoolAction, oracle: &mut Oracle) {
         match act {
             PoolAction::Create { .. } => {
                 assert!(self.observed.disks.insert(volume), "the volume already has a disk")
@@ -196,7 +196,7 @@ impl ModelPool {
                     self.leaks.insert((volume, promise));
                 }
                 if self.rules.awaits {
-                    let is_its = |of: &VolumeId, by: &WriteGrant| *of == volume && *by == promise;
+                    let is_its = |of: &DiskId, by: &WriteGrant| *of == volume && *by == promise;
                     for (volume, _, boot) in self.in_flight.extract_if(.., |(of, by, _)| is_its(of, by)) {
                         oracle.write(DiskLocation::Pool(id), volume.vm_if_root(), boot);
                     }

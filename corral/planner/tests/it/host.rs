@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corral_model::{
-    Departure, Destination, Ending, Epoch, HostId, HostReport, PoolId, Restored, VmId, VolumeId, World,
+    Departure, Destination, DiskId, Ending, Epoch, HostId, HostReport, PoolId, Restored, VmId, World,
     WriteGrant,
 };
 use corral_planner::host::{Guest, HostAction, ObservedHost, SHUTDOWN_TIMEOUT_MS, reconcile, volumes};
@@ -164,7 +164,7 @@ impl ModelHost {
             HostAction::Start { vm, epoch } => {
                 let pool = of_pool[&vm];
                 let promise = WriteGrant { epoch, host: Some(id) };
-                if pool.is_some_and(|pool| !env.pools[&pool].is_open(VolumeId::root_of(vm), promise)) {
+                if pool.is_some_and(|pool| !env.pools[&pool].is_open(DiskId::root_of(vm), promise)) {
                     self.failures.insert(vm, (epoch, "the volume is not exported".into()));
                     return;
                 }
@@ -228,7 +228,7 @@ impl ModelHost {
                     let promise = WriteGrant { epoch: guest.guest.epoch, host: Some(id) };
                     let disk = (DiskLocation::Pool(pool), vm);
                     let pool = env.pools.get_mut(&pool).expect("the pool exists");
-                    guest.guest.is_stuck = !pool.send(VolumeId::root_of(vm), promise, guest.boot);
+                    guest.guest.is_stuck = !pool.send(DiskId::root_of(vm), promise, guest.boot);
                     if !guest.guest.is_stuck {
                         let taken = env.oracle.write_counts.entry(disk).or_default();
                         if guest.memory.is_some_and(|memory| memory != *taken) {

@@ -44,6 +44,8 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     let (nics, mut checks) = nic::for_deployment(request, account, id)?;
     let security_groups = security_group::for_vm(request, account, &mut checks)?;
     let vm = Vm {
+        storage: corral_model::StorageNeeds::default(),
+        uefi: false,
         display_name: parameters.text("displayname")?.unwrap_or(&name).to_owned(),
         name,
         account,

@@ -36,6 +36,7 @@ impl VmPlanner<'_, '_> {
             }
         };
         let stopped = VmAllocation {
+            disks: Vec::new(),
             wanted: TargetState::Stopped,
             host: None,
             pool: None,

@@ -4,8 +4,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 use corral_model::{
-    Assignment, DesiredState, Epoch, EventKind, GuestState, History, HostId, PoolId, Resources, Transaction,
-    Versioned, Vm, VmAllocation, VmCommand, VmId, Volume, VolumeId, World, WriteGrant, path,
+    Assignment, DesiredState, DiskId, Epoch, EventKind, GuestState, History, HostId, PoolId, Resources,
+    Transaction, Versioned, Vm, VmAllocation, VmCommand, VmId, Volume, World, WriteGrant, path,
 };
 
 use crate::controller::job::CurrentJob;
@@ -104,7 +104,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
     /// The reported epochs are included because the cluster state may have been restored from a backup and be
     /// older than they are.
     pub(super) fn next_epoch(&self, id: VmId, current: Epoch, pool: Option<PoolId>) -> Epoch {
-        let granted = volume::highest_epoch(self.world, VolumeId::root_of(id), pool);
+        let granted = volume::highest_epoch(self.world, DiskId::root_of(id), pool);
         let stray = self.strays.get(&id).map(|stray| stray.epoch);
         let migration =
             self.world.vms.status(id).and_then(|allocation| Some(allocation.migration.as_ref()?.to.epoch));
@@ -125,7 +125,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         spec: &Vm,
         only: Option<HostId>,
     ) -> Result<Location, String> {
-        let pool = volume::choose_pool(self.round, VolumeId::root_of(id), spec.size.disk_mib)?;
+        let pool = volume::choose_pool(self.round, DiskId::root_of(id), spec.size.disk_mib)?;
         let stray = self.strays.get(&id).filter(|_| pool.is_none()).map(|stray| stray.host);
         let search = HostSearch {
             id,

@@ -2,7 +2,7 @@
 //! a host was removed.
 
 use corral_model::{
-    DesiredState, Epoch, EventKind, HostId, TargetState, Transaction, VmAllocation, VolumeId, path,
+    DesiredState, DiskId, Epoch, EventKind, HostId, TargetState, Transaction, VmAllocation, path,
 };
 
 use super::planner::{DeployedVm, Stray, VmPlanner};
@@ -49,7 +49,7 @@ impl VmPlanner<'_, '_> {
     /// Updates the allocation of a VM that is recorded as never started, but was found running on a host.
     fn adopt_first_start(&mut self, vm: DeployedVm<'_>, stray: Stray) {
         let mut allocation = vm.allocation.clone();
-        allocation.record.pool = volume::reporting_pool(self.world, VolumeId::root_of(vm.id));
+        allocation.record.pool = volume::reporting_pool(self.world, DiskId::root_of(vm.id));
         if allocation.pool.is_none() {
             // The volume counts as local only if current reports of all pools show that none of them has it.
             if self.world.pools.values().any(|pool| !pool.alive || pool.is_quiet()) {

@@ -5,8 +5,8 @@
 use alloc::format;
 
 use corral_model::{
-    DesiredState, Failure, FailureKind, Restoration, Restore, Restored, Size, TargetState, Transaction, Vm,
-    VmAllocation, VmCommand, VolumeLocation, path,
+    DesiredState, DiskId, Failure, FailureKind, Restoration, Restore, Restored, Size, TargetState,
+    Transaction, Vm, VmAllocation, VmCommand, VolumeLocation, path,
 };
 
 use super::planner::{DeployedVm, VmJob, VmPlanner};
@@ -68,10 +68,12 @@ impl VmPlanner<'_, '_> {
     /// once for a VM that never ran, because it has no volume yet.
     fn restoration_result(&self, vm: DeployedVm<'_>, order: Restoration) -> Option<Restored> {
         let root = vm.root_volume();
-        let result = match root.location {
-            Some(VolumeLocation::Pool(pool)) => self.world.pools.status(pool)?.restored.get(&root.id),
+        let result = match root.location() {
+            Some(VolumeLocation::Pool(pool)) => self.world.pools.status(pool)?.restored.get(&root.disk?.id),
             Some(VolumeLocation::Host(host)) => self.world.hosts.status(host)?.restored.get(&vm.id),
-            None if volume::reporting_pool(self.world, root.id).is_some() => return Some(order.outdated()),
+            None if volume::reporting_pool(self.world, DiskId::root_of(vm.id)).is_some() => {
+                return Some(order.outdated());
+            }
             None => return Some(order.result(None)),
         };
         result.filter(|result| result.job == order.job).cloned()
@@ -81,7 +83,7 @@ impl VmPlanner<'_, '_> {
     /// requested.
     fn order_restoration(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, order: Restoration) {
         let root = vm.root_volume();
-        let transaction = match root.location {
+        let transaction = match root.location() {
             Some(VolumeLocation::Pool(_)) => {
                 let Some(volume) = PooledVolume::find(self.round, &root) else { return };
                 volume.restore(self.round, order)
@@ -116,7 +118,7 @@ impl VmPlanner<'_, '_> {
                 "the VM was started or migrated after the restore was requested; try again".into(),
             ));
         }
-        if let Some(VolumeLocation::Host(host)) = root.location
+        if let Some(VolumeLocation::Host(host)) = root.location()
             && !host::is_alive(self.world, host)
         {
             let name = host::name(self.world, host);

@@ -1,0 +1,136 @@
+//! Disks: the files and RBD images that hold the data of volumes.
+//!
+//! A volume has one current disk. Only a guest writes to an existing disk. Reverting or moving a volume
+//! creates a disk with a new id, and one transaction switches the volume to it. A program that runs late
+//! therefore cannot overwrite newer data.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::ImageFormat;
+use crate::fencing::Epoch;
+use crate::id::{DiskId, HostId, PoolId, SnapshotId, TemplateId, VolumeId};
+
+/// The device number of a VM's root volume.
+pub const ROOT_DEVICE: u8 = 0;
+
+/// The storage that holds a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeLocation {
+    /// A file on a host. Only VMs on that host can use the disk.
+    Host(HostId),
+    /// A storage host or a Ceph pool. VMs on any host can use the disk, and fencing ensures that only one VM
+    /// instance writes to it.
+    Pool(PoolId),
+}
+
+impl VolumeLocation {
+    /// Returns the storage pool, or `None` for a host's local storage.
+    pub const fn pool(self) -> Option<PoolId> {
+        match self {
+            Self::Pool(pool) => Some(pool),
+            Self::Host(_) => None,
+        }
+    }
+}
+
+/// A file or RBD image that holds a volume's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Disk {
+    /// The id from which the file or image gets its name. An id is never used twice.
+    pub id: DiskId,
+    /// The storage that holds the disk.
+    pub location: VolumeLocation,
+}
+
+/// The data of a snapshot: an RBD snapshot of `disk`, or a file in the same location as `disk`. A snapshot
+/// stays usable after its disk has been deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StoredSnapshot {
+    /// The snapshot's id.
+    pub id: SnapshotId,
+    /// The disk of which the snapshot was taken.
+    pub disk: Disk,
+}
+
+/// The initial contents of a disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiskSource {
+    /// All zeros.
+    Blank,
+    /// A template's image.
+    Template(TemplateId),
+    /// A snapshot in the same location as the new disk.
+    Snapshot(StoredSnapshot),
+    /// A disk in the same location as the new disk. No VM instance may be able to write to it.
+    Disk(Disk),
+    /// A read-only NBD export, through which another host shares a disk or snapshot.
+    Shared(SharedExport),
+    /// An image file at a URL.
+    Upload(Upload),
+}
+
+/// A read-only NBD export that exists for the duration of one copy or download.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedExport {
+    /// The address and port of the NBD server.
+    pub address: String,
+    /// The export's name.
+    pub name: String,
+}
+
+/// An image file that a user asked to import as a volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upload {
+    /// The URL of the file.
+    pub url: String,
+    /// The format that the user stated.
+    pub format: ImageFormat,
+    /// The expected digest, written as in [`Template::checksum`](crate::Template::checksum).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<String>,
+    /// Whether `url` may name a private address. Only administrators are allowed to use one.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub anywhere: bool,
+}
+
+/// A disk that is attached to a VM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachedDisk {
+    /// The volume whose data the disk holds. The guest sees the start of this id as the serial number.
+    pub volume: VolumeId,
+    /// CloudStack's device number, which is [`ROOT_DEVICE`] for the root volume.
+    pub device: u8,
+    /// The volume's current disk.
+    pub disk: Disk,
+    /// The virtual size in MiB.
+    pub size_mib: u64,
+    /// The fencing token with which the VM writes to this disk. A start or live migration gives all disks the
+    /// VM's new epoch. A disk that is attached or moved while the VM runs can have a different one.
+    pub epoch: Epoch,
+}
+
+/// The requirements from which the scheduler chooses a volume's location.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageNeeds {
+    /// Whether the volume must be on its VM's host. Otherwise it goes to a pool if the zone has one.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_local: bool,
+    /// The tags that the pool must have.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub tags: BTreeSet<String>,
+    /// The required pool, if the user chose one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<PoolId>,
+}
+
+impl StorageNeeds {
+    /// Returns whether any storage will do.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}

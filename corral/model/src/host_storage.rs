@@ -1,0 +1,95 @@
+//! The parts of a host's plan, report and facts that concern storage.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::disk::AttachedDisk;
+use crate::fencing::Epoch;
+use crate::id::{DiskId, PoolId, VmId};
+use crate::task::{TaskReports, Tasks};
+
+/// The desired state of a host's storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostStoragePlan {
+    /// All disks of a VM, the root disk first. A VM without an entry has only the root disk that its
+    /// [`Assignment`](crate::Assignment) describes. The agent attaches and detaches the disks of a running VM
+    /// until they match this list.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disks: BTreeMap<VmId, Vec<AttachedDisk>>,
+    /// The tasks to run.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tasks: Tasks,
+    /// The Ceph pools whose health and capacity the host must report.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub probes: BTreeSet<PoolId>,
+}
+
+impl HostStoragePlan {
+    /// Returns whether the plan asks for nothing.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The observed state of a host's storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostStorageReport {
+    /// The state of the disks of each running VM that has an entry in [`HostStoragePlan::disks`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disks: BTreeMap<VmId, GuestDisks>,
+    /// The state of the tasks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tasks: TaskReports,
+    /// The state of the probed Ceph pools.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pools: BTreeMap<PoolId, PoolProbe>,
+    /// The Ceph disks that this host could not claim, each with the highest epoch in its register.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub outranked: BTreeMap<DiskId, Epoch>,
+}
+
+impl HostStorageReport {
+    /// Returns whether there is nothing to report.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The disks of a running VM instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuestDisks {
+    /// The instance's epoch.
+    pub epoch: Epoch,
+    /// The disks that the instance has open, each with the epoch with which it was opened.
+    pub open: BTreeMap<DiskId, Epoch>,
+    /// The disks that could not be attached or detached, each with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failures: BTreeMap<DiskId, String>,
+}
+
+/// The state of a Ceph pool, as seen from one host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PoolProbe {
+    /// The pool accepts writes.
+    Up {
+        /// The pool's capacity in MiB, if Ceph reports it.
+        capacity_mib: Option<u64>,
+    },
+    /// The pool is unusable for the given reason.
+    Down(String),
+}
+
+/// The storage features that a host supports.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageFacts {
+    /// The reason why the host cannot use Ceph, with the fix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ceph_problem: Option<String>,
+    /// The reason why the host cannot boot VMs with UEFI, with the fix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uefi_problem: Option<String>,
+}

@@ -1,0 +1,125 @@
+//! Storage tasks: slow operations on disks that the controller assigns to the agent of a host or storage host.
+//!
+//! An agent works on a task for as long as its plan lists the task, and reports the task until the plan drops
+//! it. Every task can safely run twice or late. An agent cancels a task that leaves its plan unfinished, and
+//! removes the partial results.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use crate::disk::{Disk, DiskSource, SharedExport, StoredSnapshot};
+use crate::fencing::Epoch;
+use crate::id::{TaskId, TemplateId, VmId};
+
+/// The tasks in an agent's plan.
+pub type Tasks = BTreeMap<TaskId, Task>;
+
+/// An agent's reports on its tasks.
+pub type TaskReports = BTreeMap<TaskId, TaskReport>;
+
+/// A running VM instance, through which a task reaches a disk that is in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instance {
+    /// The VM.
+    pub vm: VmId,
+    /// The instance's epoch. The task fails if this instance does not run on the agent's host.
+    pub epoch: Epoch,
+}
+
+/// Data that does not change while a task reads it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Original {
+    /// A disk to which no VM instance can write.
+    Disk(Disk),
+    /// A snapshot.
+    Snapshot(StoredSnapshot),
+}
+
+/// An operation on a disk or snapshot.
+///
+/// A task on a local disk runs on the disk's host, and a task on a storage host's disk runs on that storage
+/// host. A task on a Ceph disk runs on the host of the VM that uses the disk, or otherwise on any host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Task {
+    /// Creates a disk. The disk gets its name only when it is complete.
+    Create {
+        /// The new disk.
+        disk: Disk,
+        /// The size in MiB. The disk is larger if `source` is.
+        size_mib: u64,
+        /// The initial contents.
+        source: DiskSource,
+    },
+    /// Grows a disk. Does nothing if the disk already has at least this size.
+    Grow {
+        /// The disk.
+        disk: Disk,
+        /// The new size in MiB.
+        size_mib: u64,
+        /// The VM instance on this host that uses the disk, if any.
+        guest: Option<Instance>,
+    },
+    /// Takes a crash-consistent snapshot. Does nothing if the snapshot exists.
+    Snapshot {
+        /// The new snapshot.
+        snapshot: StoredSnapshot,
+        /// The VM instance on this host that uses the disk, if any.
+        guest: Option<Instance>,
+    },
+    /// Fences all writers of a Ceph disk whose epoch is lower than `epoch`.
+    Close {
+        /// The disk.
+        disk: Disk,
+        /// An epoch that no VM instance uses.
+        epoch: Epoch,
+    },
+    /// Deletes a disk, but not its snapshots. On Ceph, all writers are fenced first.
+    Delete(Disk),
+    /// Deletes a snapshot.
+    DeleteSnapshot(StoredSnapshot),
+    /// Exports data read-only over NBD for as long as the plan lists this task.
+    Share(Original),
+    /// Stores a copy of the data as the image of a template on this host.
+    MakeTemplate {
+        /// The data to copy.
+        original: Original,
+        /// The new template.
+        template: TemplateId,
+    },
+    /// Copies the data to a qcow2 file, and offers the file for download for as long as the plan lists this
+    /// task.
+    Extract(Original),
+}
+
+/// The state of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskReport {
+    /// The task is running. An agent updates the progress at most once a second.
+    Running {
+        /// The completed share of the work, from 0 to 100.
+        percent: u8,
+    },
+    /// The task has succeeded, and its effect is durable.
+    Done(TaskResult),
+    /// The task has failed for the given reason, and has left nothing behind.
+    Failed(String),
+}
+
+/// The result of a successful task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskResult {
+    /// The virtual size of the disk, snapshot or template in MiB.
+    #[serde(default)]
+    pub size_mib: u64,
+    /// The size in bytes of the file that the task wrote for a template or download.
+    #[serde(default)]
+    pub file_bytes: u64,
+    /// The export that a `Share` or `Extract` task opened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub export: Option<SharedExport>,
+}
