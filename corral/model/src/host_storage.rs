@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::disk::AttachedDisk;
 use crate::fencing::Epoch;
 use crate::id::{DiskId, PoolId, VmId};
+use crate::live_move::{Mirror, MirrorReport};
 use crate::task::{TaskReports, Tasks};
 
 /// The desired state of a host's storage.
@@ -19,6 +20,9 @@ pub struct HostStoragePlan {
     /// until they match this list.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disks: BTreeMap<VmId, Vec<AttachedDisk>>,
+    /// For each running VM with a live move on this host, the disk to copy and its replacement.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirrors: BTreeMap<VmId, Mirror>,
     /// The tasks to run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: Tasks,
@@ -40,6 +44,12 @@ pub struct HostStorageReport {
     /// The state of the disks of each running VM that has an entry in [`HostStoragePlan::disks`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disks: BTreeMap<VmId, GuestDisks>,
+    /// The state of the mirrors.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirrors: BTreeMap<VmId, MirrorReport>,
+    /// For each VM that is migrating away with its local disks, the copied share of the data, from 0 to 100.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sent_percent: BTreeMap<VmId, u8>,
     /// The state of the tasks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: TaskReports,

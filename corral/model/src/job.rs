@@ -1,14 +1,16 @@
 //! Jobs: asynchronous commands that the API creates and the controller runs.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
 
+use crate::disk::VolumeLocation;
 use crate::fencing::Epoch;
-use crate::id::{AccountId, JobId, VmId, ZoneId};
+use crate::id::{AccountId, JobId, VmId, VolumeId, ZoneId};
 use crate::record::Versioned;
 use crate::resource::{Directory, NoStatus, Resource, plain_resource};
 use crate::target::{JobCommand, Target};
@@ -28,6 +30,10 @@ pub struct Job {
     pub target: Target,
     /// An encoded [`JobCommand`].
     command: Value,
+    /// For [`VmCommand::MigrateWithVolumes`](crate::VmCommand::MigrateWithVolumes), the locations that the user
+    /// chose for the VM's volumes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub placements: BTreeMap<VolumeId, VolumeLocation>,
     /// The account of the user who created the job.
     pub account: AccountId,
     /// The name of the user who created the job.
@@ -58,7 +64,17 @@ impl Job {
         created_ms: i64,
     ) -> Self {
         let (target, command) = (Target::new(target), encode_command(command));
-        Self { target, command, account, user, created_ms, begun: None, deadline_ms: None, outcome: None }
+        Self {
+            target,
+            command,
+            placements: BTreeMap::new(),
+            account,
+            user,
+            created_ms,
+            begun: None,
+            deadline_ms: None,
+            outcome: None,
+        }
     }
 
     /// Decodes the job's target id and command. Returns `None` if the job does not hold a command of type
@@ -195,7 +211,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::id::VolumeId;
     use crate::vm::VmCommand;
 
     const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);

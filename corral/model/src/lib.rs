@@ -25,6 +25,7 @@ mod host_storage;
 mod id;
 mod identity;
 mod job;
+mod live_move;
 mod migration;
 mod network;
 mod network_records;
@@ -75,6 +76,7 @@ pub use id::{
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Failure, FailureKind, Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
+pub use live_move::{LiveMove, Mirror, MirrorReport, MirrorState, MoveStage};
 pub use migration::{Departure, Destination, Migration, MigrationRole, MigrationState};
 pub use network::{Lease, Network};
 pub use network_records::{

@@ -14,6 +14,7 @@ use crate::host_network::AllocatedNic;
 use crate::id::{
     AccountId, GroupId, HostId, NetworkId, NicId, OfferingId, PoolId, SecurityGroupId, TemplateId, VmId,
 };
+use crate::live_move::LiveMove;
 use crate::migration::{Destination, Migration, MigrationState};
 use crate::network::Lease;
 use crate::notes::Notes;
@@ -139,6 +140,9 @@ pub struct VmAllocation {
     /// The latest live migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<Migration>,
+    /// The latest move of the running VM's disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub live_move: Option<LiveMove>,
     /// The VM's recent events that no user requested, such as automatic restarts.
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub history: History,
@@ -183,6 +187,11 @@ impl VmAllocation {
     pub fn destination(&self) -> Option<Destination> {
         let migration = self.migration.as_ref()?;
         (migration.state == MigrationState::UnderWay).then_some(migration.to)
+    }
+
+    /// Returns the live move of the VM's disks, if one is in progress.
+    pub fn active_move(&self) -> Option<&LiveMove> {
+        self.live_move.as_ref().filter(|live_move| live_move.is_active())
     }
 
     /// Whether the VM reached its host by live migration and has not been restarted since.
@@ -251,6 +260,13 @@ pub enum VmCommand {
     Restore(Restore),
     /// Live-migrates the VM to another host.
     Migrate {
+        /// The required host, if the user chose one.
+        host: Option<HostId>,
+    },
+    /// Live-migrates the VM together with its local disks. The volumes in
+    /// [`Job::placements`](crate::Job::placements) also move to the given locations. Requires version 3 of the
+    /// cluster state format.
+    MigrateWithVolumes {
         /// The required host, if the user chose one.
         host: Option<HostId>,
     },

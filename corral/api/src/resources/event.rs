@@ -148,7 +148,7 @@ fn of_job<'a>(
         VmCommand::Stop { .. } => ("VM.STOP", "stopping"),
         VmCommand::Reboot { .. } => ("VM.REBOOT", "rebooting"),
         VmCommand::Restore { .. } => ("VM.RESTORE", "restoring"),
-        VmCommand::Migrate { .. } => ("VM.MIGRATE", "migrating"),
+        VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. } => ("VM.MIGRATE", "migrating"),
         VmCommand::Destroy { .. } => ("VM.DESTROY", "destroying"),
         VmCommand::UpdateNics => ("NIC.UPDATE", "changing the NICs of"),
         VmCommand::Recover => ("VM.RECOVER", "recovering"),

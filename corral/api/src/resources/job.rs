@@ -290,6 +290,7 @@ fn command_name<'a>(world: &'a World, id: JobId, job: &Job) -> Option<&'a str> {
         VmCommand::Reboot { .. } => "rebootVirtualMachine",
         VmCommand::Restore(_) => "restoreVirtualMachine",
         VmCommand::Migrate { .. } => "migrateVirtualMachine",
+        VmCommand::MigrateWithVolumes { .. } => "migrateVirtualMachineWithVolume",
         VmCommand::Destroy { .. } => "destroyVirtualMachine",
         VmCommand::UpdateNics => "addNicToVirtualMachine",
         VmCommand::Recover => "recoverVirtualMachine",

@@ -275,7 +275,7 @@ fn command_verb(command: VmCommand) -> &'static str {
         VmCommand::Stop { .. } => "stop",
         VmCommand::Reboot { .. } => "reboot",
         VmCommand::Restore { .. } => "restore",
-        VmCommand::Migrate { .. } => "move",
+        VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. } => "move",
         VmCommand::Destroy { .. } => "destroy",
         VmCommand::UpdateNics => "update",
         VmCommand::Recover => "recover",

@@ -47,6 +47,7 @@ impl VmPlanner<'_, '_> {
             nameless: false,
             remark: None,
             migration: None,
+            live_move: None,
             history: History::default(),
             nics: Vec::new(),
             drain: None,
@@ -91,11 +92,14 @@ impl VmPlanner<'_, '_> {
         }
         match (job.command, VmState::of(self.world, vm.id)) {
             (VmCommand::Start { host }, VmState::Stopped) => self.start(job, vm, host),
-            (VmCommand::Migrate { host }, VmState::Running) => self.begin_migration_job(job, vm, host),
+            (VmCommand::Migrate { host } | VmCommand::MigrateWithVolumes { host }, VmState::Running) => {
+                self.begin_migration_job(job, vm, host)
+            }
             // The VM is still paused on the destination of a live migration, so it cannot shut down yet.
             // Leave the job waiting.
             (
                 VmCommand::Migrate { .. }
+                | VmCommand::MigrateWithVolumes { .. }
                 | VmCommand::Reboot { .. }
                 | VmCommand::Restore { .. }
                 | VmCommand::UpdateNics
@@ -153,7 +157,9 @@ impl VmPlanner<'_, '_> {
         let reported = self.world.guest_report(vm.id).filter(|guest| guest.epoch == vm.allocation.epoch);
         let reported = reported.map(|guest| &guest.state);
         match job.command {
-            VmCommand::Migrate { .. } => self.await_migration(job, vm, reported),
+            VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. } => {
+                self.await_migration(job, vm, reported)
+            }
             VmCommand::Deploy { .. }
             | VmCommand::Start { .. }
             | VmCommand::Reboot { .. }
@@ -433,7 +439,8 @@ const fn is_overruled(command: VmCommand, wanted: TargetState) -> bool {
         | VmCommand::Start { .. }
         | VmCommand::Reboot { .. }
         | VmCommand::Restore { .. }
-        | VmCommand::Migrate { .. } => !matches!(wanted, TargetState::Running),
+        | VmCommand::Migrate { .. }
+        | VmCommand::MigrateWithVolumes { .. } => !matches!(wanted, TargetState::Running),
         VmCommand::Stop { .. } => matches!(wanted, TargetState::Running),
         VmCommand::Destroy { expunge: false } => {
             matches!(wanted, TargetState::Running | TargetState::Stopped)
@@ -451,7 +458,9 @@ const fn remedy(command: VmCommand) -> &'static str {
         VmCommand::Stop { .. } => "only a running VM can be stopped",
         VmCommand::Reboot { .. } => "only a running VM can be rebooted",
         VmCommand::Restore { .. } => "only a running or stopped VM can be restored",
-        VmCommand::Migrate { .. } => "only a running VM can be migrated",
+        VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. } => {
+            "only a running VM can be migrated"
+        }
         VmCommand::Destroy { .. } => "it is already being deleted",
         VmCommand::Recover => "only a destroyed VM can be recovered",
         VmCommand::UpdateNics => "try again later",
