@@ -230,6 +230,8 @@ pub enum ImageFormat {
 pub enum TemplateState {
     /// The image is being downloaded.
     Fetching,
+    /// A job copies the image from a volume or snapshot. The template has no URL.
+    Copying,
     /// The image is available for creating VMs.
     Ready {
         /// The size of a disk created from the image, in MiB.

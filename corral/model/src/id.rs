@@ -114,6 +114,8 @@ define_ids! {
     UserId = "User",
     /// The id of a VM.
     VmId = "VirtualMachine",
+    /// The id of a VM snapshot.
+    VmSnapshotId = "VmSnapshot",
     /// The id of a volume.
     VolumeId = "Volume",
     /// The id of a zone.

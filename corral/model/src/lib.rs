@@ -72,7 +72,7 @@ pub use host_storage::{GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe
 pub use id::{
     AccountId, DiskId, DiskOfferingId, DomainId, GroupId, HostId, JobId, KeyPairId, NetworkId, NicId,
     OfferingId, PeerPageId, PoolId, PublicAddressId, PublicRangeId, ResourceId, RuleId, SecurityGroupId,
-    SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VolumeId, ZoneId,
+    SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VmSnapshotId, VolumeId, ZoneId,
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Failure, FailureKind, Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
@@ -96,7 +96,8 @@ pub use rule::{
     Ports, Remote, Rule, RuleAction, SecurityGroup, Traffic, Transport,
 };
 pub use snapshot::{
-    Extract, Interval, Snapshot, SnapshotAllocation, SnapshotCommand, SnapshotPolicy, SnapshotState,
+    DownloadToken, Extract, Interval, Snapshot, SnapshotAllocation, SnapshotCommand, SnapshotPolicy,
+    SnapshotState, VmSnapshot, VmSnapshotAllocation, VmSnapshotCommand,
 };
 pub use state::VmState;
 pub use target::{JobCommand, Target};

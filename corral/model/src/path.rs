@@ -26,6 +26,8 @@
 //! /ZONE/volumes/HH/ID/place                  VolumeAllocation
 //! /ZONE/snapshots/HH/ID                      Snapshot
 //! /ZONE/snapshots/HH/ID/place                SnapshotAllocation
+//! /ZONE/vmsnapshots/ID                       VmSnapshot
+//! /ZONE/vmsnapshots/ID/place                 VmSnapshotAllocation
 //! /ZONE/snapshotpolicies/ID                  SnapshotPolicy
 //! /ZONE/extracts/ID                          Extract
 //! /ZONE/nets/ID                              NetworkSpec

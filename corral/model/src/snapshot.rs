@@ -1,12 +1,15 @@
 //! Snapshots of volumes, the policies that schedule them, and copies of volumes for download.
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
+use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, SharedExport};
 use crate::id::{
-    AccountId, DiskOfferingId, HostId, JobId, SnapshotId, SnapshotPolicyId, TemplateId, VolumeId,
+    AccountId, DiskOfferingId, HostId, JobId, SnapshotId, SnapshotPolicyId, TaskId, TemplateId, VmId,
+    VmSnapshotId, VolumeId,
 };
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource, plain_resource};
@@ -32,6 +35,9 @@ pub struct Snapshot {
     /// The interval of the policy that requested the snapshot, or `None` if a user did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<Interval>,
+    /// The VM snapshot that this snapshot is a part of. The API does not list such a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm_snapshot: Option<VmSnapshotId>,
     /// The time of the request, in milliseconds since 1970.
     pub created_ms: i64,
     /// Tags and other data that only the API uses.
@@ -106,7 +112,8 @@ pub struct SnapshotPolicy {
     pub time_zone: String,
     /// The number of this policy's snapshots to keep.
     pub keep: u32,
-    /// The time at which the next snapshot is due, in milliseconds since 1970.
+    /// The time at which the next snapshot is due, in milliseconds since 1970. The API writes 0 when it
+    /// creates or changes the policy, and the controller then computes the time.
     pub next_ms: i64,
     /// Tags and other data that only the API uses.
     #[serde(default, skip_serializing_if = "Notes::is_empty")]
@@ -135,8 +142,16 @@ plain_resource!(Extract, JobId, Directory::Zone("extracts"));
 pub struct Extract {
     /// The account that owns the volume.
     pub account: AccountId,
-    /// The host that holds the file.
+    /// The volume that was copied.
+    pub volume: VolumeId,
+    /// The volume's name at that time.
+    pub name: String,
+    /// The secret that a request for the file must present.
+    pub token: DownloadToken,
+    /// The host or storage host that holds the file.
     pub host: HostId,
+    /// The task that wrote the file and offers it.
+    pub task: TaskId,
     /// The export from which other hosts read the file, or `None` in a cloud with a single host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub export: Option<SharedExport>,
@@ -144,4 +159,116 @@ pub struct Extract {
     pub file_bytes: u64,
     /// The time at which the download expires, in milliseconds since 1970.
     pub expires_ms: i64,
+}
+
+impl Extract {
+    /// Returns whether a request that presents `token` may download the file at the time `now_ms`.
+    pub fn admits(&self, token: &str, now_ms: i64) -> bool {
+        let (secret, token) = (self.token.0.as_bytes(), token.as_bytes());
+        // Every byte is compared, so that the response time does not reveal a matching prefix.
+        let difference =
+            secret.iter().zip(token).fold(0, |bits, (a, b)| core::hint::black_box(bits | (a ^ b)));
+        difference == 0 && secret.len() == token.len() && !secret.is_empty() && now_ms < self.expires_ms
+    }
+}
+
+/// The random part of a download URL. It does not implement `Display`, and its `Debug` output hides it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct DownloadToken(String);
+
+impl DownloadToken {
+    /// Wraps random text that is valid in a URL.
+    pub const fn new(secret: String) -> Self {
+        Self(secret)
+    }
+
+    /// Returns the token. Show it only in the result of the job that made the copy.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for DownloadToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DownloadToken(..)")
+    }
+}
+
+/// The spec of a VM snapshot: snapshots of all of a VM's volumes at one moment, without the VM's memory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VmSnapshot {
+    /// The VM snapshot's name.
+    pub name: String,
+    /// The description shown to users.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// The account that owns the VM.
+    pub account: AccountId,
+    /// The VM. Its VM snapshots are deleted when it is expunged.
+    pub vm: VmId,
+    /// The time of the request, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// Tags and other data that only the API uses.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
+}
+
+/// The controller's record of a VM snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VmSnapshotAllocation {
+    /// The snapshot of each volume.
+    pub parts: BTreeMap<VolumeId, SnapshotId>,
+    /// The VM snapshot's state.
+    pub state: SnapshotState,
+}
+
+impl Resource for VmSnapshot {
+    type Id = VmSnapshotId;
+    type Spec = Self;
+    type Status = VmSnapshotAllocation;
+    type Entry = Managed<Self, VmSnapshotAllocation>;
+
+    const DIRECTORY: Directory = Directory::Zone("vmsnapshots");
+}
+
+/// The command of a job that targets a VM snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VmSnapshotCommand {
+    /// Deletes the VM snapshot with all its parts.
+    Delete,
+}
+
+impl JobCommand for VmSnapshotCommand {
+    type Target = VmSnapshotId;
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    #[test]
+    fn download_needs_the_whole_token_and_ends_at_the_expiry_time() {
+        let extract = |secret: &str| Extract {
+            account: AccountId::from_bytes([1; 16]),
+            volume: VolumeId::from_bytes([2; 16]),
+            name: "data".into(),
+            token: DownloadToken::new(secret.into()),
+            host: HostId::from_bytes([3; 16]),
+            task: TaskId::from_bytes([4; 16]),
+            export: None,
+            file_bytes: 1,
+            expires_ms: 100,
+        };
+        assert!(extract("s3cret").admits("s3cret", 99));
+        assert!(!extract("s3cret").admits("s3cret", 100));
+        for wrong in ["", "s3c", "s3cret!", "s3creT"] {
+            assert!(!extract("s3cret").admits(wrong, 0), "{wrong}");
+        }
+        assert!(!extract("").admits("", 0));
+        assert!(!format!("{:?}", extract("s3cret")).contains("s3cret"));
+    }
 }

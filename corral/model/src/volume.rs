@@ -7,9 +7,12 @@ use uuid::Uuid;
 
 use crate::disk::{Disk, ROOT_DEVICE, StorageNeeds, Upload, VolumeLocation};
 use crate::fencing::Epoch;
-use crate::id::{AccountId, DiskId, DiskOfferingId, PoolId, SnapshotId, TemplateId, VmId, VolumeId, derive};
+use crate::id::{
+    AccountId, DiskId, DiskOfferingId, PoolId, SnapshotId, TemplateId, VmId, VmSnapshotId, VolumeId, derive,
+};
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource, plain_resource};
+use crate::snapshot::DownloadToken;
 use crate::target::JobCommand;
 use crate::vm::{Vm, VmAllocation};
 
@@ -156,7 +159,16 @@ pub enum VolumeCommand {
     MakeTemplate(TemplateId),
     /// Copies the volume to a file that can be downloaded. The file's [`Extract`](crate::Extract) record has
     /// the job's id.
-    Extract,
+    Extract {
+        /// The secret that the download URL contains.
+        token: DownloadToken,
+    },
+    /// Takes the VM snapshot whose spec was created together with this job. The job targets the VM's root
+    /// volume.
+    SnapshotVm(VmSnapshotId),
+    /// Replaces the contents of all volumes of a stopped VM with a VM snapshot. The job targets the VM's root
+    /// volume.
+    RevertVm(VmSnapshotId),
     /// Marks a detached data volume as destroyed.
     Destroy {
         /// Whether to also delete its disk and records permanently.

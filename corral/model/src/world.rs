@@ -15,7 +15,7 @@ use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
 use crate::public_address::{PublicAddress, PublicRange};
 use crate::record::{Versioned, Znode};
 use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_of};
-use crate::snapshot::{Extract, Snapshot, SnapshotPolicy};
+use crate::snapshot::{Extract, Snapshot, SnapshotPolicy, VmSnapshot};
 use crate::transaction::{Transaction, Write};
 use crate::vm::{Vm, VmAllocation};
 use crate::volume::{DiskOffering, Volume, VolumeSpec};
@@ -61,6 +61,8 @@ define_world! {
     data_volumes: VolumeSpec,
     /// Snapshots.
     snapshots: Snapshot,
+    /// Snapshots of all volumes of a VM.
+    vm_snapshots: VmSnapshot,
     /// The policies that schedule snapshots.
     snapshot_policies: SnapshotPolicy,
     /// The copies of volumes that can be downloaded.

@@ -344,6 +344,7 @@ impl TemplateAnswer {
         let zone = world.zone();
         let (status, size, file) = match &template.state {
             TemplateState::Fetching => ("Downloading".to_owned(), None, None),
+            TemplateState::Copying => ("Creating".to_owned(), None, None),
             TemplateState::Ready { disk_mib, file_bytes } => {
                 ("Download Complete".to_owned(), Some(disk_mib * 1024 * 1024), Some(*file_bytes))
             }

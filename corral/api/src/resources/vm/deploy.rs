@@ -147,6 +147,12 @@ pub(super) fn disk_mib(
                 image.name
             )));
         }
+        TemplateState::Copying => {
+            return Err(ApiError::parameter(format_args!(
+                "the template {} is still being created",
+                image.name
+            )));
+        }
         TemplateState::Failed(reason) => {
             let text = format_args!("the template {} could not be downloaded: {reason}", image.name);
             return Err(ApiError::parameter(text));
