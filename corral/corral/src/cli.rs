@@ -8,6 +8,7 @@ use crate::ensemble::ClusterOptions;
 use crate::guest_range::Network;
 use crate::listen::ListenOptions;
 use crate::network::{address, balancer, group, net, rule};
+use crate::storage::{pool, size, snapshot, volume};
 
 /// Runs VMs through a CloudStack-compatible API, and never runs the same VM twice.
 #[derive(Debug, Parser)]
@@ -56,6 +57,12 @@ pub(crate) enum Command {
         /// A security group that filters the VM's traffic in the network guests. May be repeated
         #[arg(long, value_name = "NAME")]
         sg: Vec<String>,
+        /// The size of the root volume, such as 40G (default: the size in the service offering)
+        #[arg(long, value_name = "SIZE", value_parser = size::parse_gib)]
+        disk: Option<u64>,
+        /// Boots the VM with UEFI instead of a BIOS
+        #[arg(long)]
+        uefi: bool,
     },
     /// Lists VMs
     Ls {
@@ -87,8 +94,11 @@ pub(crate) enum Command {
         machine: String,
         /// The destination host (default: the host that a new VM would be placed on)
         host: Option<String>,
+        /// Also copies the VM's local volumes to the destination host
+        #[arg(long)]
+        with_disks: bool,
     },
-    /// Permanently deletes a VM and its disk
+    /// Permanently deletes a VM and its root volume. Data volumes and snapshots are kept
     Rm { machine: String },
     /// Explains why a VM is or is not running, why a network is not ready, or the state of a load balancer
     Why {
@@ -115,6 +125,15 @@ pub(crate) enum Command {
     /// Manages the disk images that VMs are created from
     #[command(subcommand)]
     Image(Image),
+    /// Manages data volumes and the root volumes of VMs
+    #[command(subcommand)]
+    Volume(volume::Command),
+    /// Manages snapshots of volumes, and their schedules
+    #[command(subcommand)]
+    Snapshot(snapshot::Command),
+    /// Manages storage pools
+    #[command(subcommand)]
+    Pool(pool::Command),
     /// Manages isolated networks and the NICs of VMs
     #[command(subcommand)]
     Net(net::Command),
@@ -169,6 +188,9 @@ pub(crate) enum Image {
         /// The file's expected digest: '{SHA-256}HEX', or only HEX as sha256sum, sha512sum or md5sum print it
         #[arg(long, value_name = "DIGEST")]
         checksum: Option<String>,
+        /// Makes VMs created from this image boot with UEFI
+        #[arg(long)]
+        uefi: bool,
     },
     /// Lists images
     Ls {

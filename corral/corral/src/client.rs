@@ -16,8 +16,8 @@ use crate::console;
 use crate::failure::Failure;
 use crate::files::write_private;
 use crate::https::{Trust, agent};
-use crate::output;
 use crate::terminal::escape_value;
+use crate::{output, progress};
 
 /// The file in the data directory that holds the API endpoint and keys.
 const FILE: &str = "api.json";
@@ -229,19 +229,50 @@ impl Client {
         self.result(&self.call(command, parameters)?)
     }
 
-    /// Polls the job named in `answer` until it finishes, and returns its result.
+    /// Polls the job named in `answer` until it finishes, and returns its result. Shows a progress bar if the
+    /// job reports progress.
     pub(crate) fn result(&self, answer: &Value) -> Result<Value, Failure> {
-        let job = answer["jobid"].as_str().unwrap_or_default();
-        loop {
+        let (job, mut bar) = (answer["jobid"].as_str().unwrap_or_default(), None);
+        poll(|| {
             let answer = self.call("queryAsyncJobResult", &[("jobid", job)])?;
             match answer["jobstatus"].as_i64() {
-                Some(0) => std::thread::sleep(POLL_INTERVAL),
-                Some(1) => return Ok(answer["jobresult"].clone()),
+                Some(0) => {
+                    if let Some(percent @ 1..) = answer["jobprocstatus"].as_u64() {
+                        bar.get_or_insert_with(progress::percent).set_position(percent);
+                    }
+                    Ok(None)
+                }
+                Some(1) => Ok(Some(answer["jobresult"].clone())),
                 _ => {
                     let text = answer["jobresult"]["errortext"].as_str().unwrap_or("the job failed");
-                    return Err(Failure::Refused(escape_value(text)));
+                    Err(Failure::Refused(escape_value(text)))
                 }
             }
+        })
+    }
+
+    /// Requests a download URL that the API returned. Every API server serves these URLs, so the request goes
+    /// to this client's endpoint, whose certificate the client trusts.
+    pub(crate) fn download(&self, url: &str) -> Result<Body, Failure> {
+        let path = url.find("/download/").map(|start| &url[start + 1..]);
+        let path = path.ok_or_else(|| Failure::Refused("the API returned no download URL".into()))?;
+        let (agent, endpoint) = self.connection()?;
+        let request = agent.get(format!("{}{path}", endpoint.strip_suffix("client/api").unwrap_or(endpoint)));
+        let response =
+            request.call().map_err(|error| Failure::unreachable(self.endpoint(), error.to_string()))?;
+        if response.status() != 200 {
+            return Err(Failure::Refused(format!("the download failed with status {}", response.status())));
+        }
+        Ok(response.into_body())
+    }
+}
+
+/// Calls `check` repeatedly until it returns a value or an error.
+pub(crate) fn poll<T>(mut check: impl FnMut() -> Result<Option<T>, Failure>) -> Result<T, Failure> {
+    loop {
+        match check()? {
+            Some(value) => return Ok(value),
+            None => std::thread::sleep(POLL_INTERVAL),
         }
     }
 }

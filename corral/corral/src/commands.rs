@@ -13,10 +13,11 @@ use crate::cli::{Command, Host, Image};
 use crate::client::Client;
 use crate::encryption_status;
 use crate::failure::Failure;
-use crate::lookup::{all, find, find_machine};
+use crate::lookup::{all, find, find_machine, zone};
 use crate::network::{address, balancer, group, net, rule};
 use crate::output::print_table;
 use crate::serial_log;
+use crate::storage::{pool, snapshot, volume};
 use crate::terminal::{escape_value, plain_log};
 use crate::{image, key_pair};
 
@@ -26,7 +27,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Up(_) | Command::Down { .. } | Command::Key | Command::Env | Command::Console => {
             unreachable!("main should have handled this command")
         }
-        Command::Run { template, name, size, key, user_data, net, sg } => {
+        Command::Run { template, name, size, key, user_data, net, sg, disk, uefi } => {
             let nics = net::deployment_parameters(client, &net)?;
             let groups = sg.iter().map(|name| group::find_group(client, name));
             let groups = groups.collect::<Result<Vec<_>, _>>()?.join(",");
@@ -35,14 +36,15 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
                 key.iter().map(|key| key_pair::name(client, key)).collect::<Result<Vec<_>, _>>()?.join(",");
             let user_data = user_data.as_deref().map(read_user_data).transpose()?.unwrap_or_default();
             let offering = find(client, "listServiceOfferings", "serviceoffering", &size, &[])?;
-            let zone =
-                client.call("listZones", &[])?["zone"][0]["id"].as_str().unwrap_or_default().to_owned();
+            let (zone, disk) = (zone(client)?, disk.map(|gib| gib.to_string()));
             let mut chosen =
                 vec![("templateid", &*template), ("serviceofferingid", &offering), ("zoneid", &zone)];
             chosen.extend(name.as_deref().map(|name| ("name", name)));
             chosen.extend([("keypairs", &*keys), ("userdata", &user_data)]);
             chosen.extend(nics.iter().map(|(name, value)| (name.as_str(), value.as_str())));
             chosen.extend((!sg.is_empty()).then_some(("securitygroupids", &*groups)));
+            chosen.extend(disk.as_deref().map(|gib| ("rootdisksize", gib)));
+            chosen.extend([("boottype", "UEFI"), ("bootmode", "LEGACY")].into_iter().filter(|_| uefi));
             let machine = client.wait("deployVirtualMachine", &chosen)?;
             print_row(&machine["virtualmachine"]);
         }
@@ -61,12 +63,14 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Reboot { machine, force } => {
             run_vm_command(client, "rebootVirtualMachine", &machine, &[("forced", text(force))])?;
         }
-        Command::Move { machine, host } => {
+        Command::Move { machine, host, with_disks } => {
             let id = find_machine(client, &machine)?;
             let host = host.map(|host| find(client, "listHosts", "host", &host, &[])).transpose()?;
             let mut chosen = vec![("virtualmachineid", &*id)];
             chosen.extend(host.as_deref().map(|host| ("hostid", host)));
-            let moved = &client.wait("migrateVirtualMachine", &chosen)?["virtualmachine"];
+            let command =
+                if with_disks { "migrateVirtualMachineWithVolume" } else { "migrateVirtualMachine" };
+            let moved = &client.wait(command, &chosen)?["virtualmachine"];
             say!("{machine}  on {}", moved["hostname"].as_str().unwrap_or("-"));
         }
         Command::Set { name: Some(name), value: Some(value) } => {
@@ -121,8 +125,8 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             client.call("deleteHost", &[("id", &id), ("forced", text(force))])?;
             say!("{host}  gone");
         }
-        Command::Image(Image::Add { name, source, checksum }) => {
-            image::add(client, &name, &source, checksum.as_deref())?
+        Command::Image(Image::Add { name, source, checksum, uefi }) => {
+            image::add(client, &name, &image::Source::new(&source, checksum.as_deref())?, uefi)?
         }
         Command::Image(Image::Ls { json }) => {
             let images = image::all(client)?;
@@ -133,6 +137,9 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             print_table(&images, json, &columns);
         }
         Command::Image(Image::Rm { name }) => image::remove(client, &name)?,
+        Command::Volume(command) => volume::run(client, command)?,
+        Command::Snapshot(command) => snapshot::run(client, command)?,
+        Command::Pool(command) => pool::run(client, command)?,
         Command::Net(command) => net::run(client, command)?,
         Command::Ip(command) => address::run(client, command)?,
         Command::Rule(command) => rule::run(client, command)?,

@@ -91,24 +91,59 @@ pub(crate) fn remove(client: &Client, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Registers an image and waits until it is ready.
-pub(crate) fn add(client: &Client, name: &str, source: &str, checksum: Option<&str>) -> Result<(), Failure> {
+/// An image file to import, as the API's parameters describe it.
+pub(crate) struct Source {
+    url: String,
+    format: &'static str,
+    checksum: Option<String>,
+}
+
+impl Source {
+    pub(crate) fn new(file_or_url: &str, checksum: Option<&str>) -> Result<Self, Failure> {
+        let url = if file_or_url.contains("://") {
+            file_or_url.to_owned()
+        } else {
+            let file = Path::new(file_or_url).canonicalize().map_err(Failure::file("read", file_or_url))?;
+            format!("file://{}", file.display())
+        };
+        let format = url.strip_prefix("file://").map_or("QCOW2", declared_format);
+        Ok(Self { url, format, checksum: checksum.map(with_algorithm) })
+    }
+
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        let checksum = self.checksum.as_deref().map(|checksum| ("checksum", checksum));
+        [("url", &*self.url), ("format", self.format)].into_iter().chain(checksum)
+    }
+}
+
+fn check_name_is_free(client: &Client, name: &str) -> Result<(), Failure> {
     if list(client, "self")?.iter().any(|image| image["name"] == name) {
         return Err(Failure::Refused(format!(
             "an image named {name} already exists; remove it with corral image rm {name}"
         )));
     }
-    let is_address = source.contains("://");
-    let url = if is_address {
-        source.to_owned()
-    } else {
-        let file = Path::new(source).canonicalize().map_err(Failure::file("read", source))?;
-        format!("file://{}", file.display())
-    };
-    let format = url.strip_prefix("file://").map_or("QCOW2", declared_format);
-    let checksum = checksum.map(with_algorithm);
-    let mut parameters = vec![("name", name), ("url", &*url), ("format", format), ("hypervisor", "KVM")];
-    parameters.extend(checksum.as_deref().map(|checksum| ("checksum", checksum)));
+    Ok(())
+}
+
+/// Creates an image from the snapshot with this ID, and waits until it is ready.
+pub(crate) fn add_from_snapshot(client: &Client, name: &str, snapshot: &str) -> Result<(), Failure> {
+    check_name_is_free(client, name)?;
+    let started = client.call("createTemplate", &[("name", name), ("snapshotid", snapshot)])?;
+    let created = client.result(&started).inspect_err(|failure| {
+        if let (Failure::Refused(_), Some(id)) = (failure, started["id"].as_str()) {
+            let _ = client.call("deleteTemplate", &[("id", id)]);
+        }
+    })?;
+    say!("{name}  {} MiB", created["template"]["size"].as_u64().unwrap_or_default() / (1024 * 1024));
+    Ok(())
+}
+
+/// Registers an image and waits until it is ready.
+pub(crate) fn add(client: &Client, name: &str, source: &Source, uefi: bool) -> Result<(), Failure> {
+    check_name_is_free(client, name)?;
+    let mut parameters = vec![("name", name), ("hypervisor", "KVM")];
+    parameters.extend(source.parameters());
+    parameters.extend(uefi.then_some(("details[0].UEFI", "LEGACY")));
     let template =
         client.call("registerTemplate", &parameters)?["template"][0]["id"].as_str().map(str::to_owned);
     let id = template.unwrap_or_default();

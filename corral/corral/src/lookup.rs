@@ -67,3 +67,8 @@ pub(crate) fn find_machine(client: &Client, name: &str) -> Result<String, Failur
     let by_id = name.parse::<VmId>().ok().map(|_| ("id", name));
     find(client, "listVirtualMachines", "virtualmachine", name, by_id.as_slice())
 }
+
+/// Returns the ID of the cloud's zone.
+pub(crate) fn zone(client: &Client) -> Result<String, Failure> {
+    Ok(field(&client.call("listZones", &[])?["zone"][0], "id").to_owned())
+}

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::lookup::{all, field, find, find_machine};
+use crate::lookup::{all, field, find, find_machine, zone};
 use crate::output::print_table;
 use crate::terminal::escape_value;
 
@@ -118,12 +118,9 @@ fn create(client: &Client, name: &str, range: Option<Cidr>, closed: bool) -> Res
             "this cloud has no isolated networks; enable them with `corral set network.overlay true`";
         return Err(Failure::Refused(advice.into()));
     };
-    let zones = client.call("listZones", &[])?;
-    let mut parameters = vec![
-        ("name", name),
-        ("networkofferingid", field(offering, "id")),
-        ("zoneid", field(&zones["zone"][0], "id")),
-    ];
+    let zone = zone(client)?;
+    let mut parameters =
+        vec![("name", name), ("networkofferingid", field(offering, "id")), ("zoneid", &zone)];
     let addresses = range.map(|range| {
         let router = Ipv4Addr::from_bits(range.address().to_bits().saturating_add(1));
         (router.to_string(), range.netmask().to_string())

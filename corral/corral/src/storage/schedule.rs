@@ -1,0 +1,99 @@
+//! Converts snapshot schedules between the command line's options and the API's `MM:HH:DD` form.
+
+use clap::ValueEnum;
+
+/// The days of the week in the API's order, which starts with 1 for Sunday.
+const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+
+/// The variants are in the order of the API's `intervaltype` numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Interval {
+    Hourly,
+    Daily,
+    Weekly,
+    Monthly,
+}
+
+impl Interval {
+    pub(super) const fn api_name(self) -> &'static str {
+        ["HOURLY", "DAILY", "WEEKLY", "MONTHLY"][self as usize]
+    }
+}
+
+/// Returns the API's `schedule` for the options `--at` and `--on`.
+pub(super) fn encode(interval: Interval, at: Option<&str>, on: Option<&str>) -> Result<String, String> {
+    let number = |text: &str, limit: u8| text.trim().parse().ok().filter(|number: &u8| *number < limit);
+    if on.is_some() && matches!(interval, Interval::Hourly | Interval::Daily) {
+        return Err("--on applies only to weekly and monthly schedules".into());
+    }
+    if interval == Interval::Hourly {
+        let minute = number(at.unwrap_or("0").trim_start_matches(':'), 60);
+        return minute
+            .map(|it| format!("{it:02}"))
+            .ok_or("--at needs a minute of the hour, such as 15".into());
+    }
+    let time = at.unwrap_or("0:00").split_once(':').and_then(|(h, m)| number(h, 24).zip(number(m, 60)));
+    let (hour, minute) = time.ok_or("--at needs a time from 00:00 to 23:59")?;
+    let day = match (interval, on.map(|day| day.trim().to_ascii_lowercase())) {
+        (Interval::Hourly | Interval::Daily, _) => return Ok(format!("{minute:02}:{hour:02}")),
+        (_, None) => 1,
+        (Interval::Weekly, Some(day)) => {
+            let is_meant = |name: &&str| day.len() >= 3 && name.to_ascii_lowercase().starts_with(&day);
+            WEEKDAYS.iter().position(is_meant).ok_or("--on needs a day of the week, such as monday")? + 1
+        }
+        (Interval::Monthly, Some(day)) => number(&day, 29)
+            .filter(|day| *day > 0)
+            .ok_or("--on needs a day of the month from 1 to 28")?
+            .into(),
+    };
+    Ok(format!("{minute:02}:{hour:02}:{day}"))
+}
+
+/// Describes the API's `schedule` in words. The number of its fields does not tell weekly from monthly.
+pub(super) fn describe(interval: Option<Interval>, schedule: &str) -> String {
+    let fields: Option<Vec<usize>> = schedule.split(':').map(|field| field.parse().ok()).collect();
+    match (interval, fields.as_deref()) {
+        (Some(Interval::Hourly), Some([minute])) => format!("hourly at :{minute:02}"),
+        (Some(Interval::Daily), Some([minute, hour])) => format!("daily at {hour:02}:{minute:02}"),
+        (Some(Interval::Weekly), Some([minute, hour, day @ 1..=7])) => {
+            format!("weekly on {} at {hour:02}:{minute:02}", WEEKDAYS[day - 1])
+        }
+        (Some(Interval::Monthly), Some([minute, hour, day])) => {
+            format!("monthly on day {day} at {hour:02}:{minute:02}")
+        }
+        _ => schedule.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Interval::*;
+    use super::*;
+
+    #[test]
+    fn options_become_the_api_schedule_and_are_described_in_words() {
+        for (interval, at, on, schedule, words) in [
+            (Hourly, Some(":5"), None, "05", "hourly at :05"),
+            (Daily, None, None, "00:00", "daily at 00:00"),
+            (Weekly, Some("3:30"), Some("MON"), "30:03:2", "weekly on Monday at 03:30"),
+            (Weekly, None, None, "00:00:1", "weekly on Sunday at 00:00"),
+            (Monthly, Some("23:59"), Some("28"), "59:23:28", "monthly on day 28 at 23:59"),
+        ] {
+            assert_eq!(encode(interval, at, on).unwrap(), schedule);
+            assert_eq!(describe(Some(interval), schedule), words);
+        }
+    }
+
+    #[test]
+    fn invalid_option_is_named_in_the_error() {
+        for (interval, at, on, option) in [
+            (Hourly, Some("03:00"), None, "--at"),
+            (Daily, Some("24:00"), None, "--at"),
+            (Daily, None, Some("monday"), "--on"),
+            (Weekly, None, Some("s"), "--on"),
+            (Monthly, None, Some("31"), "--on"),
+        ] {
+            assert!(encode(interval, at, on).unwrap_err().starts_with(option));
+        }
+    }
+}

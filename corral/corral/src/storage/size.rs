@@ -1,0 +1,74 @@
+//! Disk sizes as they are typed and shown on the command line.
+
+use serde_json::Value;
+
+/// Parses a size such as `20`, `20G`, `20 GiB` or `1.5T` into GiB, the unit of the API.
+pub(crate) fn parse_gib(text: &str) -> Result<u64, String> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) =
+        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let unit_gib = match unit.trim_start() {
+        "m" | "mb" | "mi" | "mib" => 1.0 / 1024.0,
+        "" | "g" | "gb" | "gi" | "gib" => 1.0,
+        "t" | "tb" | "ti" | "tib" => 1024.0,
+        _ => f64::NAN,
+    };
+    match number.parse::<f64>().map(|number| number * unit_gib) {
+        Ok(gib) if gib > f64::from(u32::MAX) => Err("the size is too large".into()),
+        Ok(gib) if gib >= 1.0 && gib.fract() == 0.0 => Ok(gib as u64),
+        Ok(gib) if !gib.is_nan() => {
+            Err(format!("the size must be a whole number of GiB, such as {}G", gib.ceil().max(1.0)))
+        }
+        _ => Err("write the size like 20G or 2T".into()),
+    }
+}
+
+/// Formats a number of bytes from an API response, or returns `-` if the field is missing.
+pub(crate) fn show(bytes: &Value) -> String {
+    let Some(bytes) = bytes.as_u64() else { return "-".into() };
+    let (unit, shift) = match bytes {
+        _ if bytes >= 1 << 40 => ("TiB", 40),
+        _ if bytes >= 1 << 30 || bytes == 0 => ("GiB", 30),
+        _ => ("MiB", 20),
+    };
+    let number = format!("{:.1}", bytes as f64 / (1u64 << shift) as f64);
+    format!("{} {unit}", number.trim_end_matches(".0"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn sizes_are_accepted_in_common_spellings() {
+        for text in ["2048", "2048G", " 2048 gib ", "2T", "2.0TB", "2097152M"] {
+            assert_eq!(parse_gib(text), Ok(2048), "{text}");
+        }
+    }
+
+    #[test]
+    fn size_that_is_not_a_whole_number_of_gib_is_refused_with_a_suggestion() {
+        assert!(parse_gib("1.5G").unwrap_err().ends_with("2G"));
+        assert!(parse_gib("0").unwrap_err().ends_with("1G"));
+        for text in ["", "G", "-1", "1,5G", "1e3", "inf"] {
+            assert_eq!(parse_gib(text).unwrap_err(), "write the size like 20G or 2T", "{text}");
+        }
+    }
+
+    #[test]
+    fn bytes_are_shown_in_the_largest_unit_that_fits() {
+        let shown =
+            [json!(0), json!(5 << 20), json!(3u64 << 29), json!(1u64 << 40), Value::Null].map(|it| show(&it));
+        assert_eq!(shown, ["0 GiB", "5 MiB", "1.5 GiB", "1 TiB", "-"]);
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_gives_a_positive_size_or_an_error(text in "[0-9.]{0,25} ?[gGtTmMé]?i?B?") {
+            prop_assert!(parse_gib(&text).ok().is_none_or(|gib| gib > 0));
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! `corral volume`: data volumes and the root volumes of VMs.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use corral_model::VolumeId;
+use serde_json::Value;
+
+use super::{download, pool, size};
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::image::Source;
+use crate::lookup::{all, field, find, find_machine, id_by_name, zone};
+use crate::output::print_table;
+use crate::terminal::escape_value;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Creates an empty data volume
+    Create {
+        /// The volume's name
+        name: String,
+        /// The size, such as 20G. Omit it if the disk offering has a fixed size
+        #[arg(value_parser = size::parse_gib, required_unless_present = "offering")]
+        size: Option<u64>,
+        /// Attaches the volume to this VM
+        #[arg(long, value_name = "VM")]
+        attach: Option<String>,
+        /// The disk offering, which selects the kind of storage (default: custom)
+        #[arg(long, value_name = "NAME")]
+        offering: Option<String>,
+        /// The storage pool (default: chosen by the scheduler). Only for administrators
+        #[arg(long, value_name = "NAME")]
+        pool: Option<String>,
+    },
+    /// Lists volumes
+    Ls {
+        /// Includes the volumes of other accounts
+        #[arg(long)]
+        all: bool,
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Attaches a data volume to a running or stopped VM
+    Attach {
+        /// The volume's name or ID
+        volume: String,
+        /// The VM's name or ID
+        vm: String,
+    },
+    /// Detaches a data volume from its VM. Unmount it in the guest first
+    Detach {
+        /// The volume's name or ID
+        volume: String,
+    },
+    /// Makes a volume larger
+    Grow {
+        /// The volume's name or ID, or a VM's name for its root volume
+        volume: String,
+        /// The new size, such as 40G
+        #[arg(value_parser = size::parse_gib)]
+        size: u64,
+    },
+    /// Moves a volume to other storage, also while its VM runs
+    Move {
+        /// The volume's name or ID, or a VM's name for its root volume
+        volume: String,
+        /// A storage pool, or a host for its local storage
+        #[arg(value_name = "POOL-OR-HOST")]
+        to: String,
+    },
+    /// Creates a data volume from a disk image: qcow2 or raw, optionally compressed
+    Upload {
+        /// The volume's name
+        name: String,
+        /// The image's URL, or a file on the host that will store the volume
+        #[arg(value_name = "FILE-OR-URL")]
+        source: String,
+        /// The file's expected digest, as for `corral image add`
+        #[arg(long, value_name = "DIGEST")]
+        checksum: Option<String>,
+    },
+    /// Saves a volume as a qcow2 file. The volume must be detached, or its VM stopped
+    Download {
+        /// The volume's name or ID, or a VM's name for its root volume
+        volume: String,
+        /// The file to create
+        file: PathBuf,
+    },
+    /// Destroys a detached data volume. It keeps its data and can be recovered, unless you pass --expunge
+    Rm {
+        /// The volume's name or ID
+        volume: String,
+        /// Deletes the data permanently and frees its space
+        #[arg(long)]
+        expunge: bool,
+    },
+    /// Makes a destroyed volume usable again
+    Recover {
+        /// The volume's name or ID
+        volume: String,
+    },
+}
+
+pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Create { name, size, attach, offering, pool } => {
+            check_name_is_free(client, &name)?;
+            let vm = attach.map(|vm| find_machine(client, &vm)).transpose()?;
+            let pool = pool.map(|pool| pool::find_pool(client, &pool)).transpose()?;
+            let offering = match offering {
+                Some(name) => find(client, "listDiskOfferings", "diskoffering", &name, &[])?,
+                None => custom_offering(client)?,
+            };
+            let size = size.map(|gib| gib.to_string());
+            let mut parameters = vec![("name", &*name), ("diskofferingid", &offering)];
+            parameters.extend(size.as_deref().map(|size| ("size", size)));
+            parameters.extend(pool.as_deref().map(|pool| ("storageid", pool)));
+            create(client, &parameters, vm.as_deref())?;
+        }
+        Command::Ls { all: of_all, json } => list(client, of_all, json)?,
+        Command::Attach { volume, vm } => {
+            let (volume, vm) = (find_volume(client, &volume)?, find_machine(client, &vm)?);
+            print(&client.wait("attachVolume", &[("id", field(&volume, "id")), ("virtualmachineid", &vm)])?);
+        }
+        Command::Detach { volume } => {
+            print(&client.wait("detachVolume", &[("id", field(&find_volume(client, &volume)?, "id"))])?);
+        }
+        Command::Grow { volume, size } => grow(client, &find_volume(client, &volume)?, size)?,
+        Command::Move { volume, to } => {
+            let (volume, to) = (find_volume(client, &volume)?, pool::find_location(client, &to)?);
+            let parameters =
+                [("volumeid", field(&volume, "id")), ("storageid", &to), ("livemigrate", "true")];
+            print(&client.wait("migrateVolume", &parameters)?);
+        }
+        Command::Upload { name, source, checksum } => {
+            check_name_is_free(client, &name)?;
+            let (source, zone) = (Source::new(&source, checksum.as_deref())?, zone(client)?);
+            let mut parameters = vec![("name", &*name), ("zoneid", &zone)];
+            parameters.extend(source.parameters());
+            print(&finish_creation(client, &client.call("uploadVolume", &parameters)?)?);
+        }
+        Command::Download { volume, file } => {
+            let (volume, zone) = (find_volume(client, &volume)?, zone(client)?);
+            let parameters = [("id", field(&volume, "id")), ("mode", "HTTP_DOWNLOAD"), ("zoneid", &zone)];
+            let bytes = download::save(client, &file, || {
+                Ok(field(&client.wait("extractVolume", &parameters)?["volume"], "url").to_owned())
+            })?;
+            say!("{}  {}", file.display(), size::show(&bytes.into()));
+        }
+        Command::Rm { volume: name, expunge } => {
+            let volume = find_volume(client, &name)?;
+            client
+                .wait("destroyVolume", &[("id", field(&volume, "id")), ("expunge", &expunge.to_string())])?;
+            say!("{name}  {}", if expunge { "gone" } else { "destroyed; pass --expunge to free its space" });
+        }
+        Command::Recover { volume } => {
+            print(&client.call("recoverVolume", &[("id", field(&find_volume(client, &volume)?, "id"))])?);
+        }
+    }
+    Ok(())
+}
+
+/// Calls `createVolume`, and attaches the new volume to `vm`.
+pub(super) fn create(client: &Client, parameters: &[(&str, &str)], vm: Option<&str>) -> Result<(), Failure> {
+    let zone = zone(client)?;
+    let mut parameters = parameters.to_vec();
+    parameters.push(("zoneid", &zone));
+    parameters.extend(vm.map(|vm| ("virtualmachineid", vm)));
+    print(&finish_creation(client, &client.call("createVolume", &parameters)?)?);
+    Ok(())
+}
+
+/// Waits for the job that creates a volume. Deletes the volume if the job fails, so that the same command
+/// can be run again.
+fn finish_creation(client: &Client, started: &Value) -> Result<Value, Failure> {
+    client.result(started).inspect_err(|failure| {
+        if let (Failure::Refused(_), Some(id)) = (failure, started["id"].as_str()) {
+            let _ = client.wait("destroyVolume", &[("id", id), ("expunge", "true")]);
+        }
+    })
+}
+
+/// The API accepts duplicate names, but the other commands could then select the volume only by ID.
+pub(super) fn check_name_is_free(client: &Client, name: &str) -> Result<(), Failure> {
+    match volumes(client, &[])?.iter().find(|volume| volume["name"] == name) {
+        Some(volume) if volume["state"] == "Destroy" => Err(Failure::Refused(format!(
+            "a destroyed volume is named {name}; choose another name, or run `corral volume rm {name} --expunge`"
+        ))),
+        Some(_) => {
+            Err(Failure::Refused(format!("a volume named {name} already exists; choose another name")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the ID of a disk offering that allows any size and any shared storage.
+fn custom_offering(client: &Client) -> Result<String, Failure> {
+    let offerings = all(client, "listDiskOfferings", "diskoffering", &[])?;
+    let advice = if offerings.is_empty() {
+        "this cloud has no disk offerings; if it was upgraded, enable volumes with `corral set storage.volumes true`"
+    } else {
+        "this cloud has no disk offering for any size; choose one with --offering (`corral api listDiskOfferings`)"
+    };
+    custom_like(&offerings, &serde_json::json!({"storagetype": "shared"}))
+        .ok_or_else(|| Failure::Refused(advice.into()))
+}
+
+/// Returns the ID of a custom-size disk offering that selects the same storage as `offering`.
+fn custom_like(offerings: &[Value], offering: &Value) -> Option<String> {
+    let storage =
+        |it: &Value| (it["storagetype"].clone(), it["tags"].as_str().unwrap_or_default().to_owned());
+    let found = offerings.iter().find(|it| it["iscustomized"] == true && storage(it) == storage(offering));
+    found.map(|it| field(it, "id").to_owned())
+}
+
+fn grow(client: &Client, volume: &Value, gib: u64) -> Result<(), Failure> {
+    // A volume with a fixed-size offering can take another size only together with a custom-size offering.
+    let offerings = all(client, "listDiskOfferings", "diskoffering", &[])?;
+    let current = offerings.iter().find(|offering| offering["id"] == volume["diskofferingid"]);
+    let custom = current.filter(|it| it["iscustomized"] != true).and_then(|it| custom_like(&offerings, it));
+    let size = gib.to_string();
+    let mut parameters = vec![("id", field(volume, "id")), ("size", &size)];
+    parameters.extend(custom.as_deref().map(|custom| ("diskofferingid", custom)));
+    print(&client.wait("resizeVolume", &parameters)?);
+    Ok(())
+}
+
+/// Lists volumes, including destroyed ones.
+pub(super) fn volumes(client: &Client, filters: &[(&str, &str)]) -> Result<Vec<Value>, Failure> {
+    all(client, "listVolumes", "volume", filters)
+}
+
+fn list(client: &Client, of_all: bool, json: bool) -> Result<(), Failure> {
+    let mut rows = volumes(client, &[("listall", &of_all.to_string())])?;
+    for row in rows.iter_mut().filter(|_| !json) {
+        row["size"] = size::show(&row["size"]).into();
+    }
+    let mut columns = vec!["name", "state", "size", "vmname"];
+    columns.extend(rows.iter().any(|row| row["storage"].is_string()).then_some("storage"));
+    columns.extend(["account", "id"].into_iter().filter(|_| of_all));
+    print_table(&rows, json, &columns);
+    Ok(())
+}
+
+/// Prints the volume in a command's result.
+pub(super) fn print(result: &Value) {
+    let volume = &result["volume"];
+    let place = volume["storage"].as_str().map(|storage| format!("  on {}", escape_value(storage)));
+    let vm = volume["vmname"].as_str().map_or("not attached".into(), |vm| format!("attached to {vm}"));
+    let name = escape_value(field(volume, "name"));
+    say!("{name}  {}  {vm}{}", size::show(&volume["size"]), place.unwrap_or_default());
+}
+
+/// Finds a volume by name or ID. The name of a VM selects its root volume, unless a volume has that name.
+/// Names match only the caller's own volumes.
+pub(super) fn find_volume(client: &Client, name: &str) -> Result<Value, Failure> {
+    let by_id = name.parse::<VolumeId>().ok().map(|_| ("id", name));
+    let rows = volumes(client, by_id.as_slice())?;
+    let root = rows.iter().find(|row| row["type"] == "ROOT" && row["vmname"] == name);
+    let id = match root {
+        Some(root) if rows.iter().all(|row| row["name"] != name) => field(root, "id").to_owned(),
+        _ => id_by_name(&rows, "volume", name)?,
+    };
+    Ok(rows.into_iter().find(|row| row["id"] == id).unwrap_or_default())
+}
