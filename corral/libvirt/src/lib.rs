@@ -15,6 +15,8 @@
 //!
 //! This crate knows nothing about what the domains are used for.
 
+mod backup;
+mod block;
 mod connection;
 mod domain;
 mod error;
@@ -24,9 +26,12 @@ mod migration;
 mod network;
 mod procedure_ids;
 mod procedures;
+mod secret;
 mod statistics;
 mod xdr;
 
+pub use backup::Backup;
+pub use block::BlockJob;
 pub use connection::Connection;
 pub use domain::Domain;
 pub use error::{Error, Refusal};

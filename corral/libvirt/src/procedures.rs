@@ -13,6 +13,8 @@ const ACTIVE: u32 = 1;
 const UNPAUSED: u32 = 16;
 /// libvirt's `VIR_DOMAIN_PAUSED` domain state.
 const PAUSED: i32 = 3;
+/// libvirt's `VIR_DOMAIN_START_PAUSED` flag.
+const START_PAUSED: u32 = 1;
 
 /// The reason why a domain is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,19 @@ impl Connection {
         let _model = answer.array::<128>()?;
         let memory_kib = answer.hyper()?;
         Ok(NodeInfo { memory_kib, cpus: answer.uint()?, mhz: answer.uint()? })
+    }
+
+    /// Returns the XML that describes the firmware and devices that a domain can have. `machine` is a machine
+    /// type such as `q35`, and `kind` is a domain type such as `kvm`.
+    ///
+    /// # Errors
+    /// Fails if the daemon rejects the call or the connection breaks.
+    pub async fn domain_capabilities(&self, arch: &str, machine: &str, kind: &str) -> Result<String, Error> {
+        // Each argument is optional. The first, the emulator's path, is absent.
+        let arguments = [arch, machine, kind]
+            .into_iter()
+            .fold(Encoder::default().uint(0), |arguments, value| arguments.uint(1).string(value));
+        Decoder::new(&self.call(procedure_ids::GET_DOMAIN_CAPABILITIES, arguments.uint(0)).await?).string()
     }
 
     /// Lists all active domains, including paused ones.
@@ -109,9 +124,21 @@ impl Connection {
     /// Fails if the daemon rejects the call or the connection breaks. After [`Error::Closed`], the domain may
     /// have started anyway.
     pub async fn create(&self, xml: &str) -> Result<Domain, Error> {
-        let answer = self
-            .call_without_timeout(procedure_ids::DOMAIN_CREATE_XML, Encoder::default().string(xml).int(0))
-            .await?;
+        self.create_with_flags(xml, 0).await
+    }
+
+    /// Like [`create`](Self::create), but the guest runs no instruction until it is resumed. The hypervisor
+    /// has opened the domain's disks when this call returns.
+    ///
+    /// # Errors
+    /// Same as [`create`](Self::create).
+    pub async fn create_paused(&self, xml: &str) -> Result<Domain, Error> {
+        self.create_with_flags(xml, START_PAUSED).await
+    }
+
+    async fn create_with_flags(&self, xml: &str, flags: u32) -> Result<Domain, Error> {
+        let arguments = Encoder::default().string(xml).uint(flags);
+        let answer = self.call_without_timeout(procedure_ids::DOMAIN_CREATE_XML, arguments).await?;
         decode_domain(&mut Decoder::new(&answer))
     }
 
@@ -147,6 +174,15 @@ impl Connection {
             (PAUSED, _) => Some(Pause::Other),
             _ => None,
         })
+    }
+
+    /// Pauses a domain, and returns once its disk requests have completed. Succeeds if the domain is already
+    /// paused. This call has no timeout.
+    ///
+    /// # Errors
+    /// Fails if the domain no longer exists, the daemon rejects the call, or the connection breaks.
+    pub async fn suspend(&self, domain: &Domain) -> Result<(), Error> {
+        self.call_without_timeout(procedure_ids::DOMAIN_SUSPEND, encode_domain(domain)).await.map(drop)
     }
 
     /// Resumes a paused domain. This call has no timeout.

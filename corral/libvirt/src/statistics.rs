@@ -58,7 +58,7 @@ fn statistics(from: &mut Decoder<'_>) -> Result<Statistics, Error> {
 
 /// Decodes a libvirt typed parameter: a `VIR_TYPED_PARAM_` type tag followed by the value. Returns `None`
 /// unless the value is an unsigned integer.
-fn unsigned(from: &mut Decoder<'_>) -> Result<Option<u64>, Error> {
+pub(crate) fn unsigned(from: &mut Decoder<'_>) -> Result<Option<u64>, Error> {
     match from.int()? {
         2 => from.uint().map(|value| Some(value.into())),
         4 => from.hyper().map(Some),

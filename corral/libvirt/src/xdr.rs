@@ -18,6 +18,11 @@ impl Encoder {
         self
     }
 
+    pub(crate) fn hyper(mut self, value: u64) -> Self {
+        self.0.extend(value.to_be_bytes());
+        self
+    }
+
     /// Appends fixed-length bytes, without a length prefix.
     pub(crate) fn fixed(mut self, bytes: &[u8]) -> Self {
         self.0.extend(bytes);
