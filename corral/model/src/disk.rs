@@ -16,6 +16,9 @@ use crate::id::{DiskId, HostId, PoolId, SnapshotId, TemplateId, VolumeId};
 /// The device number of a VM's root volume.
 pub const ROOT_DEVICE: u8 = 0;
 
+/// The highest device number of a data volume. A VM starts with one PCIe port for each.
+pub const MAX_DEVICE: u8 = 14;
+
 /// The storage that holds a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::disk::AttachedDisk;
+use crate::disk::{AttachedDisk, Disk};
 use crate::fencing::Epoch;
 use crate::id::{DiskId, PoolId, VmId};
 use crate::live_move::{Mirror, MirrorReport};
@@ -20,13 +20,18 @@ pub struct HostStoragePlan {
     /// until they match this list.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disks: BTreeMap<VmId, Vec<AttachedDisk>>,
+    /// The VMs in `disks` whose local or Ceph root disk the host must create from the template if it does not
+    /// exist. Any other missing disk is an error.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub new_roots: BTreeSet<VmId>,
     /// For each running VM with a live move on this host, the disk to copy and its replacement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub mirrors: BTreeMap<VmId, Mirror>,
     /// The tasks to run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: Tasks,
-    /// The Ceph pools whose health and capacity the host must report.
+    /// The Ceph pools whose health and capacity the host must report. They include every Ceph pool that holds
+    /// one of `disks`, which is how the host knows that such a disk needs no write grant.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub probes: BTreeSet<PoolId>,
 }
@@ -41,7 +46,8 @@ impl HostStoragePlan {
 /// The observed state of a host's storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostStorageReport {
-    /// The state of the disks of each running VM that has an entry in [`HostStoragePlan::disks`].
+    /// The state of the disks of each running VM that has an entry in [`HostStoragePlan::disks`] or uses more
+    /// than its original root disk.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disks: BTreeMap<VmId, GuestDisks>,
     /// The state of the mirrors.
@@ -75,6 +81,12 @@ pub struct GuestDisks {
     pub epoch: Epoch,
     /// The disks that the instance has open, each with the epoch with which it was opened.
     pub open: BTreeMap<DiskId, Epoch>,
+    /// The root disk, if the host can tell its location.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root: Option<Disk>,
+    /// The disks that the instance is about to open, or has opened but may not use yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub attaching: BTreeSet<DiskId>,
     /// The disks that could not be attached or detached, each with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failures: BTreeMap<DiskId, String>,

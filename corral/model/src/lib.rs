@@ -57,8 +57,8 @@ pub use catalog::{
 pub use ceph::{CephAccess, CephKey, Monitor};
 pub use cidr::Cidr;
 pub use disk::{
-    AttachedDisk, Disk, DiskSource, ROOT_DEVICE, SharedExport, StorageNeeds, StoredSnapshot, Upload,
-    VolumeLocation,
+    AttachedDisk, Disk, DiskSource, MAX_DEVICE, ROOT_DEVICE, SharedExport, StorageNeeds, StoredSnapshot,
+    Upload, VolumeLocation,
 };
 pub use encryption::{EncryptionStage, Member, MemberEntry, TunnelPeer};
 pub use fencing::{Epoch, WriteGrant};
