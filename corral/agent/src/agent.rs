@@ -1,23 +1,27 @@
 //! The control loop of a host's agent. It observes the host's VMs, decides what to change, reports their
 //! state and applies the changes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corral_model::{
-    Destination, Epoch, Facts, Host, HostId, HostPlan, HostReport, NetworkFacts, NetworkId, Nic, Transaction,
-    Versioned, VmId, Volume, World, ZoneId, path,
+    AttachedDisk, Destination, DiskId, Epoch, Facts, Host, HostId, HostPlan, HostReport, MigrationRole,
+    NetworkFacts, NetworkId, Nic, ROOT_DEVICE, StorageFacts, Transaction, Versioned, Vm, VmAllocation, VmId,
+    World, ZoneId, path,
 };
-use corral_planner::host::{Decision, HostAction, ObservedHost, reconcile, volumes};
+use corral_planner::host::{Decision, HostAction, ObservedHost, planned_disks, reconcile, update_access};
 use corral_store::{StateCache, Store};
 use tokio::time::sleep;
 
 use crate::compute::{CALL_RETRY_DELAY, Call, ComputeReconciler, TransferTasks};
+use crate::disk_fence::NoCeph;
 use crate::drivers::Drivers;
 use crate::error::Error;
-use crate::guest::GuestSpec;
+use crate::guest::{GuestDisk, GuestSpec, Purpose};
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
 use crate::storage::{Images, StorageReconciler};
@@ -84,14 +88,16 @@ impl Agent {
         }
         let wants_address = setup.wants_address;
         facts.network = Some(NetworkFacts { wants_address, ..setup.network.facts(&backend).await });
+        facts.storage =
+            Some(StorageFacts { ceph_problem: None, uefi_problem: hypervisor.uefi_problem().await });
         let migration_address =
             setup.address.and_then(|own| Some(SocketAddr::new(own.ip(), own.port().checked_add(1)?)));
         let mut storage = StorageReconciler::open(id, &setup.directory, disks, images)?;
         let tasks = setup.transfers.clone();
         let compute = ComputeReconciler::open(
-            hypervisor,
+            (hypervisor, Arc::new(NoCeph)),
             store.clone(),
-            zone,
+            (zone, id),
             &setup.directory,
             migration_address,
             tasks,
@@ -199,7 +205,7 @@ impl Agent {
     async fn observe(&mut self, plan: &HostPlan) -> Result<ObservedHost, Error> {
         let mut observed = self.compute.observe(plan, &self.reported, || self.storage.is_full()).await?;
         self.storage.observe(plan, &mut observed);
-        observed.volumes = volumes(&self.cache.world(), self.setup.id, plan, &observed.guests);
+        update_access(&self.cache.world(), self.setup.id, plan, &mut observed);
         Ok(observed)
     }
 
@@ -207,6 +213,7 @@ impl Agent {
         let mut decision = reconcile(plan, observed, &self.reported);
         decision.report.session = self.store.session().or(self.reported.session);
         decision.report.network = self.network.task.report(&self.reported.network);
+        decision.report.storage.outranked.extend(self.compute.outranked());
         decision
     }
 
@@ -246,6 +253,16 @@ impl Agent {
             HostAction::Resume(vm) => return Ok(self.compute.call(vm, Call::Resume)),
             HostAction::ShutDown(vm) => return Ok(self.compute.call(vm, Call::ShutDown)),
             HostAction::PowerOff(vm) => return Ok(self.compute.call(vm, Call::PowerOff)),
+            HostAction::Attach(vm, attached) => {
+                let Some(guest) = self.compute.ready_for_disk_change(vm) else { return Ok(false) };
+                let pool = attached.disk.location.pool().map(|pool| path::pool(self.setup.zone, pool));
+                let disk = self.storage.guest_disk(attached, &self.store.read(pool).await?);
+                self.compute.attach(plan, guest, attached.disk.id, disk);
+            }
+            HostAction::Detach(vm, disk) => {
+                let Some(guest) = self.compute.ready_for_disk_change(vm) else { return Ok(false) };
+                self.compute.detach(plan, guest, disk);
+            }
             HostAction::Restore(vm, order) => self.storage.restore(vm, order).await,
             HostAction::Erase(vm) => self.storage.erase(vm)?,
         }
@@ -256,9 +273,11 @@ impl Agent {
     /// then prepares the VM's storage and network. If preparation fails, the failure goes into the next
     /// status report and the result is `Ok(None)`. An `Err` stops the agent.
     async fn prepare(&mut self, plan: &HostPlan, vm: VmId, epoch: Epoch) -> Result<Option<GuestSpec>, Error> {
-        let (zone, pool) = (self.setup.zone, plan.guests.get(&vm).and_then(|guest| guest.pool));
+        let (zone, disks) = (self.setup.zone, planned_disks(plan, self.setup.id, vm));
+        let pools: BTreeSet<_> = disks.iter().filter_map(|attached| attached.disk.location.pool()).collect();
         let paths = [path::vm(zone, vm), path::allocation(zone, vm)].into_iter();
-        let records = self.store.read(paths.chain(pool.map(|pool| path::pool(zone, pool)))).await?;
+        let records =
+            self.store.read(paths.chain(pools.into_iter().map(|pool| path::pool(zone, pool)))).await?;
         self.compute.record_attempt(plan, vm, epoch)?;
         let prepared = self.prepare_devices(&records, plan, vm, epoch).await;
         Ok(prepared.inspect_err(|error| self.compute.record_failed_start(vm, epoch, error)).ok())
@@ -273,8 +292,7 @@ impl Agent {
     ) -> Result<GuestSpec, Error> {
         let (spec, allocation) =
             records.vms.spec(vm).zip(records.vms.status(vm)).ok_or_else(Error::records_gone)?;
-        let disk =
-            self.storage.prepare_volume(&Volume::root(vm, spec, Some(allocation)), epoch, records).await?;
+        let (disks, purposes) = self.prepare_disks(records, plan, vm, (spec, allocation)).await?;
         if self.compute.is_real() {
             self.storage.prepare_files(vm, spec)?;
         }
@@ -290,9 +308,55 @@ impl Agent {
             ));
         }
         let nics = self.network.prepare_nics(planned, self.compute.has_guests()).await?;
-        let guest = GuestSpec { vm, name: spec.name.clone(), epoch, size: spec.size, lease, nics, disk };
+        let guest = GuestSpec {
+            vm,
+            name: spec.name.clone(),
+            epoch,
+            size: spec.size,
+            lease,
+            nics,
+            disks,
+            purposes,
+            uefi: spec.uefi,
+        };
         self.network.prepare(&guest, plan, self.compute.has_guests()).await?;
         Ok(guest)
+    }
+
+    /// Returns the disks of a VM that is about to start or arrive, and the reasons for opening them. Creates the
+    /// root disk if it is local and new.
+    async fn prepare_disks(
+        &mut self,
+        records: &World,
+        plan: &HostPlan,
+        vm: VmId,
+        (spec, allocation): (&Vm, &VmAllocation),
+    ) -> Result<(Vec<GuestDisk>, BTreeMap<DiskId, Purpose>), Error> {
+        let is_incoming = plan.guests.get(&vm).is_some_and(|it| it.duty == Some(MigrationRole::Receive));
+        let may_be_new = !plan.storage.disks.contains_key(&vm) || plan.storage.new_roots.contains(&vm);
+        let (mut disks, mut purposes) = (Vec::new(), BTreeMap::new());
+        for attached in planned_disks(plan, self.setup.id, vm) {
+            let AttachedDisk { disk, device, .. } = attached;
+            if is_incoming {
+                let source = allocation.disks.iter().find(|source| source.disk == disk);
+                purposes.extend(source.map(|source| (disk.id, Purpose::Receive { source: source.epoch })));
+            } else if device == ROOT_DEVICE && may_be_new {
+                purposes.insert(disk.id, Purpose::Create(spec.template));
+                if disk.location.pool().is_none() && disk.id == DiskId::root_of(vm) {
+                    self.storage.create_root(vm, spec.template, spec.size.disk_mib).await?;
+                }
+            }
+            disks.push(self.storage.guest_disk(attached, records)?);
+        }
+        if is_incoming
+            && disks.iter().any(|it| it.is_on_ceph() && !purposes.contains_key(&it.attached.disk.id))
+        {
+            // Without the source's epoch, the claim would fence the running VM.
+            return Err(Error::Migration(
+                "the VM's disks changed while its migration was being prepared".into(),
+            ));
+        }
+        Ok((disks, purposes))
     }
 
     /// Waits for the next event that the agent must handle, for at most `timeout`. Events are: a cluster
@@ -311,7 +375,7 @@ impl Agent {
                 () = &mut timeout => return Ok(()),
             }
             let plan = self.plan();
-            observed.volumes = volumes(&self.cache.world(), self.setup.id, &plan, &observed.guests);
+            update_access(&self.cache.world(), self.setup.id, &plan, &mut observed);
             let decision = self.decide(&plan, &observed);
             let has_actions = !decision.actions.is_empty() || !self.compute.outdated_nics(&plan).is_empty();
             if has_actions || decision.report != self.reported.record {

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use corral_model::{DiskId, Epoch};
+
 /// An error from an operation on this host.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -64,6 +66,20 @@ pub enum Error {
     /// An image cannot be obtained or used.
     #[error("{0}")]
     Image(String),
+    /// An operation on a disk or storage pool failed.
+    #[error("{0}")]
+    Storage(String),
+    /// A later VM instance or operation has claimed a Ceph disk.
+    #[error("the Ceph disk {disk} has been claimed with the higher epoch {epoch}")]
+    Outranked {
+        /// The disk.
+        disk: DiskId,
+        /// The highest epoch in the disk's register.
+        epoch: Epoch,
+    },
+    /// The address of the QEMU that has opened a Ceph disk cannot be determined, so it could not be fenced.
+    #[error("{0}")]
+    UnknownWriter(String),
 }
 
 impl Error {

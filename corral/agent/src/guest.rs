@@ -1,9 +1,13 @@
 //! Types that describe a running VM. They are shared by the agent's compute, storage and network code.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use corral_model::{Epoch, Lease, NetworkId, NicId, Size, VmId};
+use corral_model::{
+    AttachedDisk, CephAccess, DiskId, Epoch, Instance, Lease, NetworkId, NicId, PoolId, Size, TemplateId,
+    VmId,
+};
 use serde::{Deserialize, Serialize};
 
 /// The parameters for one start of a VM.
@@ -18,7 +22,22 @@ pub(crate) struct GuestSpec {
     /// The VM's NICs in multi-host networks. If this is empty, the VM gets a single NIC in the host's local
     /// libvirt network.
     pub(crate) nics: Vec<GuestNic>,
-    pub(crate) disk: GuestDisk,
+    /// The VM's disks, the root disk first.
+    pub(crate) disks: Vec<GuestDisk>,
+    /// The reason for opening each disk, if it is not [`Purpose::Open`].
+    pub(crate) purposes: BTreeMap<DiskId, Purpose>,
+    /// Whether the VM boots with UEFI.
+    pub(crate) uefi: bool,
+}
+
+impl GuestSpec {
+    pub(crate) const fn instance(&self) -> Instance {
+        Instance { vm: self.vm, epoch: self.epoch }
+    }
+
+    pub(crate) fn uses_ceph(&self) -> bool {
+        self.disks.iter().any(GuestDisk::is_on_ceph)
+    }
 }
 
 /// The prefix of every tap device name that [`tap_name`] returns.
@@ -52,21 +71,60 @@ impl GuestNic {
     }
 }
 
-/// The way a VM accesses its root volume.
+/// A VM's disk, and the way in which this host reaches it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum GuestDisk {
-    /// A file on this host.
-    Local,
-    /// A volume in a storage pool, accessed over NBD at `address`. The export name `name` includes the VM
-    /// epoch and the host that may write to the volume.
-    Volume { address: SocketAddr, name: String },
+pub(crate) struct GuestDisk {
+    pub(crate) attached: AttachedDisk,
+    pub(crate) backend: DiskBackend,
 }
 
-/// The paths of a VM's files on this host.
+impl GuestDisk {
+    pub(crate) fn on_ceph(attached: AttachedDisk, pool: PoolId, access: CephAccess) -> Self {
+        Self { attached, backend: DiskBackend::Rbd { pool, access, image: rbd_image(attached.disk.id) } }
+    }
+
+    pub(crate) const fn is_on_ceph(&self) -> bool {
+        matches!(self.backend, DiskBackend::Rbd { .. })
+    }
+}
+
+/// The way in which QEMU reaches a disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum DiskBackend {
+    /// A qcow2 file on this host.
+    File(PathBuf),
+    /// A storage host's NBD export at `address`. `name` includes the epoch and the host that may write.
+    Nbd { address: SocketAddr, name: String },
+    /// An RBD image in a Ceph pool.
+    Rbd { pool: PoolId, access: CephAccess, image: String },
+}
+
+/// The prefix of every image name that [`rbd_image`] returns.
+pub(crate) const RBD_PREFIX: &str = "corral-";
+
+/// Returns the name of a disk's RBD image.
+pub(crate) fn rbd_image(disk: DiskId) -> String {
+    format!("{RBD_PREFIX}{disk}")
+}
+
+/// The reason why a host opens a Ceph disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A start or hot plug with an existing disk.
+    Open,
+    /// A start with a root disk that is cloned from the template if it does not exist.
+    Create(TemplateId),
+    /// An incoming live migration. The source's writer, which has this epoch, is not fenced.
+    Receive { source: Epoch },
+}
+
+/// Returns the path of a VM's UEFI variable store, which is next to its seed disk.
+pub(crate) fn nvram_file(seed: &Path) -> PathBuf {
+    seed.with_extension("nvram")
+}
+
+/// The paths of a VM's files on this host, other than its disks.
 pub(crate) struct GuestFiles {
-    /// The path of the VM's root disk image. Used only if the disk is stored on this host rather than in a
-    /// storage pool.
-    pub(crate) disk: PathBuf,
     /// The cloud-init seed disk.
     pub(crate) seed: PathBuf,
     /// The file that receives the VM's serial console output.
@@ -77,7 +135,8 @@ pub(crate) struct GuestFiles {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HostSpecifics {
     pub(crate) epoch: Epoch,
-    /// The NBD export name under which this host accesses the VM's root volume.
+    /// The NBD export name of the VM's original root disk. Only a destination with an earlier version of Corral
+    /// reads it.
     pub(crate) volume: String,
     pub(crate) seed: String,
     pub(crate) log: String,

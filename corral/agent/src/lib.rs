@@ -1,7 +1,8 @@
 //! The agents that run on each host and carry out the controller's decisions there.
 //!
 //! [`Agent::run`] observes its host, asks `corral-planner` for the next actions, reports to the ensemble and carries out the
-//! actions through three reconcilers. The reconcilers do not import each other; they exchange the types in `guest` and `wiring`.
+//! actions through three reconcilers. The reconcilers do not import each other; they exchange the types in `guest`,
+//! `wiring`, `disk_fence` and `live_disks`.
 //!
 //! | Module | Manages | Driver |
 //! |---|---|---|
@@ -16,9 +17,12 @@
 mod agent;
 mod compute;
 mod connection;
+mod disk_fence;
 mod drivers;
 mod error;
 mod guest;
+#[expect(dead_code, reason = "storage tasks use the handle")]
+mod live_disks;
 mod network;
 mod presence;
 mod saved;

@@ -1,16 +1,21 @@
 //! The XML descriptions of domains, networks and packet filters that Corral exchanges with libvirt.
 
+mod disks;
 mod element;
 mod nics;
 
 use std::path::Path;
 
+use corral_libvirt::Domain;
 use corral_model::{Epoch, Hypervisor, Lease, Network, VmId, ZoneId};
 
+pub(crate) use self::disks::{
+    DiskKind, DomainDisk, attached_disk, backup, ceph_secret, disk_target, domain_disks, hot_plugged_disk,
+};
 use self::element::{Element, element};
 pub(crate) use self::nics::nic_changes;
 use crate::error::Error;
-use crate::guest::{GuestDisk, GuestFiles, GuestNic, GuestSpec, HostSpecifics};
+use crate::guest::{GuestFiles, GuestSpec, HostSpecifics, nvram_file};
 
 /// The name of the libvirt network that VMs share. Its bridge has the same name.
 pub(crate) const NETWORK: &str = "corral0";
@@ -34,6 +39,11 @@ pub(crate) fn name(vm: VmId) -> String {
     format!("corral-{vm}")
 }
 
+/// Returns the handle of a VM's libvirt domain. libvirt finds a domain by its UUID.
+pub(crate) fn domain_of(vm: VmId) -> Domain {
+    Domain { name: name(vm), uuid: *vm.as_bytes(), id: -1 }
+}
+
 /// Returns the domain XML of a VM. Its metadata records the zone and the epoch.
 pub(crate) fn domain(
     guest: &GuestSpec,
@@ -54,10 +64,11 @@ pub(crate) fn domain(
         .attr("model", "virtio")
         .child(element("backend").attr("model", "random").text("/dev/urandom"));
     let devices = element("devices")
-        .child(root_disk(&guest.disk, &files.disk))
-        .child(seed_disk(&files.seed))
+        .children(guest.disks.iter().map(|disk| disks::device(disk, is_pc)))
+        .child(disks::seed(&files.seed))
         .children(guest.nics.is_empty().then(|| interface(guest.lease, is_filtered)))
         .children(nics::devices(&guest.nics, is_pc))
+        .children((1..=*disks::BUSES.end()).filter(|_| is_pc).map(pcie_port))
         .child(serial_port(&files.log))
         .child(rng)
         .children(is_pc.then(pc_devices).into_iter().flatten());
@@ -69,7 +80,7 @@ pub(crate) fn domain(
         .child(element("metadata").child(owner))
         .child(element("memory").attr("unit", "MiB").text(guest.size.memory_mib))
         .child(element("vcpu").text(guest.size.cpus))
-        .child(os(is_pc))
+        .child(os(is_pc, guest.uefi.then(|| nvram_file(&files.seed)).as_deref()))
         .child(element("features").children([element("acpi"), element("apic")]))
         .child(element("cpu").attr("mode", cpu))
         .child(element("on_poweroff").text("destroy"))
@@ -79,14 +90,39 @@ pub(crate) fn domain(
         .to_string()
 }
 
-fn os(is_pc: bool) -> Element {
+/// Returns the `os` element. A VM with an `nvram` file boots with UEFI, for which libvirt chooses the firmware
+/// and creates the file.
+fn os(is_pc: bool, nvram: Option<&Path>) -> Element {
     let kind = element("type").text("hvm");
     if !is_pc {
         return element("os").child(kind);
     }
-    element("os")
-        .child(kind.attr("arch", "x86_64").attr("machine", "q35"))
-        .child(element("bios").attr("useserial", "yes"))
+    let os = element("os").child(kind.attr("arch", "x86_64").attr("machine", "q35"));
+    let Some(nvram) = nvram else { return os.child(element("bios").attr("useserial", "yes")) };
+    // Secure Boot would refuse unsigned boot loaders, and its keys could not be changed for good.
+    let feature = element("feature").attr("enabled", "no").attr("name", "secure-boot");
+    os.attr("firmware", "efi")
+        .child(element("firmware").child(feature))
+        .child(element("nvram").text(nvram.display()))
+}
+
+/// Returns whether libvirt's domain capabilities list UEFI firmware that works without Secure Boot.
+pub(crate) fn has_uefi(capabilities: &str) -> bool {
+    let lists = |parent: &Element, name, wanted| {
+        let mut values = parent
+            .find("enum")
+            .filter(|it| it.attribute("name") == Some(name))
+            .flat_map(|it| it.find("value"));
+        values.any(|value| value.text_content() == Some(wanted))
+    };
+    let is_usable =
+        |os: &Element| lists(os, "firmware", "efi") && os.find("loader").any(|it| lists(it, "secure", "no"));
+    Element::parse(capabilities).is_some_and(|root| root.find("os").any(is_usable))
+}
+
+/// Returns a PCIe port. Each device needs its own, and ports cannot be added to a running VM.
+fn pcie_port(index: u8) -> Element {
+    element("controller").attr("type", "pci").attr("index", index).attr("model", "pcie-root-port")
 }
 
 /// Returns the domain XML elements for a video card and a panic device. The video card is needed because boot
@@ -105,38 +141,6 @@ fn pc_devices() -> [Element; 2] {
         element("video").child(element("model").attr("type", "vga")).child(address),
         element("panic").attr("model", "isa"),
     ]
-}
-
-/// Returns the domain XML element for a VM's root disk. If the disk is in a storage pool that becomes
-/// unreachable, the VM pauses until the pool is back.
-fn root_disk(location: &GuestDisk, file: &Path) -> Element {
-    let driver = element("driver").attr("name", "qemu");
-    let (kind, driver, source) = match location {
-        GuestDisk::Local => {
-            ("file", driver.attr("type", "qcow2"), element("source").attr("file", file.display()))
-        }
-        GuestDisk::Volume { address, name } => {
-            let host = element("host").attr("name", address.ip()).attr("port", address.port());
-            let driver = driver
-                .attr("type", "raw")
-                .attr("cache", "none")
-                .attr("error_policy", "stop")
-                .attr("rerror_policy", "stop");
-            ("network", driver, element("source").attr("protocol", "nbd").attr("name", name).child(host))
-        }
-    };
-    disk(kind, driver.attr("discard", "unmap"), source, "vda")
-}
-
-/// The read-only disk from which cloud-init reads its configuration.
-fn seed_disk(file: &Path) -> Element {
-    let driver = element("driver").attr("name", "qemu").attr("type", "raw");
-    disk("file", driver, element("source").attr("file", file.display()), "vdb").child(element("readonly"))
-}
-
-fn disk(kind: &str, driver: Element, source: Element, device: &str) -> Element {
-    let target = element("target").attr("dev", device).attr("bus", "virtio");
-    element("disk").attr("type", kind).attr("device", "disk").children([driver, source, target])
 }
 
 fn interface(lease: Lease, is_filtered: bool) -> Element {
@@ -158,23 +162,22 @@ fn serial_port(log: &Path) -> Element {
         .child(element("target").attr("port", 0))
 }
 
-/// Rewrites the domain XML of a running VM for the destination host of a live migration, replacing the epoch,
-/// export name and file paths in `old` with those in `new`.
+/// Rewrites the domain XML of a running VM for the destination host of a live migration. The epoch and file
+/// paths in `old` are replaced with those in `new`, and the disks and NICs with those of `guest`.
 ///
 /// If `is_filtered` is false, the destination cannot apply Corral's anti-spoofing packet filter, so the
-/// reference to it is removed. If the VM's networks span hosts, `nics` are its NICs.
+/// reference to it is removed.
 pub(crate) fn for_destination(
     description: &str,
     old: &HostSpecifics,
     new: &HostSpecifics,
     is_filtered: bool,
-    nics: &[GuestNic],
+    guest: &GuestSpec,
 ) -> Result<String, Error> {
     let mut domain = Element::parse(description)
         .ok_or_else(|| Error::Migration("libvirt's description of the VM is not valid XML".into()))?;
     for (name, old, new) in [
         ("epoch", &old.epoch.to_string(), &new.epoch.to_string()),
-        ("name", &old.volume, &new.volume),
         ("file", &old.seed, &new.seed),
         ("path", &old.log, &new.log),
     ] {
@@ -184,11 +187,15 @@ pub(crate) fn for_destination(
             )));
         }
     }
+    disks::replace_sources(&mut domain, guest.vm, &guest.disks)?;
+    for nvram in domain.find_mut("os").flat_map(|os| os.find_mut("nvram")) {
+        nvram.set_text(nvram_file(new.seed.as_ref()).display());
+    }
     if !is_filtered {
         domain.remove("filterref", |reference| reference.attribute("filter") == Some(FILTER));
     }
-    if !nics.is_empty() {
-        nics::leave_libvirt_network(&mut domain, nics);
+    if !guest.nics.is_empty() {
+        nics::leave_libvirt_network(&mut domain, &guest.nics);
     }
     Ok(domain.to_string())
 }
@@ -301,9 +308,15 @@ pub(crate) fn is_open(description: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use corral_model::Size;
+    use corral_model::{
+        AttachedDisk, CephAccess, CephKey, Disk, DiskId, Monitor, PoolId, Size, VolumeId, VolumeLocation,
+    };
 
+    use super::*;
+    use crate::guest::{DiskBackend, GuestDisk};
+
+    const VM: VmId = VmId::from_bytes([2; 16]);
+    const POOL: PoolId = PoolId::from_bytes([0xcc; 16]);
     const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
     const LEASE: Lease = Lease(std::net::Ipv4Addr::new(10, 77, 0, 9));
 
@@ -312,19 +325,45 @@ mod tests {
         HostSpecifics { epoch: Epoch(epoch.into()), volume, seed, log }
     }
 
-    fn sample_domain(epoch: u8, is_filtered: bool) -> String {
-        let HostSpecifics { epoch, volume, seed, log } = specifics(epoch);
-        let guest = GuestSpec {
-            vm: VmId::from_bytes([2; 16]),
+    fn attached(device: u8, epoch: u8) -> AttachedDisk {
+        let disk = Disk { id: DiskId::from_bytes([2 + device; 16]), location: VolumeLocation::Pool(POOL) };
+        let volume = VolumeId::from_bytes([2 + device * 16; 16]);
+        AttachedDisk { volume, device, disk, size_mib: 100, epoch: Epoch(epoch.into()) }
+    }
+
+    /// Returns a UEFI VM with a root disk on a storage host, a local disk and a Ceph disk.
+    fn sample_guest(epoch: u8) -> GuestSpec {
+        let [root, local, ceph] = [0, 1, 14].map(|device| attached(device, epoch));
+        let name = format!("{}@{epoch}.host", root.disk.id);
+        let monitors = [("mon1", None), ("10.0.0.2", Some(3300))]
+            .map(|(host, port)| Monitor { host: host.into(), port });
+        let key = CephKey::new("c2VjcmV0".into());
+        let access = CephAccess { monitors: monitors.into(), pool: "vms".into(), user: "corral".into(), key };
+        let file = format!("/data{epoch}/{}.qcow2", local.disk.id);
+        GuestSpec {
+            vm: VM,
             name: "a<b>&'\"\u{7}".into(),
-            epoch,
+            epoch: root.epoch,
             size: Size { cpus: 1, mhz: 500, memory_mib: 128, disk_mib: 100 },
             lease: LEASE,
             nics: Vec::new(),
-            disk: GuestDisk::Volume { address: ([10, 0, 0, 9], 8094).into(), name: volume },
-        };
-        let files = GuestFiles { disk: "/local".into(), seed: seed.into(), log: log.into() };
-        domain(&guest, ZONE, Hypervisor::Qemu, &files, is_filtered)
+            disks: vec![
+                GuestDisk {
+                    attached: root,
+                    backend: DiskBackend::Nbd { address: ([10, 0, 0, 9], 8094).into(), name },
+                },
+                GuestDisk { attached: local, backend: DiskBackend::File(file.into()) },
+                GuestDisk::on_ceph(ceph, POOL, access),
+            ],
+            purposes: [].into(),
+            uefi: true,
+        }
+    }
+
+    fn sample_domain(epoch: u8, is_filtered: bool) -> String {
+        let HostSpecifics { seed, log, .. } = specifics(epoch);
+        let files = GuestFiles { seed: seed.into(), log: log.into() };
+        domain(&sample_guest(epoch), ZONE, Hypervisor::Qemu, &files, is_filtered)
     }
 
     #[test]
@@ -336,25 +375,71 @@ mod tests {
     }
 
     #[test]
-    fn domain_xml_refers_to_a_storage_pool_volume_by_its_nbd_export_name() {
-        let xml = sample_domain(7, true);
-        assert!(
-            xml.contains(r#"<source protocol="nbd" name="web@7"><host name="10.0.0.9" port="8094"/>"#),
-            "{xml}"
-        );
-        assert!(xml.contains(r#" error_policy="stop""#) && !xml.contains("/local"), "{xml}");
+    fn domain_xml_names_each_kind_of_disk_and_never_contains_the_ceph_key() {
+        let xml = sample_domain(7, true).replace('"', "'");
+        for expected in [
+            format!("<source protocol='nbd' name='{VM}@7.host'><host name='10.0.0.9' port='8094'/>"),
+            format!(
+                "name='vms/corral-{}'><host name='mon1'/><host name='10.0.0.2' port='3300'/>",
+                attached(14, 7).disk.id
+            ),
+            format!("<auth username='corral'><secret type='ceph' uuid='{POOL}'/></auth>"),
+            "<target dev='vdc' bus='virtio'/><serial>12121212121212121212</serial>".into(),
+            "<address type='pci' domain='0' bus='28' ".into(),
+            "<controller type='pci' index='28' ".into(),
+            "<nvram>/a&apos;b/seed@7.nvram</nvram>".into(),
+        ] {
+            assert!(xml.contains(&expected), "{expected} in {xml}");
+        }
+        assert_eq!(xml.matches(" error_policy='stop'").count(), 3);
+        assert!(!xml.contains("c2VjcmV0"), "{xml}");
     }
 
     #[test]
-    fn migration_rewrites_only_host_paths_epoch_and_network_filter_in_domain_xml() {
-        let offered = sample_domain(7, true).replace('"', "'");
+    fn disks_are_read_back_from_domain_xml_and_foreign_disks_are_ignored() {
+        let foreign = "<disk type='file'><source file='/x.qcow2'/><target dev='vdd'/><alias name='virtio-disk3'/></disk>";
+        let xml = sample_domain(7, true).replace("</devices>", &format!("{foreign}</devices>"));
+        let expected: Vec<_> = sample_guest(7).disks.iter().map(DomainDisk::of).collect();
+        assert_eq!(domain_disks(&xml, VM).unwrap(), expected);
+        assert!(attached_disk(&xml, VM, expected[1].id).unwrap().unwrap().contains("/data7/"));
+        assert_eq!(attached_disk(&xml, VM, DiskId::from_bytes([99; 16])).unwrap(), None);
+    }
+
+    #[test]
+    fn hot_plugged_disk_gets_its_own_port_only_if_the_vm_has_it() {
+        let disk = &sample_guest(7).disks[1];
+        assert!(hot_plugged_disk(&sample_domain(7, true), disk).unwrap().contains(r#"bus="15""#));
+        assert!(!hot_plugged_disk("<domain><devices/></domain>", disk).unwrap().contains("<address"));
+    }
+
+    #[test]
+    fn migration_rewrites_only_disks_host_paths_epoch_and_network_filter_in_domain_xml() {
+        let (offered, mut guest) = (sample_domain(7, true).replace('"', "'"), sample_guest(8));
+        let adapt = |old, is_filtered, guest: &_| {
+            for_destination(&offered, &specifics(old), &specifics(8), is_filtered, guest)
+        };
         for is_filtered in [true, false] {
-            let adapted = for_destination(&offered, &specifics(7), &specifics(8), is_filtered, &[]).unwrap();
-            assert_eq!(adapted, sample_domain(8, is_filtered));
+            assert_eq!(adapt(7, is_filtered, &guest).unwrap(), sample_domain(8, is_filtered));
         }
-        let error =
-            for_destination(&offered, &specifics(6), &specifics(8), true, &[]).unwrap_err().to_string();
-        assert!(error.contains("lacks epoch='6'"), "{error}");
+        let error = adapt(6, true, &guest).unwrap_err().to_string();
+        assert!(error.contains("epoch='6'"), "{error}");
+
+        guest.disks.push(GuestDisk { attached: attached(2, 8), backend: DiskBackend::File("/x".into()) });
+        assert!(adapt(7, true, &guest).is_err(), "the source lacks a disk");
+        guest.disks.truncate(2);
+        assert!(adapt(7, true, &guest).is_err(), "the source has a disk that the destination may not open");
+    }
+
+    #[test]
+    fn uefi_needs_firmware_that_works_without_secure_boot() {
+        let capabilities = |firmware, secure| {
+            format!(
+                "<domainCapabilities><os><enum name='firmware'><value>{firmware}</value></enum><loader>\
+                 <enum name='secure'><value>{secure}</value></enum></loader></os></domainCapabilities>"
+            )
+        };
+        assert!(has_uefi(&capabilities("efi", "no")));
+        assert!(!has_uefi(&capabilities("bios", "no")) && !has_uefi(&capabilities("efi", "yes")));
     }
 
     #[test]
@@ -377,6 +462,14 @@ mod tests {
     }
 
     proptest::proptest! {
+        #[test]
+        fn damaged_domain_xml_never_yields_more_disks(at in 0..4000_usize, text in "[ -~]{0,4}") {
+            let mut xml = sample_domain(7, true).replace('\u{fffd}', "");
+            let at = at % (xml.len() - 4);
+            xml.replace_range(at..at + text.len(), &text);
+            proptest::prop_assert!(domain_disks(&xml, VM).unwrap_or_default().len() <= 3);
+        }
+
         #[test]
         fn dns_names_round_trip(
             entries in proptest::collection::vec((proptest::num::u32::ANY, "\\PC{1,63}"), 0..8),

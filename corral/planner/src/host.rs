@@ -1,15 +1,19 @@
 //! The host agent's decision logic: computes the actions that bring a host into its desired state, and the
 //! status report that the agent writes.
 
+mod disks;
+
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Assignment, Departure, DesiredState, Destination, DiskId, Ending, Epoch, GuestReport, GuestState, HostId,
-    HostPlan, HostReport, MigrationRole, PoolEntry, Restoration, Restored, VmId, VolumeReport, VolumeState,
-    World, WriteGrant,
+    Assignment, AttachedDisk, Departure, DesiredState, Destination, DiskId, Ending, Epoch, GuestReport,
+    GuestState, HostId, HostPlan, HostReport, MigrationRole, Restoration, Restored, VmId, World,
 };
+
+use self::disks::DiskChange;
+pub use self::disks::{ObservedDisks, OpenDisk, OpenDisks, VolumeAccess, planned_disks};
 
 /// How long a guest may take to shut down before its VM is powered off, in milliseconds.
 pub const SHUTDOWN_TIMEOUT_MS: u64 = 60_000;
@@ -31,8 +35,10 @@ pub struct ObservedHost {
     pub failures: BTreeMap<VmId, (Epoch, String)>,
     /// The results of the disk restorations attempted on this host.
     pub restored: BTreeMap<VmId, Restored>,
-    /// For each VM with a volume in a storage pool, whether the VM may write to that volume.
+    /// Whether each VM may write to its disks. [`update_access`] sets this field.
     pub volumes: BTreeMap<VmId, VolumeAccess>,
+    /// The disks of the running VMs.
+    pub attached: ObservedDisks,
     /// The VMs that are being live-migrated to or from this host, with their migration destinations.
     pub transfers: BTreeMap<VmId, Destination>,
     /// The results of outgoing live migrations.
@@ -45,56 +51,20 @@ pub struct ObservedHost {
     pub troubles: BTreeMap<VmId, String>,
 }
 
-/// Whether the VM instance assigned to a host may write to the VM's volume in a storage pool.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VolumeAccess {
-    /// This VM instance may write to the volume.
-    Open,
-    /// This VM instance is the destination of a live migration. It may connect to the volume but must stay
-    /// paused.
-    Standby,
-    /// The storage pool has not yet reported whether this VM instance has write access or is fenced off.
-    Unknown,
-    /// This VM instance is fenced off and can never write again. The volume belongs to a newer instance or to
-    /// none.
-    Fenced,
-}
-
-/// Returns each VM's access to its volume in a storage pool. Covers the VMs assigned to `host` in `plan`, and
-/// the unassigned `guests` that run there.
-pub fn volumes(
-    world: &World,
-    host: HostId,
-    plan: &HostPlan,
-    guests: &BTreeMap<VmId, Guest>,
-) -> BTreeMap<VmId, VolumeAccess> {
-    let access = |vm, epoch, pool: &PoolEntry| {
-        let report = pool.report.as_ref().and_then(|report| report.volumes.get(&DiskId::root_of(vm)))?;
-        Some(VolumeAccess::of(report, WriteGrant { epoch, host: Some(host) }))
-    };
-    let planned = plan.guests.iter().filter_map(|(&vm, assignment)| {
-        let pool = world.pools.get(&assignment.pool?)?;
-        Some((vm, access(vm, assignment.epoch, pool)?))
-    });
-    let strays = guests.iter().filter(|(vm, _)| !plan.guests.contains_key(vm));
-    let strays = strays.filter_map(|(&vm, guest)| {
-        let mut volumes = world.pools.values().filter_map(|pool| access(vm, guest.epoch, pool));
-        Some((vm, volumes.find(|volume| *volume == VolumeAccess::Open)?))
-    });
-    planned.chain(strays).collect()
-}
-
-impl VolumeAccess {
-    fn of(report: &VolumeReport, wanted: WriteGrant) -> Self {
-        if report.promise == wanted {
-            return if report.state == VolumeState::Open { Self::Open } else { Self::Unknown };
-        }
-        if report.beside == Some(wanted) {
-            return Self::Standby;
-        }
-        // A write grant that the pool failed to apply does not fence off earlier epochs.
-        let is_applied = !matches!(report.state, VolumeState::Failed(_));
-        if is_applied && !wanted.supersedes(&report.promise) { Self::Fenced } else { Self::Unknown }
+/// Updates `observed` with each VM's access to its disks, according to the storage hosts' reports in `world`.
+/// Covers the VMs assigned to `host` in `plan`, and the unassigned VMs that run there.
+pub fn update_access(world: &World, host: HostId, plan: &HostPlan, observed: &mut ObservedHost) {
+    let ObservedHost { guests, volumes, attached, .. } = observed;
+    attached.locate(world);
+    attached.granted.clear();
+    volumes.clear();
+    for (&vm, assignment) in &plan.guests {
+        let is_running = guests.get(&vm).is_some_and(|guest| guest.epoch == assignment.epoch);
+        volumes.insert(vm, attached.grant(world, host, plan, vm, is_running));
+    }
+    for (&vm, guest) in guests.iter().filter(|(vm, _)| !plan.guests.contains_key(vm)) {
+        let is_granted = attached.is_stray_granted(world, host, vm, guest.epoch);
+        volumes.extend(is_granted.then_some((vm, VolumeAccess::Open)));
     }
 }
 
@@ -145,6 +115,10 @@ pub enum HostAction {
     ShutDown(VmId),
     /// Powers the VM off.
     PowerOff(VmId),
+    /// Attaches a data disk to the running VM.
+    Attach(VmId, AttachedDisk),
+    /// Asks the guest to release a data disk.
+    Detach(VmId, DiskId),
     /// Replaces the VM's disk with a new one.
     Restore(VmId, Restoration),
     /// Deletes the VM's disk.
@@ -178,19 +152,44 @@ pub fn reconcile(plan: &HostPlan, observed: &ObservedHost, last_report: &HostRep
         let (act, state) = match (observed.transfers.get(&vm), guest, assignment.wish) {
             (Some(&to), _, _) => (transfer(vm, assignment, to), before.cloned()),
             (_, Some(guest), _) if guest.is_arrival => (arrival(vm, assignment, guest, observed), None),
-            (_, _, DesiredState::Run { .. }) => run(vm, assignment, guest, before, observed),
+            (_, _, DesiredState::Run { .. }) => run(vm, plan, assignment, guest, before, observed),
             (_, _, DesiredState::ShutDown | DesiredState::PowerOff) => stop(vm, assignment, guest, before),
             (_, _, DesiredState::Erase | DesiredState::Leave) => erase(vm, assignment, guest, observed),
         };
         let is_ready = guest.is_some_and(|guest| guest.epoch == assignment.epoch && !guest.is_arrival);
+        let is_attaching = observed.attached.attaching.get(&vm).is_some_and(|disks| !disks.is_empty());
         let act = act.or(match assignment.duty {
             Some(MigrationRole::Send(to))
-                if is_ready && departure.is_none() && !observed.transfers.contains_key(&vm) =>
+                if is_ready
+                    && !is_attaching
+                    && departure.is_none()
+                    && !observed.transfers.contains_key(&vm) =>
             {
                 Some(HostAction::Send { vm, from: assignment.epoch, to })
             }
             _ => None,
         });
+        let is_steady = is_ready
+            && !is_attaching
+            && guest.is_some_and(|guest| !guest.is_stuck)
+            && matches!(assignment.wish, DesiredState::Run { .. })
+            && (departure.is_some() || !matches!(assignment.duty, Some(MigrationRole::Send(_))))
+            && !observed.transfers.contains_key(&vm);
+        let act = act.or_else(|| match is_steady.then(|| observed.attached.next_change(plan, vm))?? {
+            DiskChange::Attach(disk) => Some(HostAction::Attach(vm, disk)),
+            DiskChange::Detach(disk) => Some(HostAction::Detach(vm, disk)),
+        });
+        let is_reported = |guest: &Guest| {
+            let state =
+                if observed.busy.contains(&vm) { last_report.guests.get(&vm) } else { state.as_ref() };
+            state == Some(&GuestReport { epoch: guest.epoch, state: GuestState::Running })
+        };
+        if let Some(guest) = guest.filter(is_reported) {
+            // The report is written before the action, so the controller knows of every disk that may be open.
+            let next = if let Some(HostAction::Attach(_, next)) = act { Some(next.disk.id) } else { None };
+            let disks = observed.attached.report(plan, vm, guest.epoch, next);
+            decision.report.storage.disks.extend(disks.map(|disks| (vm, disks)));
+        }
         // While a hypervisor call is in progress the VM may not have started yet, so repeat its previous
         // report.
         let state = if observed.busy.contains(&vm) { last_report.guests.get(&vm).cloned() } else { state };
@@ -216,6 +215,8 @@ pub fn reconcile(plan: &HostPlan, observed: &ObservedHost, last_report: &HostRep
             continue;
         }
         decision.report.strays.insert(vm, guest.epoch);
+        let disks = observed.attached.report(plan, vm, guest.epoch, None);
+        decision.report.storage.disks.extend(disks.map(|disks| (vm, disks)));
         let can_go_on = guest.is_stuck
             && !observed.busy.contains(&vm)
             && observed.volumes.get(&vm) == Some(&VolumeAccess::Open);
@@ -252,6 +253,7 @@ fn arrival(vm: VmId, wanted: &Assignment, guest: Guest, here: &ObservedHost) -> 
 
 fn run(
     vm: VmId,
+    plan: &HostPlan,
     wanted: &Assignment,
     guest: Option<Guest>,
     before: Option<&GuestReport>,
@@ -259,14 +261,14 @@ fn run(
 ) -> ActionAndReport {
     let epoch = wanted.epoch;
     let report_state = |state| Some(GuestReport { epoch, state });
-    let volume = match wanted.pool {
-        None => VolumeAccess::Open,
-        Some(_) => here.volumes.get(&vm).copied().unwrap_or(VolumeAccess::Unknown),
-    };
+    let assumed = if wanted.pool.is_some() { VolumeAccess::Unknown } else { VolumeAccess::Open };
+    let volume = here.volumes.get(&vm).copied().unwrap_or(assumed);
     match guest {
         Some(guest) if guest.epoch < epoch => {
-            // If the disk is in a storage pool, the old epoch has already lost access to it.
-            let abrupt = wanted.wish == (DesiredState::Run { abrupt: true }) || wanted.pool.is_some();
+            // If a disk is in a storage pool, the old epoch has already lost access to it.
+            let mut disks = plan.storage.disks.get(&vm).into_iter().flatten();
+            let is_pooled = wanted.pool.is_some() || disks.any(|it| it.disk.location.pool().is_some());
+            let abrupt = wanted.wish == (DesiredState::Run { abrupt: true }) || is_pooled;
             (Some(end(vm, guest, abrupt)), None)
         }
         Some(guest)
@@ -284,6 +286,7 @@ fn run(
         None => match ended(vm, epoch, before, here) {
             Some(state) => (None, report_state(state)),
             None => match wanted.duty {
+                None | Some(MigrationRole::Receive) if !here.attached.are_free(plan, vm) => (None, None),
                 None => ((volume == VolumeAccess::Open).then_some(HostAction::Start { vm, epoch }), None),
                 Some(MigrationRole::Receive) => {
                     ((volume == VolumeAccess::Standby).then_some(HostAction::Receive { vm, epoch }), None)

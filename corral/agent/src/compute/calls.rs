@@ -19,7 +19,7 @@ const CALL_OVERDUE_AFTER: Duration = Duration::from_secs(10);
 
 /// The maximum number of concurrent VM starts, not counting those that appear to hang. It is low because
 /// libvirt has only 20 worker threads for all its clients.
-const STARTS_MAX: usize = 4;
+pub(super) const STARTS_MAX: usize = 4;
 
 /// The result of a finished hypervisor call, such as a start or shutdown, with the VM that it was for.
 #[derive(Debug)]
@@ -38,6 +38,8 @@ pub(super) struct Calls {
     pending: BTreeMap<(VmId, Call), Instant>,
     /// The start time of each hypervisor call made within the last [`CALL_RETRY_DELAY`], used to delay repeats.
     recent: BTreeMap<(VmId, Epoch, Call), Instant>,
+    /// The VMs whose start does not count towards [`STARTS_MAX`], because it mostly waits for Ceph.
+    uncounted: BTreeSet<VmId>,
 }
 
 impl Calls {
@@ -54,7 +56,8 @@ impl Calls {
         let starts = self
             .pending
             .iter()
-            .filter(|((_, call), began)| *call == Call::Start && now - **began < CALL_OVERDUE_AFTER);
+            .filter(|((_, call), began)| *call == Call::Start && now - **began < CALL_OVERDUE_AFTER)
+            .filter(|((vm, _), _)| !self.uncounted.contains(vm));
         !is_blocked && !is_early && (call != Call::Start || starts.count() < STARTS_MAX)
     }
 
@@ -64,6 +67,11 @@ impl Calls {
         self.recent.insert((vm, epoch, call), now);
         self.pending.insert((vm, call), now);
         self.tasks.spawn(async move { CompletedCall { vm, epoch, call, result: work.await } });
+    }
+
+    /// Excludes a VM's pending start from the limit on concurrent starts.
+    pub(super) fn exempt(&mut self, vm: VmId) {
+        self.uncounted.insert(vm);
     }
 
     /// Returns the VMs that have a hypervisor call in progress.
@@ -104,7 +112,8 @@ impl Calls {
         // Tasks are cancelled only when `self` is dropped, so a join error is a panic.
         let returned = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.pending.remove(&(returned.vm, returned.call));
-        if returned.call == Call::UpdateNics && returned.result.is_ok() {
+        self.uncounted.remove(&returned.vm);
+        if matches!(returned.call, Call::UpdateNics | Call::ChangeDisk) && returned.result.is_ok() {
             // The next such call is a new change, not a retry.
             self.recent.remove(&(returned.vm, returned.epoch, returned.call));
         }

@@ -15,6 +15,7 @@ use super::transfers::TransferSide;
 use super::types::{Call, GuestEnd, RunningGuest, Work};
 use crate::error::Error;
 use crate::guest::{GuestFiles, GuestNic, GuestSpec, HostSpecifics};
+use crate::live_disks::{LiveDisks, define_secrets};
 use crate::wiring::Wiring;
 
 /// The hypervisor of this host.
@@ -65,6 +66,25 @@ impl HypervisorDriver {
             Self::Libvirt(libvirt) if self.is_real() => Some(Meter(libvirt.options.clone())),
             _ => None,
         }
+    }
+
+    /// Returns the libvirt driver if VMs run under QEMU.
+    pub(super) const fn qemu(&self) -> Option<&Libvirt> {
+        match self {
+            Self::Libvirt(libvirt) if libvirt.options.is_real() => Some(libvirt),
+            _ => None,
+        }
+    }
+
+    /// Returns a handle to the disks of running VMs, or `None` if the VMs are simulated.
+    #[expect(dead_code, reason = "storage tasks use the handle")]
+    pub(crate) fn live_disks(&self) -> Option<LiveDisks> {
+        self.qemu().map(|libvirt| LiveDisks::new(libvirt.options.clone(), libvirt.zone()))
+    }
+
+    /// Returns the reason why this host cannot boot VMs with UEFI, if there is one.
+    pub(crate) async fn uefi_problem(&self) -> Option<String> {
+        self.qemu()?.uefi_problem().await
     }
 
     /// Waits until a VM stops.
@@ -130,13 +150,15 @@ impl HypervisorDriver {
         Box::pin(async move { transfer.send(&options.connect().await?, own, options.kvm).await })
     }
 
-    /// Returns a future that receives a migrating VM on `address`.
+    /// Returns a future that receives a migrating VM on `address`. `register` runs once QEMU has opened the
+    /// VM's disks.
     pub(crate) fn receive(
         &self,
         transfer: Transfer,
         own: HostSpecifics,
         address: SocketAddr,
-        (nics, wiring): (Vec<GuestNic>, Wiring),
+        (spec, wiring): (GuestSpec, Wiring),
+        register: Work,
     ) -> Work {
         let Self::Libvirt(libvirt) = self else {
             if !has_namespace_guests() {
@@ -144,8 +166,8 @@ impl HypervisorDriver {
             }
             return Box::pin(async move {
                 let guest = NamespaceGuest { vm: transfer.vm, epoch: own.epoch };
-                guest.set_nics(&nics).await?;
-                wiring.connect_nics(&nics).await;
+                guest.set_nics(&spec.nics).await?;
+                wiring.connect_nics(&spec.nics).await;
                 let received = transfer.receive_simulated().await;
                 if received.is_err() {
                     guest.leave().await?;
@@ -155,7 +177,9 @@ impl HypervisorDriver {
         };
         let (options, is_filtered) = (libvirt.options.clone(), libvirt.is_filtered);
         Box::pin(async move {
-            transfer.receive(&options.connect().await?, &own, address, is_filtered, (&nics, &wiring)).await
+            let libvirt = options.connect().await?;
+            define_secrets(&libvirt, &spec.disks).await?;
+            transfer.receive(&libvirt, &own, address, is_filtered, (&spec, &wiring), register).await
         })
     }
 

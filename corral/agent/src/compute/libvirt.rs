@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corral_libvirt::{Connection, Domain, DomainEnd, DomainEvent, Pause, Refusal};
-use corral_model::{Ending, Epoch, Facts, Network, VmId};
+use corral_model::{Ending, Epoch, Facts, Network, VmId, ZoneId};
 use tokio::sync::mpsc;
 
 use super::types::{Call, GuestEnd, RunningGuest, Work};
@@ -137,10 +137,39 @@ impl Libvirt {
         }
     }
 
+    pub(super) const fn zone(&self) -> ZoneId {
+        self.network.zone
+    }
+
+    /// Returns the reason why this host cannot boot VMs with UEFI, if there is one.
+    pub(super) async fn uefi_problem(&self) -> Option<String> {
+        let kind = if self.options.kvm { "kvm" } else { "qemu" };
+        match self.connection.domain_capabilities("x86_64", "q35", kind).await {
+            Ok(capabilities) if xml::has_uefi(&capabilities) => None,
+            Ok(_) => Some(
+                "no UEFI firmware is installed; install the package ovmf or edk2-ovmf, then restart Corral"
+                    .into(),
+            ),
+            Err(error) => Some(format!("the installed firmware cannot be determined: {error}")),
+        }
+    }
+
+    /// Returns the disks in a VM's domain XML, or `None` if the VM no longer exists.
+    pub(super) async fn disks(&self, vm: VmId) -> Result<Option<Vec<xml::DomainDisk>>, Error> {
+        match self.connection.describe(&xml::domain_of(vm)).await {
+            Err(error) if error.is(Refusal::NO_DOMAIN) => Ok(None),
+            description => xml::domain_disks(&description?, vm).map(Some),
+        }
+    }
+
+    /// Returns the domain XML with which a VM starts on this host.
+    pub(super) fn description(&self, guest: &GuestSpec, files: &GuestFiles) -> String {
+        xml::domain(guest, self.network.zone, self.options.hypervisor(), files, self.is_filtered)
+    }
+
     /// Returns a future that starts a VM.
     pub(crate) fn start(&self, guest: &GuestSpec, files: &GuestFiles) -> Work {
-        let description =
-            xml::domain(guest, self.network.zone, self.options.hypervisor(), files, self.is_filtered);
+        let description = self.description(guest, files);
         let connection = self.connection_for_call();
         Box::pin(async move { Ok(connection.await?.create(&description).await.map(drop)?) })
     }
@@ -150,10 +179,11 @@ impl Libvirt {
         let connection = self.connection_for_call();
         Box::pin(async move {
             let connection = connection.await?;
-            // libvirt finds a domain by its UUID.
-            let domain = Domain { name: xml::name(vm), uuid: *vm.as_bytes(), id: -1 };
+            let domain = xml::domain_of(vm);
             let changed = match call {
-                Call::Start | Call::UpdateNics => unreachable!("the call to {call} has its own method"),
+                Call::Start | Call::UpdateNics | Call::ChangeDisk | Call::FinishOpening => {
+                    unreachable!("the call to {call} has its own method")
+                }
                 Call::Resume => connection.resume(&domain).await,
                 Call::ShutDown => connection.shut_down(&domain).await,
                 Call::PowerOff => connection.destroy(&domain).await,
@@ -170,7 +200,7 @@ impl Libvirt {
         let connection = self.connection_for_call();
         Box::pin(async move {
             let connection = connection.await?;
-            let domain = Domain { name: xml::name(vm), uuid: *vm.as_bytes(), id: -1 };
+            let domain = xml::domain_of(vm);
             let description = match connection.describe(&domain).await {
                 Err(error) if error.is(Refusal::NO_DOMAIN) => return Ok(()),
                 description => description?,
@@ -192,7 +222,9 @@ impl Libvirt {
     /// Returns a new libvirt connection for one call, so that a hung call cannot block others. libvirt's test
     /// driver gets the shared connection instead, because it never blocks and keeps its domains per
     /// connection.
-    fn connection_for_call(&self) -> impl Future<Output = Result<Arc<Connection>, Error>> + Send + use<> {
+    pub(super) fn connection_for_call(
+        &self,
+    ) -> impl Future<Output = Result<Arc<Connection>, Error>> + Send + use<> {
         let (options, shared) = (self.options.clone(), Arc::clone(&self.connection));
         async move { if options.test_node.is_some() { Ok(shared) } else { options.connect().await.map(Arc::new) } }
     }

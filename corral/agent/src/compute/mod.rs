@@ -1,7 +1,9 @@
 //! Compute: the reconciler for the VMs on this host, and the hypervisor drivers that it uses.
 
 mod calls;
+mod disks;
 mod driver;
+mod hot_plug;
 mod libvirt;
 mod meter;
 mod namespace_guests;
@@ -10,6 +12,7 @@ mod simulated;
 mod transfer;
 mod transfers;
 mod types;
+mod writers;
 
 pub(crate) use calls::CALL_RETRY_DELAY;
 pub(crate) use driver::HypervisorDriver;

@@ -3,24 +3,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corral_model::{
-    Departure, DesiredState, Destination, Ending, Epoch, GuestState, HostPlan, HostReport, MigrationRole,
-    NicId, VmId, ZoneId,
+    Departure, DesiredState, Destination, DiskId, Ending, Epoch, GuestState, HostId, HostPlan, HostReport,
+    Instance, MigrationRole, NicId, VmId, ZoneId,
 };
 use corral_planner::host::{Guest, ObservedHost};
 use corral_store::Store;
 use tokio::time::timeout;
 
 use super::calls::{Calls, CompletedCall};
+use super::disks::GuestDiskState;
 use super::driver::HypervisorDriver;
 use super::meter::Meter;
 use super::transfer::Transfer;
 use super::transfers::{FinishedTransfer, TransferSide, TransferTasks, Transfers};
 use super::types::{Call, GuestEnd, RunningGuest, Work};
+use super::writers::Writers;
+use crate::disk_fence::DiskFence;
 use crate::error::Error;
-use crate::guest::{GuestFiles, GuestNic, GuestSpec, HostSpecifics};
+use crate::guest::{GuestDisk, GuestFiles, GuestNic, GuestSpec, HostSpecifics};
 use crate::saved::Saved;
 use crate::wiring::Wiring;
 
@@ -48,6 +52,7 @@ pub(crate) struct ComputeReconciler {
     /// For each running VM, its epoch (start number) and its NICs, including any that are still being
     /// attached.
     nics: BTreeMap<VmId, (Epoch, BTreeSet<NicId>)>,
+    disks: GuestDiskState,
     calls: Calls,
     transfers: Transfers,
     /// The time of the first shutdown request for each VM.
@@ -63,13 +68,15 @@ impl ComputeReconciler {
     /// Creates the reconciler from the state saved in `directory`. First waits for any live migration tasks
     /// left by the previous agent to end.
     pub(crate) async fn open(
-        driver: HypervisorDriver,
+        (driver, fence): (HypervisorDriver, Arc<dyn DiskFence>),
         store: Store,
-        zone: ZoneId,
+        (zone, host): (ZoneId, HostId),
         directory: &Path,
         migration_address: Option<SocketAddr>,
         tasks: TransferTasks,
     ) -> Result<Self, Error> {
+        let transfers = Transfers::open(directory, tasks).await?;
+        let writers = Writers::open(directory, fence, store.clone(), zone)?;
         Ok(Self {
             driver,
             store,
@@ -78,8 +85,9 @@ impl ComputeReconciler {
             tried: Saved::open(directory.join("tried.json"))?,
             seen: BTreeMap::new(),
             nics: BTreeMap::new(),
+            disks: GuestDiskState::open(host, directory, writers)?,
             calls: Calls::default(),
-            transfers: Transfers::open(directory, tasks).await?,
+            transfers,
             shutdown_since: BTreeMap::new(),
             troubles: BTreeMap::new(),
             endings: BTreeMap::new(),
@@ -124,6 +132,8 @@ impl ComputeReconciler {
         self.await_end_events(plan, reported, &running).await;
         self.nics.retain(|vm, (epoch, _)| running.get(vm).is_some_and(|guest| guest.epoch == *epoch));
         self.shutdown_since.retain(|vm, _| running.contains_key(vm));
+        let attached = self.disks.observe(&self.driver, plan, &running, &busy).await?;
+        self.tidy_disks(plan, &running, &busy)?;
         let describe = |vm, guest: &RunningGuest| Guest {
             epoch: guest.epoch,
             shutdown_elapsed_ms: self.shutdown_since.get(vm).map(|since| since.elapsed().as_millis() as u64),
@@ -138,9 +148,47 @@ impl ComputeReconciler {
             tried: self.tried.clone(),
             transfers: self.transfers.in_progress(),
             departures: self.transfers.departures(),
-            busy,
+            busy: self.calls.busy(),
+            attached,
             ..ObservedHost::default()
         })
+    }
+
+    /// Continues the fencing protocol for the Ceph disks of the VMs that have no call or migration in progress.
+    fn tidy_disks(
+        &mut self,
+        plan: &HostPlan,
+        running: &BTreeMap<VmId, RunningGuest>,
+        busy: &BTreeSet<VmId>,
+    ) -> Result<(), Error> {
+        let (transfers, departures) = (self.transfers.in_progress(), self.transfers.departures());
+        let is_idle = |vm| !busy.contains(&vm) && !transfers.contains_key(&vm);
+        let ended_in_order = |Instance { vm, epoch }| {
+            self.endings.get(&vm) == Some(&(epoch, Ending::ShutDown))
+                || departures.get(&vm).is_some_and(|left| left.from == epoch && left.failure.is_none())
+        };
+        self.disks.tidy(plan, running, is_idle, ended_in_order)?;
+        let Some(libvirt) = self.driver.qemu() else { return Ok(()) };
+        for (&vm, &RunningGuest { epoch, .. }) in running.iter().filter(|(vm, _)| is_idle(**vm)) {
+            // Only the controller decides whether a migrated VM resumes.
+            if self.disks.is_unfinished(Instance { vm, epoch })
+                && !self.transfers.is_arrival(&vm)
+                && self.calls.allows(vm, epoch, Call::FinishOpening, Instant::now())
+            {
+                self.calls.begin(
+                    vm,
+                    epoch,
+                    Call::FinishOpening,
+                    self.disks.finish(libvirt, Instance { vm, epoch }),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the Ceph disks that this host could not claim, each with the highest epoch in its register.
+    pub(crate) fn outranked(&self) -> BTreeMap<DiskId, Epoch> {
+        self.disks.writers.outranked.lock().clone()
     }
 
     /// Waits until a VM stops or a hypervisor call or live migration ends, and records the event. This method
@@ -178,8 +226,37 @@ impl ComputeReconciler {
     pub(crate) fn start(&mut self, guest: &GuestSpec, files: &GuestFiles, wiring: &Wiring) {
         self.seen.insert(guest.vm, RunningGuest::of(guest.epoch));
         self.nics.insert(guest.vm, (guest.epoch, guest.nics.iter().map(|nic| nic.id).collect()));
-        let work = wired(self.driver.start(guest, files), guest.nics.clone(), wiring.clone());
+        let work =
+            wired(self.disks.start(&mut self.driver, guest, files), guest.nics.clone(), wiring.clone());
         self.calls.begin(guest.vm, guest.epoch, Call::Start, work);
+        if guest.uses_ceph() {
+            self.calls.exempt(guest.vm);
+        }
+    }
+
+    /// Returns a VM's running instance if a disk may be attached to it or detached from it now.
+    pub(crate) fn ready_for_disk_change(&self, vm: VmId) -> Option<Instance> {
+        let guest = Instance { vm, epoch: self.seen.get(&vm)?.epoch };
+        let is_allowed = self.calls.allows(vm, guest.epoch, Call::ChangeDisk, Instant::now());
+        (is_allowed && !self.disks.is_unfinished(guest)).then_some(guest)
+    }
+
+    /// Attaches the disk `id` to a running VM in the background. If `disk` is an error, reports that instead.
+    pub(crate) fn attach(
+        &mut self,
+        plan: &HostPlan,
+        guest: Instance,
+        id: DiskId,
+        disk: Result<GuestDisk, Error>,
+    ) {
+        let work = self.disks.attach(&self.driver, (plan, guest), id, disk);
+        self.calls.begin(guest.vm, guest.epoch, Call::ChangeDisk, work);
+    }
+
+    /// Detaches a disk from a running VM in the background.
+    pub(crate) fn detach(&mut self, plan: &HostPlan, guest: Instance, disk: DiskId) {
+        let work = self.disks.detach(&self.driver, (plan, guest), disk);
+        self.calls.begin(guest.vm, guest.epoch, Call::ChangeDisk, work);
     }
 
     /// Returns the running VMs whose NICs may differ from those that the controller has assigned, and that
@@ -225,6 +302,11 @@ impl ComputeReconciler {
         let Some(epoch) = epoch.filter(|epoch| self.calls.allows(vm, *epoch, call, Instant::now())) else {
             return false;
         };
+        match call {
+            Call::Resume if self.disks.is_unfinished(Instance { vm, epoch }) => return false,
+            Call::PowerOff => self.disks.writers.cancel_claim(vm),
+            _ => {}
+        }
         self.calls.begin(vm, epoch, call, self.driver.change(vm, call));
         true
     }
@@ -250,15 +332,17 @@ impl ComputeReconciler {
         guest: GuestSpec,
         wiring: &Wiring,
     ) -> Result<(), Error> {
-        let GuestSpec { vm, nics, .. } = guest;
+        let (vm, nics) = (guest.vm, guest.nics.clone());
+        let (claim, register) = self.disks.receive(&self.driver, &guest);
         self.transfers.begin(TransferSide { vm, from: None, to }, |wanted| {
             let transfer =
                 Transfer { store: self.store.clone(), zone: self.zone, vm, to, cancellation: wanted };
             match self.migration_address {
                 Some(address) => {
-                    let work = self.driver.receive(transfer, own, address, (nics.clone(), wiring.clone()));
+                    let work = self.driver.receive(transfer, own, address, (guest, wiring.clone()), register);
                     let wiring = wiring.clone();
                     Box::pin(async move {
+                        claim.await?;
                         wiring.await_networks(&nics).await?;
                         work.await
                     })
@@ -273,6 +357,7 @@ impl ComputeReconciler {
     }
 
     pub(crate) fn cancel_transfer(&mut self, vm: VmId) {
+        self.disks.writers.cancel_claim(vm);
         self.transfers.abort(vm);
     }
 
@@ -300,8 +385,14 @@ impl ComputeReconciler {
     ) -> BTreeMap<VmId, String> {
         let now = Instant::now();
         for (&vm, _) in self.seen.iter().filter(|(_, guest)| guest.has_disk_error) {
-            let cause = match plan.guests.get(&vm).and_then(|guest| guest.pool) {
-                None if is_disk_full() => "the disk of its host is full. The VM resumes when space is freed",
+            let disks =
+                || plan.storage.disks.get(&vm).into_iter().flatten().map(|it| it.disk.location.pool());
+            let root_pool = plan.guests.get(&vm).and_then(|guest| guest.pool);
+            let has_local = root_pool.is_none() || disks().any(|pool| pool.is_none());
+            let cause = match root_pool.or_else(|| disks().flatten().next()) {
+                _ if has_local && is_disk_full() => {
+                    "the disk of its host is full. The VM resumes when space is freed"
+                }
                 None => {
                     "its disk cannot be written. Check the file system and the disk quota on the VM's host"
                 }
@@ -313,7 +404,12 @@ impl ComputeReconciler {
         }
         self.troubles.retain(|vm, (_, at)| self.seen.contains_key(vm) && now - *at < PROBLEM_REPORT_DURATION);
         let recorded = self.troubles.iter().map(|(&vm, (text, _))| (vm, text.clone()));
-        recorded.chain(self.calls.overdue(now)).collect()
+        let overdue = self.calls.overdue(now).map(|(vm, text)| {
+            let waiting =
+                "The host is waiting for Ceph to prepare the VM's disks. If this lasts, check Ceph's health.";
+            (vm, if self.disks.writers.is_claiming(vm) { waiting.into() } else { text })
+        });
+        recorded.chain(overdue).collect()
     }
 
     /// Waits for the hypervisor's stop events for VMs that should be running, but have disappeared since the
@@ -334,8 +430,10 @@ impl ComputeReconciler {
                 let should_run =
                     assignment.is_some_and(|assignment| matches!(assignment.wish, DesiredState::Run { .. }));
                 let has_migrated = |left: &Departure| left.failure.is_none() && left.from == guest.epoch;
+                // The writer of a Ceph disk is blocklisted unless its guest is known to have shut down.
+                let has_writer = this.disks.writers.of(Instance { vm: *vm, epoch: guest.epoch }).is_some();
                 is_gone
-                    && should_run
+                    && (should_run || has_writer)
                     && !this.transfers.departures().get(vm).is_some_and(has_migrated)
                     && !this.endings.contains_key(vm)
             })
@@ -355,6 +453,9 @@ impl ComputeReconciler {
     }
 
     fn record_call(&mut self, CompletedCall { vm, epoch, call, result }: CompletedCall) {
+        if call == Call::ChangeDisk {
+            return self.disks.record_change(vm, &result);
+        }
         let Err(error) = result else { return };
         if call == Call::Start {
             return self.record_failed_start(vm, epoch, &error);

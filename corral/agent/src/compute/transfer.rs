@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use corral_libvirt::{Connection, Cookie, Domain, Offer};
+use corral_libvirt::{Connection, Cookie, Offer};
 use corral_model::{Destination, VmId, ZoneId, path};
 use corral_store::Store;
 use serde::de::DeserializeOwned;
@@ -19,8 +19,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::types::Work;
 use crate::error::Error;
-use crate::guest::{GuestNic, HostSpecifics};
+use crate::guest::{GuestSpec, HostSpecifics};
 use crate::wiring::Wiring;
 use crate::xml;
 
@@ -75,7 +76,7 @@ impl Transfer {
         belongings: HostSpecifics,
         kvm: bool,
     ) -> Result<(), Error> {
-        let domain = &Domain { name: xml::name(self.vm), uuid: *self.vm.as_bytes(), id: -1 };
+        let domain = &xml::domain_of(self.vm);
         let is_live = kvm || libvirt.version().await? >= LIVE_EMULATION_MIN_VERSION;
         let Offer { xml, cookie } =
             self.with_timeout_or_cancel(BEGIN_TIMEOUT, "libvirt", libvirt.begin_migration(domain)).await??;
@@ -106,22 +107,24 @@ impl Transfer {
     }
 
     /// Receives a live-migrating VM, listening for its memory on `address`. The VM stays paused. Its
-    /// anti-spoofing network filter is removed unless `is_filtered` is set. The taps of `nics` are attached
+    /// anti-spoofing network filter is removed unless `is_filtered` is set. The taps of its NICs are attached
     /// before the memory is sent, so that only forwarding and filter tables need to change when this host
-    /// takes over the VM.
+    /// takes over the VM. `register` fences its Ceph disks at that time too, while the source still runs.
     pub(crate) async fn receive(
         &self,
         libvirt: &Connection,
         own: &HostSpecifics,
         address: SocketAddr,
         is_filtered: bool,
-        (nics, wiring): (&[GuestNic], &Wiring),
+        (guest, wiring): (&GuestSpec, &Wiring),
+        register: Work,
     ) -> Result<(), Error> {
         let offered: OfferMessage = self.await_message("offer", BEGIN_TIMEOUT).await?;
-        let xml = xml::for_destination(&offered.xml, &offered.belongings, own, is_filtered, nics)?;
+        let xml = xml::for_destination(&offered.xml, &offered.belongings, own, is_filtered, guest)?;
         let cookie =
             libvirt.prepare_migration(&Offer { xml, cookie: Cookie(offered.cookie) }, address).await?;
-        wiring.connect_nics(nics).await;
+        self.with_timeout_or_cancel(BEGIN_TIMEOUT, "Ceph", register).await??;
+        wiring.connect_nics(&guest.nics).await;
         let sent =
             self.exchange("ready", &ReadyMessage { address, cookie: cookie.0 }, "sent", SEND_TIMEOUT).await?;
         let finished = libvirt.finish_migration(&xml::name(self.vm), &Cookie(sent)).await?;

@@ -40,6 +40,10 @@ pub(crate) enum Call {
     PowerOff,
     /// Attaches and detaches NICs.
     UpdateNics,
+    /// Attaches or detaches a disk.
+    ChangeDisk,
+    /// Completes a start or attach that was interrupted while the VM was paused.
+    FinishOpening,
 }
 
 impl fmt::Display for Call {
@@ -50,6 +54,8 @@ impl fmt::Display for Call {
             Self::ShutDown => "shut down the VM",
             Self::PowerOff => "power off the VM",
             Self::UpdateNics => "change the VM's NICs",
+            Self::ChangeDisk => "attach or detach a disk",
+            Self::FinishOpening => "open the VM's Ceph disks",
         })
     }
 }

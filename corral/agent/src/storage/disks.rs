@@ -78,6 +78,11 @@ impl Disks {
         self.directory.join(format!("{}/{volume}.qcow2", self.disks))
     }
 
+    /// Returns whether the disk files are real images, and not placeholders for simulated VMs.
+    pub(crate) const fn is_real(&self) -> bool {
+        self.is_real
+    }
+
     /// Returns the path of a VM's serial console log.
     pub fn log(&self, vm: VmId) -> PathBuf {
         self.directory.join(format!("logs/{vm}.log"))

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use corral_model::{
-    DiskId, Epoch, HostId, HostPlan, HostReport, Restoration, Restored, Vm, VmId, Volume, World, WriteGrant,
+    AttachedDisk, Disk, DiskId, Epoch, HostId, HostPlan, HostReport, Restoration, Restored, TemplateId, Vm,
+    VmId, World, WriteGrant,
 };
 use corral_planner::host::ObservedHost;
 
@@ -13,7 +14,7 @@ use super::exports::volume_name;
 use super::images::Images;
 use super::own_disks::LocalDisks;
 use crate::error::Error;
-use crate::guest::{GuestDisk, GuestFiles, HostSpecifics};
+use crate::guest::{DiskBackend, GuestDisk, GuestFiles, HostSpecifics, nvram_file};
 
 #[derive(Debug)]
 pub(crate) struct StorageReconciler {
@@ -49,42 +50,64 @@ impl StorageReconciler {
         self.disks.is_full()
     }
 
-    /// Prepares a volume for the VM run numbered `epoch`, and returns how the VM accesses it: as a local file
-    /// or an NBD export. A local volume is created if it is new. For a volume in a storage pool, `records`
-    /// must contain that pool's record.
-    pub(crate) async fn prepare_volume(
+    /// Creates a VM's original root disk on this host from `template`, unless it exists or has existed.
+    pub(crate) async fn create_root(
         &mut self,
-        volume: &Volume,
-        epoch: Epoch,
-        records: &World,
-    ) -> Result<GuestDisk, Error> {
-        let ((vm, _), template) = volume.attached.zip(volume.template).ok_or_else(Error::records_gone)?;
-        let disk = DiskId::root_of(vm);
-        if let Some(pool) = volume.pool() {
-            let address = records.pools.spec(pool).and_then(|pool| pool.address.parse().ok());
-            let address = address.ok_or_else(Error::records_gone)?;
-            return Ok(GuestDisk::Volume { address, name: self.export_name(disk, epoch) });
-        }
+        vm: VmId,
+        template: TemplateId,
+        size_mib: u64,
+    ) -> Result<(), Error> {
         if self.own_disks.is_new(vm)? {
             self.images.obtain(template).await?;
-            self.disks.create(disk, template, volume.size_mib).await?;
+            self.disks.create(DiskId::root_of(vm), template, size_mib).await?;
             self.own_disks.record_created(vm)?;
         }
-        Ok(GuestDisk::Local)
+        Ok(())
     }
 
-    /// Writes the seed disk and prepares the serial log of a VM that runs under QEMU.
+    /// Returns how a VM on this host reaches an existing disk. For a disk in a storage pool, `records` must
+    /// contain that pool's record.
+    pub(crate) fn guest_disk(&self, attached: AttachedDisk, records: &World) -> Result<GuestDisk, Error> {
+        let Disk { id, location } = attached.disk;
+        let Some(pool) = location.pool() else {
+            let file = self.disks.disk(id);
+            if self.disks.is_real() && !file.try_exists().map_err(Error::file("checking for", &file))? {
+                return Err(Error::Missing(file));
+            }
+            return Ok(GuestDisk { attached, backend: DiskBackend::File(file) });
+        };
+        let record = records.pools.spec(pool).ok_or_else(Error::records_gone)?;
+        if let Some(access) = &record.ceph {
+            return Ok(GuestDisk::on_ceph(attached, pool, access.clone()));
+        }
+        let address = record.address.parse().map_err(|_| Error::records_gone())?;
+        Ok(GuestDisk {
+            attached,
+            backend: DiskBackend::Nbd { address, name: self.export_name(id, attached.epoch) },
+        })
+    }
+
+    /// Writes the seed disk, prepares the serial log and resets the UEFI variables of a VM that runs under QEMU.
     pub(crate) fn prepare_files(&self, id: VmId, vm: &Vm) -> Result<(), Error> {
         self.disks.write_seed(id, &vm.name, &vm.seed)?;
+        self.remove_nvram(id)?;
         self.disks.prepare_log(id)
     }
 
-    pub(crate) fn files(&self, vm: VmId) -> GuestFiles {
-        GuestFiles {
-            disk: self.disks.disk(DiskId::root_of(vm)),
-            seed: self.disks.seed(vm),
-            log: self.disks.log(vm),
+    /// Deletes a VM's UEFI variables. libvirt creates the file again with the firmware's defaults, so that the VM
+    /// boots in the same way on every host.
+    fn remove_nvram(&self, vm: VmId) -> Result<(), Error> {
+        let file = nvram_file(&self.disks.seed(vm));
+        match std::fs::remove_file(&file) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(Error::file("removing", file)(error))
+            }
+            _ => Ok(()),
         }
+    }
+
+    pub(crate) fn files(&self, vm: VmId) -> GuestFiles {
+        GuestFiles { seed: self.disks.seed(vm), log: self.disks.log(vm) }
     }
 
     pub(crate) fn host_specifics(&self, vm: VmId, epoch: Epoch) -> HostSpecifics {
@@ -107,6 +130,7 @@ impl StorageReconciler {
 
     /// Deletes a VM's local root volume, seed disk and serial log.
     pub(crate) fn erase(&mut self, vm: VmId) -> Result<(), Error> {
+        self.remove_nvram(vm)?;
         self.own_disks.erase(vm)
     }
 

@@ -46,6 +46,11 @@ impl Element {
         self
     }
 
+    /// Replaces the content with `text`.
+    pub(super) fn set_text(&mut self, text: impl Display) {
+        self.content = vec![Node::Text(printable(text))];
+    }
+
     pub(super) fn child(self, child: Self) -> Self {
         self.children([child])
     }

@@ -13,17 +13,13 @@ use crate::guest::{GuestNic, TAP_PREFIX};
 /// restart.
 const EXTRA_BUSES: RangeInclusive<u8> = 8..=14;
 
-/// Returns the XML elements for the network interfaces of a new libvirt domain. If `is_pc` is set, also
-/// returns PCIe ports for hot-plugging more NICs.
+/// Returns the XML elements for the network interfaces of a new libvirt domain. If `is_pc` is set,
+/// additional NICs get their own PCIe ports.
 pub(super) fn devices(nics: &[GuestNic], is_pc: bool) -> Vec<Element> {
     let Some((first, others)) = nics.split_first() else { return Vec::new() };
-    let port = |index| {
-        element("controller").attr("type", "pci").attr("index", index).attr("model", "pcie-root-port")
-    };
     let mut buses = EXTRA_BUSES.filter(|_| is_pc);
     let mut devices = vec![interface(first, None)];
     devices.extend(others.iter().map(|nic| interface(nic, buses.next())));
-    devices.extend((1..=*EXTRA_BUSES.end()).filter(|_| is_pc).map(port));
     devices
 }
 
@@ -97,7 +93,7 @@ pub(crate) fn nic_changes(description: &str, nics: &[GuestNic]) -> Result<NicCha
     let used: BTreeSet<_> = devices("interface").filter_map(bus).collect();
     let ports =
         devices("controller").filter(|controller| controller.attribute("model") == Some("pcie-root-port"));
-    // A VM that started on libvirt's network lacks these ports. libvirt then uses the one spare port that it added.
+    // A VM that an earlier version started may lack these ports. libvirt then uses the one spare port that it added.
     let mut free = ports
         .filter_map(|port| port.attribute("index")?.parse().ok())
         .filter(|index| EXTRA_BUSES.contains(index) && !used.contains(index));
@@ -130,7 +126,9 @@ mod tests {
     }
 
     fn domain(nics: &[GuestNic]) -> String {
-        let xml = element("domain").child(element("devices").children(devices(nics, true))).to_string();
+        let devices =
+            element("devices").children(devices(nics, true)).children(EXTRA_BUSES.map(crate::xml::pcie_port));
+        let xml = element("domain").child(devices).to_string();
         xml.replace("bus=\"", "bus=\"0x")
     }
 

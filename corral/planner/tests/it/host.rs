@@ -7,7 +7,7 @@ use corral_model::{
     Departure, Destination, DiskId, Ending, Epoch, HostId, HostReport, PoolId, Restored, VmId, World,
     WriteGrant,
 };
-use corral_planner::host::{Guest, HostAction, ObservedHost, SHUTDOWN_TIMEOUT_MS, reconcile, volumes};
+use corral_planner::host::{Guest, HostAction, ObservedHost, SHUTDOWN_TIMEOUT_MS, reconcile, update_access};
 
 use crate::disks::{Boot, DiskLocation, ModelPool, Oracle};
 use crate::networks::agent::{Kernel, ModelNetworking};
@@ -74,8 +74,7 @@ impl ModelHost {
         let plan = &self.view.hosts[&id].plan.as_ref().expect("the plan was created during setup").record;
         let mut guests: BTreeMap<_, _> = self.running.iter().map(|(&vm, guest)| (vm, guest.guest)).collect();
         guests.extend(self.hanging.iter().map(|(&vm, &(_, guest))| (vm, guest)));
-        let here = ObservedHost {
-            volumes: volumes(&self.excerpts(id), id, plan, &guests),
+        let mut here = ObservedHost {
             transfers: self.transfers.iter().map(|(&vm, transfer)| (vm, transfer.to)).collect(),
             departures: self.departures.clone(),
             guests,
@@ -86,7 +85,9 @@ impl ModelHost {
             restored: self.restored.clone(),
             busy: self.hanging.keys().copied().collect(),
             troubles: self.hanging.keys().map(|&vm| (vm, "It hangs.".into())).collect(),
+            ..ObservedHost::default()
         };
+        update_access(&self.excerpts(id), id, plan, &mut here);
         let mut decision = reconcile(plan, &here, last_report);
         decision.report.session = Some(self.session);
         decision.report.network.clone_from(&last_report.network);
@@ -211,6 +212,7 @@ impl ModelHost {
                 }
                 self.restored.insert(vm, order.result(failure));
             }
+            HostAction::Attach(..) | HostAction::Detach(..) => panic!("no VM has a data disk: {act:?}"),
             HostAction::Erase(vm) => assert!(!self.running.contains_key(&vm) && self.disks.remove(&vm)),
         }
     }

@@ -1,0 +1,245 @@
+//! The progress of each VM instance through the fencing protocol for its Ceph disks.
+//!
+//! A claim is saved before QEMU opens the disk, and is marked as registered only when the disk is safe to use.
+//! A restarted agent therefore knows which guests it must not resume.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use corral_model::{AttachedDisk, DiskId, Epoch, Instance, VmId, ZoneId, path};
+use corral_store::Store;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::disk_fence::{Claim, DiskFence, Pending, Purpose};
+use crate::error::Error;
+use crate::guest::GuestDisk;
+use crate::saved::Saved;
+
+/// How far a disk has come in the fencing protocol.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stage {
+    /// QEMU may open the disk, but the guest must not run with it.
+    Claimed(Claim),
+    /// The guest may use the disk.
+    Registered(Claim),
+    /// The entries of earlier epochs have been removed too.
+    Settled,
+}
+
+/// The Ceph disks of one VM instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Writer {
+    pub(super) epoch: Epoch,
+    /// Whether the agent has paused the guest to open a disk, and must resume it.
+    pub(super) is_suspended: bool,
+    pub(super) disks: BTreeMap<DiskId, (AttachedDisk, Stage)>,
+}
+
+impl Writer {
+    /// Returns the disks that have been claimed but not registered.
+    pub(super) fn unregistered(&self) -> impl Iterator<Item = DiskId> {
+        self.disks.iter().filter(|(_, (_, stage))| matches!(stage, Stage::Claimed(_))).map(|(&id, _)| id)
+    }
+}
+
+/// A handle to the [`Writer`] of each VM on this host.
+#[derive(Clone, Debug)]
+pub(super) struct Writers {
+    fence: Arc<dyn DiskFence>,
+    store: Store,
+    zone: ZoneId,
+    saved: Arc<Mutex<Saved<BTreeMap<VmId, Writer>>>>,
+    /// The VMs with a release in progress. A release must end before the next claim, which may reuse the epoch.
+    releasing: watch::Sender<BTreeSet<VmId>>,
+    /// The VMs that are waiting for a claim. Removing a VM cancels its claim.
+    claiming: watch::Sender<BTreeSet<VmId>>,
+    /// The disks that a higher epoch has claimed, with that epoch.
+    pub(super) outranked: Arc<Mutex<BTreeMap<DiskId, Epoch>>>,
+}
+
+impl Writers {
+    pub(super) fn open(
+        directory: &Path,
+        fence: Arc<dyn DiskFence>,
+        store: Store,
+        zone: ZoneId,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            fence,
+            store,
+            zone,
+            saved: Arc::new(Mutex::new(Saved::open(directory.join("writers.json"))?)),
+            releasing: watch::Sender::default(),
+            claiming: watch::Sender::default(),
+            outranked: Arc::default(),
+        })
+    }
+
+    pub(super) fn all(&self) -> BTreeMap<VmId, Writer> {
+        self.saved.lock().clone()
+    }
+
+    pub(super) fn of(&self, guest: Instance) -> Option<Writer> {
+        self.saved.lock().get(&guest.vm).filter(|writer| writer.epoch == guest.epoch).cloned()
+    }
+
+    /// Changes the record of a VM instance, which replaces that of any other instance of the VM.
+    pub(super) fn change(&self, guest: Instance, change: impl FnOnce(&mut Writer)) -> Result<(), Error> {
+        self.saved.lock().change(|all| {
+            let known = all.remove(&guest.vm).filter(|writer| writer.epoch == guest.epoch);
+            let mut writer = known.unwrap_or_else(|| Writer { epoch: guest.epoch, ..Writer::default() });
+            change(&mut writer);
+            all.extend((writer.is_suspended || !writer.disks.is_empty()).then_some((guest.vm, writer)));
+        })
+    }
+
+    pub(super) fn is_claiming(&self, vm: VmId) -> bool {
+        self.claiming.borrow().contains(&vm)
+    }
+
+    pub(super) fn cancel_claim(&self, vm: VmId) {
+        self.claiming.send_if_modified(|all| all.remove(&vm));
+    }
+
+    /// Returns a future that claims the Ceph disks among `disks`, and saves the claims.
+    pub(super) fn claim(&self, guest: Instance, disks: Vec<(GuestDisk, Purpose)>) -> Pending<()> {
+        let this = self.clone();
+        let claiming = Member::of(&self.claiming, guest.vm);
+        Box::pin(async move {
+            let claims = async {
+                let _ = this.releasing.subscribe().wait_for(|all| !all.contains(&guest.vm)).await;
+                let steps = disks.iter().filter(|(disk, _)| disk.is_on_ceph());
+                let steps = steps.map(|(disk, purpose)| (disk.attached, this.fence.claim(disk, *purpose)));
+                this.join(steps.collect()).await
+            };
+            let claims = tokio::select! {
+                claims = claims => claims?,
+                () = claiming.removed() => return Err(Error::Storage("the VM was powered off".into())),
+            };
+            this.change(guest, |writer| {
+                let claims = claims.into_iter().map(|(it, claim)| (it.disk.id, (it, Stage::Claimed(claim))));
+                writer.disks.extend(claims);
+            })
+        })
+    }
+
+    /// Registers the claimed disks for which `is_open` holds. QEMU must have them open, with the guest paused.
+    pub(super) async fn register(
+        &self,
+        guest: Instance,
+        is_open: impl Fn(DiskId) -> bool,
+    ) -> Result<(), Error> {
+        let mut steps = Vec::new();
+        for (id, (attached, stage)) in self.of(guest).unwrap_or_default().disks {
+            if let (Stage::Claimed(claim), true) = (stage, is_open(id)) {
+                steps.push((attached, self.fence.register(&self.look_up(attached).await?, &claim)));
+            }
+        }
+        let registered = self.join(steps).await?;
+        self.change(guest, |writer| {
+            for (attached, ()) in registered {
+                if let Some((_, stage)) = writer.disks.get_mut(&attached.disk.id)
+                    && let Stage::Claimed(claim) = stage
+                {
+                    *stage = Stage::Registered(claim.clone());
+                }
+            }
+        })
+    }
+
+    /// Returns a future that performs the last step for a disk. A failure only leaves old entries in the
+    /// register, which the next start removes.
+    pub(super) fn settle(&self, attached: AttachedDisk, claim: Claim) -> impl Future<Output = ()> + use<> {
+        let this = self.clone();
+        async move {
+            let settled = async { this.fence.settle(&this.look_up(attached).await?, &claim).await };
+            if let Err(error) = settled.await {
+                tracing::warn!(disk = %attached.disk.id, %error, "failed to remove old writers of a Ceph disk");
+            }
+        }
+    }
+
+    /// Returns a future that releases disks that QEMU has closed, and then forgets them. Returns `None` while
+    /// another release of the VM is in progress. After a failure, the next start fences the old writer.
+    pub(super) fn release(
+        &self,
+        guest: Instance,
+        disks: Vec<AttachedDisk>,
+        in_order: bool,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        if self.releasing.borrow().contains(&guest.vm) {
+            return None;
+        }
+        let (this, releasing) = (self.clone(), Member::of(&self.releasing, guest.vm));
+        Some(async move {
+            let mut steps = JoinSet::new();
+            for &attached in &disks {
+                let this = this.clone();
+                steps
+                    .spawn(async move { this.fence.release(&this.look_up(attached).await?, in_order).await });
+            }
+            let forget = |writer: &mut Writer| {
+                writer.disks.retain(|_, (attached, _)| !disks.contains(attached));
+                writer.is_suspended &= !writer.disks.is_empty();
+            };
+            let mut results = steps.join_all().await;
+            results.extend(this.of(guest).map(|_| this.change(guest, forget)));
+            for error in results.into_iter().filter_map(Result::err) {
+                tracing::warn!(vm = %guest.vm, %error, "failed to release a Ceph disk");
+            }
+            drop(releasing);
+        })
+    }
+
+    /// Reads the pool's record, because the key is never saved on the host.
+    async fn look_up(&self, attached: AttachedDisk) -> Result<GuestDisk, Error> {
+        let pool = attached.disk.location.pool().ok_or_else(Error::records_gone)?;
+        let records = self.store.read([path::pool(self.zone, pool)]).await?;
+        let access = records.pools.spec(pool).and_then(|pool| pool.ceph.clone());
+        Ok(GuestDisk::on_ceph(attached, pool, access.ok_or_else(Error::records_gone)?))
+    }
+
+    /// Runs one step for several disks at once, until all have succeeded or one has failed.
+    async fn join<T: Send + 'static>(
+        &self,
+        steps: Vec<(AttachedDisk, Pending<T>)>,
+    ) -> Result<Vec<(AttachedDisk, T)>, Error> {
+        let mut tasks: JoinSet<_> =
+            steps.into_iter().map(|(attached, step)| async move { (attached, step.await) }).collect();
+        let mut results = Vec::new();
+        while let Some(joined) = tasks.join_next().await {
+            let (attached, result) = joined.map_err(|error| Error::Storage(error.to_string()))?;
+            if let Err(Error::Outranked { disk, epoch }) = result {
+                self.outranked.lock().insert(disk, epoch);
+            }
+            results.push((attached, result?));
+        }
+        Ok(results)
+    }
+}
+
+/// Keeps a VM in a shared set until it is dropped.
+struct Member(watch::Sender<BTreeSet<VmId>>, VmId);
+
+impl Member {
+    fn of(set: &watch::Sender<BTreeSet<VmId>>, vm: VmId) -> Self {
+        set.send_if_modified(|all| all.insert(vm));
+        Self(set.clone(), vm)
+    }
+
+    /// Waits until other code has removed the VM from the set.
+    async fn removed(&self) {
+        let _ = self.0.subscribe().wait_for(|all| !all.contains(&self.1)).await;
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.0.send_if_modified(|all| all.remove(&self.1));
+    }
+}

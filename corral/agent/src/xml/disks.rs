@@ -1,0 +1,217 @@
+//! The libvirt XML for a VM's disks.
+
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use corral_model::{DiskId, Epoch, MAX_DEVICE, PoolId, ROOT_DEVICE, VmId, VolumeId};
+
+use super::element::{Element, element};
+use crate::error::Error;
+use crate::guest::{DiskBackend, GuestDisk, RBD_PREFIX};
+
+/// The PCI buses of the data disks, one for each device number. They follow the buses of the NICs.
+pub(super) const BUSES: RangeInclusive<u8> = 15..=14 + MAX_DEVICE;
+
+/// The number of characters of a serial number that a virtio disk passes to the guest.
+const SERIAL_LENGTH: usize = 20;
+
+/// The prefix that libvirt requires for device aliases. A data disk's alias contains its volume's id.
+const ALIAS_PREFIX: &str = "ua-";
+
+/// Returns the name by which libvirt identifies the disk with this device number. `vdb` is the seed disk.
+pub(crate) fn disk_target(device: u8) -> String {
+    let index = if device == ROOT_DEVICE { 0 } else { device.min(MAX_DEVICE) + 1 };
+    format!("vd{}", char::from(b'a' + index))
+}
+
+/// Returns the element for a root or data disk. If `has_port` is set, a data disk gets the PCIe port of its
+/// device number, so that its address is the same after a hot plug and after a restart.
+///
+/// An I/O error pauses the VM until the storage is usable again.
+pub(super) fn device(disk: &GuestDisk, has_port: bool) -> Element {
+    let (volume, number) = (disk.attached.volume, disk.attached.device);
+    let is_data = number != ROOT_DEVICE;
+    let serial: String = volume.to_string().chars().filter(|&it| it != '-').take(SERIAL_LENGTH).collect();
+    let address = element("address")
+        .attr("type", "pci")
+        .attr("domain", 0)
+        .attr("bus", BUSES.start().saturating_add(number) - 1)
+        .attr("slot", 0)
+        .attr("function", 0);
+    storage(&disk.backend)
+        .child(target(&disk_target(number)))
+        .child(element("serial").text(serial))
+        .children(is_data.then(|| element("alias").attr("name", format_args!("{ALIAS_PREFIX}{volume}"))))
+        .children((is_data && has_port).then_some(address))
+}
+
+/// Returns a `disk` element that has only a driver and a source.
+fn storage(backend: &DiskBackend) -> Element {
+    let driver = element("driver").attr("name", "qemu");
+    let driver = match backend {
+        DiskBackend::File(_) => driver.attr("type", "qcow2"),
+        DiskBackend::Nbd { .. } | DiskBackend::Rbd { .. } => driver.attr("type", "raw").attr("cache", "none"),
+    };
+    let driver = driver.attr("error_policy", "stop").attr("rerror_policy", "stop").attr("discard", "unmap");
+    let (kind, source) = match backend {
+        DiskBackend::File(file) => ("file", element("source").attr("file", file.display())),
+        DiskBackend::Nbd { address, name } => {
+            let host = element("host").attr("name", address.ip()).attr("port", address.port());
+            ("network", element("source").attr("protocol", "nbd").attr("name", name).child(host))
+        }
+        DiskBackend::Rbd { pool, access, image } => {
+            let hosts = access.monitors.iter().map(|monitor| {
+                let host = element("host").attr("name", &monitor.host);
+                monitor.port.into_iter().fold(host, |host, port| host.attr("port", port))
+            });
+            let secret = element("secret").attr("type", "ceph").attr("uuid", pool);
+            let auth = element("auth").attr("username", &access.user).child(secret);
+            let source = element("source")
+                .attr("protocol", "rbd")
+                .attr("name", format_args!("{}/{image}", access.pool));
+            ("network", source.children(hosts).child(auth))
+        }
+    };
+    element("disk").attr("type", kind).attr("device", "disk").children([driver, source])
+}
+
+fn target(name: &str) -> Element {
+    element("target").attr("dev", name).attr("bus", "virtio")
+}
+
+/// The read-only disk from which cloud-init reads its configuration.
+pub(super) fn seed(file: &Path) -> Element {
+    element("disk").attr("type", "file").attr("device", "disk").children([
+        element("driver").attr("name", "qemu").attr("type", "raw"),
+        element("source").attr("file", file.display()),
+        target("vdb"),
+        element("readonly"),
+    ])
+}
+
+/// Returns the XML of the secret that holds a Ceph pool's key. libvirt keeps the key only in memory, and never
+/// reveals it.
+pub(crate) fn ceph_secret(pool: PoolId) -> String {
+    let usage =
+        element("usage").attr("type", "ceph").child(element("name").text(format_args!("corral-{pool}")));
+    let secret = element("secret").attr("ephemeral", "yes").attr("private", "yes");
+    secret.child(element("uuid").text(pool)).child(usage).to_string()
+}
+
+/// Returns the XML of a backup that copies one disk to the qcow2 file `file`. libvirt skips the other disks.
+pub(crate) fn backup(device: u8, file: &Path) -> String {
+    let disk = element("disk")
+        .attr("name", disk_target(device))
+        .attr("backup", "yes")
+        .attr("type", "file")
+        .child(element("target").attr("file", file.display()))
+        .child(element("driver").attr("type", "qcow2"));
+    element("domainbackup").attr("mode", "push").child(element("disks").child(disk)).to_string()
+}
+
+/// Returns the XML with which `disk` is attached to the running domain that `description` describes.
+pub(crate) fn hot_plugged_disk(description: &str, disk: &GuestDisk) -> Result<String, Error> {
+    let domain = parse(description)?;
+    let last = BUSES.end().to_string();
+    let mut controllers = domain.find("devices").flat_map(|devices| devices.find("controller"));
+    // A VM that an earlier version of Corral started has only the one spare port that libvirt adds.
+    let has_port = controllers
+        .any(|it| it.attribute("model") == Some("pcie-root-port") && it.attribute("index") == Some(&last));
+    Ok(device(disk, has_port).to_string())
+}
+
+/// The kind of storage behind a disk in a domain's XML.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DiskKind {
+    File,
+    /// An NBD export, opened with this epoch.
+    Nbd(Epoch),
+    /// An image in this Ceph pool.
+    Rbd(PoolId),
+}
+
+/// A root or data disk in a domain's XML.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DomainDisk {
+    pub(crate) device: u8,
+    pub(crate) volume: VolumeId,
+    pub(crate) id: DiskId,
+    pub(crate) kind: DiskKind,
+}
+
+impl DomainDisk {
+    /// Returns the entry that `disk` gets in a domain's XML.
+    pub(crate) const fn of(disk: &GuestDisk) -> Self {
+        let kind = match disk.backend {
+            DiskBackend::File(_) => DiskKind::File,
+            DiskBackend::Nbd { .. } => DiskKind::Nbd(disk.attached.epoch),
+            DiskBackend::Rbd { pool, .. } => DiskKind::Rbd(pool),
+        };
+        Self { device: disk.attached.device, volume: disk.attached.volume, id: disk.attached.disk.id, kind }
+    }
+
+    /// Reads a `disk` element. Returns `None` for the seed disk, and for disks that Corral did not attach.
+    fn read(disk: &Element, vm: VmId) -> Option<Self> {
+        let name = disk.find("target").next()?.attribute("dev")?;
+        let device = (ROOT_DEVICE..=MAX_DEVICE).find(|&device| disk_target(device) == name)?;
+        let volume = match device {
+            ROOT_DEVICE => VolumeId::root_of(vm),
+            _ => disk.find("alias").next()?.attribute("name")?.strip_prefix(ALIAS_PREFIX)?.parse().ok()?,
+        };
+        let source = disk.find("source").next()?;
+        let (id, kind) = match source.attribute("protocol") {
+            None => (Path::new(source.attribute("file")?).file_stem()?.to_str()?, DiskKind::File),
+            Some("nbd") => {
+                let (id, grant) = source.attribute("name")?.split_once('@')?;
+                (id, DiskKind::Nbd(Epoch(grant.split('.').next()?.parse().ok()?)))
+            }
+            Some(_) => {
+                let secret = source.find("auth").chain(disk.find("auth")).next()?.find("secret").next()?;
+                let image = source.attribute("name")?.rsplit('/').next()?;
+                (image.strip_prefix(RBD_PREFIX)?, DiskKind::Rbd(secret.attribute("uuid")?.parse().ok()?))
+            }
+        };
+        Some(Self { device, volume, id: id.parse().ok()?, kind })
+    }
+}
+
+fn parse(description: &str) -> Result<Element, Error> {
+    Element::parse(description)
+        .ok_or_else(|| Error::Storage("libvirt's description of the VM is not valid XML".into()))
+}
+
+fn all(domain: &Element) -> impl Iterator<Item = &Element> {
+    domain.find("devices").flat_map(|devices| devices.find("disk"))
+}
+
+/// Returns the root and data disks in the XML of a VM's domain.
+pub(crate) fn domain_disks(description: &str, vm: VmId) -> Result<Vec<DomainDisk>, Error> {
+    Ok(all(&parse(description)?).filter_map(|disk| DomainDisk::read(disk, vm)).collect())
+}
+
+/// Returns the XML with which a disk is detached, or `None` if the domain does not have the disk.
+pub(crate) fn attached_disk(description: &str, vm: VmId, id: DiskId) -> Result<Option<String>, Error> {
+    let is_it = |disk: &&Element| DomainDisk::read(disk, vm).is_some_and(|disk| disk.id == id);
+    Ok(all(&parse(description)?).find(is_it).map(Element::to_string))
+}
+
+/// Points the disks of a migrating domain at `disks`, which are the same volumes as the destination host reaches
+/// them. The devices that the guest sees stay the same.
+pub(super) fn replace_sources(domain: &mut Element, vm: VmId, disks: &[GuestDisk]) -> Result<(), Error> {
+    let changed = || {
+        Error::Migration(
+            "the VM's disks differ from its volumes, because a volume is still being attached or detached"
+                .into(),
+        )
+    };
+    let mut replaced = 0;
+    for old in domain.find_mut("devices").flat_map(|devices| devices.find_mut("disk")) {
+        let Some(DomainDisk { device, volume, .. }) = DomainDisk::read(old, vm) else { continue };
+        let is_same = |new: &&GuestDisk| (new.attached.device, new.attached.volume) == (device, volume);
+        let new = disks.iter().find(is_same).ok_or_else(changed)?;
+        let kept = ["target", "serial", "boot", "alias", "address"];
+        *old = storage(&new.backend).children(kept.into_iter().flat_map(|name| old.find(name).cloned()));
+        replaced += 1;
+    }
+    if replaced == disks.len() { Ok(()) } else { Err(changed()) }
+}
