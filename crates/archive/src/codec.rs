@@ -60,6 +60,15 @@ pub(crate) fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Appends a length-prefixed field whose contents `put` appends.
+pub(crate) fn put_sized_with(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
+    put_len(out, 0);
+    let start = out.len();
+    put(out);
+    let len = (out.len() - start) as u32;
+    out[start - 4..start].copy_from_slice(&len.to_be_bytes());
+}
+
 pub(crate) fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }

@@ -185,7 +185,11 @@ pub fn seal(recipients: &[Recipient], plain: &[u8]) -> Result<Vec<u8>> {
 /// Compresses `plain`, and encrypts it if there are recipients.
 pub(crate) fn pack(plain: &[u8], recipients: &[Recipient]) -> Result<Vec<u8>> {
     let compressed = snap::raw::Encoder::new().compress_vec(plain);
-    let compressed = compressed.map_err(|error| Error::Source(error.into()))?;
+    seal_if_needed(compressed.map_err(|error| Error::Source(error.into()))?, recipients)
+}
+
+/// Encrypts `compressed` if there are recipients.
+pub(crate) fn seal_if_needed(compressed: Vec<u8>, recipients: &[Recipient]) -> Result<Vec<u8>> {
     if recipients.is_empty() { Ok(compressed) } else { seal(recipients, &compressed) }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use zabra_proto::{TXN_HEADER_LEN, TxnHeader, TxnType, normalize_txn, put_txn_header};
 use zabra_types::{WallTime, Zxid};
 
-use crate::codec::{Cursor, put_len, put_sized};
+use crate::codec::{Cursor, put_sized, put_sized_with};
 use crate::error::{Error, Result};
 use crate::merkle::{Hash, sha256};
 
@@ -18,6 +18,22 @@ pub struct Actor {
     pub address: Option<String>,
     /// The client's identities as `scheme:id`. A digest identity has only the user name, never the hash.
     pub identities: Vec<String>,
+}
+
+impl Actor {
+    /// Borrows the actor's fields.
+    pub fn borrowed(&self) -> ActorRef<'_> {
+        ActorRef { address: self.address.as_deref(), identities: &self.identities }
+    }
+}
+
+/// A borrowed [`Actor`], which a server can pass to the archiver without copying.
+#[derive(Clone, Copy, Debug)]
+pub struct ActorRef<'a> {
+    /// The client's network address, if known.
+    pub address: Option<&'a str>,
+    /// The client's identities, as in [`Actor::identities`].
+    pub identities: &'a [String],
 }
 
 /// A committed transaction.
@@ -44,35 +60,32 @@ impl Entry {
     }
 
     fn parse(payload: Bytes, actor: Option<Arc<Actor>>) -> Option<Self> {
-        // The header is the session (8 bytes), cxid (4), zxid (8), time (8) and type (4).
-        let mut cursor = Cursor(payload.get(12..TXN_HEADER_LEN)?);
-        let (zxid, time) = (cursor.zxid()?, cursor.time()?);
+        let (zxid, time) = zxid_and_time(&payload)?;
         Some(Self { zxid, time, payload, actor })
     }
+}
 
-    /// Returns the same value as [`fingerprint`] for this transaction's header.
-    pub(crate) fn fingerprint(&self) -> Hash {
-        sha256(&[self.payload.get(..TXN_HEADER_LEN).unwrap_or_default()])
-    }
+/// Reads the zxid and time of a transaction. Returns `None` if the payload is shorter than a header.
+pub(crate) fn zxid_and_time(payload: &[u8]) -> Option<(Zxid, WallTime)> {
+    // The header is the session (8 bytes), cxid (4), zxid (8), time (8) and type (4).
+    let mut cursor = Cursor(payload.get(12..TXN_HEADER_LEN)?);
+    cursor.zxid().zip(cursor.time())
+}
 
-    /// Appends the entry's Merkle leaf to `out`: the length-prefixed client information, followed by the
-    /// transaction payload.
-    pub(crate) fn put_leaf(&self, out: &mut Vec<u8>) {
-        match self.actor.as_deref() {
-            None => put_len(out, 0),
-            Some(actor) => {
-                let address = actor.address.as_deref().unwrap_or_default();
-                let fields = || [address].into_iter().chain(actor.identities.iter().map(String::as_str));
-                put_len(out, fields().map(|field| 4 + field.len()).sum());
-                fields().for_each(|field| put_sized(out, field.as_bytes()));
-            }
+/// Appends a transaction's Merkle leaf to `out`: the length-prefixed client information, followed by the
+/// transaction payload.
+pub(crate) fn put_leaf(out: &mut Vec<u8>, payload: &[u8], actor: Option<ActorRef<'_>>) {
+    put_sized_with(out, |out| {
+        if let Some(ActorRef { address, identities }) = actor {
+            put_sized(out, address.unwrap_or_default().as_bytes());
+            identities.iter().for_each(|identity| put_sized(out, identity.as_bytes()));
         }
-        // ZooKeeper leaves surplus bytes in a failed multi on some members but not on others.
-        let kind = self.payload.get(TXN_HEADER_LEN - 4..TXN_HEADER_LEN);
-        let is_multi = kind == Some(&TxnType::Multi.code().to_be_bytes());
-        let normalized = is_multi.then(|| normalize_txn(&self.payload).ok().flatten()).flatten();
-        out.extend_from_slice(normalized.as_deref().unwrap_or(&self.payload));
-    }
+    });
+    // ZooKeeper leaves surplus bytes in a failed multi on some members but not on others.
+    let kind = payload.get(TXN_HEADER_LEN - 4..TXN_HEADER_LEN);
+    let is_multi = kind == Some(&TxnType::Multi.code().to_be_bytes());
+    let normalized = is_multi.then(|| normalize_txn(payload).ok().flatten()).flatten();
+    out.extend_from_slice(normalized.as_deref().unwrap_or(payload));
 }
 
 /// Returns a hash of a transaction that is the same on every ensemble member. Only the header is hashed,
@@ -128,7 +141,7 @@ mod tests {
             let actor = actor.map(|(address, identities)| Arc::new(Actor { address, identities }));
             let entry = Entry::new([vec![7; TXN_HEADER_LEN], body].concat(), actor).unwrap();
             let mut leaf = Vec::new();
-            entry.put_leaf(&mut leaf);
+            put_leaf(&mut leaf, &entry.payload, entry.actor.as_deref().map(Actor::borrowed));
             prop_assert_eq!(LeafDecoder::default().decode(&leaf.into()), Some(entry));
         }
     }

@@ -9,8 +9,10 @@
 
 pub mod backup;
 mod base;
+mod batch;
 mod checkpoint;
 mod codec;
+mod compressor;
 mod encryption;
 mod entry;
 mod error;
@@ -32,7 +34,7 @@ mod writer;
 pub use base::{Base, BaseReader, SnapshotMeta};
 pub use checkpoint::{Checkpoint, Statement};
 pub use encryption::{Identities, Recipient, generate_identity, seal};
-pub use entry::{Actor, Entry};
+pub use entry::{Actor, ActorRef, Entry};
 pub use error::{Error, Result};
 pub use layout::FORMAT;
 pub use local_file::create_private_file;
@@ -42,4 +44,4 @@ pub use proof::{Proof, Subject};
 pub use reader::{Archive, Entries, Span, Timeline};
 pub use store::{Store, StoreOptions};
 pub use verify::{Finding, Report, Verified, VerifyOptions};
-pub use writer::{Archiver, ArchiverOptions, Lookup, Position, Role, Source, State, Status};
+pub use writer::{Archiver, ArchiverOptions, Lookup, Position, Role, Sink, Source, State, Status};

@@ -3,10 +3,18 @@
 //! The tree is never stored. An [`Edge`] is enough to append leaves and compute the root, and a [`Prover`]
 //! collects the hashes of a proof while the leaves stream past.
 
+mod multi_hash;
+
 use std::collections::HashMap;
 use std::ops::Range;
 
 use ring::digest::{Context, SHA256};
+
+use self::multi_hash::sha256_each;
+
+/// The bytes that keep the hashes of leaves and of inner nodes apart.
+const LEAF_PREFIX: u8 = 0;
+const NODE_PREFIX: u8 = 1;
 
 /// A SHA-256 hash.
 pub type Hash = [u8; 32];
@@ -18,11 +26,11 @@ pub(crate) fn sha256(parts: &[&[u8]]) -> Hash {
 }
 
 pub(crate) fn leaf_hash(leaf: &[u8]) -> Hash {
-    sha256(&[&[0], leaf])
+    sha256(&[&[LEAF_PREFIX], leaf])
 }
 
 fn node_hash(left: &Hash, right: &Hash) -> Hash {
-    sha256(&[&[1], left, right])
+    sha256(&[&[NODE_PREFIX], left, right])
 }
 
 /// Combines adjacent complete subtrees, ordered from largest to smallest, into one hash.
@@ -69,6 +77,28 @@ impl Edge {
 
     pub(crate) fn push(&mut self, leaf: &[u8]) {
         self.push_with(leaf, |_, _| {});
+    }
+
+    /// Appends many leaves. The result is the same as with [`Self::push`], but takes much less time, because
+    /// all new nodes of one level are hashed together.
+    pub(crate) fn extend(&mut self, leaves: &[&[u8]]) {
+        let mut level = sha256_each(LEAF_PREFIX, leaves);
+        let (mut nodes_before, mut unpaired) = (self.size, Vec::new());
+        while !level.is_empty() {
+            if nodes_before % 2 == 1 {
+                let left =
+                    self.hashes.pop().expect("an edge should have a hash for each set bit of its size");
+                level.insert(0, left);
+            }
+            if level.len() % 2 == 1 {
+                unpaired.extend(level.pop());
+            }
+            let pairs: Vec<_> = level.chunks_exact(2).map(<[Hash]>::as_flattened).collect();
+            level = sha256_each(NODE_PREFIX, &pairs);
+            nodes_before /= 2;
+        }
+        self.hashes.extend(unpaired.iter().rev());
+        self.size += leaves.len() as u64;
     }
 
     /// Appends a leaf and calls `completed` for each subtree that the leaf completes.
@@ -232,6 +262,20 @@ mod tests {
             numbers.sort_unstable();
             numbers
         })
+    }
+
+    #[test]
+    fn appending_many_leaves_gives_the_same_tree_as_appending_them_one_by_one() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut bytes = [0; 1024];
+        rng.fill(&mut bytes);
+        let (mut together, mut one_by_one) = (Edge::default(), Edge::default());
+        for count in (0..70).chain([1023, 1024, 1]) {
+            let leaves: Vec<_> = (0..count).map(|_| &bytes[rng.usize(..512)..][..rng.usize(..300)]).collect();
+            together.extend(&leaves);
+            leaves.iter().for_each(|leaf| one_by_one.push(leaf));
+            assert_eq!(together, one_by_one, "after appending {count} leaves");
+        }
     }
 
     proptest! {

@@ -4,9 +4,10 @@
 use bytes::Bytes;
 use zabra_types::{Epoch, WallTime, Zxid};
 
+use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, Statement};
-use crate::codec::{Cursor, put_len, put_sized};
-use crate::encryption::{Identities, Recipient, pack, unpack};
+use crate::codec::{Cursor, put_sized};
+use crate::encryption::{Identities, Recipient, seal_if_needed, unpack};
 use crate::entry::{Entry, LeafDecoder};
 use crate::error::{Error, Result};
 use crate::merkle::{Edge, Hash, sha256};
@@ -288,26 +289,17 @@ pub(crate) fn start_span(
     finish(header, &[], keys.signer)
 }
 
-/// Builds the piece after `previous`. `entries` must not be empty.
-pub(crate) fn append(previous: &Head, entries: &[Entry], keys: Keys<'_>) -> Result<(Head, Bytes)> {
+/// Builds the piece after `previous`. `batch` must extend that piece's tree, and must not be empty.
+pub(crate) fn append(previous: &Head, batch: &mut Batch, keys: Keys<'_>) -> Result<(Head, Bytes)> {
     let old = &previous.header;
-    let zxids = [old.last].into_iter().chain(entries.iter().map(|entry| entry.zxid));
-    let (Some(first), Some(last), true) = (entries.first(), entries.last(), zxids.is_sorted_by(|a, b| a < b))
+    let (Some((first, first_time)), Some((last, last_time)), true) =
+        (batch.first(), batch.last(), batch.follows(old.last))
     else {
-        let problem = format!("the transactions after {} are out of order", old.last);
+        let problem = format!("the transactions after {} are truncated or out of order", old.last);
         return Err(Error::Source(std::io::Error::other(problem)));
     };
-    let mut edge = old.edge.clone();
-    let mut plain = Vec::with_capacity(entries.iter().map(|entry| entry.payload.len() + 64).sum());
-    for entry in entries {
-        put_len(&mut plain, 0);
-        let start = plain.len();
-        entry.put_leaf(&mut plain);
-        let len = (plain.len() - start) as u32;
-        plain[start - 4..start].copy_from_slice(&len.to_be_bytes());
-        edge.push(&plain[start..]);
-    }
-    let body = pack(&plain, keys.recipients)?;
+    let (edge, compressed) = batch.finish();
+    let body = seal_if_needed(compressed, keys.recipients)?;
     let header = Header {
         archive: old.archive.clone(),
         timeline: old.timeline,
@@ -315,13 +307,13 @@ pub(crate) fn append(previous: &Head, entries: &[Entry], keys: Keys<'_>) -> Resu
         previous: previous.hash(),
         span: old.span,
         after: old.last,
-        first: first.zxid,
-        last: last.zxid,
-        first_time: first.time,
-        last_time: last.time,
-        count: entries.len() as u32,
-        fingerprint: Some(last.fingerprint()),
-        log_len: old.log_len.saturating_add(plain.len() as u64),
+        first,
+        last,
+        first_time,
+        last_time,
+        count: batch.count() as u32,
+        fingerprint: Some(batch.fingerprint()),
+        log_len: old.log_len.saturating_add(batch.body_len() as u64),
         encrypted: !keys.recipients.is_empty(),
         body_hash: sha256(&[&body]),
         edge,

@@ -18,7 +18,7 @@ use crate::note::{Signer, Verifier};
 use crate::piece::{self, Piece};
 use crate::proof::Proof;
 pub use crate::store::faults::{Fault, Faults};
-use crate::writer::{Lookup, Position, Role, Source};
+use crate::writer::{Lookup, Position, Role, Sink, Source};
 
 /// A [`Source`] with a tree and a log in memory. It starts as a standalone server with an empty tree.
 pub struct MemorySource(Mutex<Memory>);
@@ -120,15 +120,19 @@ impl Source for MemorySource {
         Position { role: memory.role, applied: memory.tree.last_zxid() }
     }
 
-    fn read(&self, after: Zxid, max_bytes: usize) -> io::Result<Option<Vec<Entry>>> {
+    fn read(&self, after: Zxid, max_bytes: usize, sink: &mut Sink<'_>) -> io::Result<bool> {
         let (memory, mut len) = (self.lock(), 0);
-        let later = &memory.log[memory.log.partition_point(|entry| entry.zxid <= after)..];
-        let entries = later.iter().take_while(|entry| {
-            let fits = len < max_bytes;
+        if after < memory.log_start {
+            return Ok(false);
+        }
+        for entry in &memory.log[memory.log.partition_point(|entry| entry.zxid <= after)..] {
+            sink(&entry.payload, entry.actor.as_deref().map(Actor::borrowed));
             len += entry.payload.len();
-            fits
-        });
-        Ok((after >= memory.log_start).then(|| entries.cloned().collect()))
+            if len >= max_bytes {
+                break;
+            }
+        }
+        Ok(true)
     }
 
     fn lookup(&self, zxid: Zxid) -> io::Result<Lookup> {

@@ -1,19 +1,18 @@
 //! Connects a server's stream of committed transactions to the archiver. This is done here to keep the server
 //! crate independent of the archive crate, so that embedded servers do not link the S3 client.
 
-use std::collections::HashMap;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use zabra_archive::{
-    Actor, Archiver, ArchiverOptions, Entry, Lookup, Position, Recipient, Role, Signer, SnapshotMeta, Source,
-    State, Status, Store, seal,
+    ActorRef, Archiver, ArchiverOptions, Lookup, Position, Recipient, Role, Signer, Sink, SnapshotMeta,
+    Source, State, Status, Store, seal,
 };
 use zabra_cli::exit::{Code, Failure};
 use zabra_config::{Config, Mode};
-use zabra_server::{ArchiveProgress, ArchiveState, ArchiveStatus, Feed, FeedRole, FeedSnapshot};
+use zabra_server::{ArchiveProgress, ArchiveState, ArchiveStatus, Feed, FeedEntry, FeedRole, FeedSnapshot};
 use zabra_tools::archive_settings::store_of;
 use zabra_types::{OwnerRules, Zxid};
 
@@ -119,20 +118,12 @@ impl Source for ServerSource {
         Position { role, applied }
     }
 
-    fn read(&self, after: Zxid, max_bytes: usize) -> io::Result<Option<Vec<Entry>>> {
-        let Some(entries) = self.feed.read(after, max_bytes)? else { return Ok(None) };
-        // The entries of one client share one actor. `entries` keeps the addresses of the originals unique.
-        let mut actors = HashMap::new();
-        let converted = entries.iter().map(|entry| {
-            let actor = entry.actor.as_ref().map(|actor| {
-                let convert = || {
-                    Arc::new(Actor { address: actor.address.clone(), identities: actor.identities.clone() })
-                };
-                Arc::clone(actors.entry(Arc::as_ptr(actor)).or_insert_with(convert))
-            });
-            Entry { zxid: entry.zxid, time: entry.time, payload: entry.payload.clone(), actor }
-        });
-        Ok(Some(converted.collect()))
+    fn read(&self, after: Zxid, max_bytes: usize, sink: &mut Sink<'_>) -> io::Result<bool> {
+        self.feed.read(after, max_bytes, |FeedEntry { payload, actor, .. }| {
+            let actor = actor
+                .map(|actor| ActorRef { address: actor.address.as_deref(), identities: &actor.identities });
+            sink(payload, actor);
+        })
     }
 
     fn lookup(&self, zxid: Zxid) -> io::Result<Lookup> {

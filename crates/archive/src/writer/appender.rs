@@ -11,8 +11,9 @@ use zabra_types::{Epoch, Zxid};
 use super::membership::{Comparison, Membership, compare, is_restored};
 use super::shared::{Phase, Shared, Task};
 use super::source::{Lookup, Position, Role, State};
+use crate::batch::Batch;
 use crate::codec::now;
-use crate::entry::{Entry, fingerprint};
+use crate::entry::{fingerprint, zxid_and_time};
 use crate::error::{Error, Result};
 use crate::layout::{self, Claim, Place};
 use crate::log::{expiry_records, list_objects, object_key, read_head};
@@ -63,6 +64,9 @@ pub(super) struct Appender {
     /// The starting zxid of the current epoch, if that epoch has no transactions yet and nothing is left to
     /// archive. Remembering it avoids reading the log again.
     idle_at: Option<Zxid>,
+    /// The transactions of the newest piece that this server has built.
+    batch: Batch,
+    /// When this server last started an upload that left no transactions behind.
     last_write: Option<Instant>,
     checkpoint_logged: Option<Instant>,
 }
@@ -79,6 +83,7 @@ impl Appender {
             stalled_since: None,
             lacking_since: None,
             idle_at: None,
+            batch: Batch::default(),
             last_write: None,
             checkpoint_logged: None,
         }
@@ -183,13 +188,18 @@ impl Appender {
             (_, Some(archived)) if archived == applied => None,
             (Some(oldest), _) => Some(oldest),
             (None, Some(archived)) if archived > applied || self.idle_at == Some(applied) => None,
-            (None, Some(archived)) => match self.shared.source.read(archived, 1).map_err(Error::Source)? {
-                Some(entries) => {
-                    self.idle_at = (entries.is_empty() && applied.counter() == 0).then_some(applied);
-                    entries.first().map(|entry| entry.time)
+            (None, Some(archived)) => {
+                let mut next = None;
+                let read = self.shared.source.read(archived, 1, &mut |payload, _| {
+                    next = next.or(zxid_and_time(payload));
+                });
+                if read.map_err(Error::Source)? {
+                    self.idle_at = (next.is_none() && applied.counter() == 0).then_some(applied);
+                    next.map(|(_, time)| time)
+                } else {
+                    Some(now())
                 }
-                None => Some(now()),
-            },
+            }
             (None, None) => Some(now()),
         };
         self.stalled_since = oldest.map(|_| self.stalled_since.unwrap_or_else(Instant::now));
@@ -375,25 +385,28 @@ impl Appender {
         if !is_new_timeline {
             shared.set_written(Some(head.header.clone()));
         }
-        let is_due = self.last_write.is_none_or(|last| last.elapsed() >= shared.options.interval);
+        let is_due = self.last_write.is_none_or(|last| last.elapsed() >= shared.options.interval)
+            || self.is_piece_full(head.header.last, applied);
         let is_idle = applied == head.header.last || (self.idle_at == Some(applied) && !is_new_timeline);
         if is_idle || !(is_due || phase == Phase::Finishing) {
             return Ok(Next::Later);
         }
 
         let started = Instant::now();
-        let entries = if may_continue { self.collect(head.header.last, applied)? } else { None };
-        match entries {
-            Some(entries) if !entries.is_empty() => {
-                let (next, bytes) = piece::append(head, &entries, shared.options.keys())?;
-                let len: usize = entries.iter().map(|entry| entry.payload.len()).sum();
+        let count = if may_continue { self.collect(head, applied)? } else { None };
+        match count {
+            Some(1..) => {
+                let (next, bytes) = piece::append(head, &mut self.batch, shared.options.keys())?;
                 let is_written = self.put(&view.place, next, bytes)?;
-                // A backlog is written without pauses.
-                self.last_write = (is_written && len < shared.options.piece_len).then_some(started);
-                Ok(if self.last_write.is_none() || is_new_timeline { Next::Now } else { Next::Later })
+                // After a full piece, an upload that was due stays due, so a backlog is written without pauses.
+                if is_written && self.batch.payload_len() >= shared.options.piece_len {
+                    return Ok(Next::Now);
+                }
+                self.last_write = is_written.then_some(started);
+                Ok(if is_written && !is_new_timeline { Next::Later } else { Next::Now })
             }
             _ if is_new_timeline => {
-                let left_at = if entries.is_some() { head.header.last } else { Zxid::NONE };
+                let left_at = if count.is_some() { head.header.last } else { Zxid::NONE };
                 self.claim(applied, Some((view.place.timeline, left_at)), "the data was restored")
             }
             Some(_) => {
@@ -420,21 +433,38 @@ impl Appender {
         }
     }
 
-    /// Reads the transactions for one log piece. Transactions that follow a restore are left out, because
-    /// they belong to the next timeline.
-    fn collect(&self, after: Zxid, applied: Zxid) -> Result<Option<Vec<Entry>>> {
-        let (mut entries, mut last, mut room) = (Vec::new(), after, self.shared.options.piece_len.max(1));
-        while last < applied && room > 0 {
-            let Some(mut batch) = self.shared.source.read(last, room).map_err(Error::Source)? else {
-                return Ok(Some(entries).filter(|entries| !entries.is_empty()));
-            };
-            batch.retain(|entry| !is_restored(after.epoch(), entry.zxid.epoch()));
-            let Some(end) = batch.last().filter(|entry| entry.zxid > last) else { break };
-            last = end.zxid;
-            room = room.saturating_sub(batch.iter().map(|entry| entry.payload.len()).sum());
-            entries.append(&mut batch);
+    /// Estimates from the previous piece whether the transactions after `archived` fill a piece. Uploading
+    /// them early keeps the server's queue short, so that the archiver need not read them from the log.
+    fn is_piece_full(&self, archived: Zxid, applied: Zxid) -> bool {
+        let average_len = self.batch.payload_len().checked_div(self.batch.count()).unwrap_or(0);
+        let pending = applied.counter().saturating_sub(archived.counter()) as usize;
+        applied.epoch() == archived.epoch()
+            && pending.saturating_mul(average_len) >= self.shared.options.piece_len
+    }
+
+    /// Reads the transactions for the piece after `head` into `self.batch`. Returns their number, or `None` if the
+    /// server does not have them. Transactions that follow a restore are left out, because they belong to the
+    /// next timeline.
+    fn collect(&mut self, head: &Head, applied: Zxid) -> Result<Option<usize>> {
+        let after = head.header.last;
+        let (batch, piece_len, mut last) = (&mut self.batch, self.shared.options.piece_len.max(1), after);
+        batch.restart(&head.header.edge);
+        while last < applied && batch.payload_len() < piece_len {
+            let read =
+                self.shared.source.read(last, piece_len - batch.payload_len(), &mut |payload, actor| {
+                    if zxid_and_time(payload)
+                        .is_none_or(|(zxid, _)| !is_restored(after.epoch(), zxid.epoch()))
+                    {
+                        batch.push(payload, actor);
+                    }
+                });
+            if !read.map_err(Error::Source)? {
+                return Ok(Some(batch.count()).filter(|&count| count > 0));
+            }
+            let Some((end, _)) = batch.last().filter(|&(end, _)| end > last) else { break };
+            last = end;
         }
-        Ok(Some(entries))
+        Ok(Some(batch.count()))
     }
 
     fn claim(&mut self, applied: Zxid, parent: Option<(Epoch, Zxid)>, reason: &str) -> Result<Next> {

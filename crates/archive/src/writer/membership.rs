@@ -36,7 +36,7 @@ pub(super) enum Comparison {
 pub(super) fn compare(source: &dyn Source, end: &Header, applied: Zxid) -> Result<Comparison> {
     let Some(expected) = end.fingerprint else {
         // The span is still empty and started at a zxid that is in no log, so continuity is all there is.
-        let continues = source.read(end.last, 1).map_err(Error::Source)?.is_some();
+        let continues = source.read(end.last, 1, &mut |_, _| {}).map_err(Error::Source)?;
         return Ok(if continues { Comparison::Same } else { Comparison::Unknown });
     };
     Ok(match source.lookup(end.last).map_err(Error::Source)? {

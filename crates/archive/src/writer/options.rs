@@ -41,7 +41,8 @@ pub struct ArchiverOptions {
     /// The time between two cleanups, which combine small log pieces and delete expired data. The default is
     /// 1 hour.
     pub join_interval: Duration,
-    /// The size in bytes of pending transactions that triggers an immediate upload. The default is 4 MiB.
+    /// The approximate size in bytes of pending transactions that triggers an immediate upload. The default is
+    /// 4 MiB.
     pub piece_len: usize,
 }
 

@@ -6,7 +6,7 @@ use zabra_proto::TxnHeader;
 use zabra_types::{Epoch, WallTime, Zxid};
 
 use crate::base::SnapshotMeta;
-use crate::entry::Entry;
+use crate::entry::ActorRef;
 
 /// A server's role in the ensemble, which determines when it archives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,18 +42,21 @@ pub enum Lookup {
     Unavailable,
 }
 
+/// Receives a transaction as the log stores it, and the client that requested it, if that is known.
+pub type Sink<'a> = dyn FnMut(&[u8], Option<ActorRef<'_>>) + 'a;
+
 /// A server's committed data. The archiver calls these methods on its own threads, and they may block.
 pub trait Source: Send + Sync + 'static {
     /// Returns the server's role and progress. Called about ten times a second.
     fn position(&self) -> Position;
 
-    /// Returns about `max_bytes` of applied transactions, starting right after the zxid `after`. Returns at
-    /// least one transaction if any follows. Returns `None` if the server does not have these transactions.
+    /// Passes about `max_bytes` of applied transactions to `sink`, starting right after the zxid `after`.
+    /// Passes at least one transaction if any follows. Returns `false` if the server does not have them.
     /// The archiver may call this repeatedly with the same `after`.
     ///
     /// # Errors
     /// Fails if the log cannot be read.
-    fn read(&self, after: Zxid, max_bytes: usize) -> io::Result<Option<Vec<Entry>>>;
+    fn read(&self, after: Zxid, max_bytes: usize, sink: &mut Sink<'_>) -> io::Result<bool>;
 
     /// Searches the log for a transaction, to tell whether an archive holds this server's history.
     ///

@@ -84,6 +84,21 @@ fn archiver_writes_all_pending_transactions_before_it_stops() {
 }
 
 #[test]
+fn full_piece_is_uploaded_before_the_interval_has_passed() {
+    let site = Site::new();
+    let mut server = site.server("one");
+    (server.options.interval, server.options.piece_len) = (Duration::from_secs(3600), 500);
+    server.begin();
+    // The first upload is due at once, and starts the interval.
+    server.write(1);
+    server.wait_archived();
+    server.write(50);
+    server.wait("the full pieces are archived", |status| status.archived > Some(zxid(0, 30)));
+    assert_eq!(server.stop().archived, Some(zxid(0, 51)));
+    site.assert_intact();
+}
+
+#[test]
 fn encrypted_archive_cannot_be_read_without_its_key() {
     let (site, _) = five_pieces(encrypt);
     assert_eq!(site.entries(0, Zxid::ZERO).len(), 15);

@@ -18,7 +18,7 @@ use super::events::Delivery;
 use super::reads::Replies;
 use super::sessions;
 use crate::audit;
-use crate::state::{self, Conn, ConnsToFlush, Core, FeedQueue, Origin, ServingState};
+use crate::state::{Conn, ConnsToFlush, Core, FeedQueue, Origin, ServingState};
 use crate::stats::{BufferedMeter, Distribution, Tally, millis};
 
 /// The work to do after a batch of transactions has been applied and all locks have been released: writing
@@ -161,7 +161,7 @@ impl Commit<'_> {
             error!(%zxid, expected, actual, "digest mismatch: the tree differs from the state that was expected when this transaction was prepared");
         }
         if let (Some(feed), Some(queue)) = (&core.feed, &mut self.feed) {
-            queue.push(state::AppliedTxn { header, payload: payload.clone() });
+            queue.push(&header, payload);
             if matches!(txn, Txn::CloseSession { .. }) {
                 feed.actors.lock().record_end(header.session, zxid);
             }

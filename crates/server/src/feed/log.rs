@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tracing::{debug, warn};
 use zabra_proto::{decode_txn, normalize_txn};
 use zabra_storage::{LogReader, ReadError, StorageError, list_snapshots};
 use zabra_types::Zxid;
 
-use crate::state::{AppliedTxn, Core, FeedState};
+use crate::state::{Chunk, Core, FeedState};
 
 /// The archiver's read position in the on-disk transaction log, kept from one read to the next.
 #[derive(Debug, Default)]
@@ -32,7 +31,7 @@ impl LogFallback {
         feed: &FeedState,
         after: Zxid,
         bytes_max: usize,
-    ) -> Result<Option<Vec<AppliedTxn>>, StorageError> {
+    ) -> Result<Option<Chunk>, StorageError> {
         let _no_purge = core.storage.purge_suspensions.begin();
         let (loaded, floor, committed) = {
             let queue = feed.queue.lock();
@@ -47,12 +46,12 @@ impl LogFallback {
         }
         let last = floor.min(committed).min(core.flushed_zxid());
         if last <= after || last < loaded {
-            return Ok(Some(Vec::new()));
+            return Ok(Some(Chunk::default()));
         }
         let read = self.read_until(core, after, last, bytes_max);
         if feed.queue.lock().loaded() != loaded {
             // The files may have changed while they were read.
-            return Ok(Some(Vec::new()));
+            return Ok(Some(Chunk::default()));
         }
         match read {
             Ok(txns) => Ok(txns),
@@ -70,7 +69,7 @@ impl LogFallback {
         after: Zxid,
         last: Zxid,
         bytes_max: usize,
-    ) -> Result<Option<Vec<AppliedTxn>>, ReadError> {
+    ) -> Result<Option<Chunk>, ReadError> {
         if after < self.loaded && self.complete_after.is_none_or(|complete| after < complete) {
             if !is_complete(core, after, self.loaded)? {
                 return Ok(None);
@@ -80,7 +79,7 @@ impl LogFallback {
         // A kept reader may have reached its end, or a purge may have removed its files since.
         if let Some(mut reader) = self.reader.take().filter(|reader| reader.last() == after)
             && let Ok(Some(txns)) = take(&mut reader, bytes_max)
-            && !txns.is_empty()
+            && txns.last().is_some()
         {
             self.reader = Some(reader);
             return Ok(Some(txns));
@@ -98,18 +97,16 @@ fn open(core: &Core, after: Zxid, last: Zxid) -> Result<LogReader, StorageError>
 }
 
 /// Returns the next transactions, or `None` if one cannot be decoded.
-fn take(reader: &mut LogReader, bytes_max: usize) -> Result<Option<Vec<AppliedTxn>>, ReadError> {
-    let (mut txns, mut bytes) = (Vec::new(), 0);
+fn take(reader: &mut LogReader, bytes_max: usize) -> Result<Option<Chunk>, ReadError> {
+    let mut txns = Chunk::default();
     while let Some(entry) = reader.next()? {
         let (Ok((header, ..)), Ok(normalized)) = (decode_txn(entry.payload), normalize_txn(entry.payload))
         else {
             warn!(zxid = %entry.zxid, "cannot decode a transaction in the log, so it cannot be archived");
             return Ok(None);
         };
-        let payload = normalized.map_or_else(|| Bytes::copy_from_slice(entry.payload), Bytes::from);
-        bytes += payload.len();
-        txns.push(AppliedTxn { header, payload });
-        if bytes >= bytes_max {
+        txns.push(&header, normalized.as_deref().unwrap_or(entry.payload));
+        if txns.len() >= bytes_max {
             break;
         }
     }

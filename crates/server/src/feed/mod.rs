@@ -11,24 +11,20 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use zabra_storage::{EPOCH_STEP, is_restored_zxid};
 use zabra_system::chain;
-use zabra_types::{WallTime, Zxid};
+use zabra_types::Zxid;
 use zabra_zab::Role;
 
 use self::log::LogFallback;
 use crate::disk::backup;
 use crate::disk::lookup::{self, Lookup};
-use crate::state::{Actor, AppliedTxn, ArchiveProgress, Core, FeedState};
+use crate::state::{Actor, ActorCache, ArchiveProgress, Core, Excerpt, FeedState};
 
 /// The minimum interval between cleanups of the recorded client identities. A cleanup discards those that
 /// belong to already archived transactions.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// The batch size for looking up which client requested each transaction. The lookup holds a lock that blocks
-/// writes, and that lock is released between batches.
-const ACTORS_STEP_LEN: usize = 256;
 
 /// A server's role, as far as it matters for archiving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,17 +38,15 @@ pub enum FeedRole {
 }
 
 /// A committed transaction.
-#[derive(Clone, Debug)]
-pub struct FeedEntry {
+#[derive(Clone, Copy, Debug)]
+pub struct FeedEntry<'a> {
     /// The transaction's zxid.
     pub zxid: Zxid,
-    /// The leader's time when it prepared the transaction.
-    pub time: WallTime,
     /// The header, record and digest, as in the transaction log.
-    pub payload: Bytes,
+    pub payload: &'a [u8],
     /// The client that requested the transaction. It is known only to the server that prepared the
     /// transaction, and only until that server restarts.
-    pub actor: Option<Arc<Actor>>,
+    pub actor: Option<&'a Actor>,
 }
 
 /// A description of the snapshot that [`Feed::snapshot`] wrote.
@@ -113,60 +107,44 @@ impl Feed {
         (*role, committed)
     }
 
-    /// Returns about `bytes_max` bytes of the committed transactions that directly follow `after`. Returns
-    /// `None` if the server does not have them, or if a restore or recovery has replaced them.
+    /// Calls `each` for about `bytes_max` bytes of the committed transactions that directly follow `after`.
+    /// Returns `false` if the server does not have them, or if a restore or recovery has replaced them. No lock
+    /// is held while `each` runs.
     ///
     /// # Errors
     /// Fails if the log cannot be read.
-    pub fn read(&self, after: Zxid, bytes_max: usize) -> io::Result<Option<Vec<FeedEntry>>> {
-        let mut txns = self.read_queue(after, bytes_max);
-        if txns.is_none() {
-            txns =
-                self.log.lock().read(&self.core, &self.state, after, bytes_max).map_err(io::Error::other)?;
-        }
-        let Some(mut txns) = txns else { return Ok(None) };
-        let mut last = after;
-        let starts_timeline = |txn: &AppliedTxn| {
-            let before = std::mem::replace(&mut last, txn.header.zxid);
-            txn.header.zxid.epoch().get().saturating_sub(before.epoch().get()) >= EPOCH_STEP
-        };
-        match txns.iter().position(starts_timeline) {
-            Some(0) => return Ok(None),
-            Some(len) => txns.truncate(len),
-            None => {}
-        }
-        let mut entries = Vec::with_capacity(txns.len());
-        let mut txns = txns.into_iter();
-        while txns.len() > 0 {
-            let actors = self.state.actors.lock();
-            entries.extend(txns.by_ref().take(ACTORS_STEP_LEN).map(|AppliedTxn { header, payload }| {
-                let actor = actors.of(header.session, header.zxid).cloned();
-                FeedEntry { zxid: header.zxid, time: header.time, payload, actor }
-            }));
-        }
-        Ok(Some(entries))
-    }
-
-    /// Reads about `bytes_max` bytes of the transactions that follow `after` from the in-memory queue.
-    /// Returns `None` if the queue no longer reaches back that far.
-    fn read_queue(&self, mut after: Zxid, bytes_max: usize) -> Option<Vec<AppliedTxn>> {
-        let (mut txns, mut bytes) = (Vec::new(), 0);
-        let committed = self.state.queue.lock().committed();
-        loop {
+    pub fn read(
+        &self,
+        after: Zxid,
+        bytes_max: usize,
+        mut each: impl FnMut(FeedEntry<'_>),
+    ) -> io::Result<bool> {
+        let (queued, committed) = {
             let queue = self.state.queue.lock();
-            let Some(step) = queue.step_after(after) else { return (!txns.is_empty()).then_some(txns) };
-            let len = txns.len();
-            for txn in step {
-                txns.push(txn.clone());
-                (after, bytes) = (txn.header.zxid, bytes + txn.payload.len());
-                if bytes >= bytes_max {
-                    return Some(txns);
-                }
+            (queue.excerpt(after, bytes_max), queue.committed())
+        };
+        let excerpt = match queued {
+            Some(excerpt) => excerpt,
+            None => {
+                let logged = self.log.lock().read(&self.core, &self.state, after, bytes_max);
+                let Some(chunk) = logged.map_err(io::Error::other)? else { return Ok(false) };
+                Excerpt { chunks: vec![Arc::new(chunk)], after, committed }
             }
-            if txns.len() == len || after >= committed {
-                return Some(txns);
+        };
+        let (mut actors, mut last, mut bytes) = (ActorCache::new(&self.state.actors), after, 0);
+        for (header, payload) in excerpt.txns() {
+            let zxid = header.zxid;
+            if zxid.epoch().get().saturating_sub(last.epoch().get()) >= EPOCH_STEP {
+                // This transaction starts a new timeline.
+                return Ok(last != after);
+            }
+            each(FeedEntry { zxid, payload, actor: actors.of(header.session, zxid) });
+            (last, bytes) = (zxid, bytes + payload.len());
+            if bytes >= bytes_max {
+                break;
             }
         }
+        Ok(true)
     }
 
     /// Looks for the committed transaction `zxid`.
@@ -182,9 +160,9 @@ impl Feed {
         if zxid > queue.floor() {
             // A restored tree's zxid belongs to this history without being a transaction.
             let missing = if zxid == queue.loaded() { Lookup::Unavailable } else { Lookup::Absent };
-            let next = queue.following(Zxid::from_raw(zxid.raw() - 1)).next();
-            let found = next.filter(|txn| txn.header.zxid == zxid);
-            return Ok(found.map_or(missing, |txn| Lookup::Found(txn.header)));
+            let found =
+                queue.first_after(Zxid::from_raw(zxid.raw() - 1)).filter(|header| header.zxid == zxid);
+            return Ok(found.map_or(missing, |header| Lookup::Found(*header)));
         }
         drop(queue);
         lookup::in_log(&self.core, zxid, committed.min(self.core.flushed_zxid())).map_err(io::Error::other)

@@ -4,15 +4,39 @@
 //! change for a session, so a long outage of the archive costs little memory.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use zabra_types::{Identity, SessionId, Zxid};
 
 /// The maximum number of client identity changes that are remembered for archiving, across all sessions. Once
 /// the limit is reached, if a session's identity changes, its later transactions are archived without client
 /// information.
 const RUNS_MAX: usize = 250_000;
+
+type SessionMap<T> = HashMap<SessionId, T, BuildHasherDefault<SessionHasher>>;
+
+/// A hasher that is fast enough to run for every write. Servers assign session ids, so clients cannot choose
+/// ids that collide.
+#[derive(Default)]
+struct SessionHasher(u64);
+
+impl Hasher for SessionHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|&byte| self.write_u64(byte.into()));
+    }
+
+    fn write_u64(&mut self, number: u64) {
+        // Fibonacci hashing. The rotation moves the best bits to where the table takes its index from.
+        self.0 = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(26);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
 
 /// The client that made a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,7 +71,7 @@ impl Actor {
 /// The client addresses and identities of the sessions that have made writes.
 #[derive(Debug, Default)]
 pub(crate) struct Actors {
-    sessions: HashMap<SessionId, SessionActors>,
+    sessions: SessionMap<SessionActors>,
     /// The total length of all [`SessionActors::runs`].
     runs: usize,
 }
@@ -100,11 +124,16 @@ impl Actors {
         }
     }
 
-    /// Returns who made the transaction `zxid` of `session`, if this server knows.
-    pub(crate) fn of(&self, session: SessionId, zxid: Zxid) -> Option<&Arc<Actor>> {
-        let runs = &self.sessions.get(&session)?.runs;
-        let (first, actor) = runs[..runs.partition_point(|(first, _)| *first <= zxid)].last()?;
-        (first.epoch() == zxid.epoch()).then_some(actor)
+    /// Returns who made the transaction `zxid` of `session`.
+    fn of(&self, session: SessionId, zxid: Zxid) -> Attribution {
+        let runs = self.sessions.get(&session).map_or(&[][..], |known| &known.runs);
+        let (begun, later) = runs.split_at(runs.partition_point(|(first, _)| *first <= zxid));
+        let current = begun.last().filter(|(first, _)| first.epoch() == zxid.epoch());
+        let epoch_end = Zxid::new(zxid.epoch(), u32::MAX);
+        Attribution {
+            actor: current.map(|(_, actor)| Arc::clone(actor)),
+            until: later.first().map_or(epoch_end, |(first, _)| epoch_end.min(*first)),
+        }
     }
 
     /// Discards the recorded client identities that are no longer needed now that all transactions up to
@@ -117,6 +146,35 @@ impl Actors {
             known.last > archived || is_open(*session)
         });
         self.runs = self.sessions.values().map(|known| known.runs.len()).sum();
+    }
+}
+
+/// The client that made a transaction, if this server knows it.
+struct Attribution {
+    actor: Option<Arc<Actor>>,
+    /// The session's later transactions before this zxid have the same actor, if they are already prepared.
+    until: Zxid,
+}
+
+/// Looks up the actors of many transactions, and takes the lock that writes need only once for each session.
+/// The transactions must be in zxid order, and must have been prepared before the first lookup.
+pub(crate) struct ActorCache<'a> {
+    actors: &'a Mutex<Actors>,
+    sessions: SessionMap<Attribution>,
+}
+
+impl<'a> ActorCache<'a> {
+    pub(crate) fn new(actors: &'a Mutex<Actors>) -> Self {
+        Self { actors, sessions: SessionMap::default() }
+    }
+
+    /// Returns who made the transaction `zxid` of `session`, if this server knows.
+    pub(crate) fn of(&mut self, session: SessionId, zxid: Zxid) -> Option<&Actor> {
+        let cached = self.sessions.entry(session).or_insert(Attribution { actor: None, until: zxid });
+        if zxid >= cached.until {
+            *cached = self.actors.lock().of(session, zxid);
+        }
+        cached.actor.as_deref()
     }
 }
 
@@ -136,8 +194,8 @@ mod tests {
         [Identity::new("ip", address), Identity::new("digest", "alice:aGFzaA==")]
     }
 
-    fn address(actors: &Actors, zxid: Zxid) -> Option<&str> {
-        actors.of(SESSION, zxid)?.address.as_deref()
+    fn address(actors: &Actors, zxid: Zxid) -> Option<String> {
+        actors.of(SESSION, zxid).actor?.address.clone()
     }
 
     #[test]
@@ -155,9 +213,24 @@ mod tests {
         }
         assert_eq!(actors.runs, 2);
         assert_eq!(address(&actors, zxid(1, 2)), None);
-        assert_eq!(address(&actors, zxid(1, 4)), Some("10.0.0.1"));
-        assert_eq!(address(&actors, zxid(1, 6)), Some("10.0.0.2"));
+        assert_eq!(address(&actors, zxid(1, 4)), Some("10.0.0.1".into()));
+        assert_eq!(address(&actors, zxid(1, 6)), Some("10.0.0.2".into()));
         assert_eq!(address(&actors, zxid(2, 1)), None, "another leader prepared it");
+    }
+
+    #[test]
+    fn cached_lookups_follow_changes_of_identity_and_epoch() {
+        let actors = Mutex::new(Actors::default());
+        for (first, address) in [(zxid(1, 3), "10.0.0.1"), (zxid(1, 6), "10.0.0.2"), (zxid(2, 4), "10.0.0.3")]
+        {
+            actors.lock().record(SESSION, first, &from(address), || None);
+        }
+        let mut cache = ActorCache::new(&actors);
+        for zxid in (1..=3).flat_map(|epoch| (1..9).map(move |counter| zxid(epoch, counter))) {
+            let expected = actors.lock().of(SESSION, zxid).actor;
+            assert_eq!(cache.of(SESSION, zxid), expected.as_deref(), "{zxid}");
+            assert_eq!(cache.of(SessionId::NONE, zxid), None);
+        }
     }
 
     #[test]
@@ -167,9 +240,9 @@ mod tests {
         actors.record(SESSION, zxid(1, 5), &from("10.0.0.2"), || None);
         actors.record_end(SESSION, zxid(1, 9));
         actors.forget(zxid(1, 3), |_| false);
-        assert_eq!(address(&actors, zxid(1, 4)), Some("10.0.0.1"));
+        assert_eq!(address(&actors, zxid(1, 4)), Some("10.0.0.1".into()));
         actors.forget(zxid(1, 8), |_| false);
-        assert_eq!((actors.runs, address(&actors, zxid(1, 9))), (1, Some("10.0.0.2")));
+        assert_eq!((actors.runs, address(&actors, zxid(1, 9))), (1, Some("10.0.0.2".into())));
         actors.forget(zxid(1, 9), |_| false);
         assert!(actors.sessions.is_empty());
     }

@@ -5,9 +5,9 @@
 //! in the lock order.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use zabra_admin_api::ArchiveStatus;
 use zabra_proto::TxnHeader;
@@ -15,13 +15,15 @@ use zabra_system::Clock;
 use zabra_types::{WallTime, Zxid};
 
 use super::actors::Actors;
+use super::chunk::Chunk;
 
 /// The memory limit in bytes for transactions queued for archiving. Older transactions that no longer fit are
 /// read from the transaction log instead.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of transactions that the archiver fetches or discards each time it locks the queue. The
-/// limit keeps the lock brief, because commits wait for it.
-const STEP_LEN: usize = 1024;
+/// The capacity of a chunk in bytes. A larger transaction gets a chunk of its own.
+const CHUNK_LEN: usize = 64 << 10;
+/// The maximum number of empty chunks that are kept for reuse, which spares the commit path page faults.
+const SPARE_CHUNKS_MAX: usize = 128;
 
 /// The state that the commit path and the archiver share.
 #[derive(Debug)]
@@ -46,27 +48,36 @@ pub struct ArchiveProgress {
     pub status: ArchiveStatus,
 }
 
-/// An applied transaction.
-#[derive(Clone, Debug)]
-pub(crate) struct AppliedTxn {
-    pub(crate) header: TxnHeader,
-    /// The encoded header, record and digest.
-    pub(crate) payload: Bytes,
+/// Transactions that have been taken from the queue or the log, and can be read without a lock.
+pub(crate) struct Excerpt {
+    pub(crate) chunks: Vec<Arc<Chunk>>,
+    pub(crate) after: Zxid,
+    pub(crate) committed: Zxid,
 }
 
-impl AppliedTxn {
-    fn bytes(&self) -> usize {
-        size_of::<Self>() + self.payload.len()
+impl Excerpt {
+    /// Returns the header and payload of each committed transaction that follows `after`.
+    pub(crate) fn txns(&self) -> impl Iterator<Item = (&TxnHeader, &[u8])> {
+        let txns = self.chunks.iter().flat_map(|chunk| chunk.following(self.after));
+        txns.take_while(|(header, _)| header.zxid <= self.committed)
     }
 }
 
 /// A queue of the most recently applied transactions, kept for the archiver. No transaction is missing
 /// between the first and the last.
+///
+/// Transactions are copied into chunks. The archiver takes and frees whole chunks, so it holds the lock only
+/// briefly, and does no reference counting for each transaction.
 #[derive(Debug)]
 pub(crate) struct FeedQueue {
-    txns: VecDeque<AppliedTxn>,
+    /// The chunks before `open`, oldest first. None of them is empty.
+    full: VecDeque<Arc<Chunk>>,
+    /// The memory of the chunks in `full`.
     bytes: usize,
-    /// The zxid before the first transaction in `txns`.
+    /// The chunk to which transactions are appended.
+    open: Chunk,
+    spare: Vec<Chunk>,
+    /// The zxid before the first queued transaction.
     floor: Zxid,
     /// The last zxid of the tree.
     last: Zxid,
@@ -75,41 +86,74 @@ pub(crate) struct FeedQueue {
     loaded: Zxid,
     /// The last zxid that is known to be committed, or [`Zxid::NONE`].
     committed: Zxid,
+    /// The last zxid that the archiver has reported as archived, or [`Zxid::NONE`].
+    archived: Zxid,
     /// The timestamp of the oldest transaction that was evicted from the queue before it could be archived.
     evicted_since: Option<WallTime>,
 }
 
 impl FeedQueue {
     fn after(zxid: Zxid) -> Self {
-        let txns = VecDeque::new();
         Self {
-            txns,
+            full: VecDeque::new(),
             bytes: 0,
+            open: Chunk::default(),
+            spare: Vec::new(),
             floor: zxid,
             last: zxid,
             loaded: zxid,
             committed: Zxid::NONE,
+            archived: Zxid::NONE,
             evicted_since: None,
         }
     }
 
     /// Appends a transaction, and drops the oldest ones if the queue is full.
-    pub(crate) fn push(&mut self, txn: AppliedTxn) {
-        self.bytes += txn.bytes();
-        self.last = txn.header.zxid;
-        self.txns.push_back(txn);
-        while self.bytes > QUEUE_BYTES_MAX
-            && let Some(oldest) = self.pop()
-        {
-            self.evicted_since.get_or_insert(oldest.header.time);
+    pub(crate) fn push(&mut self, header: &TxnHeader, payload: &[u8]) {
+        if self.open.len() + payload.len() > self.open.capacity() {
+            self.start_chunk(payload.len());
+        }
+        self.open.push(header, payload);
+        self.last = header.zxid;
+        if payload.len() > CHUNK_LEN {
+            // Readers copy the open chunk while they hold the lock, so it must stay small.
+            self.start_chunk(0);
         }
     }
 
-    fn pop(&mut self) -> Option<AppliedTxn> {
-        let oldest = self.txns.pop_front()?;
-        self.bytes -= oldest.bytes();
-        self.floor = oldest.header.zxid;
-        Some(oldest)
+    /// Replaces the open chunk with one that has room for at least `len` bytes.
+    fn start_chunk(&mut self, len: usize) {
+        let spare = self.spare.pop_if(|spare| len <= spare.capacity());
+        let next = spare.unwrap_or_else(|| Chunk::with_capacity(len.max(CHUNK_LEN)));
+        let closed = std::mem::replace(&mut self.open, next);
+        if closed.last().is_some() {
+            self.bytes += closed.memory();
+            self.full.push_back(Arc::new(closed));
+        } else if closed.capacity() == CHUNK_LEN {
+            self.spare.push(closed);
+        }
+        while self.bytes + self.open.memory() > QUEUE_BYTES_MAX
+            && let Some(oldest) = self.full.front()
+        {
+            let unarchived = oldest.following(self.archived).next();
+            self.evicted_since = self.evicted_since.or(unarchived.map(|(header, _)| header.time));
+            self.pop();
+        }
+    }
+
+    /// Removes the oldest full chunk. Returns the chunk unless it is kept for reuse.
+    fn pop(&mut self) -> Option<Arc<Chunk>> {
+        let mut oldest = self.full.pop_front()?;
+        self.bytes -= oldest.memory();
+        self.floor = oldest.last().unwrap_or(self.floor);
+        match Arc::get_mut(&mut oldest) {
+            Some(chunk) if chunk.capacity() == CHUNK_LEN && self.spare.len() < SPARE_CHUNKS_MAX => {
+                chunk.clear();
+                self.spare.push(std::mem::take(chunk));
+                None
+            }
+            _ => Some(oldest),
+        }
     }
 
     /// Records that all transactions so far are committed.
@@ -132,16 +176,38 @@ impl FeedQueue {
         self.loaded
     }
 
-    /// Returns the queued transactions after `zxid`.
-    pub(crate) fn following(&self, zxid: Zxid) -> impl Iterator<Item = &AppliedTxn> {
-        self.txns.range(self.txns.partition_point(|txn| txn.header.zxid <= zxid)..)
+    fn full_after(&self, zxid: Zxid) -> impl Iterator<Item = &Arc<Chunk>> {
+        self.full.range(self.full.partition_point(|chunk| chunk.last() <= Some(zxid))..)
     }
 
-    /// Returns a limited batch of committed transactions that follow `zxid`. Returns `None` if the queue does
-    /// not reach back as far as `zxid`.
-    pub(crate) fn step_after(&self, zxid: Zxid) -> Option<impl Iterator<Item = &AppliedTxn>> {
-        let committed = self.following(zxid).take_while(|txn| txn.header.zxid <= self.committed);
-        (zxid >= self.floor).then_some(committed.take(STEP_LEN))
+    /// Returns the header of the first queued transaction after `zxid`.
+    pub(crate) fn first_after(&self, zxid: Zxid) -> Option<&TxnHeader> {
+        let chunk = self.full_after(zxid).next().map_or(&self.open, Arc::as_ref);
+        chunk.following(zxid).next().map(|(header, _)| header)
+    }
+
+    /// Returns at least `len` bytes of the committed transactions after `zxid`, or all of them. Returns `None`
+    /// if the queue does not reach back as far as `zxid`.
+    pub(crate) fn excerpt(&self, zxid: Zxid, len: usize) -> Option<Excerpt> {
+        Some(Excerpt { chunks: self.chunks_after(zxid, len)?, after: zxid, committed: self.committed })
+    }
+
+    fn chunks_after(&self, zxid: Zxid, len: usize) -> Option<Vec<Arc<Chunk>>> {
+        if zxid < self.floor {
+            return None;
+        }
+        let (mut chunks, mut found) = (Vec::new(), 0);
+        for chunk in self.full_after(zxid) {
+            found += if chunks.is_empty() { chunk.len_after(zxid) } else { chunk.len() };
+            chunks.push(Arc::clone(chunk));
+            if found >= len {
+                return Some(chunks);
+            }
+        }
+        if self.open.last() > Some(zxid) {
+            chunks.push(Arc::new(self.open.clone()));
+        }
+        Some(chunks)
     }
 }
 
@@ -176,27 +242,21 @@ impl FeedState {
         self.progress.lock().archived
     }
 
-    /// Stores the archiver's progress and frees the transactions before the last archived one.
+    /// Stores the archiver's progress and frees the chunks before the last archived transaction.
     pub(crate) fn record(&self, progress: ArchiveProgress) {
         let archived = progress.archived;
         *self.progress.lock() = progress;
         let Some(archived) = archived else { return };
-        // The transactions are freed outside the lock.
-        let mut freed = Vec::new();
-        loop {
-            let mut queue = self.queue.lock();
-            if archived >= queue.floor {
-                queue.evicted_since = None;
-            }
-            while freed.len() < STEP_LEN && queue.txns.front().is_some_and(|txn| txn.header.zxid < archived) {
-                freed.extend(queue.pop());
-            }
-            drop(queue);
-            if freed.len() < STEP_LEN {
-                return;
-            }
-            freed.clear();
+        let (mut queue, mut freed) = (self.queue.lock(), Vec::new());
+        queue.archived = archived;
+        if archived >= queue.floor {
+            queue.evicted_since = None;
         }
+        while queue.full.front().is_some_and(|chunk| chunk.last() < Some(archived)) {
+            freed.extend(queue.pop());
+        }
+        // The chunks are freed outside the lock.
+        drop(queue);
     }
 
     /// Returns the current archiving status. The lag is computed on each call, so it keeps growing even if
@@ -205,7 +265,7 @@ impl FeedState {
         let ArchiveProgress { archived, oldest_pending, status } = self.progress.lock().clone();
         let pending_since = oldest_pending.or_else(|| {
             let queue = self.queue.lock();
-            let queued = || queue.following(archived.unwrap_or(Zxid::NONE)).next().map(|txn| txn.header.time);
+            let queued = || queue.first_after(archived.unwrap_or(Zxid::NONE)).map(|header| header.time);
             queue.evicted_since.or_else(queued)
         });
         let age = |since: WallTime| u64::try_from(Clock::wall().millis().saturating_sub(since.millis())).ok();
@@ -224,15 +284,15 @@ mod tests {
 
     use super::*;
 
-    fn push(feed: &FeedState, zxid: i64, payload: &Bytes) {
+    fn push(feed: &FeedState, zxid: i64, payload: &[u8]) {
         let (zxid, time) = (Zxid::from_raw(zxid), WallTime::from_millis(0));
         let header = TxnHeader { session: SessionId::NONE, cxid: Xid::default(), zxid, time, kind: 0 };
-        feed.queue.lock().push(AppliedTxn { header, payload: payload.clone() });
+        feed.queue.lock().push(&header, payload);
     }
 
     fn after(feed: &FeedState, zxid: i64) -> Option<Vec<i64>> {
-        let queue = feed.queue.lock();
-        Some(queue.step_after(Zxid::from_raw(zxid))?.map(|txn| txn.header.zxid.raw()).collect())
+        let excerpt = feed.queue.lock().excerpt(Zxid::from_raw(zxid), usize::MAX)?;
+        Some(excerpt.txns().map(|(header, _)| header.zxid.raw()).collect())
     }
 
     fn archived(zxid: i64) -> ArchiveProgress {
@@ -242,16 +302,38 @@ mod tests {
     #[test]
     fn only_committed_transactions_are_passed_to_the_archiver() {
         let feed = FeedState::new(Zxid::ZERO);
-        push(&feed, 1, &Bytes::new());
+        push(&feed, 1, &[0]);
         feed.queue.lock().mark_committed();
-        push(&feed, 2, &Bytes::new());
+        push(&feed, 2, &[0]);
         assert_eq!(after(&feed, 0), Some(vec![1]));
+    }
+
+    #[test]
+    fn queue_returns_unarchived_transactions_of_any_size_unchanged_while_it_reuses_chunks() {
+        let feed = FeedState::new(Zxid::ZERO);
+        let lengths = [100, 20_000, CHUNK_LEN, 1, CHUNK_LEN + 1, 3 * CHUNK_LEN, 50_000];
+        let payload = |zxid: i64| vec![zxid as u8; lengths[zxid as usize % lengths.len()]];
+        for last in 1..100 {
+            push(&feed, last, &payload(last));
+            feed.queue.lock().mark_committed();
+            let done = (last - 9).max(0);
+            feed.record(archived(done));
+            for zxid in done..last {
+                let (queue, before) = (feed.queue.lock(), Zxid::from_raw(zxid));
+                let chunks = queue.chunks_after(before, 1).unwrap();
+                let (header, found) = chunks[0].following(before).next().unwrap();
+                assert!(chunks.len() == 1 && header.zxid.raw() == zxid + 1 && found == payload(zxid + 1));
+                assert_eq!(queue.first_after(before), Some(header));
+            }
+            assert_eq!(after(&feed, done), Some((done + 1..=last).collect()));
+        }
+        assert_eq!(after(&feed, 80), None);
     }
 
     #[test]
     fn full_archive_queue_drops_its_oldest_transactions_but_still_counts_them_in_the_reported_lag() {
         let feed = FeedState::new(Zxid::ZERO);
-        let payload = Bytes::from(vec![0; QUEUE_BYTES_MAX / 3]);
+        let payload = vec![0; QUEUE_BYTES_MAX / 3];
         (1..=4).for_each(|zxid| push(&feed, zxid, &payload));
         feed.queue.lock().mark_committed();
         assert_eq!((after(&feed, 1), after(&feed, 2)), (None, Some(vec![3, 4])));

@@ -5,6 +5,7 @@
 
 mod actors;
 mod admission;
+mod chunk;
 mod conns;
 mod core;
 mod database;
@@ -28,6 +29,8 @@ mod throttler;
 mod waiter;
 
 pub use self::actors::Actor;
+pub(crate) use self::actors::ActorCache;
+pub(crate) use self::chunk::Chunk;
 pub(crate) use self::conns::{
     ClientPortKind, Conn, ConnStats, Connections, IDLE_CAPACITY, Incoming, Outbox, RESERVATION_LEN_MIN,
     inserts_len,
@@ -38,7 +41,7 @@ pub(crate) use self::endpoints::Endpoints;
 pub(crate) use self::ensemble::{Ensemble, LogSearch, Member, Ports, RoleSince};
 pub(crate) use self::failure::{FailOnPanic, close, end, fail};
 pub use self::feed::ArchiveProgress;
-pub(crate) use self::feed::{AppliedTxn, FeedQueue, FeedState};
+pub(crate) use self::feed::{Excerpt, FeedQueue, FeedState};
 pub(crate) use self::flush::{ConnsToFlush, FlushWorker, Flusher};
 pub(crate) use self::journal::{LostConnectionRecord, RoleChangeRecord};
 pub(crate) use self::lifecycle::Lifecycle;

@@ -5,7 +5,7 @@ use std::path::Path;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use zabra_config::{Config, Endpoint, FourLetterWords};
-use zabra_server::{ArchiveProgress, Feed, FeedRole, Lookup, Server, StartError};
+use zabra_server::{Actor, ArchiveProgress, Feed, FeedRole, Lookup, Server, StartError};
 use zabra_testkit::{RawClient, RawRequest, four_letter};
 use zabra_types::Zxid;
 
@@ -31,14 +31,21 @@ fn start(runtime: &Runtime, config: Config) -> (Server, Feed, RawClient) {
     (server, feed.unwrap(), client)
 }
 
+/// Returns the zxid and actor of about `bytes_max` bytes of the transactions after `after`.
+fn read(feed: &Feed, after: Zxid, bytes_max: usize) -> Option<Vec<(Zxid, Option<Actor>)>> {
+    let mut entries = Vec::new();
+    let is_found = feed.read(after, bytes_max, |entry| entries.push((entry.zxid, entry.actor.cloned())));
+    is_found.unwrap().then_some(entries)
+}
+
 /// Reads the transaction feed in small batches and returns all zxids after `after`. Returns `None` if the
 /// feed reports missing transactions.
 fn zxids_after(feed: &Feed, mut after: Zxid) -> Option<Vec<i64>> {
     let mut zxids = Vec::new();
     while after < feed.position().1 {
-        let entries = feed.read(after, 300).unwrap()?;
-        after = entries.last().unwrap().zxid;
-        zxids.extend(entries.iter().map(|entry| entry.zxid.raw()));
+        let entries = read(feed, after, 300)?;
+        after = entries.last().unwrap().0;
+        zxids.extend(entries.iter().map(|(zxid, _)| zxid.raw()));
     }
     Some(zxids)
 }
@@ -58,8 +65,8 @@ fn transactions_passed_to_the_archiver_identify_their_client_and_mntr_reports_th
     succeed(&mut client, &RawRequest::auth("digest", Some(b"alice:password")));
     succeed(&mut client, &RawRequest::create("/named", b"", 0));
     assert_eq!(feed.position(), (FeedRole::Leader, Zxid::from_raw(3)));
-    let entries = feed.read(Zxid::from_raw(1), usize::MAX).unwrap().unwrap();
-    let actors: Vec<_> = entries.iter().map(|entry| entry.actor.as_deref().unwrap()).collect();
+    let entries = read(&feed, Zxid::from_raw(1), usize::MAX).unwrap();
+    let actors: Vec<_> = entries.iter().map(|(_, actor)| actor.as_ref().unwrap()).collect();
     assert!(actors.iter().all(|actor| actor.address.as_deref() == Some("127.0.0.1")));
     assert_eq!(
         (actors[0].identities.len(), &actors[1].identities[..]),
@@ -113,8 +120,8 @@ fn transactions_written_before_a_restore_can_still_be_read_for_archiving_after_i
     assert_eq!(feed.lookup(base.zxid).unwrap(), Lookup::Unavailable);
 
     RawClient::connect(address, 30_000).unwrap();
-    let old = feed.read(Zxid::ZERO, usize::MAX).unwrap().unwrap();
-    assert_eq!(old.last().unwrap().zxid, before);
+    let old = read(&feed, Zxid::ZERO, usize::MAX).unwrap();
+    assert_eq!(old.last().unwrap().0, before);
     assert_eq!(zxids_after(&feed, before), None);
     assert_eq!(zxids_after(&feed, base.zxid), Some(vec![base.zxid.raw() + 1]));
     runtime.block_on(server.stop()).unwrap();

@@ -1,0 +1,152 @@
+//! Turns transactions into the body and the Merkle tree of one log piece.
+//!
+//! This code runs for every write, so it allocates nothing for a single transaction. It hashes and compresses
+//! the leaves in small groups, while they are still in the CPU's cache.
+
+use zabra_proto::TXN_HEADER_LEN;
+use zabra_types::{WallTime, Zxid};
+
+use crate::codec::{Cursor, put_sized_with};
+use crate::compressor::Compressor;
+use crate::entry::{ActorRef, put_leaf, zxid_and_time};
+use crate::merkle::{Edge, Hash, sha256};
+
+/// A group of leaves ends when the tree's size is a multiple of this number, so most groups are complete
+/// subtrees.
+const GROUP_LEAVES: u64 = 1024;
+/// A group also ends when it has this many bytes.
+const GROUP_BYTES: usize = 512 << 10;
+
+/// The transactions for the next log piece.
+#[derive(Default)]
+pub(crate) struct Batch {
+    /// The length-prefixed leaves that are not in `edge` and `body` yet.
+    group: Vec<u8>,
+    edge: Edge,
+    body: Compressor,
+    /// The number of leaves in the tree, including those in `group`.
+    size: u64,
+    count: usize,
+    payload_len: usize,
+    first: Option<(Zxid, WallTime)>,
+    last_header: [u8; TXN_HEADER_LEN],
+    /// Whether a transaction was out of order or had no header.
+    is_invalid: bool,
+}
+
+impl Batch {
+    /// Starts an empty batch that extends the tree `edge`. The buffers are kept, to avoid page faults.
+    pub(crate) fn restart(&mut self, edge: &Edge) {
+        let (mut group, mut body) = (std::mem::take(&mut self.group), std::mem::take(&mut self.body));
+        group.clear();
+        body.clear();
+        *self = Self { group, body, edge: edge.clone(), size: edge.size(), ..Self::default() };
+    }
+
+    /// Appends a transaction.
+    pub(crate) fn push(&mut self, payload: &[u8], actor: Option<ActorRef<'_>>) {
+        let Some((header, (zxid, time))) = payload.first_chunk().zip(zxid_and_time(payload)) else {
+            self.is_invalid = true;
+            return;
+        };
+        self.is_invalid |= self.last().is_some_and(|(last, _)| zxid <= last);
+        self.first.get_or_insert((zxid, time));
+        self.last_header = *header;
+        self.count += 1;
+        self.payload_len += payload.len();
+        self.size += 1;
+        put_sized_with(&mut self.group, |out| put_leaf(out, payload, actor));
+        if self.size.is_multiple_of(GROUP_LEAVES) || self.group.len() >= GROUP_BYTES {
+            self.end_group();
+        }
+    }
+
+    fn end_group(&mut self) {
+        let mut cursor = Cursor(&self.group);
+        let leaves: Vec<_> = std::iter::from_fn(|| cursor.sized()).collect();
+        self.edge.extend(&leaves);
+        self.body.push(&self.group);
+        self.group.clear();
+    }
+
+    /// Returns the tree with all transactions, and the compressed body.
+    pub(crate) fn finish(&mut self) -> (Edge, Vec<u8>) {
+        self.end_group();
+        (self.edge.clone(), self.body.block())
+    }
+
+    /// Returns the uncompressed length of the body.
+    pub(crate) fn body_len(&self) -> usize {
+        self.body.input_len() + self.group.len()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Returns the total length of the transactions, without their actors.
+    pub(crate) fn payload_len(&self) -> usize {
+        self.payload_len
+    }
+
+    /// Returns the zxid and time of the first transaction.
+    pub(crate) fn first(&self) -> Option<(Zxid, WallTime)> {
+        self.first
+    }
+
+    /// Returns the zxid and time of the last transaction.
+    pub(crate) fn last(&self) -> Option<(Zxid, WallTime)> {
+        self.first.and(zxid_and_time(&self.last_header))
+    }
+
+    /// Returns the same value as [`crate::entry::fingerprint`] for the last transaction's header.
+    pub(crate) fn fingerprint(&self) -> Hash {
+        sha256(&[&self.last_header])
+    }
+
+    /// Returns whether the transactions have headers, and zxids that increase from `zxid` on.
+    pub(crate) fn follows(&self, zxid: Zxid) -> bool {
+        !self.is_invalid && self.first.is_none_or(|(first, _)| first > zxid)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::put_sized;
+
+    #[test]
+    fn batches_give_the_same_tree_and_body_as_adding_the_transactions_one_by_one() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let (mut batch, mut edge) = (Batch::default(), Edge::default());
+        for (count, len_max) in [(1, 9), (2500, 200), (12, GROUP_BYTES / 2), (3, 9)] {
+            batch.restart(&edge);
+            let mut body = Vec::new();
+            for _ in 0..count {
+                let (payload, mut leaf) =
+                    (vec![rng.u8(..); TXN_HEADER_LEN + rng.usize(..len_max)], Vec::new());
+                let actor = rng.bool().then_some(ActorRef { address: Some("10.0.0.1"), identities: &[] });
+                batch.push(&payload, actor);
+                put_leaf(&mut leaf, &payload, actor);
+                edge.push(&leaf);
+                put_sized(&mut body, &leaf);
+            }
+            let (found, compressed) = batch.finish();
+            assert_eq!((&found, batch.count(), batch.body_len()), (&edge, count, body.len()));
+            assert!(snap::raw::Decoder::new().decompress_vec(&compressed).unwrap() == body);
+        }
+    }
+
+    #[test]
+    fn batch_with_a_truncated_repeated_or_reordered_transaction_is_invalid_until_it_is_restarted() {
+        let txn = |byte| vec![byte; TXN_HEADER_LEN];
+        let mut batch = Batch::default();
+        for (second, is_valid) in [(txn(1), false), (txn(2), false), (vec![3], false), (txn(3), true)] {
+            batch.restart(&Edge::default());
+            batch.push(&txn(2), None);
+            batch.push(&second, None);
+            assert_eq!(batch.follows(Zxid::ZERO), is_valid, "{second:?}");
+        }
+        assert!(!batch.follows(batch.first().unwrap().0));
+    }
+}
