@@ -1,6 +1,8 @@
 //! Measures continuous archiving: its cost in write throughput, the writes that are missing from the archive
 //! when all servers are lost, and the time and memory of a restore.
 
+mod cost;
+
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,8 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use zabra_load::{
-    Engine, Op, Process, Queue, Row, RunConfig, StopCondition, WorkloadSpec, drive, fill, filled_node,
-    prepare, requests,
+    Engine, Op, Queue, RunConfig, StopCondition, WorkloadSpec, drive, fill, filled_node, prepare, requests,
 };
 use zabra_testkit::{
     EnsembleSpec, Program, RawClient, RawRequest, ServerProcess, ServerSpec, four_letter, signal,
@@ -21,9 +22,8 @@ use zabra_testkit::{
 use crate::Failure;
 
 const DATA_LEN: usize = 100;
-/// The number of distinct data values written by the transactions that the restore benchmark replays.
+/// The number of distinct data values in the workloads with random data.
 const VALUES: usize = 10_000;
-const COST_PERCENT_MAX: f64 = 5.0;
 const LOSS_SECONDS_MAX: f64 = 2.0;
 const RESTORE_SECONDS_MAX: f64 = 10.0;
 /// How long the benchmark waits for the archiver to reach an expected state.
@@ -48,6 +48,9 @@ pub(crate) struct Args {
     /// The directory for the servers' data and the archives.
     #[arg(long)]
     data_root: Option<PathBuf>,
+    /// Measure only the cost in write throughput.
+    #[arg(long)]
+    cost_only: bool,
     /// Print JSON instead of text.
     #[arg(long)]
     json: bool,
@@ -73,14 +76,17 @@ impl Args {
 
 /// Runs the benchmark and prints the results.
 pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
-    writeln!(io::stderr(), "measuring throughput")?;
-    let rounds = cost(args)?;
-    let of_rounds = |figure: &dyn Fn(&[Row; 2]) -> f64| median(rounds.iter().map(figure).collect());
-    let cpu = |row: &Row| row.cpu_per_op.unwrap_or_default().as_secs_f64() * 1e6;
-    let [off, on] = [0, 1].map(|side| of_rounds(&|rows| rows[side].throughput));
-    let [cpu_off, cpu_on] = [0, 1].map(|side| of_rounds(&|rows| cpu(&rows[side])));
-    let percent = of_rounds(&|[off, on]| (1.0 - on.throughput / off.throughput) * 100.0);
-    let foreign = of_rounds(&|[off, on]| off.foreign_cpus.max(on.foreign_cpus));
+    let costs = cost::measure(args)?;
+    if !args.json {
+        cost::print(&costs, out)?;
+    }
+    let costs: Vec<_> = costs.iter().map(cost::Cost::to_json).collect();
+    if args.cost_only {
+        if args.json {
+            writeln!(out, "{:#}", json!({ "cost": costs }))?;
+        }
+        return Ok(());
+    }
 
     writeln!(io::stderr(), "killing ensembles")?;
     let losses = (0..args.rounds).map(|trial| loss(args, trial)).collect::<Result<Vec<_>, _>>()?;
@@ -91,20 +97,12 @@ pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
 
     if args.json {
         let all = json!({
-            "writes_per_second": { "off": off, "on": on }, "cpu_us_per_write": { "off": cpu_off, "on": cpu_on },
-            "cost_percent": percent, "foreign_cpus": foreign, "lost_seconds": losses,
+            "cost": costs, "lost_seconds": losses,
             "nodes": args.nodes, "txns": args.txns, "restore_seconds": full.seconds,
             "restore_peak_mib": { "base": base.peak_mib, "all": full.peak_mib },
         });
         return Ok(writeln!(out, "{all:#}")?);
     }
-    let verdict = |is_met: bool| if is_met { "met" } else { "MISSED" };
-    writeln!(
-        out,
-        "cost     {percent:.1} % of write throughput (target: under {COST_PERCENT_MAX} %, {})\n         \
-         off {off:.0} writes/s at {cpu_off:.2} us CPU, on {on:.0} writes/s at {cpu_on:.2} us CPU, foreign CPU {foreign:.2}",
-        verdict(percent < COST_PERCENT_MAX)
-    )?;
     writeln!(
         out,
         "loss     {worst:.2} s of writes at worst, {:.2} s in the median (target: at most {LOSS_SECONDS_MAX} s, {})",
@@ -123,6 +121,16 @@ pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
         base.peak_mib
     )?;
     Ok(())
+}
+
+fn verdict(is_met: bool) -> &'static str {
+    if is_met { "met" } else { "MISSED" }
+}
+
+/// Returns [`VALUES`] random values of [`DATA_LEN`] bytes, one after another. Identical values would compress
+/// to almost nothing.
+fn random_values(rng: &mut fastrand::Rng) -> Vec<u8> {
+    (0..VALUES * DATA_LEN).map(|_| rng.alphanumeric() as u8).collect()
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -156,30 +164,6 @@ fn wait_for_base(server: &ServerProcess) -> Result<(), Failure> {
 
 fn wait_until_archived(server: &ServerProcess) -> Result<(), Failure> {
     wait_for(server, "zk_archive_lag_ms", |lag| lag == 0)
-}
-
-/// Measures write throughput repeatedly. Returns one pair of results per repetition: without archiving and
-/// with it.
-fn cost(args: &Args) -> Result<Vec<[Row; 2]>, Failure> {
-    let (archive, load) = (args.temporary_dir()?, args.load());
-    let servers =
-        [args.server()?.start()?, args.server()?.with("archive.url", &url(archive.path())).start()?];
-    servers.iter().try_for_each(|server| prepare(server.addr(), load.shape))?;
-    wait_for_base(&servers[1])?;
-    let measure = |side: usize| -> Result<Row, Failure> {
-        let process = Process::new(servers[side].pid().ok_or("the server is not running")?);
-        let row = drive(servers[side].addr(), &[process], &load)?;
-        // Work that the archiver has left over must not slow down the other server.
-        wait_until_archived(&servers[1])?;
-        Ok(row)
-    };
-    let round = |round: u16| {
-        let first = usize::from(round % 2);
-        let mut rows = [measure(first)?, measure(1 - first)?];
-        rows.rotate_left(first);
-        Ok(rows)
-    };
-    (0..args.rounds).map(round).collect()
 }
 
 /// Kills all servers of an ensemble under write load, and returns how many seconds of acknowledged writes are
@@ -251,8 +235,7 @@ fn restore(args: &Args) -> Result<[Restore; 2], Failure> {
     wait_for_base(&server)?;
     let base = RawClient::connect(server.addr(), 30_000)?.0.call(&RawRequest::set_data("/", None, -1))?.zxid;
     let mut rng = fastrand::Rng::with_seed(1);
-    // Random values, because identical ones would compress to almost nothing.
-    let values: Vec<u8> = (0..VALUES * DATA_LEN).map(|_| rng.alphanumeric() as u8).collect();
+    let values = random_values(&mut rng);
     let values = values.chunks(DATA_LEN).cycle().take(args.txns);
     let writes = values.map(|value| requests::set(filled_node(rng.usize(..nodes)), value));
     Engine::connect(server.addr(), 1, 256)?.run(
