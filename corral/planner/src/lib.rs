@@ -3,6 +3,7 @@
 //! - [`controller::plan`] reads a [`World`](corral_model::World) and returns the controller's next transactions.
 //! - [`host::reconcile`] compares a host's plan with its guests and returns the agent's next actions.
 //! - [`pool::admit`] does the same for a storage pool, and enforces that a volume has one writer.
+//! - [`register::Procedure`] orders the steps that give a Ceph disk one writer.
 //! - [`fence::Fence`] decides which addresses an agent accepts from which hosts.
 //! - [`settings::change`] checks a change to the network settings.
 //!
@@ -19,6 +20,7 @@ pub mod fence;
 pub mod host;
 mod ledger;
 pub mod pool;
+pub mod register;
 mod schedule;
 pub mod settings;
 

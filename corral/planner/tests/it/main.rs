@@ -5,6 +5,7 @@
 //! tries a hundred times as many seeds.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod ceph;
 mod cloud;
 mod disks;
 mod ensemble;
