@@ -27,7 +27,7 @@ pub use command_reference::check_command_reference;
 pub use ensemble::{Ensemble, EnsembleSpec, Member};
 pub use four_letter::four_letter;
 pub use lab::{Host, Lab, LabError};
-pub use port::{free_port, free_ports};
+pub use port::{free_port, free_ports, free_ports_at};
 pub use process::{await_stop, signal};
 pub use proxy::{Direction, Proxy, ProxyBuilder, ProxyConnection, Verdict};
 pub use reply::{AclRow, Blob, Body, ClientInfo, Connected, Event, MultiResult, Reply, Shape};

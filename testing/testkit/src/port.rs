@@ -37,15 +37,30 @@ pub fn free_ports(count: u16) -> io::Result<Range<u16>> {
         let message = format!("cannot reserve {count} ports: ask for 1 to {available}");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
+    let first = free_ports_at(&(0..count).collect::<Vec<_>>())?;
+    Ok(first..first + count)
+}
+
+/// Returns a port number such that the ports at all `offsets` from it are reserved as by [`free_port`].
+///
+/// Reserve only the ports that a test uses. `cargo test` runs hundreds of tests in one process, whose
+/// reservations leave no long gaps and each hold a file descriptor.
+///
+/// # Errors
+/// No such port was found.
+pub fn free_ports_at(offsets: &[u16]) -> io::Result<u16> {
+    let (count, span) = (offsets.len(), offsets.iter().copied().max().unwrap_or(0));
+    let choices = (PORTS.end - PORTS.start).checked_sub(span).filter(|choices| *choices > 0);
+    let choices = choices.ok_or(io::ErrorKind::InvalidInput)?;
     let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
     for _ in 0..ATTEMPTS {
         // Each `RandomState` has a different seed, which saves a dependency on a random number crate.
-        let offset = RandomState::new().hash_one(()) % u64::from(available - count + 1);
+        let offset = RandomState::new().hash_one(()) % u64::from(choices);
         let first = PORTS.start + offset as u16;
-        match (first..first + count).map(claim).collect::<io::Result<Vec<_>>>() {
+        match offsets.iter().map(|offset| claim(first + offset)).collect::<io::Result<Vec<_>>>() {
             Ok(claims) => {
                 CLAIMS.lock().unwrap_or_else(PoisonError::into_inner).extend(claims);
-                return Ok(first..first + count);
+                return Ok(first);
             }
             Err(error) => last_error = error,
         }

@@ -12,7 +12,7 @@ use std::{env, thread};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
-use zabra_testkit::{free_port, free_ports};
+use zabra_testkit::{free_port, free_ports_at};
 
 const FIRST_STEPS: &str = include_str!("../../../../docs/start/first-steps.md");
 const MIGRATE: &str = include_str!("../../../../docs/start/migrate.md");
@@ -38,7 +38,7 @@ fn section_blocks<const N: usize>(page: &'static str, heading: &str) -> [&'stati
 /// Replaces the ports that the tutorials use with free ones.
 fn with_free_ports(script: &str) -> String {
     // `zabra ensemble up --port-base P` also uses the ports from P+100, P+200 and P+300.
-    let base = free_ports(303).unwrap().start;
+    let base = free_ports_at(&[0, 100, 200, 300].map(|from| [from, from + 1, from + 2]).concat()).unwrap();
     let mut ports = vec![("2181", base), ("2182", base + 1), ("2183", base + 2)];
     ports.extend(["2190", "8080", "8090"].map(|port| (port, free_port().unwrap())));
     let replace = |piece: &str| {
