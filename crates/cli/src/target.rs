@@ -194,7 +194,7 @@ mod tests {
         let told =
             |servers| validate_connect_string(servers, "the command line").unwrap_err().text().to_owned();
         assert!(
-            told("http://10.0.0.1:8080/x").contains("without http://"),
+            told("http://10.0.0.1:8080/x").contains("remove http://"),
             "{}",
             told("http://10.0.0.1:8080/x")
         );

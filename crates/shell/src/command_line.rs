@@ -242,8 +242,8 @@ mod tests {
             ("--json=yes ls /", "unknown option --json"),
             ("-server", "-server needs HOST:PORT"),
             ("-timeout soon", "not soon"),
-            ("-s http://a:1 ls /", "without http://"),
-            ("http://a:1 ls /", "without http://"),
+            ("-s http://a:1 ls /", "remove http://"),
+            ("http://a:1 ls /", "remove http://"),
         ] {
             let refused = options(line).unwrap_err();
             assert!(refused.contains(told), "{line}: {refused}");

@@ -339,7 +339,7 @@ fn security_group_rules_and_member_vms_are_managed_through_the_api() {
         rule,
         &json!({"securitygroupname": "web", "account": "admin", "startport": 5432, "cidr": null}),
     );
-    admin.refused("deleteSecurityGroup name=web", 536, "refers to");
+    admin.refused("deleteSecurityGroup name=web", 536, "used by a rule");
     admin.refused(&format!("revokeSecurityGroupEgress id={}", text(&rule["ruleid"])), 431, "does not exist");
     admin.send(&format!("revokeSecurityGroupIngress id={}", text(&rule["ruleid"])));
 

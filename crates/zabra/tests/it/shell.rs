@@ -311,7 +311,7 @@ fn invalid_commands_fail_without_side_effects() {
         (&["ls", "-server", "a:1", "/"], "-server must come before the command", 2),
         (&["quit", "now"], "unexpected argument now", 2),
         (&["deleteall", "app"], "Path must start with /", 2),
-        (&["connect", "http://127.0.0.1:8080"], "without http://", 2),
+        (&["connect", "http://127.0.0.1:8080"], "remove http://", 2),
         (&["help", "gte"], "did you mean get?", 127),
         (&["rm", "/app"], "did you mean delete or deleteall?", 127),
         (&["cat", "/app"], "did you mean get?", 127),
@@ -436,7 +436,7 @@ fn default_server_comes_from_environment_or_config() {
     assert!(zabra(&["status", "zoo.cfg"], Some("127.0.0.1:1")).status.success());
     let refused = zabra(&["ask", "http://127.0.0.1:8080", "ruok"], None);
     assert_eq!(refused.status.code(), Some(2));
-    assert!(text(&refused.stderr).contains("without http://"));
+    assert!(text(&refused.stderr).contains("remove http://"));
 }
 
 #[test]
