@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use corral_model::{
     AttachedDisk, Destination, DiskId, Epoch, Facts, Host, HostId, HostPlan, HostReport, MigrationRole,
     NetworkFacts, NetworkId, Nic, ROOT_DEVICE, StorageFacts, Transaction, Versioned, Vm, VmAllocation, VmId,
-    World, ZoneId, path,
+    VolumeLocation, World, ZoneId, path,
 };
 use corral_planner::host::{Decision, HostAction, ObservedHost, planned_disks, reconcile, update_access};
 use corral_store::{StateCache, Store};
@@ -24,7 +24,8 @@ use crate::error::Error;
 use crate::guest::{GuestDisk, GuestSpec, Purpose};
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
-use crate::storage::{Images, StorageReconciler};
+use crate::storage::tasks::{Worker, WorkerSetup};
+use crate::storage::{Images, StorageReconciler, StorageTasks};
 
 /// How often an idle agent polls the state of its VMs.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -49,6 +50,8 @@ pub struct HostSetup {
     /// A handle to the task that maintains this host's networks. The task keeps running when the agent is
     /// restarted within the process.
     pub network: NetworkTask,
+    /// A handle to the host's storage tasks, which keep running when the agent is restarted within the process.
+    pub tasks: StorageTasks,
     /// Whether the host needs its own address in the shared network, to reach VMs on other hosts.
     pub wants_address: bool,
 }
@@ -65,6 +68,7 @@ pub struct Agent {
     compute: ComputeReconciler,
     storage: StorageReconciler,
     network: NetworkReconciler,
+    worker: Arc<Worker>,
 }
 
 impl Agent {
@@ -92,6 +96,14 @@ impl Agent {
             Some(StorageFacts { ceph_problem: None, uefi_problem: hypervisor.uefi_problem().await });
         let migration_address =
             setup.address.and_then(|own| Some(SocketAddr::new(own.ip(), own.port().checked_add(1)?)));
+        let worker = Worker::new(WorkerSetup {
+            zone,
+            location: VolumeLocation::Host(id),
+            store: store.clone(),
+            disks: disks.clone(),
+            images: images.clone(),
+            guests: hypervisor.live_disks(),
+        })?;
         let mut storage = StorageReconciler::open(id, &setup.directory, disks, images)?;
         let tasks = setup.transfers.clone();
         let compute = ComputeReconciler::open(
@@ -118,7 +130,7 @@ impl Agent {
         let reported = cache.world().hosts.status(id).cloned();
         let reported = reported.unwrap_or_else(|| Versioned::new(HostReport::default(), 0));
         storage.resume_from(&reported);
-        Ok(Self { setup, store, cache, presence, reported, compute, storage, network })
+        Ok(Self { setup, store, cache, presence, reported, compute, storage, network, worker })
     }
 
     /// Returns a handle that keeps the host's ephemeral znode alive. Pass it to the agent that replaces this
@@ -170,6 +182,8 @@ impl Agent {
     }
 
     async fn control_loop(&mut self) -> Result<(), Error> {
+        let tasks = self.read_plan().storage.tasks;
+        self.setup.tasks.recover(&self.worker, &tasks, &self.reported.storage.tasks).await;
         loop {
             self.presence.check()?;
             let plan = self.plan();
@@ -194,9 +208,16 @@ impl Agent {
         }
     }
 
+    /// Returns the host's current plan, after starting and cancelling storage tasks to match it.
+    fn plan(&mut self) -> HostPlan {
+        let plan = self.read_plan();
+        self.setup.tasks.apply(&self.worker, &plan.storage.tasks);
+        plan
+    }
+
     /// Returns the VM assignments that the controller has written for this host. Marks the cached cluster
     /// state as seen, so that only later changes wake the agent.
-    fn plan(&mut self) -> HostPlan {
+    fn read_plan(&mut self) -> HostPlan {
         let world = self.cache.world_and_mark_seen();
         let plan = world.hosts.get(&self.setup.id).and_then(|host| host.plan.as_ref());
         plan.map(|plan| plan.record.clone()).unwrap_or_default()
@@ -214,6 +235,7 @@ impl Agent {
         decision.report.session = self.store.session().or(self.reported.session);
         decision.report.network = self.network.task.report(&self.reported.network);
         decision.report.storage.outranked.extend(self.compute.outranked());
+        decision.report.storage.tasks = self.setup.tasks.reports();
         decision
     }
 
@@ -228,6 +250,14 @@ impl Agent {
     /// re-read the state of its VMs immediately instead of waiting.
     async fn act(&mut self, plan: &HostPlan, action: HostAction) -> Result<bool, Error> {
         match action {
+            HostAction::Start { vm, .. } | HostAction::Restore(vm, _) if self.has_locked_disk(plan, vm) => {
+                return Ok(false);
+            }
+            HostAction::Attach(_, attached)
+                if self.setup.tasks.locked_disks().contains(&attached.disk.id) =>
+            {
+                return Ok(false);
+            }
             HostAction::Start { vm, epoch } if !self.compute.may_start(vm, epoch) => return Ok(false),
             HostAction::Start { vm, epoch } => {
                 if let Some(guest) = self.prepare(plan, vm, epoch).await? {
@@ -267,6 +297,15 @@ impl Agent {
             HostAction::Erase(vm) => self.storage.erase(vm)?,
         }
         Ok(true)
+    }
+
+    /// Returns whether a storage task has one of a VM's disk files open, so that the VM has to wait.
+    fn has_locked_disk(&self, plan: &HostPlan, vm: VmId) -> bool {
+        let locked = self.setup.tasks.locked_disks();
+        match plan.storage.disks.get(&vm) {
+            Some(disks) => disks.iter().any(|attached| locked.contains(&attached.disk.id)),
+            None => locked.contains(&DiskId::root_of(vm)),
+        }
     }
 
     /// Saves on disk that this host is about to start or receive the VM with this `epoch` (start number),
@@ -371,6 +410,7 @@ impl Agent {
             tokio::select! {
                 changed = self.cache.changed() => changed?,
                 () = self.network.task.changed() => {}
+                () = self.setup.tasks.changed() => {}
                 event = self.compute.next_event(&self.reported) => return event,
                 () = &mut timeout => return Ok(()),
             }

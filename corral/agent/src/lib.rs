@@ -21,7 +21,6 @@ mod disk_fence;
 mod drivers;
 mod error;
 mod guest;
-#[expect(dead_code, reason = "storage tasks use the handle")]
 mod live_disks;
 mod network;
 mod presence;
@@ -41,4 +40,4 @@ pub use network::{NetworkTask, Tunnel, block_guest_access, detect_network_facts,
 pub use presence::Presence;
 #[doc(hidden)]
 pub use storage::fuzz_image;
-pub use storage::{Disks, Exports, Images, PoolAgent, PoolSetup};
+pub use storage::{Disks, Exports, ExtractReader, Images, PoolAgent, PoolSetup, StorageTasks};

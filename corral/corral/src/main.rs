@@ -10,6 +10,7 @@ mod commands;
 mod commitment;
 mod console;
 mod down;
+mod download;
 mod encryption;
 mod encryption_status;
 mod ensemble;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use corral_agent::{
     Agent, Disks, Drivers, Exports, HostSetup, Images, NetworkTask, PoolAgent, PoolSetup, Presence,
-    TransferTasks, block_guest_access, remove_unused_network,
+    StorageTasks, TransferTasks, block_guest_access, remove_unused_network,
 };
 use corral_api::Api;
 use corral_model::{EncryptionStage, HostId, PoolId, Zone, ZoneId, path};
@@ -171,7 +171,7 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     };
     let api = Api::new(store.clone(), cache.clone()).on_host(host.id);
     let router = if is_for(HostRole::Api) {
-        console::with_page(api.router())
+        console::with_page(api.router()).merge(crate::download::router(cache.clone(), data.clone()))
     } else {
         axum::Router::new().fallback((StatusCode::NOT_FOUND, NO_API))
     };
@@ -269,6 +269,8 @@ struct ThisHost<'a> {
     exports: Exports,
     transfers: TransferTasks,
     network: NetworkTask,
+    host_tasks: StorageTasks,
+    pool_tasks: StorageTasks,
 }
 
 impl<'a> ThisHost<'a> {
@@ -305,6 +307,8 @@ impl<'a> ThisHost<'a> {
             exports,
             transfers: TransferTasks::default(),
             network: NetworkTask::default(),
+            host_tasks: StorageTasks::default(),
+            pool_tasks: StorageTasks::default(),
         })
     }
 
@@ -336,6 +340,7 @@ impl<'a> ThisHost<'a> {
             address: self.address,
             transfers: self.transfers.clone(),
             network: self.network.clone(),
+            tasks: self.host_tasks.clone(),
             wants_address: self.address.is_some() && self.parts.has_role(HostRole::Api),
         };
         Ok(Some(Agent::start(setup, self.store.clone(), drivers, self.images()?, kept).await?))
@@ -402,6 +407,7 @@ impl<'a> ThisHost<'a> {
             directory: self.data.to_path_buf(),
             address,
             is_simulated: !self.hypervisor.is_real(),
+            tasks: self.pool_tasks.clone(),
         };
         Ok(Some(PoolAgent::start(setup, self.store.clone(), self.exports.clone(), self.images()?).await?))
     }

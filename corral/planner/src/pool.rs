@@ -14,9 +14,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    DiskId, Epoch, PoolPlan, PoolReport, Restoration, Restored, TemplateId, VolumePlan, VolumeReport,
+    DiskId, Epoch, PoolPlan, PoolReport, Restoration, Restored, Task, TemplateId, VolumePlan, VolumeReport,
     VolumeState, WriteGrant,
 };
+
+/// The reason reported for a volume whose file should exist but does not.
+const MISSING: &str =
+    "the disk's file is missing on the storage host. Restore the file or mount its file system";
 
 /// The state that a pool's agent observes on its storage host.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +38,9 @@ pub struct ObservedPool {
     pub restored: BTreeMap<DiskId, Restored>,
     /// The volumes that could not be created or opened, with the attempted write grant and the error.
     pub failures: BTreeMap<DiskId, (WriteGrant, String)>,
+    /// The volumes whose files a task is copying, sharing or growing. They cannot be exported or replaced until
+    /// the task ends.
+    pub locked: BTreeSet<DiskId>,
 }
 
 /// An action that a pool's agent performs on a volume.
@@ -84,7 +91,9 @@ pub fn admit(plan: &PoolPlan, observed: &ObservedPool) -> Decision {
     decision.report.forgotten = observed.forgotten;
     for (&id, wanted) in &plan.volumes {
         let volume = ObservedVolume::of(id, observed);
+        let missing = volume.is_missing(id, wanted, plan).then(|| (wanted.promise, MISSING.into()));
         let failure = observed.failures.get(&id).filter(|(promise, _)| *promise == wanted.promise);
+        let failure = failure.or(missing.as_ref());
         let mut acts = match failure {
             Some(_) => Vec::new(),
             None => volume.actions_for(wanted),
@@ -119,6 +128,12 @@ pub fn admit(plan: &PoolPlan, observed: &ObservedPool) -> Decision {
         decision.actions.extend(volume.actions_if_unplanned().into_iter().map(|act| (id, act)));
         decision.report.volumes.extend(volume.report(None).map(|report| (id, report)));
     }
+    // Fencing never waits for a task, so grants are stored and exports are closed even for a locked volume.
+    decision.actions.retain(|(id, act)| {
+        let needs_file =
+            matches!(act, PoolAction::Open(_) | PoolAction::OpenStandby(_) | PoolAction::Restore(_));
+        !(needs_file && observed.locked.contains(id))
+    });
     decision
 }
 
@@ -139,6 +154,16 @@ impl ObservedVolume {
         let forgotten = WriteGrant { epoch: here.forgotten, host: None };
         let promise = here.grants.get(&id).copied();
         Self { grant: promise, forgotten, open, has_disk: here.disks.contains(&id) }
+    }
+
+    /// Whether a VM is to use a disk that was never granted here, and that neither exists nor will be created.
+    fn is_missing(&self, id: DiskId, wanted: &VolumePlan, plan: &PoolPlan) -> bool {
+        let is_wanted = !wanted.erase && wanted.promise.host.is_some();
+        is_wanted
+            && !self.has_disk
+            && self.grant.is_none()
+            && wanted.template.is_none()
+            && !plan.tasks.values().any(|task| matches!(task, Task::Create { disk, .. } if disk.id == id))
     }
 
     /// Returns the actions that bring the volume into the desired state `wanted`. Returns none if `wanted`

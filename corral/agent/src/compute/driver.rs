@@ -77,7 +77,6 @@ impl HypervisorDriver {
     }
 
     /// Returns a handle to the disks of running VMs, or `None` if the VMs are simulated.
-    #[expect(dead_code, reason = "storage tasks use the handle")]
     pub(crate) fn live_disks(&self) -> Option<LiveDisks> {
         self.qemu().map(|libvirt| LiveDisks::new(libvirt.options.clone(), libvirt.zone()))
     }

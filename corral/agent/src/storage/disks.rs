@@ -13,10 +13,12 @@ use std::process::Stdio;
 use std::str::FromStr;
 use std::time::Duration;
 
-use corral_model::{DiskId, Restoration, Seed, TemplateId, VmId};
+use corral_model::{DiskId, Restoration, Seed, SnapshotId, TaskId, TemplateId, VmId};
+use parking_lot::Mutex;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+pub(super) use self::private::restrict;
 use crate::error::Error;
 use crate::storage::exports::image_name;
 use crate::storage::seed;
@@ -27,16 +29,19 @@ const COPY_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum length in bytes of the backing file name stored in a qcow2 header.
 const BACKING_NAME_MAX: u32 = 1023;
 
+/// Held while images are pruned, so that no new disk comes to depend on an image that is about to be removed.
+static PRUNING: Mutex<()> = Mutex::new(());
+
 /// The storage directory of a host. It holds template images in `images`, and VM disks in `disks` (or in
-/// `volumes` for a storage pool).
+/// `volumes` for a storage pool). Snapshots, extracts and unfinished files are in subdirectories of those.
 #[derive(Clone, Debug)]
 pub struct Disks {
     directory: PathBuf,
     /// The name of the subdirectory that holds the disk files: `disks` on a host, or `volumes` in a storage
     /// pool.
     disks: &'static str,
-    /// Whether the disk files are real qcow2 images. If false, the VMs are simulated and their disk files are
-    /// empty.
+    /// Whether the disk files are real qcow2 images. If false, the VMs are simulated and their disk files hold
+    /// only their size.
     is_real: bool,
 }
 
@@ -58,13 +63,7 @@ impl Disks {
     fn open_named(directory: &Path, disks: &'static str, is_real: bool) -> Result<Self, Error> {
         for name in ["images", disks, "seeds", "logs"] {
             let path = directory.join(name);
-            // Other local users cannot list the directory. The hypervisor is given exact file names.
-            if !path.is_dir() {
-                let made = DirBuilder::new().recursive(true).mode(0o711).create(&path);
-                // The umask may have removed the hypervisor's access.
-                let made = made.and_then(|()| std::fs::set_permissions(&path, Permissions::from_mode(0o711)));
-                made.map_err(Error::file("creating", &path))?;
-            }
+            create_directory(&path).map_err(Error::file("creating", &path))?;
             let are_read_only = matches!(name, "images" | "seeds");
             private::restrict_all(&path, are_read_only).map_err(Error::file("reading", path))?;
         }
@@ -96,6 +95,50 @@ impl Disks {
     /// Returns the path of a template's image.
     pub(crate) fn image(&self, template: TemplateId) -> PathBuf {
         self.directory.join(format!("images/{template}.qcow2"))
+    }
+
+    /// Returns the path of a snapshot's file.
+    pub(crate) fn snapshot(&self, snapshot: SnapshotId) -> PathBuf {
+        self.disk_directory().join(format!("snapshots/{snapshot}.qcow2"))
+    }
+
+    /// Returns the directory that holds the disks.
+    pub(super) fn disk_directory(&self) -> PathBuf {
+        self.directory.join(self.disks)
+    }
+
+    /// Returns the directory of the copies that tasks offer to users and other hosts.
+    pub(super) fn extracts(&self) -> PathBuf {
+        self.disk_directory().join("extracts")
+    }
+
+    /// Returns the path of the copy that a task offers.
+    pub(super) fn extract(&self, task: TaskId) -> PathBuf {
+        self.extracts().join(format!("{task}.qcow2"))
+    }
+
+    /// Returns the directory of the disks, snapshots and extracts that tasks are still writing.
+    pub(super) fn partial_disks(&self) -> PathBuf {
+        self.disk_directory().join("partial")
+    }
+
+    /// Returns the directory of the images that this agent's tasks are still writing.
+    pub(super) fn partial_images(&self) -> PathBuf {
+        self.directory.join(format!("images/partial-{}", self.disks))
+    }
+
+    /// Runs `add_disk`, which adds an overlay of a template's image, unless the image has been pruned.
+    pub(super) fn with_image(
+        &self,
+        template: TemplateId,
+        add_disk: impl FnOnce() -> std::io::Result<()>,
+    ) -> std::io::Result<()> {
+        let _pruning = PRUNING.lock();
+        if self.has_image(template) {
+            add_disk()
+        } else {
+            Err(std::io::Error::other("the template was removed"))
+        }
     }
 
     /// Returns the total size of the file system in MiB.
@@ -147,14 +190,14 @@ impl Disks {
     ) -> Result<(), Error> {
         let (disk, image) = (self.disk(volume), self.image(template));
         if !self.is_real {
-            return std::fs::write(&disk, []).map_err(Error::file("creating", disk));
+            return std::fs::write(&disk, disk_mib.to_string()).map_err(Error::file("creating", disk));
         }
         if !image.exists() {
             return Err(Error::Image("this host does not have the template's disk image".into()));
         }
         // Ignore errors: this fails once libvirt has taken ownership of the image, but then the permissions
         // were already restricted when an earlier disk was created.
-        let _ = private::restrict(&image);
+        let _ = restrict(&image);
         let size = format!("{disk_mib}M");
         let next = disk.with_extension("next");
         let args: [&OsStr; 9] = [
@@ -171,9 +214,9 @@ impl Disks {
         ];
         qemu_img(&args).await?;
         let commit = || {
-            private::restrict(&next)?;
+            restrict(&next)?;
             File::open(&next)?.sync_all()?;
-            std::fs::rename(&next, &disk)?;
+            self.with_image(template, || std::fs::rename(&next, &disk))?;
             File::open(self.directory.join(self.disks))?.sync_all()
         };
         commit().map_err(Error::file("creating", &disk))
@@ -227,7 +270,10 @@ impl Disks {
             from.as_ref(),
             next.as_ref(),
         ];
-        with_stall_timeout(&next, COPY_STALL_TIMEOUT, qemu_img(&args)).await?;
+        // A program that has outlived an earlier process may still be writing to a file with this name.
+        let _ = std::fs::remove_file(&next);
+        let copied = with_stall_timeout(&next, COPY_STALL_TIMEOUT, qemu_img(&args)).await;
+        copied.inspect_err(|_| drop(std::fs::remove_file(&next)))?;
         // Without the sync, a power failure could leave an incomplete image under the final name.
         let settled = async {
             tokio::fs::File::open(&next).await?.sync_all().await.and_then(|()| std::fs::rename(&next, &image))
@@ -241,15 +287,21 @@ impl Disks {
     }
 
     /// Deletes the template images that are not in `templates`, unless a local disk uses them as its backing
-    /// file. If any local disk belongs to a VM that is not in `vms`, nothing is deleted: the cluster state
-    /// may have been restored from a backup, and that disk would be useless without its image.
+    /// file. If any local disk that may need an image is not in `known`, nothing is deleted: the cluster
+    /// state may have been restored from a backup, and that disk would be useless without its image.
+    /// Snapshots are standalone files, so they need no image.
     pub(crate) fn prune_images(
         &self,
         templates: &BTreeSet<TemplateId>,
-        vms: &BTreeSet<VmId>,
+        known: &BTreeSet<DiskId>,
     ) -> Result<(), Error> {
+        let _pruning = PRUNING.lock();
         for disks in ["disks", "volumes"].map(|name| self.directory.join(name)) {
-            if disks.exists() && !ids::<BTreeSet<VmId>, _>(&disks)?.is_subset(vms) {
+            let is_standalone = |disk: &DiskId| {
+                backing_file(&disks.join(format!("{disk}.qcow2")))
+                    .is_some_and(|file| file.as_os_str().is_empty())
+            };
+            if disks.exists() && !ids::<BTreeSet<DiskId>, _>(&disks)?.difference(known).all(is_standalone) {
                 return Ok(());
             }
         }
@@ -286,6 +338,24 @@ impl Disks {
         }
         Ok(false)
     }
+}
+
+/// Returns the paths that the file of an `Extract` task can have in the data directory of a host.
+pub(super) fn extract_files(directory: &Path, task: TaskId) -> [PathBuf; 2] {
+    ["disks", "volumes"]
+        .map(|disks| Disks { directory: directory.into(), disks, is_real: true }.extract(task))
+}
+
+/// Durably creates a directory unless it exists. Other local users cannot list it, but the hypervisor can open
+/// the files whose names it is given.
+pub(super) fn create_directory(path: &Path) -> std::io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(0o711).create(path)?;
+    // The umask may have removed the hypervisor's access.
+    std::fs::set_permissions(path, Permissions::from_mode(0o711))?;
+    File::open(path.join(".."))?.sync_all()
 }
 
 /// Returns the backing file named in a qcow2 header. Bytes 8 to 15 hold the name's offset, and the next four
@@ -377,7 +447,7 @@ mod tests {
         let order =
             |template| Restoration { job: corral_model::JobId::from_bytes([4; 16]), template, disk_mib: 1 };
         disks.restore(DiskId::root_of(vm), order(new)).await.unwrap();
-        disks.prune_images(&BTreeSet::new(), &[vm].into()).unwrap();
+        disks.prune_images(&BTreeSet::new(), &[DiskId::root_of(vm)].into()).unwrap();
         assert_eq!(disks.images().unwrap(), [new]);
         assert!(disks.restore(DiskId::root_of(vm), order(old)).await.is_err());
         assert_eq!(backing_file(&disks.disk(DiskId::root_of(vm))), Some(disks.image(new)));
@@ -423,7 +493,7 @@ mod tests {
         assert_eq!(disks.all().unwrap(), [DiskId::root_of(vm)].into());
         disks.prune_images(&BTreeSet::new(), &BTreeSet::new()).unwrap();
         assert!(image.exists(), "the disk of an unknown VM may need the image");
-        disks.prune_images(&BTreeSet::new(), &[vm].into()).unwrap();
+        disks.prune_images(&BTreeSet::new(), &[DiskId::root_of(vm)].into()).unwrap();
         assert!(!image.exists());
     }
 }

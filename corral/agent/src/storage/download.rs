@@ -40,6 +40,9 @@ const PROGRESS_BYTES: u64 = 60_000;
 /// Decides whether a download may connect to an address.
 pub(crate) type AddressFilter<'a> = &'a (dyn Fn(IpAddr) -> bool + Send + Sync);
 
+/// Receives the number of bytes downloaded so far, and the announced total, which is 0 if it is unknown.
+pub(crate) type OnProgress<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
+
 /// An error from the DNS, TLS or HTTP libraries.
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
@@ -52,6 +55,7 @@ pub(crate) async fn download(
     file: &Path,
     limits: Limits,
     allows: Option<AddressFilter<'_>>,
+    progress: OnProgress<'_>,
 ) -> Result<(), Error> {
     let redirects_max = if allows.is_some() { RESTRICTED_REDIRECTS_MAX } else { REDIRECTS_MAX };
     let mut url = Url::parse(url).map_err(failed)?;
@@ -69,7 +73,7 @@ pub(crate) async fn download(
             Some(location) if status.is_redirection() => {
                 url = url.join(location.as_bytes()).map_err(failed)?
             }
-            _ if status.is_success() => return save(response.into_body(), file, limits).await,
+            _ if status.is_success() => return save(response.into_body(), file, limits, progress).await,
             _ => return Err(failed(format!("the server returned HTTP status {status}"))),
         }
     }
@@ -84,13 +88,19 @@ async fn allowed_address(url: &Url, allows: AddressFilter<'_>) -> Result<SocketA
     let mut found = found.map_err(|error| Error::Image(format!("cannot resolve {host}: {error}")))?;
     found.find(|address| allows(address.ip())).ok_or_else(|| {
         Error::Image(format!(
-            "{host} has no public address, or resolves to one of this cloud's own hosts; use another URL, or ask an administrator to register the template"
+            "{host} has no public address, or resolves to one of this cloud's own hosts; use another URL, or ask an administrator to import the image"
         ))
     })
 }
 
-async fn save(mut body: Incoming, file: &Path, limits: Limits) -> Result<(), Error> {
-    limits.check_size(body.size_hint().lower())?;
+async fn save(
+    mut body: Incoming,
+    file: &Path,
+    limits: Limits,
+    progress: OnProgress<'_>,
+) -> Result<(), Error> {
+    let announced = body.size_hint().lower();
+    limits.check_size(announced)?;
     // The file is not created here, so a cancelled download cannot recreate it after the import has removed it.
     let mut file =
         tokio::fs::File::options().write(true).truncate(true).open(file).await.map_err(ImportError::Io)?;
@@ -100,6 +110,7 @@ async fn save(mut body: Incoming, file: &Path, limits: Limits) -> Result<(), Err
         received += data.len() as u64;
         limits.check_size(received)?;
         file.write_all(&data).await.map_err(ImportError::Io)?;
+        progress(received, announced);
         if received >= goal {
             (goal, deadline) = (received + PROGRESS_BYTES, Instant::now() + PROGRESS_TIMEOUT);
         }

@@ -1,19 +1,25 @@
 //! Exports a storage pool's volumes and the template images that other hosts need over NBD, using
 //! `qemu-storage-daemon`. The daemon keeps running when Corral exits, as do the VMs that depend on it.
 
-use std::collections::BTreeSet;
+mod copies;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use corral_model::{DiskId, Epoch, HostId, TemplateId, WriteGrant};
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::sync::Mutex;
 
+pub(crate) use self::copies::{Offer, Owner};
 use crate::error::Error;
-use crate::storage::qmp::Qmp;
+use crate::storage::qmp::{EXPORT_DELETED, Qmp};
 
 /// The NBD exports of this host. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -87,7 +93,9 @@ impl Exports {
             ExportBackend::Daemon(daemon) => {
                 let export =
                     Export { id: id(volume, grant), name: volume_name(volume, grant), is_writable: true };
-                daemon.export(&node(volume.as_bytes()), disk, export).await
+                // A backup admits no new writer, and a VM's start must not wait for a snapshot.
+                daemon.cancel_backup(volume).await?;
+                daemon.export(volume.as_bytes(), disk, export).await
             }
         }
     }
@@ -100,43 +108,53 @@ impl Exports {
                 open.remove(&(volume, grant));
                 Ok(())
             }
-            ExportBackend::Daemon(daemon) => daemon.close(&node(volume.as_bytes()), &id(volume, grant)).await,
+            ExportBackend::Daemon(daemon) => {
+                let node = daemon.node(volume.as_bytes()).await?.0;
+                daemon.close(&node, &id(volume, grant)).await
+            }
         }
     }
 
     /// Makes `qemu-storage-daemon` close a volume's file. Otherwise the daemon would keep using the old file
     /// after it is replaced. Fails while the volume is exported.
     pub(crate) async fn release(&self, volume: DiskId) -> Result<(), Error> {
-        let ExportBackend::Daemon(daemon) = &mut *self.0.lock().await else { return Ok(()) };
-        let node = node(volume.as_bytes());
-        if daemon.has_node(&node).await? {
-            daemon.run("blockdev-del", json!({ "node-name": node })).await?;
-        }
-        Ok(())
+        self.with_daemon(move |daemon| {
+            Box::pin(async move {
+                let node = daemon.node(volume.as_bytes()).await?.0;
+                daemon.delete_node(&node).await
+            })
+        })
+        .await
     }
 
     /// Exports the given template images read-only over NBD, so that other hosts can copy them, and stops
     /// exporting all other images.
     pub(crate) async fn share_images(&self, images: &[(TemplateId, PathBuf)]) -> Result<(), Error> {
-        let ExportBackend::Daemon(daemon) = &mut *self.0.lock().await else { return Ok(()) };
-        if images.is_empty() && !daemon.is_running().await {
-            return Ok(());
-        }
-        let id = |template: &TemplateId| format!("image-{template}");
-        let shared = daemon.ids().await?;
-        let wanted: BTreeSet<_> = images.iter().map(|(template, _)| id(template)).collect();
-        for gone in shared.iter().filter(|id| id.starts_with("image-") && !wanted.contains(*id)) {
-            let template: Option<TemplateId> = gone.strip_prefix("image-").and_then(|id| id.parse().ok());
-            let node = template.map(|template| node(template.as_bytes()));
-            daemon.close(&node.unwrap_or_default(), gone).await?;
-        }
-        for (template, file) in images.iter().filter(|(template, _)| !shared.contains(&id(template))) {
-            let export = Export { id: id(template), name: image_name(*template), is_writable: false };
-            daemon.export(&node(template.as_bytes()), file, export).await?;
-        }
-        Ok(())
+        let images = images.to_vec();
+        self.with_daemon(move |daemon| Box::pin(daemon.share_images(images))).await
+    }
+
+    /// Runs `operation` on the daemon, or returns the default value if the exports are simulated. An operation
+    /// that has begun is completed even if this future is dropped. Otherwise the next command would read the
+    /// response to an abandoned one.
+    async fn with_daemon<T: Default + Send + 'static>(
+        &self,
+        operation: impl for<'a> FnOnce(&'a mut Daemon) -> Operation<'a, T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let mut backend = self.0.clone().lock_owned().await;
+        let operation = tokio::spawn(async move {
+            match &mut *backend {
+                ExportBackend::Simulated(_) => Ok(T::default()),
+                ExportBackend::Daemon(daemon) => operation(daemon).await,
+            }
+        });
+        operation
+            .await
+            .map_err(|error| Error::Program { program: "qemu-storage-daemon", reason: error.to_string() })?
     }
 }
+
+type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 struct Export {
     id: String,
@@ -236,20 +254,69 @@ impl Daemon {
         Ok(ids.map(str::to_owned).collect())
     }
 
-    async fn has_node(&mut self, node: &str) -> Result<bool, Error> {
-        let nodes = self.run("query-named-block-nodes", json!({ "flat": true })).await?;
-        Ok(nodes.as_array().into_iter().flatten().any(|known| known["node-name"] == node))
+    async fn share_images(&mut self, images: Vec<(TemplateId, PathBuf)>) -> Result<(), Error> {
+        if images.is_empty() && !self.is_running().await {
+            return Ok(());
+        }
+        let ids = self.ids().await?;
+        let shared: BTreeSet<TemplateId> =
+            ids.iter().filter_map(|id| id.strip_prefix("image-")?.parse().ok()).collect();
+        for gone in shared.iter().filter(|shared| images.iter().all(|(template, _)| template != *shared)) {
+            let node = self.node(gone.as_bytes()).await?.0;
+            self.close(&node, &image_name(*gone)).await?;
+        }
+        for (template, file) in images.iter().filter(|(template, _)| !shared.contains(template)) {
+            let export =
+                Export { id: image_name(*template), name: image_name(*template), is_writable: false };
+            self.export(template.as_bytes(), file, export).await?;
+        }
+        Ok(())
     }
 
-    async fn export(&mut self, node: &str, disk: &Path, export: Export) -> Result<(), Error> {
-        if !self.has_node(node).await? {
-            let file = json!({ "driver": "file", "filename": disk });
+    /// Returns the name of each block node with the name of its file.
+    async fn nodes(&mut self) -> Result<BTreeMap<String, String>, Error> {
+        let nodes = self.run("query-named-block-nodes", json!({ "flat": true })).await?;
+        let text = |node: &Value, key: &str| node[key].as_str().unwrap_or_default().to_owned();
+        Ok(nodes
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|node| (text(node, "node-name"), text(node, "file")))
+            .collect())
+    }
+
+    async fn has_node(&mut self, node: &str) -> Result<bool, Error> {
+        Ok(self.nodes().await?.contains_key(node))
+    }
+
+    /// Returns the name of the block node for a disk or image, and whether the node exists.
+    async fn node(&mut self, id: &[u8; 16]) -> Result<(String, bool), Error> {
+        Ok(choose_node(&self.nodes().await?, id))
+    }
+
+    /// Opens the file of a disk or image unless it is open, and returns the name of its block node.
+    async fn open_node(&mut self, id: &[u8; 16], file: &Path, is_writable: bool) -> Result<String, Error> {
+        let (node, exists) = self.node(id).await?;
+        if !exists {
+            let file = json!({ "driver": "file", "filename": file });
             let disk = json!({
-                "driver": "qcow2", "node-name": node, "file": file, "discard": "unmap",
-                "read-only": !export.is_writable,
+                "driver": "qcow2", "node-name": node, "file": file, "discard": "unmap", "read-only": !is_writable,
             });
             self.run("blockdev-add", disk).await?;
         }
+        Ok(node)
+    }
+
+    /// Closes a block node if it exists. Fails while an export or job uses the node.
+    async fn delete_node(&mut self, node: &str) -> Result<(), Error> {
+        if self.has_node(node).await? {
+            self.run("blockdev-del", json!({ "node-name": node })).await?;
+        }
+        Ok(())
+    }
+
+    async fn export(&mut self, id: &[u8; 16], file: &Path, export: Export) -> Result<(), Error> {
+        let node = self.open_node(id, file, export.is_writable).await?;
         let export = json!({
             "type": "nbd", "id": export.id, "node-name": node, "name": export.name, "writable": export.is_writable,
         });
@@ -260,7 +327,7 @@ impl Daemon {
         self.run("block-export-del", json!({ "id": id, "mode": "hard" })).await?;
         // The QMP response arrives while client requests may still be running, so wait for the event that is
         // sent after they have finished.
-        let closed = self.connected().await?.await_event("BLOCK_EXPORT_DELETED", id).await;
+        let closed = self.connected().await?.await_event(EXPORT_DELETED, id).await;
         if closed.is_err() {
             self.qmp = None;
             return closed;
@@ -271,9 +338,26 @@ impl Daemon {
     }
 }
 
-/// Returns the daemon's block node name for a disk. Node names have at most 31 characters.
-fn node(id: &[u8; 16]) -> String {
-    id[..15].iter().fold("n".into(), |name, byte| format!("{name}{byte:02x}"))
+/// Returns the name of the block node for a disk or image, and whether it is among `nodes`.
+///
+/// Node names have at most 31 characters. The usual name, which earlier releases use too, therefore leaves out
+/// the last byte of the id. If that name belongs to another file, the whole id is encoded instead.
+fn choose_node(nodes: &BTreeMap<String, String>, id: &[u8; 16]) -> (String, bool) {
+    let usual = id[..15].iter().fold("n".into(), |name: String, byte| format!("{name}{byte:02x}"));
+    let (whole, own_file) = (encode_id("w", id), format!("{}.qcow2", DiskId::from_bytes(*id)));
+    let is_taken = nodes.get(&usual).is_some_and(|file| !file.contains(&own_file));
+    let name = if is_taken || nodes.contains_key(&whole) { whole } else { usual };
+    let exists = nodes.contains_key(&name);
+    (name, exists)
+}
+
+/// Returns a name for a block node that consists of `prefix` and a whole id.
+fn encode_id(prefix: &str, id: &[u8; 16]) -> String {
+    format!("{prefix}{}", URL_SAFE_NO_PAD.encode(id))
+}
+
+fn decode_id(prefix: &str, name: &str) -> Option<[u8; 16]> {
+    URL_SAFE_NO_PAD.decode(name.strip_prefix(prefix)?).ok()?.try_into().ok()
 }
 
 /// Returns the id that `qemu-storage-daemon` uses for a volume's export. The id encodes the volume id and the
@@ -304,7 +388,23 @@ mod tests {
     fn volume_export_id_round_trips() {
         assert_eq!(parse_export_id(&id(VOLUME, grant(7))), Some((VOLUME, grant(7))));
         assert_eq!(parse_export_id("image-x"), None);
-        assert_eq!(node(VOLUME.as_bytes()).len(), 31);
+    }
+
+    #[test]
+    fn disks_whose_ids_differ_only_in_the_last_byte_get_different_block_nodes() {
+        let (first, mut second) = (*VOLUME.as_bytes(), *VOLUME.as_bytes());
+        second[15] ^= 1;
+        let mut nodes = BTreeMap::new();
+        let names = [first, second].map(|id| {
+            let (name, exists) = choose_node(&nodes, &id);
+            assert!(!exists && name.len() <= 31);
+            nodes.insert(name.clone(), format!("/volumes/{}.qcow2", DiskId::from_bytes(id)));
+            name
+        });
+        assert_eq!(choose_node(&nodes, &first), (names[0].clone(), true));
+        nodes.remove(&names[0]);
+        assert_eq!(choose_node(&nodes, &second), (names[1].clone(), true));
+        assert_eq!(decode_id("w", &names[1]), Some(second));
     }
 
     /// Whether `qemu-img` can open the export with this name.
@@ -319,7 +419,7 @@ mod tests {
     #[ignore = "needs qemu-img and qemu-storage-daemon"]
     async fn volume_is_exported_for_only_one_fencing_epoch_at_a_time() {
         let directory = tempfile::tempdir().unwrap();
-        let disk = directory.path().join("disk.qcow2");
+        let disk = directory.path().join(format!("{VOLUME}.qcow2"));
         let mut create = Command::new("qemu-img");
         let create = create.args(["create", "-q", "-f", "qcow2"]).arg(&disk).arg("1M").status().await;
         assert!(create.unwrap().success());

@@ -3,16 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::FileTypeExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use corral_model::{HostId, PoolId, Template, TemplateId, TemplateState, Transaction, World, path};
+use corral_model::{
+    DiskId, HostId, PoolId, Template, TemplateId, TemplateState, Transaction, Upload, World, path,
+};
 use corral_store::{StateCache, Store};
+use parking_lot::Mutex;
 
 use crate::error::Error;
 use crate::storage::addresses::{is_external, is_own};
 use crate::storage::disks::Disks;
-use crate::storage::download::{AddressFilter, download};
+use crate::storage::download::{AddressFilter, OnProgress, download};
 use crate::storage::exports::Exports;
 use crate::storage::import::{Import, Lane, Queue, Temporary, verify_checksum};
 
@@ -28,6 +32,12 @@ const SHARE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The URL prefix of an image that is a local file on the host where it was added.
 const FILE: &str = "file://";
+
+/// How long to wait for this host's cache to show a new template.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A lock for each image that this process is copying, because all copies of an image use one temporary file.
+static COPIES: Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
 
 /// The template images on this host.
 #[derive(Clone, Debug)]
@@ -62,12 +72,33 @@ impl Images {
         self.disks.has_image(template)
     }
 
+    /// Returns the path of a template's image.
+    pub(crate) fn path(&self, template: TemplateId) -> PathBuf {
+        self.disks.image(template)
+    }
+
+    /// Returns the exports of this host, or `None` in a single-host cloud.
+    pub(super) const fn exports(&self) -> Option<&Exports> {
+        self.exports.as_ref()
+    }
+
+    /// Waits until this host knows a new template, whose image would otherwise be pruned.
+    pub(super) async fn wait_until_known(&self, template: TemplateId) -> Result<(), Error> {
+        let known = self.cache.until(|world| world.templates.contains_key(&template));
+        let known = tokio::time::timeout(CACHE_TIMEOUT, known).await;
+        Ok(known.map_err(|_| Error::Image("the template was removed".into()))??)
+    }
+
     /// Ensures that a template's image is on this host, copying it from another host if necessary.
     pub(crate) async fn obtain(&self, template: TemplateId) -> Result<(), Error> {
         if self.disks.has_image(template) {
             return Ok(());
         }
-        self.copy(template).await?;
+        let lock = copy_lock(self.path(template));
+        let _copying = lock.lock().await;
+        if !self.disks.has_image(template) {
+            self.copy(template).await?;
+        }
         self.share().await;
         Ok(())
     }
@@ -99,7 +130,7 @@ impl Images {
                 return Ok(());
             }
         }
-        if failure.is_none() && !known.url.starts_with(FILE) {
+        if failure.is_none() && !known.url.starts_with(FILE) && !known.url.is_empty() {
             return self.import_from_source(template, &known).await.map(drop);
         }
         let reason = failure.unwrap_or_else(|| "that host was removed or has no QEMU".into());
@@ -126,7 +157,7 @@ impl Images {
         let mut written = BTreeSet::new();
         loop {
             let began = Instant::now();
-            let (mut waiting, mut updates, needed, vms) = {
+            let (mut waiting, mut updates, needed, disks) = {
                 let world = cache.world_and_mark_seen();
                 let (mut waiting, mut updates) = (Vec::new(), Vec::new());
                 for (&id, template) in &world.templates {
@@ -149,14 +180,16 @@ impl Images {
                 let of_vms = world.vms.values().filter_map(|entry| Some(entry.spec.as_ref()?.template));
                 let needed: BTreeSet<_> = world.templates.keys().copied().chain(of_vms).collect();
                 let vms = world.vms.iter().filter(|(_, entry)| entry.spec.is_some()).map(|(&id, _)| id);
-                (waiting, updates, needed, vms.collect::<BTreeSet<_>>())
+                let listed = world.vms.keys().filter_map(|&id| world.vms.status(id)).flat_map(|vm| &vm.disks);
+                let disks = vms.map(DiskId::root_of).chain(listed.map(|attached| attached.disk.id));
+                (waiting, updates, needed, disks.collect::<BTreeSet<_>>())
             };
             let pause =
                 (began.elapsed() * SCAN_PAUSE_FACTOR).clamp(SCAN_INTERVAL_MIN, 10 * SCAN_INTERVAL_MIN);
             let wanted: BTreeSet<_> = waiting.iter().map(|(id, _)| *id).collect();
             queue.retain(|id| wanted.contains(&id));
             finished.retain(|id, _| wanted.contains(id));
-            self.disks.prune_images(&needed, &vms)?;
+            self.disks.prune_images(&needed, &disks)?;
             waiting.sort_by_key(|(_, template)| template.created_ms);
             for (id, template) in waiting {
                 match finished.get(&id).cloned() {
@@ -211,7 +244,7 @@ impl Images {
 
     /// Exports this host's images to other hosts, and returns whether that succeeded. A failure does not
     /// prevent this host from using the images itself.
-    async fn share(&self) -> bool {
+    pub(super) async fn share(&self) -> bool {
         let Some(exports) = &self.exports else { return true };
         let shared = async {
             let images =
@@ -227,12 +260,15 @@ impl Images {
     }
 
     async fn import_from_source(&self, id: TemplateId, template: &Template) -> Result<TemplateState, Error> {
+        if template.url.is_empty() {
+            return Err(Error::Image("the template was made from a disk, and no host has its image".into()));
+        }
         let import = Import { image: self.disks.image(id), is_admin: template.anywhere };
         let downloaded;
         let file = match template.url.strip_prefix(FILE) {
             Some(file) => Path::new(file),
             None => {
-                downloaded = self.download(&import, template).await?;
+                downloaded = self.download(&import, &template.url, &|_, _| {}).await?;
                 downloaded.path()
             }
         };
@@ -248,12 +284,31 @@ impl Images {
         Ok(TemplateState::Ready { disk_mib, file_bytes: metadata.len() })
     }
 
-    async fn download(&self, import: &Import, template: &Template) -> Result<Temporary, Error> {
+    /// Downloads the file of an uploaded volume under the same rules as a template, and verifies its checksum.
+    pub(super) async fn download_upload(
+        &self,
+        import: &Import,
+        upload: &Upload,
+        progress: OnProgress<'_>,
+    ) -> Result<Temporary, Error> {
+        let file = self.download(import, &upload.url, progress).await?;
+        if let Some(checksum) = &upload.checksum {
+            verify_checksum(file.path(), checksum).await?;
+        }
+        Ok(file)
+    }
+
+    async fn download(
+        &self,
+        import: &Import,
+        url: &str,
+        progress: OnProgress<'_>,
+    ) -> Result<Temporary, Error> {
         let (file, limits) = import.temporary("download")?;
         let hosts = self.hosts();
         let is_elsewhere = |ip: IpAddr| is_external(ip, &hosts, is_own);
-        let allows = (!template.anywhere).then_some(&is_elsewhere as AddressFilter<'_>);
-        download(&template.url, file.path(), limits, allows).await?;
+        let allows = (!import.is_admin).then_some(&is_elsewhere as AddressFilter<'_>);
+        download(url, file.path(), limits, allows, progress).await?;
         Ok(file)
     }
 
@@ -264,6 +319,14 @@ impl Images {
         let pools = world.pools.values().filter_map(|pool| pool.pool.as_ref()?.address.parse().ok());
         hosts.chain(pools.map(|address: SocketAddr| address.ip())).collect()
     }
+}
+
+fn copy_lock(image: PathBuf) -> Arc<tokio::sync::Mutex<()>> {
+    let mut copies = COPIES.lock();
+    copies.retain(|_, lock| lock.strong_count() > 0);
+    let lock = copies.get(&image).and_then(Weak::upgrade).unwrap_or_default();
+    copies.insert(image, Arc::downgrade(&lock));
+    lock
 }
 
 /// Returns the addresses from which template images can be copied: first those of storage pools, then those

@@ -17,22 +17,32 @@ pub(crate) struct LocalDisks {
     /// The VMs whose disks were created here and not deleted. The list is stored outside the disks'
     /// directory, which may be a separate file system.
     created: Saved<BTreeSet<VmId>>,
+    /// The ids of the disks that existed when the agent started. An agent may have exited between creating a
+    /// disk and recording it. The ids of data disks match no VM.
+    found: BTreeSet<VmId>,
 }
 
 impl LocalDisks {
-    /// Loads the saved list of VMs whose disks were created on this host from `directory`, and adds any disks
-    /// that exist but are not listed.
+    /// Loads the saved list of VMs whose disks were created on this host from `directory`. Writes
+    /// nothing, so that an agent can start on a full file system.
     pub(crate) fn open(disks: Disks, directory: &Path) -> Result<Self, Error> {
-        let mut made: Saved<BTreeSet<VmId>> = Saved::open(directory.join("made.json"))?;
-        // An agent may have exited between creating a disk and recording it.
-        let existing = disks.all()?;
-        made.change(|made| made.extend(existing.into_iter().map(DiskId::vm_if_root)))?;
-        Ok(Self { disks, created: made })
+        let found = disks.all()?.into_iter().map(DiskId::vm_if_root).collect();
+        Ok(Self { disks, created: Saved::open(directory.join("made.json"))?, found })
+    }
+
+    /// Records the existing disks of these VMs as created. After a failure, the next call tries again.
+    pub(crate) fn record_found<'a>(&mut self, vms: impl Iterator<Item = &'a VmId>) {
+        let new: Vec<_> = vms.filter(|vm| self.found.contains(vm) && !self.created.contains(vm)).collect();
+        if !new.is_empty()
+            && let Err(error) = self.created.change(|made| made.extend(new))
+        {
+            tracing::debug!(%error, "failed to record the disks found on this host");
+        }
     }
 
     /// Returns the VMs that have a local disk, including disks that are missing.
     pub(crate) fn all(&self) -> BTreeSet<VmId> {
-        self.created.clone()
+        &*self.created | &self.found
     }
 
     /// Whether a VM's disk has yet to be created.
@@ -42,7 +52,7 @@ impl LocalDisks {
     pub(crate) fn is_new(&self, vm: VmId) -> Result<bool, Error> {
         let disk = self.disks.disk(DiskId::root_of(vm));
         let is_there = disk.try_exists().map_err(Error::file("checking for", &disk))?;
-        if !is_there && self.created.contains(&vm) {
+        if !is_there && (self.created.contains(&vm) || self.found.contains(&vm)) {
             return Err(Error::Missing(disk));
         }
         Ok(!is_there)
@@ -58,6 +68,7 @@ impl LocalDisks {
     /// Deletes a VM's disk, cloud-init seed disk and serial log, if they exist.
     pub(crate) fn erase(&mut self, vm: VmId) -> Result<(), Error> {
         self.disks.erase(DiskId::root_of(vm))?;
+        self.found.remove(&vm);
         self.created.change(|made| {
             made.remove(&vm);
         })

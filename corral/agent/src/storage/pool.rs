@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::{
     DiskId, Epoch, HostId, Pool, PoolId, PoolPlan, PoolReport, PoolSettings, Restoration, Restored,
-    Transaction, Versioned, World, WriteGrant, ZoneId, path,
+    Transaction, Versioned, VolumeLocation, World, WriteGrant, ZoneId, path,
 };
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
 use corral_store::{StateCache, Store};
@@ -22,6 +23,7 @@ use crate::storage::disks::Disks;
 use crate::storage::exports::Exports;
 use crate::storage::fetches::Fetches;
 use crate::storage::images::Images;
+use crate::storage::tasks::{StorageTasks, Worker, WorkerSetup};
 
 /// How often an idle agent checks that its exports still exist.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,7 +38,7 @@ pub struct PoolSetup {
     pub zone: ZoneId,
     /// The pool's id.
     pub id: PoolId,
-    /// The name that the API shows.
+    /// The name that the API shows, unless an administrator has renamed the pool.
     pub name: String,
     /// The data directory.
     pub directory: PathBuf,
@@ -44,6 +46,8 @@ pub struct PoolSetup {
     pub address: SocketAddr,
     /// Whether the pool is simulated. Its volumes then hold no data and serve only simulated VMs.
     pub is_simulated: bool,
+    /// A handle to the pool's storage tasks. Pass the same handle when restarting the agent within a process.
+    pub tasks: StorageTasks,
 }
 
 /// The write permissions that a storage pool saves on disk: for each volume, the host and the VM epoch (start
@@ -64,6 +68,7 @@ pub struct PoolAgent {
     volumes: Disks,
     images: Images,
     fetches: Fetches,
+    worker: Arc<Worker>,
     grants: Saved<StoredGrants>,
     failures: BTreeMap<DiskId, (WriteGrant, String)>,
     restored: BTreeMap<DiskId, Restored>,
@@ -110,13 +115,20 @@ impl PoolAgent {
         // them concurrently.
         let alive =
             Presence::acquire(&store, &path::pool_alive(zone, id), &setup.name, &setup.directory).await?;
-        let before = known(&cache.world()).ok_or_else(Error::records_gone)?;
-        store.commit(&Transaction::default().replace(path::pool(zone, id), &before, &pool)).await?;
+        let version = publish(&setup, &store, pool).await?;
         // Wait until the cache shows this update, because it then also reflects all earlier writes.
-        cache.until(|world| known(world).is_some_and(|known| known.version > before.version)).await?;
+        cache.until(|world| known(world).is_some_and(|known| known.version >= version)).await?;
         let reported = cache.world().pools.get(&id).and_then(|entry| entry.report.clone());
         let reported = reported.unwrap_or(Versioned::new(PoolReport::default(), 0));
         let (failures, fetches) = (BTreeMap::new(), Fetches::default());
+        let worker = Worker::new(WorkerSetup {
+            zone,
+            location: VolumeLocation::Pool(id),
+            store: store.clone(),
+            disks: volumes.clone(),
+            images: images.clone(),
+            guests: None,
+        })?;
         Ok(Self {
             setup,
             store,
@@ -125,6 +137,7 @@ impl PoolAgent {
             volumes,
             images,
             fetches,
+            worker,
             grants: promises,
             failures,
             restored: reported.restored.clone(),
@@ -140,9 +153,14 @@ impl PoolAgent {
     /// # Errors
     /// The ensemble cannot be reached, or a file operation failed. Volumes are unaffected; start a new agent.
     pub async fn run(mut self) -> Result<(), Error> {
+        let tasks = self.plan().tasks;
+        self.setup.tasks.recover(&self.worker, &tasks, &self.reported.tasks).await;
         loop {
             self.alive.check()?;
             let plan = self.plan();
+            self.setup.tasks.apply(&self.worker, &plan.tasks);
+            // Read the reports first, so that the disk of a finished task is among the observed ones.
+            let tasks = self.setup.tasks.reports();
             self.restored.retain(|volume_id, _| plan.volumes.contains_key(volume_id));
             let observed = ObservedPool {
                 grants: self.grants.volumes.clone(),
@@ -151,10 +169,11 @@ impl PoolAgent {
                 disks: self.volumes.all()?,
                 restored: self.restored.clone(),
                 failures: self.failures.clone(),
+                locked: self.setup.tasks.locked_disks(),
             };
             let decision = admit(&plan, &observed);
             let session = self.store.session().or(self.reported.session);
-            let report = PoolReport { session, ..decision.report };
+            let report = PoolReport { session, tasks, ..decision.report };
             if report != self.reported.record {
                 self.report(report).await?;
             }
@@ -222,11 +241,12 @@ impl PoolAgent {
         self.grants.change(|promises| promises.volumes.extend(new))
     }
 
-    /// Waits until the controller changes the pool's volume assignments, an image fetch finishes, or the poll
-    /// interval expires.
+    /// Waits until the controller changes the pool's volume assignments, a task advances, an image fetch
+    /// finishes, or the poll interval expires.
     async fn wait(&mut self) -> Result<(), Error> {
         let (template, fetched) = tokio::select! {
             changed = self.cache.changed() => return Ok(changed?),
+            () = self.setup.tasks.changed() => return Ok(()),
             () = sleep(POLL_INTERVAL) => return Ok(()),
             fetched = self.fetches.next() => fetched,
         };
@@ -302,5 +322,29 @@ impl PoolAgent {
                     promises.forgotten.max(promise.map_or(Epoch(0), |promise| promise.epoch));
             }),
         }
+    }
+}
+
+/// Writes the pool's record with the administrator's settings and name, and returns the record's new version.
+async fn publish(setup: &PoolSetup, store: &Store, pool: Pool) -> Result<i32, Error> {
+    let path = path::pool(setup.zone, setup.id);
+    // The name that this agent last proposed. A record with any other name was renamed by an administrator.
+    let mut proposed: Saved<Option<String>> = Saved::open(setup.directory.join("pool-name.json"))?;
+    loop {
+        let records = store.read([path.clone()]).await?;
+        let before = records.pools.spec(setup.id).ok_or_else(Error::records_gone)?;
+        let is_renamed = proposed.as_ref().is_some_and(|proposed| *proposed != before.name);
+        let name = if is_renamed { &before.name } else { &pool.name };
+        let updated = Pool { name: name.clone(), settings: before.settings.clone(), ..pool.clone() };
+        match store.commit(&Transaction::default().replace(path.clone(), before, &updated)).await {
+            // An administrator changed the record in the meantime.
+            Err(corral_store::Error::Changed(_)) => continue,
+            committed => committed?,
+        }
+        // A pool whose file system is full must still start, so that its volumes can be deleted.
+        if let Err(error) = proposed.change(|proposed| *proposed = Some(pool.name.clone())) {
+            tracing::warn!(%error, "failed to save the storage pool's name");
+        }
+        return Ok(before.version + 1);
     }
 }

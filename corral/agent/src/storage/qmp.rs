@@ -15,6 +15,9 @@ use crate::error::Error;
 /// The timeout for a response. It is long because closing an export waits for the disk.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The only event that is ever awaited. Other events are discarded.
+pub(crate) const EXPORT_DELETED: &str = "BLOCK_EXPORT_DELETED";
+
 /// A QMP connection. QEMU serves only one client at a time.
 #[derive(Debug)]
 pub(crate) struct Qmp {
@@ -48,9 +51,11 @@ impl Qmp {
                 let reason = error["desc"].as_str().unwrap_or("unknown error");
                 return Err(failed(format!("{command}: {reason}")));
             }
+            let is_awaited = message["event"] == EXPORT_DELETED;
             match message.get_mut("return") {
                 Some(result) => return Ok(result.take()),
-                None => self.events.push(message),
+                None if is_awaited => self.events.push(message),
+                None => {}
             }
         }
     }

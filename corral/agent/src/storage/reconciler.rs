@@ -41,6 +41,7 @@ impl StorageReconciler {
     /// Adds this host's local disks and the results of root disk resets to `observed`.
     pub(crate) fn observe(&mut self, plan: &HostPlan, observed: &mut ObservedHost) {
         self.restored.retain(|vm, _| plan.guests.contains_key(vm));
+        self.own_disks.record_found(plan.guests.keys());
         observed.disks = self.own_disks.all();
         observed.restored.clone_from(&self.restored);
     }

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 
 /// Restricts read and write access to `file` to its owner and this process's user.
-pub(super) fn restrict(file: &Path) -> io::Result<()> {
+pub(in crate::storage) fn restrict(file: &Path) -> io::Result<()> {
     let user = geteuid();
     if !user.is_root() {
         match setxattr(file, "system.posix_acl_access", &acl(user.as_raw()), XattrFlags::empty()) {

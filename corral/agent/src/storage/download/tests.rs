@@ -34,7 +34,7 @@ async fn fetch(url: &str, allows: AddressFilter<'_>) -> Result<String, String> {
     let directory = tempfile::tempdir().unwrap();
     let import = Import { image: directory.path().join("image.qcow2"), is_admin: false };
     let (file, limits) = import.temporary("download").unwrap();
-    download(url, file.path(), limits, Some(allows)).await.map_err(|error| error.to_string())?;
+    download(url, file.path(), limits, Some(allows), &|_, _| {}).await.map_err(|error| error.to_string())?;
     Ok(std::fs::read_to_string(file.path()).unwrap())
 }
 
@@ -92,9 +92,14 @@ async fn download_size_limit_applies_without_content_length() {
     let ((listener, address), file) = (listen(), tempfile::NamedTempFile::new().unwrap());
     for (space, fits) in [(4, true), (3, false)] {
         let served = serve(&listener, &["200 OK\r\n\r\ndisk"]);
-        let result =
-            download(&format!("http://{address}/"), file.path(), Limits::with_space(space), Some(LOOPBACK))
-                .await;
+        let result = download(
+            &format!("http://{address}/"),
+            file.path(),
+            Limits::with_space(space),
+            Some(LOOPBACK),
+            &|_, _| {},
+        )
+        .await;
         assert_eq!(result.is_ok(), fits, "{result:?}");
         assert!(file.path().metadata().unwrap().len() <= space);
         served.join().unwrap();

@@ -1,0 +1,201 @@
+//! The work that `qemu-storage-daemon` does for storage tasks: read-only exports, and backups of disks that
+//! are in use.
+//!
+//! The name of each block node, export and job encodes the id of its task or disk. The daemon outlives Corral,
+//! so the next process can tell from these names what has been left behind.
+
+use std::path::Path;
+use std::time::Duration;
+
+use corral_model::{DiskId, SharedExport, TaskId};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::{Daemon, Exports, decode_id, encode_id};
+use crate::error::Error;
+
+/// How long a cancelled backup job may take to end.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The prefix in the names of a backup's job and target node.
+const BACKUP: &str = "b";
+
+/// The agent that a task belongs to. A host and a storage host in one process share the daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    Host,
+    Pool,
+}
+
+impl Owner {
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::Host => "th",
+            Self::Pool => "tp",
+        }
+    }
+
+    /// Returns the name of a task's block node, which is also the id of its export.
+    fn node(self, task: TaskId) -> String {
+        encode_id(self.prefix(), task.as_bytes())
+    }
+}
+
+/// The bytes that an export of a qcow2 file serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Offer {
+    /// The disk's contents, as a guest sees them.
+    Contents,
+    /// The qcow2 file itself.
+    File,
+}
+
+impl Exports {
+    /// Exports a qcow2 file read-only for a task, unless it is exported. Returns `None` if exports are simulated.
+    pub(crate) async fn offer(
+        &self,
+        owner: Owner,
+        task: TaskId,
+        file: &Path,
+        offer: Offer,
+    ) -> Result<Option<SharedExport>, Error> {
+        let (node, name) = (owner.node(task), format!("task-{task}"));
+        let driver = if offer == Offer::File { "raw" } else { "qcow2" };
+        let options = json!({
+            "driver": driver, "node-name": node, "read-only": true,
+            "file": { "driver": "file", "filename": file.to_string_lossy() },
+        });
+        self.with_daemon(move |daemon| {
+            Box::pin(async move {
+                if !daemon.ids().await?.contains(&node) {
+                    if !daemon.has_node(&node).await? {
+                        daemon.run("blockdev-add", options).await?;
+                    }
+                    let export = json!({ "type": "nbd", "id": node, "node-name": node, "name": name });
+                    daemon.run("block-export-add", export).await?;
+                }
+                Ok(Some(SharedExport { address: daemon.address.to_string(), name }))
+            })
+        })
+        .await
+    }
+
+    /// Ends a task's export, if it has one, and closes the file.
+    pub(crate) async fn withdraw(&self, owner: Owner, task: TaskId) -> Result<(), Error> {
+        self.with_daemon(move |daemon| Box::pin(daemon.withdraw(owner.node(task)))).await
+    }
+
+    /// Starts copying the current contents of a disk into `target`, an empty qcow2 file of the same size.
+    pub(crate) async fn start_backup(&self, disk: DiskId, file: &Path, target: &Path) -> Result<(), Error> {
+        let (job, file) = (backup_name(disk), file.to_owned());
+        // A sync of the whole copy would block the daemon, and with it all VMs. The task syncs the file instead.
+        let target = json!({
+            "driver": "qcow2", "node-name": job, "cache": { "no-flush": true },
+            "file": { "driver": "file", "filename": target.to_string_lossy() },
+        });
+        self.with_daemon(move |daemon| {
+            Box::pin(async move {
+                daemon.end_backup(disk).await?;
+                // The target is added first and removed last, so that it marks every unfinished backup.
+                daemon.run("blockdev-add", target).await?;
+                let source = daemon.open_node(disk.as_bytes(), &file, true).await?;
+                let backup =
+                    json!({ "job-id": job, "device": source, "target": job, "sync": "full", "auto-dismiss": false });
+                daemon.run("blockdev-backup", backup).await.map(drop)
+            })
+        })
+        .await
+    }
+
+    /// Returns the finished and total work of a disk's backup, or `None` once the backup has succeeded.
+    pub(crate) async fn backup_progress(&self, disk: DiskId) -> Result<Option<(u64, u64)>, Error> {
+        let job = self.with_daemon(move |daemon| Box::pin(daemon.backup_job(disk))).await?;
+        let failed = |reason: &str| Error::Storage(format!("copying the disk failed: {reason}"));
+        let job = job.ok_or_else(|| failed("qemu-storage-daemon was restarted"))?;
+        let number = |key: &str| job[key].as_u64().unwrap_or(0);
+        match job["error"].as_str() {
+            Some("Operation canceled") => {
+                Err(failed("the VM was restarted or moved during the copy; try again"))
+            }
+            Some(reason) => Err(failed(reason)),
+            None if job["status"] == "concluded" => Ok(None),
+            None => Ok(Some((number("current-progress"), number("total-progress")))),
+        }
+    }
+
+    /// Cancels a disk's backup unless it has ended, and closes its files.
+    pub(crate) async fn end_backup(&self, disk: DiskId) -> Result<(), Error> {
+        self.with_daemon(move |daemon| Box::pin(daemon.end_backup(disk))).await
+    }
+
+    /// Ends all backups and exports of an agent's tasks, except the exports of the tasks in `kept`.
+    pub(crate) async fn end_leftovers(&self, owner: Owner, kept: Vec<TaskId>) -> Result<(), Error> {
+        self.with_daemon(move |daemon| {
+            Box::pin(async move {
+                if !daemon.is_running().await {
+                    return Ok(());
+                }
+                for node in daemon.nodes().await?.into_keys() {
+                    if let Some(disk) = decode_id(BACKUP, &node).filter(|_| owner == Owner::Pool) {
+                        daemon.end_backup(DiskId::from_bytes(disk)).await?;
+                    } else if decode_id(owner.prefix(), &node)
+                        .is_some_and(|it| !kept.contains(&TaskId::from_bytes(it)))
+                    {
+                        daemon.withdraw(node).await?;
+                    }
+                }
+                Ok(())
+            })
+        })
+        .await
+    }
+}
+
+impl Daemon {
+    async fn withdraw(&mut self, node: String) -> Result<(), Error> {
+        if self.ids().await?.contains(&node) {
+            self.close(&node, &node).await
+        } else {
+            self.delete_node(&node).await
+        }
+    }
+
+    async fn backup_job(&mut self, disk: DiskId) -> Result<Option<Value>, Error> {
+        let (jobs, name) = (self.run("query-jobs", json!({})).await?, backup_name(disk));
+        Ok(jobs.as_array().into_iter().flatten().find(|job| job["id"] == name).cloned())
+    }
+
+    /// Cancels a disk's backup if one is running, and waits until it has ended. Returns whether a job exists.
+    pub(super) async fn cancel_backup(&mut self, disk: DiskId) -> Result<bool, Error> {
+        let deadline = Instant::now() + CANCEL_TIMEOUT;
+        while let Some(job) = self.backup_job(disk).await? {
+            if job["status"] == "concluded" {
+                return Ok(true);
+            }
+            if Instant::now() > deadline {
+                return Err(Error::Storage("qemu-storage-daemon does not stop copying the disk".into()));
+            }
+            // This fails harmlessly if the job is already ending.
+            let _ = self.run("job-cancel", json!({ "id": job["id"] })).await;
+            sleep(Duration::from_millis(10)).await;
+        }
+        Ok(false)
+    }
+
+    async fn end_backup(&mut self, disk: DiskId) -> Result<(), Error> {
+        let name = backup_name(disk);
+        if self.cancel_backup(disk).await? {
+            self.run("job-dismiss", json!({ "id": name })).await?;
+        }
+        if self.has_node(&name).await? {
+            // This fails harmlessly while the disk is exported.
+            let source = self.node(disk.as_bytes()).await?.0;
+            let _ = self.delete_node(&source).await;
+        }
+        self.delete_node(&name).await
+    }
+}
+
+fn backup_name(disk: DiskId) -> String {
+    encode_id(BACKUP, disk.as_bytes())
+}

@@ -1,0 +1,195 @@
+//! The operations of tasks on the qcow2 files of a host or storage host.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use corral_model::{DiskId, Original, TaskId, TaskResult};
+use rustix::process::{Flock, FlockType, fcntl_getlk};
+use tokio::time::{Instant, sleep};
+
+use super::partial::{Partial, sync};
+use super::progress::Progress;
+use super::qemu_img::{Input, MIB, QemuImg};
+use crate::error::Error;
+use crate::storage::disks::Disks;
+use crate::storage::exports::Exports;
+
+/// How long a task waits for a VM that is stopping to close a disk.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a task polls a file lock or a backup job.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The byte of an image file that QEMU locks while it may write to the image.
+const WRITE_LOCK_BYTE: u64 = 101;
+
+/// The files of one agent, as seen by one task.
+pub(super) struct Files<'a> {
+    pub(super) task: TaskId,
+    pub(super) disks: &'a Disks,
+    /// The daemon that serves these disks to VMs, if this is a storage host.
+    pub(super) server: Option<&'a Exports>,
+    pub(super) qemu: QemuImg,
+}
+
+impl Files<'_> {
+    /// Creates an empty temporary file next to the disks.
+    pub(super) fn partial(&self) -> Result<Partial, Error> {
+        Partial::create(&self.disks.partial_disks(), self.task)
+    }
+
+    /// Creates a temporary qcow2 image that reads as zeros.
+    pub(super) async fn blank(&self, size_mib: u64) -> Result<Partial, Error> {
+        let partial = self.partial()?;
+        self.qemu.create(partial.path(), size_mib, None).await?;
+        Ok(partial)
+    }
+
+    /// Returns the virtual size of a qcow2 file in MiB.
+    pub(super) async fn size_mib(&self, file: &Path) -> Result<u64, Error> {
+        Ok(self.qemu.size(&Input::qcow2(file)).await?.div_ceil(MIB))
+    }
+
+    /// Returns the sizes of a complete file, or `None` if the file does not exist. An earlier attempt may have
+    /// ended right after renaming the file, so its name is made durable first.
+    pub(super) async fn finished(&self, file: &Path) -> Result<Option<TaskResult>, Error> {
+        let file_bytes = match tokio::fs::metadata(file).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            about => about.map_err(Error::file("reading", file))?.len(),
+        };
+        sync(file.parent().unwrap_or(file)).await.map_err(Error::file("syncing", file))?;
+        Ok(Some(TaskResult { size_mib: self.size_mib(file).await?, file_bytes, export: None }))
+    }
+
+    /// Gives a temporary image its final name, and returns its sizes.
+    pub(super) async fn commit(&self, partial: Partial, name: &Path) -> Result<TaskResult, Error> {
+        let result = self.verify(&partial).await?;
+        partial.commit(name).await.map(|()| result)
+    }
+
+    /// Checks a temporary image and returns its sizes. QEMU does not report write errors that occur while it
+    /// closes an image, but they leave the image inconsistent.
+    pub(super) async fn verify(&self, partial: &Partial) -> Result<TaskResult, Error> {
+        let file = partial.path();
+        self.qemu.check(file).await?;
+        let file_bytes = tokio::fs::metadata(file).await.map_err(Error::file("reading", file))?.len();
+        Ok(TaskResult { size_mib: self.size_mib(file).await?, file_bytes, export: None })
+    }
+
+    /// Fills `partial` with a standalone copy of `source` that is at least `size_mib` large.
+    pub(super) async fn copy(
+        &self,
+        source: &Input,
+        partial: &Partial,
+        size_mib: u64,
+        progress: &Progress,
+    ) -> Result<(), Error> {
+        let size_mib = size_mib.max(self.qemu.size(source).await?.div_ceil(MIB));
+        self.qemu.create(partial.path(), size_mib, None).await?;
+        partial.fill(self.qemu.copy(source, &Input::qcow2(partial.path()), progress)).await
+    }
+
+    /// Returns the path of a disk's or snapshot's file.
+    pub(super) fn path(&self, original: Original) -> PathBuf {
+        match original {
+            Original::Disk(disk) => self.disks.disk(disk.id),
+            Original::Snapshot(snapshot) => self.disks.snapshot(snapshot.id),
+        }
+    }
+
+    /// Returns the path of a disk's or snapshot's file, once the file is certain not to change.
+    pub(super) async fn settled(&self, original: Original) -> Result<PathBuf, Error> {
+        let file = existing(self.path(original))?;
+        if let Original::Disk(disk) = original {
+            self.wait_until_closed(disk.id).await?;
+        }
+        Ok(file)
+    }
+
+    /// Grows a disk that no VM uses, unless it is already large enough.
+    pub(super) async fn grow(&self, disk: DiskId, size_mib: u64) -> Result<TaskResult, Error> {
+        let file = existing(self.disks.disk(disk))?;
+        if self.size_mib(&file).await? < size_mib {
+            self.wait_until_closed(disk).await?;
+            self.qemu.grow(&file, size_mib).await?;
+        }
+        sync(&file).await.map_err(Error::file("syncing", &file))?;
+        Ok(TaskResult { size_mib: self.size_mib(&file).await?, ..TaskResult::default() })
+    }
+
+    /// Copies one moment of a storage host's disk, to which a VM may be writing.
+    pub(super) async fn back_up(
+        &self,
+        server: &Exports,
+        disk: DiskId,
+        progress: &Progress,
+    ) -> Result<Partial, Error> {
+        let file = existing(self.disks.disk(disk))?;
+        let partial = Partial::create(&self.disks.partial_disks(), self.task)?;
+        let bytes = self.qemu.size(&Input::qcow2(&file)).await?;
+        self.qemu.create(partial.path(), bytes.div_ceil(MIB), None).await?;
+        let copy = async {
+            server.start_backup(disk, &file, partial.path()).await?;
+            while let Some((done, total)) = server.backup_progress(disk).await? {
+                progress.set(done, total);
+                sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        partial.fill(copy).await?;
+        server.end_backup(disk).await?;
+        Ok(partial)
+    }
+
+    /// Deletes a disk's file, unless a VM is writing to it.
+    pub(super) async fn delete(&self, disk: DiskId) -> Result<(), Error> {
+        self.wait_until_closed(disk).await?;
+        remove(&self.disks.disk(disk)).await
+    }
+
+    /// Waits until no process has the disk open for writing.
+    async fn wait_until_closed(&self, disk: DiskId) -> Result<(), Error> {
+        let (file, deadline) = (self.disks.disk(disk), Instant::now() + CLOSE_TIMEOUT);
+        while has_writer(&file) {
+            if Instant::now() > deadline {
+                return Err(Error::Storage(
+                    "the disk is in use; stop its VM or detach the volume first".into(),
+                ));
+            }
+            // The daemon may have the file open without exporting it. It refuses to close an exported file.
+            if let Some(server) = self.server {
+                let _ = server.release(disk).await;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns `file`, or an error if it does not exist.
+pub(super) fn existing(file: PathBuf) -> Result<PathBuf, Error> {
+    if file.try_exists().map_err(Error::file("checking for", &file))? {
+        return Ok(file);
+    }
+    let file = file.display();
+    Err(Error::Storage(format!("the file {file} is missing; restore the file or mount its file system")))
+}
+
+/// Removes a file durably. Succeeds if the file does not exist.
+pub(super) async fn remove(file: &Path) -> Result<(), Error> {
+    let is_absent =
+        |error: std::io::Error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) };
+    tokio::fs::remove_file(file).await.or_else(is_absent).map_err(Error::file("removing", file))?;
+    sync(file.parent().unwrap_or(file)).await.or_else(is_absent).map_err(Error::file("removing", file))
+}
+
+/// Returns whether a QEMU process has an image open for writing.
+fn has_writer(file: &Path) -> bool {
+    let lock = Flock { start: WRITE_LOCK_BYTE, length: 1, ..FlockType::WriteLock.into() };
+    match std::fs::File::open(file) {
+        Ok(file) => fcntl_getlk(&file, &lock).is_ok_and(|held| held.is_some()),
+        // On a file system without ACLs, only the hypervisor has access while the VM runs.
+        Err(error) => error.kind() == ErrorKind::PermissionDenied,
+    }
+}

@@ -1,0 +1,18 @@
+//! Storage tasks: slow operations on disks that run next to the control loop of a host or storage host.
+//!
+//! [`StorageTasks`] starts, limits and cancels the tasks in a plan. [`Worker`] performs each one on qcow2
+//! files or on Ceph, or simulates it.
+
+mod ceph;
+mod claims;
+mod files;
+mod orphans;
+mod partial;
+pub(crate) mod progress;
+pub(crate) mod qemu_img;
+mod runner;
+pub(crate) mod simulated;
+mod worker;
+
+pub use runner::StorageTasks;
+pub(crate) use worker::{Worker, WorkerSetup};

@@ -1,0 +1,108 @@
+//! The files that tasks are still writing. A file gets its final name only when it is complete and durable.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use corral_model::TaskId;
+use tokio::fs::{self, File};
+
+use super::qemu_img::MIB;
+use crate::error::Error;
+use crate::storage::disks::{create_directory, restrict};
+
+/// The space in bytes that a copy leaves free, so that running VMs can keep writing.
+const RESERVE_BYTES: u64 = 256 * MIB;
+
+/// How often a copy checks the free space.
+const SPACE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// An unfinished file. Its name starts with the task's id and is never used again, so a program that has
+/// outlived an earlier attempt cannot write to it.
+#[derive(Debug)]
+pub(super) struct Partial(PathBuf);
+
+impl Partial {
+    /// Creates an empty private file in `directory`, which must be on the file system of the final name.
+    pub(super) fn create(directory: &Path, task: TaskId) -> Result<Self, Error> {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+        let file = directory.join(format!("{task}-{time:x}-{}.qcow2", COUNT.fetch_add(1, Ordering::Relaxed)));
+        let created = create_directory(directory)
+            .and_then(|()| std::fs::File::create_new(&file))
+            .and_then(|_| restrict(&file));
+        created.map_err(Error::file("creating a file in", directory))?;
+        Ok(Self(file))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Awaits `work`, which fills this file, but fails before the file system is full.
+    pub(super) async fn fill<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let watch = async {
+            loop {
+                let Ok(stat) = rustix::fs::statvfs(&self.0) else { return std::future::pending().await };
+                let [free, total] = [stat.f_bavail, stat.f_blocks].map(|it| it.saturating_mul(stat.f_frsize));
+                if free < RESERVE_BYTES.min(total / 20) {
+                    return Error::Storage(
+                        "the copy does not fit into the free disk space; delete volumes or snapshots, or add space"
+                            .into(),
+                    );
+                }
+                tokio::time::sleep(SPACE_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            error = watch => Err(error),
+            result = work => result,
+        }
+    }
+
+    /// Syncs the file, and renames it to `name` while `rename` runs the renaming function that it is given.
+    pub(super) async fn commit_with(
+        self,
+        name: &Path,
+        rename: impl FnOnce(&dyn Fn() -> io::Result<()>) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let directory = name.parent().unwrap_or(name);
+        let commit = async {
+            File::open(&self.0).await?.sync_all().await?;
+            create_directory(directory)?;
+            // The rename is not asynchronous, so that it cannot happen after the task has been cancelled.
+            rename(&|| match name.try_exists()? {
+                true => Err(ErrorKind::AlreadyExists.into()),
+                false => std::fs::rename(&self.0, name),
+            })?;
+            sync(directory).await.inspect_err(|_| drop(std::fs::remove_file(name)))
+        };
+        commit.await.map_err(Error::file("creating", name))
+    }
+
+    /// Syncs the file and gives it its final name, which must be free.
+    pub(super) async fn commit(self, name: &Path) -> Result<(), Error> {
+        self.commit_with(name, |rename| rename()).await
+    }
+}
+
+/// Syncs a file or directory.
+pub(super) async fn sync(path: &Path) -> io::Result<()> {
+    File::open(path).await?.sync_all().await
+}
+
+/// Removes the files in `directory` whose names `is_unwanted` selects. Failures are only logged, because the
+/// next process tries again.
+pub(super) async fn remove_where(directory: &Path, is_unwanted: impl Fn(&str) -> bool) {
+    let Ok(mut entries) = fs::read_dir(directory).await else { return };
+    while let Ok(Some(entry)) = entries.next_entry().await {
+        if entry.file_name().to_str().is_some_and(&is_unwanted)
+            && let Err(error) = fs::remove_file(entry.path()).await
+            && error.kind() != ErrorKind::NotFound
+        {
+            tracing::warn!(%error, "cannot remove the temporary file {}", entry.path().display());
+        }
+    }
+}

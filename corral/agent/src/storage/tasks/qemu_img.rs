@@ -1,0 +1,239 @@
+//! Runs `qemu-img` for storage tasks.
+
+use std::ffi::OsStr;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corral_model::SharedExport;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+use tokio::time::timeout;
+
+use super::orphans;
+use super::progress::Progress;
+use crate::error::Error;
+
+/// The number of bytes in a MiB.
+pub(crate) const MIB: u64 = 1 << 20;
+
+/// How long `qemu-img` may take to open an image, which may be on a host or pool that does not respond.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The speed in bytes per second below which a copy counts as stalled.
+const STALL_SPEED: u64 = MIB;
+
+/// How long to wait for a killed program to exit. A program in an uninterruptible system call can take longer.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A disk image, described by the options of a QEMU block device. The options must not contain secrets,
+/// because they appear in the process list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Input(pub(crate) Value);
+
+impl Input {
+    /// Describes a qcow2 file that Corral has written.
+    pub(crate) fn qcow2(file: &Path) -> Self {
+        Self(json!({ "driver": "qcow2", "file": { "driver": "file", "filename": file.to_string_lossy() } }))
+    }
+
+    /// Describes another host's NBD export. The data is read as raw, so a guest cannot disguise its disk as an
+    /// image that refers to other files.
+    pub(crate) fn shared(export: &SharedExport) -> Result<Self, Error> {
+        let address: SocketAddr = export.address.parse().map_err(|_| {
+            Error::Storage(format!("cannot copy from {:?}, which is not an address and port", export.address))
+        })?;
+        let server =
+            json!({ "type": "inet", "host": address.ip().to_string(), "port": address.port().to_string() });
+        Ok(Self(
+            json!({ "driver": "raw", "file": { "driver": "nbd", "server": server, "export": export.name } }),
+        ))
+    }
+
+    fn driver(&self) -> &str {
+        self.0["driver"].as_str().unwrap_or("raw")
+    }
+
+    fn name(&self) -> String {
+        format!("json:{}", self.0)
+    }
+}
+
+/// The programs that one attempt at a task has started.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Children(Arc<RwLock<()>>);
+
+impl Children {
+    /// Waits until the programs have exited, and have therefore released their file locks.
+    pub(super) async fn ended(&self) {
+        let _ = timeout(EXIT_TIMEOUT, self.0.write()).await;
+    }
+}
+
+/// A running program, which is killed when this value is dropped.
+struct Running(Option<(Child, OwnedRwLockReadGuard<()>)>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(((mut child, guard), runtime)) = self.0.take().zip(Handle::try_current().ok()) {
+            let _ = child.start_kill();
+            runtime.spawn(async move {
+                let _ = child.wait().await;
+                drop(guard);
+            });
+        }
+    }
+}
+
+/// Runs `qemu-img` on behalf of a task. Dropping any of the futures kills the program.
+#[derive(Clone, Debug)]
+pub(crate) struct QemuImg {
+    /// The value by which the next process recognizes programs that outlive this one.
+    pub(super) mark: String,
+    pub(super) children: Children,
+}
+
+impl QemuImg {
+    /// Returns an image's virtual size in bytes. A VM may be using the image.
+    pub(crate) async fn size(&self, image: &Input) -> Result<u64, Error> {
+        let arguments = ["info", "-U", "--output=json", "-f", image.driver(), &image.name()];
+        let info = self.run(arguments, Some(OPEN_TIMEOUT), None).await?;
+        let size = serde_json::from_slice::<Value>(&info).ok().and_then(|info| info["virtual-size"].as_u64());
+        size.ok_or_else(|| failed("`qemu-img info` printed no size".into()))
+    }
+
+    /// Copies an image into an existing one that reads as zeros and is at least as large.
+    pub(crate) async fn copy(&self, from: &Input, to: &Input, progress: &Progress) -> Result<(), Error> {
+        // qemu-img prints a line for each percent.
+        let silence = OPEN_TIMEOUT + Duration::from_secs(self.size(from).await? / 100 / STALL_SPEED);
+        // qemu-img ignores errors from flushing its caches at exit. So Ceph is written without a cache, and
+        // a qcow2 file is checked and synced afterwards.
+        let cache: &[&str] = if to.driver() == "qcow2" { &["-t", "unsafe"] } else { &["-t", "none", "-W"] };
+        let options = ["convert", "-p", "-n", "--target-is-zero", "-f", from.driver(), "-O", to.driver()];
+        let names = [from.name(), to.name()];
+        let arguments = options.iter().chain(cache).copied().chain(names.iter().map(String::as_str));
+        self.run(arguments, Some(silence), Some(progress)).await.map(drop)
+    }
+
+    /// Formats a file as an empty qcow2 image, or as an overlay of the qcow2 image `backing`.
+    pub(super) async fn create(
+        &self,
+        file: &Path,
+        size_mib: u64,
+        backing: Option<&Path>,
+    ) -> Result<(), Error> {
+        let mut arguments = Vec::from(["create", "-q", "-f", "qcow2"].map(OsStr::new));
+        if let Some(backing) = backing {
+            arguments.extend(["-u", "-F", "qcow2", "-b"].map(OsStr::new));
+            arguments.push(backing.as_os_str());
+        }
+        let size = format!("{size_mib}M");
+        arguments.extend([file.as_os_str(), size.as_ref()]);
+        self.run(arguments, None, None).await.map(drop)
+    }
+
+    /// Grows a qcow2 file. `qemu-img` refuses to shrink it, and to change a file that a VM has open.
+    pub(super) async fn grow(&self, file: &Path, size_mib: u64) -> Result<(), Error> {
+        let arguments = ["resize", "-q", "-f", "qcow2", &Input::qcow2(file).name(), &format!("{size_mib}M")];
+        self.run(arguments, None, None).await.map(drop)
+    }
+
+    /// Fails unless the metadata of a qcow2 file is consistent and accounts for all data in the file.
+    pub(super) async fn check(&self, file: &Path) -> Result<(), Error> {
+        self.run(["check", "-q", "-f", "qcow2", &Input::qcow2(file).name()], None, None).await.map(drop)
+    }
+
+    /// Runs the program and returns its output, or passes the output to `progress`. Fails if the program prints
+    /// nothing for the duration `silence`.
+    async fn run(
+        &self,
+        arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        silence: Option<Duration>,
+        progress: Option<&Progress>,
+    ) -> Result<Vec<u8>, Error> {
+        let mut command = Command::new("qemu-img");
+        command.args(arguments).env("LC_ALL", "C").env(orphans::VARIABLE, &self.mark).kill_on_drop(true);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let guard = self.children.0.clone().read_owned().await;
+        let mut running = Running(None);
+        let (child, _) = running.0.insert((command.spawn().map_err(io_failure)?, guard));
+        let (stdout, mut stderr) =
+            child.stdout.take().zip(child.stderr.take()).expect("both should be piped");
+        let output = async {
+            let (mut stdout, mut output) = (BufReader::new(stdout), Vec::new());
+            let silence = silence.unwrap_or(Duration::MAX);
+            loop {
+                let read = timeout(silence, stdout.read_until(b'\r', &mut output)).await.map_err(|_| {
+                    failed(format!(
+                        "no progress for {} s; a host or pool is not responding",
+                        silence.as_secs()
+                    ))
+                })?;
+                if read.map_err(io_failure)? == 0 {
+                    return Ok(output);
+                }
+                if let Some(progress) = progress {
+                    progress.set(percent(&std::mem::take(&mut output)).unwrap_or(0), 100);
+                }
+            }
+        };
+        let message = async {
+            let mut message = Vec::new();
+            stderr.read_to_end(&mut message).await.map(|_| message).map_err(io_failure)
+        };
+        let (output, message) = tokio::try_join!(output, message)?;
+        let status = child.wait().await.map_err(io_failure)?;
+        if status.success() {
+            return Ok(output);
+        }
+        let message = String::from_utf8_lossy(&message);
+        tracing::debug!(%status, %message, "qemu-img failed");
+        Err(failed(summary(&message).unwrap_or_else(|| status.to_string())))
+    }
+}
+
+/// Parses a progress line such as `    (12.50/100%)`.
+fn percent(line: &[u8]) -> Option<u64> {
+    str::from_utf8(line).ok()?.trim().strip_prefix('(')?.split_once('.')?.0.parse().ok()
+}
+
+/// Returns the first error that `qemu-img` printed, without the long description of the image.
+fn summary(message: &str) -> Option<String> {
+    let own = message.lines().find_map(|line| line.strip_prefix("qemu-img: "));
+    let line = own.or_else(|| message.lines().next())?;
+    Some(line.split_once("}': ").map_or(line, |(_, reason)| reason).to_owned())
+}
+
+fn failed(reason: String) -> Error {
+    Error::Program { program: "qemu-img", reason }
+}
+
+fn io_failure(error: std::io::Error) -> Error {
+    failed(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_and_errors_are_read_from_the_output_of_qemu_img() {
+        assert_eq!(percent(b"    (12.50/100%)\r"), Some(12));
+        assert_eq!(percent(b"\n"), None);
+        let message = "qemu-img: Could not open 'json:{\"file\":{}}': Connection refused\nIs it running?\n";
+        assert_eq!(summary(message).unwrap(), "Connection refused");
+        assert_eq!(summary(""), None);
+    }
+
+    #[test]
+    fn shared_export_needs_an_ip_address_and_port() {
+        let export = |address: &str| SharedExport { address: address.into(), name: "a\",b".into() };
+        assert!(Input::shared(&export("unix:/tmp/socket")).is_err());
+        assert_eq!(Input::shared(&export("[::1]:9")).unwrap().0["file"]["export"], "a\",b");
+    }
+}

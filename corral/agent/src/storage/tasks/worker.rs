@@ -1,0 +1,426 @@
+//! Performs a task on the storage that it names: this agent's files, or a Ceph pool.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use corral_model::{
+    Disk, DiskId, DiskSource, Instance, Original, SharedExport, StoredSnapshot, Task, TaskId, TaskResult,
+    Tasks, TemplateId, Upload, VolumeLocation, ZoneId, path,
+};
+use corral_store::Store;
+
+use super::ceph::Ceph;
+use super::claims::{disk_of, original, target};
+use super::files::{Files, existing, remove};
+use super::orphans;
+use super::partial::{Partial, remove_where, sync};
+use super::progress::Progress;
+use super::qemu_img::{Input, MIB, QemuImg};
+use super::runner::{Attempt, Perform, is_lasting};
+use super::simulated::Simulation;
+use crate::error::Error;
+use crate::live_disks::LiveDisks;
+use crate::storage::disks::{Disks, restrict};
+use crate::storage::exports::{Exports, Offer, Owner};
+use crate::storage::images::Images;
+use crate::storage::import::Import;
+
+/// The storage and services that an agent's tasks use.
+#[derive(Debug)]
+pub(crate) struct WorkerSetup {
+    pub(crate) zone: ZoneId,
+    /// The location of the files in `disks`.
+    pub(crate) location: VolumeLocation,
+    pub(crate) store: Store,
+    pub(crate) disks: Disks,
+    pub(crate) images: Images,
+    /// The VMs on this host, or `None` on a storage host.
+    pub(crate) guests: Option<LiveDisks>,
+}
+
+/// Performs the tasks of one host or storage host.
+#[derive(Debug)]
+pub(crate) struct Worker {
+    setup: WorkerSetup,
+    mark: String,
+}
+
+impl Worker {
+    pub(crate) fn new(setup: WorkerSetup) -> Result<Arc<Self>, Error> {
+        let directory = setup.disks.disk_directory();
+        let mark = orphans::mark(&directory).map_err(Error::file("reading", directory))?;
+        Ok(Arc::new(Self { setup, mark }))
+    }
+
+    const fn owner(&self) -> Owner {
+        match self.setup.location {
+            VolumeLocation::Host(_) => Owner::Host,
+            VolumeLocation::Pool(_) => Owner::Pool,
+        }
+    }
+
+    /// Returns the daemon that serves this agent's disks to VMs, if this is a storage host.
+    fn server(&self) -> Option<&Exports> {
+        self.setup.images.exports().filter(|_| self.owner() == Owner::Pool)
+    }
+
+    fn files(&self, attempt: &Attempt) -> Files<'_> {
+        Files { task: attempt.id, disks: &self.setup.disks, server: self.server(), qemu: self.qemu(attempt) }
+    }
+
+    fn qemu(&self, attempt: &Attempt) -> QemuImg {
+        QemuImg { mark: self.mark.clone(), children: attempt.children.clone() }
+    }
+
+    fn is_here(&self, disk: Disk) -> bool {
+        disk.location == self.setup.location
+    }
+
+    fn guests(&self) -> Result<&LiveDisks, Error> {
+        let refusal = "a disk on a storage host cannot be changed through its running VM; stop the VM first";
+        self.setup.guests.as_ref().ok_or_else(|| Error::Storage(refusal.into()))
+    }
+
+    /// Returns the Ceph pool that holds `disk`. Fails if the disk is a file of another agent.
+    async fn ceph(&self, attempt: &Attempt, disk: Disk) -> Result<Ceph<'_>, Error> {
+        let elsewhere = || Error::Storage(format!("the disk {} is on another host or storage host", disk.id));
+        let pool = disk.location.pool().ok_or_else(elsewhere)?;
+        let records = self.setup.store.read([path::pool(self.setup.zone, pool)]).await?;
+        let access = records.pools.spec(pool).ok_or_else(Error::records_gone)?.ceph.clone();
+        Ok(Ceph {
+            access: access.ok_or_else(elsewhere)?,
+            images: &self.setup.images,
+            qemu: self.qemu(attempt),
+        })
+    }
+
+    /// Returns the options with which `qemu-img` reads a disk or snapshot.
+    async fn input(&self, attempt: &Attempt, original: Original) -> Result<Input, Error> {
+        if self.is_here(disk_of(original)) {
+            Ok(Input::qcow2(&self.files(attempt).settled(original).await?))
+        } else {
+            self.ceph(attempt, disk_of(original)).await?.input(original).await
+        }
+    }
+
+    /// Creates a disk as a file of this agent.
+    async fn create_file(
+        &self,
+        attempt: &Attempt,
+        disk: DiskId,
+        size_mib: u64,
+        source: &DiskSource,
+    ) -> Result<TaskResult, Error> {
+        let (files, name) = (self.files(attempt), self.setup.disks.disk(disk));
+        if let Some(result) = files.finished(&name).await? {
+            return Ok(result);
+        }
+        let input = match source {
+            DiskSource::Blank => return files.commit(files.blank(size_mib).await?, &name).await,
+            DiskSource::Template(template) => {
+                return self.create_overlay(&files, disk, size_mib, *template).await;
+            }
+            DiskSource::Upload(upload) => {
+                let (partial, bytes) = self.upload(&files, upload, &attempt.progress).await?;
+                files.qemu.grow(partial.path(), size_mib.max(bytes.div_ceil(MIB))).await?;
+                return files.commit(partial, &name).await;
+            }
+            DiskSource::Shared(export) => Input::shared(export)?,
+            DiskSource::Disk(disk) => self.input(attempt, Original::Disk(*disk)).await?,
+            DiskSource::Snapshot(snapshot) => self.input(attempt, Original::Snapshot(*snapshot)).await?,
+        };
+        let partial = files.partial()?;
+        files.copy(&input, &partial, size_mib, &attempt.progress).await?;
+        files.commit(partial, &name).await
+    }
+
+    async fn create_overlay(
+        &self,
+        files: &Files<'_>,
+        disk: DiskId,
+        size_mib: u64,
+        template: TemplateId,
+    ) -> Result<TaskResult, Error> {
+        let disks = &self.setup.disks;
+        self.setup.images.obtain(template).await?;
+        let (image, partial) = (disks.image(template), files.partial()?);
+        // This fails once libvirt owns the image, but then an earlier disk has restricted the image.
+        let _ = restrict(&image);
+        let size_mib = size_mib.max(files.size_mib(&image).await?);
+        files.qemu.create(partial.path(), size_mib, Some(&image)).await?;
+        let result = files.verify(&partial).await?;
+        partial.commit_with(&disks.disk(disk), |rename| disks.with_image(template, rename)).await?;
+        Ok(result)
+    }
+
+    /// Creates a disk in a Ceph pool.
+    async fn create_on_ceph(
+        &self,
+        attempt: &Attempt,
+        disk: Disk,
+        size_mib: u64,
+        source: &DiskSource,
+    ) -> Result<TaskResult, Error> {
+        let (ceph, mut progress) = (self.ceph(attempt, disk).await?, attempt.progress.clone());
+        let outside = original(&attempt.task).filter(|original| disk_of(*original).location != disk.location);
+        let is_import = outside.is_some() || matches!(source, DiskSource::Shared(_) | DiskSource::Upload(_));
+        if is_import && let Some(size_mib) = ceph.size_mib(disk.id).await? {
+            return Ok(TaskResult { size_mib, ..TaskResult::default() });
+        }
+        let input = match (source, outside) {
+            (_, Some(original)) => self.input(attempt, original).await?,
+            (DiskSource::Shared(export), _) => Input::shared(export)?,
+            (DiskSource::Upload(upload), _) => {
+                let (partial, _) = self.upload(&self.files(attempt), upload, &progress.part(0, 70)).await?;
+                progress = progress.part(70, 100);
+                Input::qcow2(partial.path())
+            }
+            _ => return ceph.run(&attempt.task, &progress).await,
+        };
+        let size_mib = size_mib.max(self.qemu(attempt).size(&input).await?.div_ceil(MIB));
+        ceph.import(disk.id, size_mib, &input, &progress).await
+    }
+
+    /// Downloads an untrusted image, checks it as a template is checked, and converts it. Returns the
+    /// converted image and its virtual size in bytes.
+    async fn upload(
+        &self,
+        files: &Files<'_>,
+        upload: &Upload,
+        progress: &Progress,
+    ) -> Result<(Partial, u64), Error> {
+        let (partial, download) = (files.partial()?, progress.part(0, 90));
+        let import = Import { image: partial.path().into(), is_admin: upload.anywhere };
+        let convert = async {
+            let report = |done, total| download.set(done, total);
+            let file = self.setup.images.download_upload(&import, upload, &report).await?;
+            download.set(1, 1);
+            Ok(import.run(file.path()).await?)
+        };
+        let bytes = partial.fill(convert).await?;
+        restrict(partial.path()).map_err(Error::file("restricting access to", partial.path()))?;
+        Ok((partial, bytes))
+    }
+
+    async fn grow_in_use(&self, disk: Disk, size_mib: u64, guest: Instance) -> Result<TaskResult, Error> {
+        let size_mib = self.guests()?.grow(guest, disk.id, size_mib).await?;
+        if self.is_here(disk) {
+            let file = self.setup.disks.disk(disk.id);
+            match sync(&file).await {
+                // Without ACLs only the hypervisor has access, and QEMU has synced the new size itself.
+                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
+                synced => synced.map_err(Error::file("syncing", file))?,
+            }
+        }
+        Ok(TaskResult { size_mib, ..TaskResult::default() })
+    }
+
+    /// Takes a snapshot of a file as a standalone copy.
+    async fn snapshot_file(
+        &self,
+        attempt: &Attempt,
+        snapshot: StoredSnapshot,
+        guest: Option<Instance>,
+    ) -> Result<TaskResult, Error> {
+        let (files, name, disk) =
+            (self.files(attempt), self.setup.disks.snapshot(snapshot.id), snapshot.disk);
+        if let Some(result) = files.finished(&name).await? {
+            return Ok(result);
+        }
+        let partial = match (self.server(), guest) {
+            (Some(server), _) => files.back_up(server, disk.id, &attempt.progress).await?,
+            (None, Some(guest)) => {
+                let guests = self.guests()?;
+                let partial = files.blank(guests.size_mib(guest, disk.id).await?).await?;
+                let report = |done, total| attempt.progress.set(done, total);
+                partial.fill(guests.back_up(guest, disk.id, partial.path(), report)).await?;
+                partial
+            }
+            (None, None) => self.copy(attempt, Original::Disk(disk), files.partial()?).await?,
+        };
+        files.commit(partial, &name).await
+    }
+
+    async fn copy(&self, attempt: &Attempt, original: Original, partial: Partial) -> Result<Partial, Error> {
+        let input = self.input(attempt, original).await?;
+        self.files(attempt).copy(&input, &partial, 0, &attempt.progress).await.map(|()| partial)
+    }
+
+    /// Copies a disk or snapshot to the file `name`, unless that file exists.
+    async fn copy_once(
+        &self,
+        attempt: &Attempt,
+        original: Original,
+        (name, partials): (PathBuf, PathBuf),
+    ) -> Result<TaskResult, Error> {
+        let files = self.files(attempt);
+        if let Some(result) = files.finished(&name).await? {
+            return Ok(result);
+        }
+        let partial = self.copy(attempt, original, Partial::create(&partials, attempt.id)?).await?;
+        files.commit(partial, &name).await
+    }
+
+    async fn make_template(
+        &self,
+        attempt: &Attempt,
+        original: Original,
+        template: TemplateId,
+    ) -> Result<TaskResult, Error> {
+        let WorkerSetup { disks, images, .. } = &self.setup;
+        images.wait_until_known(template).await?;
+        let result =
+            self.copy_once(attempt, original, (disks.image(template), disks.partial_images())).await?;
+        // Another host may ask for the image as soon as the template is ready.
+        images.share().await;
+        Ok(result)
+    }
+
+    /// Returns the file that a `Share` or `Extract` task offers. Data in Ceph is shared through a local copy,
+    /// because a pool that hangs would otherwise block the daemon, and with it all disks that the daemon serves.
+    fn offered_file(&self, attempt: &Attempt) -> PathBuf {
+        match attempt.task {
+            Task::Share(original) if self.is_here(disk_of(original)) => self.files(attempt).path(original),
+            _ => self.setup.disks.extract(attempt.id),
+        }
+    }
+
+    /// Exports the file of a `Share` or `Extract` task, unless the cloud has a single host.
+    async fn offer(&self, attempt: &Attempt) -> Result<Option<SharedExport>, Error> {
+        let is_extract = matches!(attempt.task, Task::Extract(_));
+        let offer = if is_extract { Offer::File } else { Offer::Contents };
+        match self.setup.images.exports() {
+            Some(exports) => {
+                exports.offer(self.owner(), attempt.id, &self.offered_file(attempt), offer).await
+            }
+            None if is_extract => Ok(None),
+            None => Err(Error::Storage(
+                "this host cannot share a disk, because the cloud has no other host".into(),
+            )),
+        }
+    }
+
+    async fn share(&self, attempt: &Attempt, original: Original) -> Result<TaskResult, Error> {
+        let (files, disks) = (self.files(attempt), &self.setup.disks);
+        let result = if matches!(attempt.task, Task::Share(_)) && self.is_here(disk_of(original)) {
+            TaskResult {
+                size_mib: files.size_mib(&files.settled(original).await?).await?,
+                ..TaskResult::default()
+            }
+        } else {
+            self.copy_once(attempt, original, (disks.extract(attempt.id), disks.partial_disks())).await?
+        };
+        Ok(TaskResult { export: self.offer(attempt).await?, ..result })
+    }
+}
+
+impl Perform for Worker {
+    async fn recover(&self, tasks: &Tasks) {
+        let (disks, mark) = (&self.setup.disks, self.mark.clone());
+        if disks.is_real() {
+            let _ = tokio::task::spawn_blocking(move || orphans::kill(&mark)).await;
+        }
+        let lasting: Vec<TaskId> =
+            tasks.iter().filter(|(_, task)| is_lasting(task)).map(|(&id, _)| id).collect();
+        if let Some(exports) = self.setup.images.exports()
+            && let Err(error) = exports.end_leftovers(self.owner(), lasting.clone()).await
+        {
+            tracing::warn!(%error, "cannot end the backups and exports of earlier storage tasks");
+        }
+        remove_where(&disks.partial_disks(), |_| true).await;
+        remove_where(&disks.partial_images(), |_| true).await;
+        remove_where(&disks.extracts(), |name| !lasting.iter().any(|id| name.starts_with(&id.to_string())))
+            .await;
+    }
+
+    fn locked_disk(&self, task: &Task) -> Option<DiskId> {
+        let disk = match (task, original(task)) {
+            (_, Some(Original::Disk(disk))) | (&Task::Grow { disk, guest: None, .. }, _) => disk,
+            // A storage host takes every snapshot in the daemon that also exports the disk.
+            (Task::Snapshot { snapshot, guest: None }, _) if self.owner() == Owner::Host => snapshot.disk,
+            _ => return None,
+        };
+        self.is_here(disk).then_some(disk.id)
+    }
+
+    async fn run(&self, attempt: &Attempt) -> Result<TaskResult, Error> {
+        let WorkerSetup { location, disks, images, .. } = &self.setup;
+        if !disks.is_real() {
+            let simulation = Simulation { location: *location, disks, images };
+            return simulation.run(attempt.id, &attempt.task, &attempt.progress).await;
+        }
+        let (target, files) = (target(&attempt.task), self.files(attempt));
+        match (&attempt.task, self.is_here(target)) {
+            (Task::Share(original) | Task::Extract(original), _) => self.share(attempt, *original).await,
+            (Task::MakeTemplate { original, template }, _) => {
+                self.make_template(attempt, *original, *template).await
+            }
+            (Task::Create { size_mib, source, .. }, true) => {
+                self.create_file(attempt, target.id, *size_mib, source).await
+            }
+            (Task::Create { size_mib, source, .. }, false) => {
+                self.create_on_ceph(attempt, target, *size_mib, source).await
+            }
+            (Task::Grow { size_mib, guest: Some(guest), .. }, _) => {
+                self.grow_in_use(target, *size_mib, *guest).await
+            }
+            (Task::Grow { size_mib, .. }, true) => files.grow(target.id, *size_mib).await,
+            (Task::Snapshot { snapshot, guest }, true) => {
+                self.snapshot_file(attempt, *snapshot, *guest).await
+            }
+            (Task::Delete(_), true) => files.delete(target.id).await.map(|()| TaskResult::default()),
+            (Task::DeleteSnapshot(snapshot), true) => {
+                remove(&disks.snapshot(snapshot.id)).await.map(|()| TaskResult::default())
+            }
+            (Task::Close { .. }, true) => {
+                Err(Error::Storage("only a disk in a Ceph pool can be fenced by a task".into()))
+            }
+            (task, false) => {
+                if let Task::Snapshot { guest: Some(guest), .. } = task {
+                    // Ceph takes the snapshot through the client that has the disk open, which must be alive.
+                    self.guests()?.size_mib(*guest, target.id).await?;
+                }
+                self.ceph(attempt, target).await?.run(task, &attempt.progress).await
+            }
+        }
+    }
+
+    async fn keep(&self, attempt: &Attempt, result: TaskResult) -> Result<TaskResult, Error> {
+        if !self.setup.disks.is_real() {
+            return Ok(result);
+        }
+        existing(self.offered_file(attempt))?;
+        match self.offer(attempt).await {
+            Ok(export) => Ok(TaskResult { export, ..result }),
+            Err(error) => {
+                tracing::warn!(%error, task = %attempt.id, "cannot export the data of a storage task; retrying");
+                Ok(result)
+            }
+        }
+    }
+
+    async fn clean(&self, attempt: &Attempt, is_complete: bool) {
+        let (disks, id, target) = (&self.setup.disks, attempt.id, target(&attempt.task));
+        let ended = match (&attempt.task, self.setup.images.exports()) {
+            (Task::Share(_) | Task::Extract(_), Some(exports)) => exports.withdraw(self.owner(), id).await,
+            (Task::Snapshot { .. }, Some(exports)) if self.server().is_some() && self.is_here(target) => {
+                exports.end_backup(target.id).await
+            }
+            _ => Ok(()),
+        };
+        if let Err(error) = ended {
+            tracing::warn!(%error, task = %id, "cannot end the backup or export of a storage task");
+        }
+        let prefix = id.to_string();
+        for directory in [disks.partial_disks(), disks.partial_images(), disks.extracts()] {
+            remove_where(&directory, |name| name.starts_with(&prefix)).await;
+        }
+        let writes_to_ceph = disks.is_real() && !self.is_here(target) && !is_lasting(&attempt.task);
+        if writes_to_ceph
+            && !is_complete
+            && let Ok(ceph) = self.ceph(attempt, target).await
+        {
+            ceph.abandon(&attempt.task).await;
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The HTTP route from which users download extracted volumes. Any API server streams the file, from its own
+//! disk or from the host that holds the file.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use corral_agent::ExtractReader;
+use corral_model::{AccountId, Extract, JobId, World};
+use corral_store::StateCache;
+use futures_core::Stream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
+
+/// The maximum number of downloads that one API server streams for one account at a time.
+const PER_ACCOUNT: usize = 8;
+
+/// How long a request waits for this server's cache, which may lag behind the server that issued the URL.
+const CACHE_WAIT: Duration = Duration::from_secs(1);
+
+struct Downloads {
+    cache: StateCache,
+    directory: PathBuf,
+    slots: Mutex<BTreeMap<AccountId, Arc<Semaphore>>>,
+}
+
+/// Returns the download route. `directory` is this host's data directory.
+pub(crate) fn router(cache: StateCache, directory: PathBuf) -> Router {
+    let downloads = Arc::new(Downloads { cache, directory, slots: Mutex::default() });
+    Router::new().route("/download/{job}/{token}/{name}", get(download)).with_state(downloads)
+}
+
+async fn download(
+    State(downloads): State<Arc<Downloads>>,
+    Path((job, token, _)): Path<(String, String, String)>,
+    method: Method,
+    headers: HeaderMap,
+) -> Response {
+    let Some(extract) = downloads.find(&job, &token).await else {
+        let text = "This download does not exist or has expired. Extract the volume again.\n";
+        return (StatusCode::NOT_FOUND, text).into_response();
+    };
+    let (size, tag) = (extract.file_bytes, format!("\"{}\"", extract.task));
+    let is_same_file = headers.get(header::IF_RANGE).is_none_or(|other| *other == *tag);
+    let wanted = headers.get(header::RANGE).filter(|_| is_same_file);
+    let part = wanted.and_then(|range| parse_range(range.to_str().ok()?, size));
+    if part.as_ref().is_some_and(Range::is_empty) {
+        return (StatusCode::RANGE_NOT_SATISFIABLE, [(header::CONTENT_RANGE, format!("bytes */{size}"))])
+            .into_response();
+    }
+    let Some(slot) = downloads.slot(extract.account) else {
+        let text =
+            format!("This account already runs {PER_ACCOUNT} downloads. Wait until one has finished.\n");
+        return (StatusCode::TOO_MANY_REQUESTS, text).into_response();
+    };
+    let range = part.clone().unwrap_or(0..size);
+    let reader = match ExtractReader::open(&downloads.directory, &extract, range.clone()).await {
+        Ok(reader) => reader,
+        Err(error) => {
+            tracing::warn!(%error, host = %extract.host, "cannot read an extracted volume");
+            let text = "The host that holds the file does not provide it at the moment. Try again later.\n";
+            return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
+        }
+    };
+    let fields = [
+        (header::CONTENT_TYPE, "application/octet-stream".into()),
+        (header::CONTENT_DISPOSITION, "attachment".into()),
+        (header::CONTENT_LENGTH, (range.end - range.start).to_string()),
+        (header::ACCEPT_RANGES, "bytes".into()),
+        (header::CACHE_CONTROL, "no-store".into()),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff".into()),
+        (header::ETAG, tag),
+    ];
+    let body = if method == Method::HEAD { Body::empty() } else { stream(reader, slot) };
+    match part {
+        Some(Range { start, end }) => {
+            let range = [(header::CONTENT_RANGE, format!("bytes {start}-{}/{size}", end - 1))];
+            (StatusCode::PARTIAL_CONTENT, fields, range, body).into_response()
+        }
+        None => (fields, body).into_response(),
+    }
+}
+
+impl Downloads {
+    /// Returns the extract that a URL names, if the token is right and the extract has not expired.
+    async fn find(&self, job: &str, token: &str) -> Option<Extract> {
+        let job: JobId = job.parse().ok()?;
+        let admitted = |world: &World| {
+            let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis() as i64;
+            let extract = world.extracts.get(&job).filter(|extract| extract.admits(token, now_ms))?;
+            Some(extract.record.clone())
+        };
+        let _ = timeout(CACHE_WAIT, self.cache.until(|world| admitted(world).is_some())).await;
+        admitted(&self.cache.world())
+    }
+
+    fn slot(&self, account: AccountId) -> Option<OwnedSemaphorePermit> {
+        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        slots.retain(|_, slots| slots.available_permits() < PER_ACCOUNT);
+        slots
+            .entry(account)
+            .or_insert_with(|| Arc::new(Semaphore::new(PER_ACCOUNT)))
+            .clone()
+            .try_acquire_owned()
+            .ok()
+    }
+}
+
+/// Returns a body that reads one chunk ahead of the client. A read error aborts the connection, so the client
+/// cannot mistake a part of the file for all of it.
+fn stream(mut reader: ExtractReader, slot: OwnedSemaphorePermit) -> Body {
+    let (sender, receiver) = mpsc::channel(1);
+    tokio::spawn(async move {
+        while let Ok(room) = sender.reserve().await
+            && let Some(chunk) = reader.next().await.transpose()
+        {
+            let has_failed = chunk.is_err();
+            room.send(chunk.map(Bytes::from));
+            if has_failed {
+                break;
+            }
+        }
+        drop(slot);
+    });
+    Body::from_stream(Chunks(receiver))
+}
+
+struct Chunks(mpsc::Receiver<io::Result<Bytes>>);
+
+impl Stream for Chunks {
+    type Item = io::Result<Bytes>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_recv(context)
+    }
+}
+
+/// Parses a `Range` header with a single range of a file of `size` bytes. The range is empty if it lies
+/// outside the file. Returns `None` for any other header, which HTTP allows a server to ignore.
+fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
+    let (first, last) = header.strip_prefix("bytes=")?.split_once('-')?;
+    if first.is_empty() {
+        return Some(size.saturating_sub(last.parse().ok()?)..size);
+    }
+    let (first, last): (u64, u64) =
+        (first.parse().ok()?, if last.is_empty() { u64::MAX } else { last.parse().ok()? });
+    (first <= last).then(|| first.min(size)..last.saturating_add(1).min(size))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn single_byte_range_is_parsed_and_other_ranges_are_ignored() {
+        let expected =
+            [("0-9", 0..10), ("90-", 90..100), ("-5", 95..100), ("50-500", 50..100), ("100-", 100..100)];
+        for (text, range) in expected {
+            assert_eq!(parse_range(&format!("bytes={text}"), 100), Some(range), "{text}");
+        }
+        for text in ["bytes=5-4", "bytes=0-1,5-6", "bytes=-", "lines=0-1", ""] {
+            assert_eq!(parse_range(text, 100), None, "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn parsed_range_lies_within_the_file(text in "bytes=[0-9]{0,21}-[0-9,-]{0,21}", size: u64) {
+            if let Some(range) = parse_range(&text, size) {
+                prop_assert!(range.start <= range.end && range.end <= size);
+            }
+        }
+    }
+}
