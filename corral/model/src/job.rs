@@ -9,12 +9,14 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::disk::VolumeLocation;
+use crate::failure::Failure;
 use crate::fencing::Epoch;
 use crate::id::{AccountId, JobId, VmId, VolumeId, ZoneId};
 use crate::record::Versioned;
 use crate::resource::{Directory, NoStatus, Resource, plain_resource};
 use crate::target::{JobCommand, Target};
 use crate::vm::{Vm, VmAllocation};
+use crate::work::JobWork;
 
 /// The znode name suffix for jobs that target a resource other than a VM. Older versions, which know only VM
 /// jobs, ignore znodes with this suffix.
@@ -46,9 +48,12 @@ pub struct Job {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun: Option<Epoch>,
     /// The deadline after which the controller fails the job, in milliseconds since 1970. Only jobs that wait
-    /// for hosts to apply a network change have a deadline.
+    /// for hosts to apply a network change, or to attach or detach a disk, have a deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<i64>,
+    /// The tasks and new disks of a job that works on storage.
+    #[serde(default, skip_serializing_if = "JobWork::is_empty")]
+    pub work: JobWork,
     /// The job's result, or `None` while the job is pending or running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<JobOutcome>,
@@ -73,6 +78,7 @@ impl Job {
             created_ms,
             begun: None,
             deadline_ms: None,
+            work: JobWork::default(),
             outcome: None,
         }
     }
@@ -179,29 +185,6 @@ pub struct RemovedVm {
     pub vm: Vm,
     /// The VM's last allocation record, which holds its host, IP address and epoch.
     pub place: VmAllocation,
-}
-
-/// The error of a failed job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
-    /// The category of the error.
-    pub kind: FailureKind,
-    /// A message that says what failed and how to fix it.
-    pub text: String,
-}
-
-/// The category of a job's error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum FailureKind {
-    /// The VM's current state does not allow the command.
-    Refused,
-    /// No host can run the VM, because none has enough capacity or none can reach its disk.
-    NoRoom,
-    /// The requested host cannot accept the VM.
-    Unavailable,
-    /// The operation failed on a host.
-    Host,
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod ceph;
 mod cidr;
 mod disk;
 mod encryption;
+mod failure;
 mod fencing;
 mod history;
 mod host;
@@ -47,6 +48,7 @@ mod transaction;
 mod usage;
 mod vm;
 mod volume;
+mod work;
 mod world;
 
 pub use capacity::{Resources, Size};
@@ -61,6 +63,7 @@ pub use disk::{
     Upload, VolumeLocation,
 };
 pub use encryption::{EncryptionStage, Member, MemberEntry, TunnelPeer};
+pub use failure::{Failure, FailureKind};
 pub use fencing::{Epoch, WriteGrant};
 pub use history::{Event, EventKind, History};
 pub use host::{
@@ -75,7 +78,7 @@ pub use id::{
     SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VmSnapshotId, VolumeId, ZoneId,
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
-pub use job::{Failure, FailureKind, Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
+pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
 pub use live_move::{LiveMove, Mirror, MirrorReport, MirrorState, MoveStage};
 pub use migration::{Departure, Destination, Migration, MigrationRole, MigrationState};
 pub use network::{Lease, Network};
@@ -111,4 +114,5 @@ pub use vm::{
 pub use volume::{
     Attachment, DiskOffering, Volume, VolumeAllocation, VolumeCommand, VolumeOrigin, VolumeSpec,
 };
+pub use work::{Agent, AssignedTask, Fencing, Garbage, JobWork, ReservedDisk, derive_id};
 pub use world::World;

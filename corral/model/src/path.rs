@@ -24,6 +24,7 @@
 //! /ZONE/pools/ID/plan|report                 PoolPlan, PoolReport
 //! /ZONE/volumes/HH/ID                        VolumeSpec
 //! /ZONE/volumes/HH/ID/place                  VolumeAllocation
+//! /ZONE/garbage/ID                           Garbage
 //! /ZONE/snapshots/HH/ID                      Snapshot
 //! /ZONE/snapshots/HH/ID/place                SnapshotAllocation
 //! /ZONE/vmsnapshots/ID                       VmSnapshot

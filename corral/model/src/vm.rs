@@ -12,7 +12,8 @@ use crate::fencing::Epoch;
 use crate::history::History;
 use crate::host_network::AllocatedNic;
 use crate::id::{
-    AccountId, GroupId, HostId, NetworkId, NicId, OfferingId, PoolId, SecurityGroupId, TemplateId, VmId,
+    AccountId, GroupId, HostId, JobId, NetworkId, NicId, OfferingId, PoolId, SecurityGroupId, TemplateId,
+    VmId,
 };
 use crate::live_move::LiveMove;
 use crate::migration::{Destination, Migration, MigrationState};
@@ -20,6 +21,7 @@ use crate::network::Lease;
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource};
 use crate::target::JobCommand;
+use crate::work::Fencing;
 
 /// The maximum size of a VM's user data in bytes, before base64 encoding.
 pub const USER_DATA_MAX: usize = 32 * 1024;
@@ -156,6 +158,16 @@ pub struct VmAllocation {
     /// `pool` or on `host`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<AttachedDisk>,
+    /// Whether the root disk in `disks` may not exist yet, and is then created from the VM's template. Cleared
+    /// once the VM has run.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub has_new_root: bool,
+    /// The job that is working on one of the VM's volumes. Other jobs wait for it, except a forced stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_job: Option<JobId>,
+    /// The fencing of the latest instance, if the VM has `disks` and was stopped while its host was lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fencing: Option<Fencing>,
 }
 
 /// A request to drain a VM before it stops or migrates: load balancers must send it no new connections.

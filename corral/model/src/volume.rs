@@ -1,14 +1,16 @@
 //! Volumes. Data volumes have records of their own, and a root volume is derived from its VM's records.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::disk::{Disk, ROOT_DEVICE, StorageNeeds, Upload, VolumeLocation};
+use crate::disk::{AttachedDisk, Disk, ROOT_DEVICE, StorageNeeds, Upload, VolumeLocation};
 use crate::fencing::Epoch;
 use crate::id::{
-    AccountId, DiskId, DiskOfferingId, PoolId, SnapshotId, TemplateId, VmId, VmSnapshotId, VolumeId, derive,
+    AccountId, DiskId, DiskOfferingId, JobId, PoolId, SnapshotId, TemplateId, VmId, VmSnapshotId, VolumeId,
+    derive,
 };
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource, plain_resource};
@@ -97,6 +99,9 @@ pub struct VolumeAllocation {
     /// The reason why the volume is unusable, such as a failed upload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// The job that is working on the volume. Other jobs wait for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
 }
 
 /// The VM and device number to which a data volume is attached.
@@ -249,10 +254,39 @@ impl Volume {
 impl VmAllocation {
     /// Returns the disk of the root volume of the VM `id`, which this record belongs to.
     pub fn root_disk(&self, id: VmId) -> Option<Disk> {
+        let location = self.pool.map(VolumeLocation::Pool).or(self.host.map(VolumeLocation::Host))?;
         let listed = self.disks.iter().find(|attached| attached.device == ROOT_DEVICE);
-        listed.map(|attached| attached.disk).or_else(|| {
-            let location = self.pool.map(VolumeLocation::Pool).or(self.host.map(VolumeLocation::Host))?;
-            Some(Disk { id: DiskId::root_of(id), location })
-        })
+        Some(listed.map_or(Disk { id: DiskId::root_of(id), location }, |attached| attached.disk))
+    }
+
+    /// Returns all disks of the VM `id`, including a root disk that is not listed in `disks`.
+    pub fn all_disks(&self, id: VmId, vm: &Vm) -> Vec<AttachedDisk> {
+        let root = self.root_disk(id).filter(|_| self.disks.is_empty()).map(|disk| AttachedDisk {
+            volume: VolumeId::root_of(id),
+            device: ROOT_DEVICE,
+            disk,
+            size_mib: vm.size.disk_mib,
+            epoch: self.epoch,
+        });
+        root.into_iter().chain(self.disks.iter().copied()).collect()
+    }
+
+    /// Iterates over the storage pools that hold the VM's disks. A pool may occur more than once.
+    pub fn pools(&self) -> impl Iterator<Item = PoolId> {
+        self.pool.into_iter().chain(self.disks.iter().filter_map(|attached| attached.disk.location.pool()))
+    }
+
+    /// Returns whether one of the VM's disks is local, so that the VM can run only on its current host.
+    pub fn is_tied_to_host(&self) -> bool {
+        self.pool.is_none() || self.disks.iter().any(|attached| attached.disk.location.pool().is_none())
+    }
+
+    /// Returns the highest epoch that has been issued for the VM or any of its disks.
+    pub fn highest_epoch(&self) -> Epoch {
+        let migration = self.migration.as_ref().map(|migration| migration.to.epoch);
+        let fencing = self.fencing.as_ref().map(|fencing| fencing.epoch);
+        let mirrors = self.live_move.iter().flat_map(|live_move| &live_move.mirrors).map(|mirror| &mirror.to);
+        let disks = self.disks.iter().chain(mirrors).map(|attached| attached.epoch);
+        disks.chain(migration).chain(fencing).fold(self.epoch, Epoch::max)
     }
 }

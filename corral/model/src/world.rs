@@ -4,7 +4,7 @@ use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
 use crate::encryption::{Member, TunnelPeer};
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
 use crate::host_network::{GatewayReport, HostNetworkPlan, HostNetworkReport};
-use crate::id::{NetworkId, OfferingId, TemplateId, VmId, VolumeId, ZoneId};
+use crate::id::{NetworkId, OfferingId, PoolId, TemplateId, VmId, VolumeId, ZoneId};
 use crate::identity::{Account, Domain, User};
 use crate::job::{Job, Receipt};
 use crate::network::Network;
@@ -19,6 +19,7 @@ use crate::snapshot::{Extract, Snapshot, SnapshotPolicy, VmSnapshot};
 use crate::transaction::{Transaction, Write};
 use crate::vm::{Vm, VmAllocation};
 use crate::volume::{DiskOffering, Volume, VolumeSpec};
+use crate::work::Garbage;
 
 macro_rules! define_world {
     ($($(#[$doc:meta])* $table:ident: $kind:ty,)+) => {
@@ -59,6 +60,8 @@ define_world! {
     pools: Pool,
     /// Data volumes.
     data_volumes: VolumeSpec,
+    /// The disks that await deletion.
+    garbage: Garbage,
     /// Snapshots.
     snapshots: Snapshot,
     /// Snapshots of all volumes of a VM.
@@ -201,6 +204,11 @@ impl World {
         Some(Volume::root(vm, entry.spec.as_ref()?, entry.status.as_deref()))
     }
 
+    /// Returns whether a storage pool is a Ceph pool.
+    pub fn is_ceph(&self, pool: PoolId) -> bool {
+        self.pools.spec(pool).is_some_and(|pool| pool.ceph.is_some())
+    }
+
     /// Iterates over all volumes.
     pub fn volumes(&self) -> impl Iterator<Item = Volume> {
         let roots = self.vms.keys().map(|&vm| VolumeId::root_of(vm));
@@ -228,8 +236,8 @@ impl World {
     /// Whether a VM's host or storage pool is connected but has not yet reported in its current session.
     pub fn awaits_report(&self, allocation: &VmAllocation) -> bool {
         let host = allocation.host.and_then(|host| self.hosts.get(&host));
-        let pool = allocation.pool.and_then(|pool| self.pools.get(&pool));
-        host.is_some_and(HostEntry::is_quiet) || pool.is_some_and(PoolEntry::is_quiet)
+        let mut pools = allocation.pools().filter_map(|pool| self.pools.get(&pool));
+        host.is_some_and(HostEntry::is_quiet) || pools.any(PoolEntry::is_quiet)
     }
 
     /// Returns the VM's observed state, as reported by the host on which it was last started.
@@ -245,8 +253,8 @@ impl World {
     }
 
     /// Returns whether a VM is known to be off. This is true if any of these holds: the VM has no host, its
-    /// host reports that its latest instance has stopped, or its storage pool has revoked write access for
-    /// all its instances up to the latest.
+    /// host reports that its latest instance has stopped, or all its instances up to the latest have lost
+    /// write access to all its disks.
     pub fn is_off(&self, vm: VmId) -> bool {
         let Some(allocation) = self.vms.status(vm) else { return true };
         let reported = self.guest_report(vm).filter(|told| told.epoch == allocation.epoch);
@@ -256,7 +264,8 @@ impl World {
         };
         allocation.host.is_none()
             || reported.is_some_and(|told| told.state != GuestState::Running)
-            || self.root_volume_report(vm).is_some_and(is_over)
+            || allocation.fencing.as_ref().is_some_and(|fencing| fencing.is_complete)
+            || allocation.disks.is_empty() && self.root_volume_report(vm).is_some_and(is_over)
     }
 }
 

@@ -37,6 +37,9 @@ impl VmPlanner<'_, '_> {
         };
         let stopped = VmAllocation {
             disks: Vec::new(),
+            has_new_root: false,
+            volume_job: None,
+            fencing: None,
             wanted: TargetState::Stopped,
             host: None,
             pool: None,

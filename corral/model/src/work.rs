@@ -1,0 +1,163 @@
+//! The controller's bookkeeping for storage work: the tasks and new disks of a job, the disks that await
+//! deletion, and the fencing of a stopped VM.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::disk::{AttachedDisk, Disk, VolumeLocation};
+use crate::failure::Failure;
+use crate::fencing::Epoch;
+use crate::id::{DiskId, HostId, PoolId, TaskId};
+use crate::resource::{Directory, plain_resource};
+use crate::task::{Task, TaskResult};
+
+/// An agent that runs storage tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Agent {
+    /// The agent of a host.
+    Host(HostId),
+    /// The agent of a storage host.
+    Pool(PoolId),
+}
+
+/// The progress of an unfinished job that works on storage. The controller clears it when the job ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobWork {
+    /// The number of task and disk ids that have been derived from the job's id.
+    pub issued: u32,
+    /// The latest task of each step.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tasks: BTreeMap<u8, AssignedTask>,
+    /// The new disks that no volume uses yet. They are deleted when the job ends.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub disks: BTreeMap<u8, ReservedDisk>,
+    /// Further space that the job has reserved in each location, in MiB.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub space: Vec<(VolumeLocation, u64)>,
+    /// The location that the scheduler chose for the job's volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<VolumeLocation>,
+    /// The disk that the job is detaching, with the epoch of the VM instance that had it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detaching: Option<(AttachedDisk, Epoch)>,
+    /// The error with which the job fails once it has undone its changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+}
+
+impl JobWork {
+    /// Returns whether the job has no storage work.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A task that a job has given to an agent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignedTask {
+    /// The task's id in the agent's plan and report.
+    pub id: TaskId,
+    /// The agent that runs the task.
+    pub agent: Agent,
+    /// The task.
+    pub task: Task,
+    /// The result, once the task has succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<TaskResult>,
+    /// The time since which the agent has been unreachable, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_ms: Option<i64>,
+}
+
+/// The id and space of a disk that a job is about to create.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReservedDisk {
+    /// The new disk.
+    pub disk: Disk,
+    /// The reserved space in MiB.
+    pub size_mib: u64,
+    /// The host that was asked to create the disk, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creator: Option<HostId>,
+}
+
+plain_resource!(Garbage, DiskId, Directory::Zone("garbage"));
+
+/// The order to delete a disk that no volume uses. The controller removes this record once the disk is gone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Garbage {
+    /// The storage that holds the disk.
+    pub location: VolumeLocation,
+    /// The space that stays allocated until the disk is gone, in MiB.
+    pub size_mib: u64,
+    /// The highest epoch with which a VM instance could write to the disk.
+    pub epoch: Epoch,
+    /// The host that may still be creating the disk. Only that host can delete it for good.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creator: Option<HostId>,
+    /// The agent that is deleting the disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<Agent>,
+    /// The number of earlier attempts to delete the disk.
+    #[serde(default)]
+    pub attempts: u32,
+    /// The earliest time of the next attempt, in milliseconds since 1970.
+    #[serde(default)]
+    pub retry_ms: i64,
+    /// The error of the last attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+}
+
+/// The fencing of a VM instance that must stop although its host is lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Fencing {
+    /// The epoch with which the Ceph disks are closed. The VM's next start has a higher one.
+    pub epoch: Epoch,
+    /// The host that is closing the Ceph disks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closer: Option<HostId>,
+    /// The disks that `closer` is closing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<Disk>,
+    /// The earliest time of the next attempt, in milliseconds since 1970.
+    pub retry_ms: i64,
+    /// The error of the last attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+    /// Whether the instance can no longer write to any of its disks.
+    pub is_complete: bool,
+}
+
+/// Derives the id with the given `number` from the random id `base`. The planner has no source of randomness,
+/// so the ids of tasks and disks are derived from the ids of jobs. Stored records depend on the formula.
+pub fn derive_id<Id: From<Uuid>>(base: impl Into<Uuid>, number: u64) -> Id {
+    const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+    let mix = |bits: u128| (bits ^ (bits >> 61)).wrapping_mul(ODD);
+    let bits = mix(mix(mix(base.into().as_u128()).wrapping_add(u128::from(number) + 1)));
+    uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn ids_derived_from_similar_ids_are_distinct() {
+        let bases = (0..50).map(Uuid::from_u128);
+        let first: Vec<Uuid> =
+            bases.clone().flat_map(|base| (0..50).map(move |n| derive_id(base, n))).collect();
+        let second = first.iter().map(|&base| derive_id(base, 0));
+        let all: BTreeSet<_> = bases.chain(first.iter().copied()).chain(second).collect();
+        assert_eq!(all.len(), 50 + 2 * 2500);
+    }
+}
