@@ -18,12 +18,12 @@ use corral_store::{StateCache, Store};
 use tokio::time::sleep;
 
 use crate::compute::{CALL_RETRY_DELAY, Call, ComputeReconciler, TransferTasks};
-use crate::disk_fence::NoCeph;
 use crate::drivers::Drivers;
 use crate::error::Error;
 use crate::guest::{GuestDisk, GuestSpec, Purpose};
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
+use crate::storage::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
 use crate::storage::tasks::{Worker, WorkerSetup};
 use crate::storage::{Images, StorageReconciler, StorageTasks};
 
@@ -68,6 +68,7 @@ pub struct Agent {
     compute: ComputeReconciler,
     storage: StorageReconciler,
     network: NetworkReconciler,
+    probes: Probes,
     worker: Arc<Worker>,
 }
 
@@ -92,22 +93,35 @@ impl Agent {
         }
         let wants_address = setup.wants_address;
         facts.network = Some(NetworkFacts { wants_address, ..setup.network.facts(&backend).await });
-        facts.storage =
-            Some(StorageFacts { ceph_problem: None, uefi_problem: hypervisor.uefi_problem().await });
+        let is_real = hypervisor.is_real();
+        let ceph_problem = if is_real { ceph_problem().await } else { None };
+        facts.storage = Some(StorageFacts { ceph_problem, uefi_problem: hypervisor.uefi_problem().await });
         let migration_address =
             setup.address.and_then(|own| Some(SocketAddr::new(own.ip(), own.port().checked_add(1)?)));
+        let pools = CephPools::new(id);
         let worker = Worker::new(WorkerSetup {
             zone,
             location: VolumeLocation::Host(id),
             store: store.clone(),
             disks: disks.clone(),
             images: images.clone(),
+            ceph: pools.clone(),
             guests: hypervisor.live_disks(),
         })?;
+        let fence = Arc::new(CephFence::open(&setup.directory, pools.clone(), Arc::new(worker.importer()))?);
+        let catalog = images.catalog();
+        let probes = Probes::new(ProbeSetup {
+            store: store.clone(),
+            zone,
+            catalog,
+            pools,
+            fence: fence.clone(),
+            is_real,
+        });
         let mut storage = StorageReconciler::open(id, &setup.directory, disks, images)?;
         let tasks = setup.transfers.clone();
         let compute = ComputeReconciler::open(
-            (hypervisor, Arc::new(NoCeph)),
+            (hypervisor, fence),
             store.clone(),
             (zone, id),
             &setup.directory,
@@ -130,7 +144,7 @@ impl Agent {
         let reported = cache.world().hosts.status(id).cloned();
         let reported = reported.unwrap_or_else(|| Versioned::new(HostReport::default(), 0));
         storage.resume_from(&reported);
-        Ok(Self { setup, store, cache, presence, reported, compute, storage, network, worker })
+        Ok(Self { setup, store, cache, presence, reported, compute, storage, network, worker, probes })
     }
 
     /// Returns a handle that keeps the host's ephemeral znode alive. Pass it to the agent that replaces this
@@ -208,10 +222,11 @@ impl Agent {
         }
     }
 
-    /// Returns the host's current plan, after starting and cancelling storage tasks to match it.
+    /// Returns the host's current plan, after starting and cancelling storage tasks and probes to match it.
     fn plan(&mut self) -> HostPlan {
         let plan = self.read_plan();
         self.setup.tasks.apply(&self.worker, &plan.storage.tasks);
+        self.probes.apply(&plan.storage.probes, &self.reported.storage);
         plan
     }
 
@@ -235,6 +250,7 @@ impl Agent {
         decision.report.session = self.store.session().or(self.reported.session);
         decision.report.network = self.network.task.report(&self.reported.network);
         decision.report.storage.outranked.extend(self.compute.outranked());
+        self.probes.report(&plan.storage, &mut decision.report.storage);
         decision.report.storage.tasks = self.setup.tasks.reports();
         decision
     }
@@ -411,6 +427,7 @@ impl Agent {
                 changed = self.cache.changed() => changed?,
                 () = self.network.task.changed() => {}
                 () = self.setup.tasks.changed() => {}
+                () = self.probes.changed() => {}
                 event = self.compute.next_event(&self.reported) => return event,
                 () = &mut timeout => return Ok(()),
             }

@@ -2,9 +2,9 @@
 //! `docs/internals/ceph-fencing.md`.
 
 use std::fmt::Debug;
-use std::future::ready;
 use std::pin::Pin;
 
+use corral_model::DiskId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -23,6 +23,9 @@ pub(crate) trait DiskFence: Debug + Send + Sync {
     /// Claims the disk and blocklists its earlier writers. QEMU may open the disk only afterwards.
     fn claim(&self, disk: &GuestDisk, purpose: Purpose) -> Pending<Claim>;
 
+    /// Returns the reason why a claim of the disk has to wait, if the administrator can end the wait.
+    fn delay(&self, disk: DiskId) -> Option<String>;
+
     /// Registers QEMU's address and checks that no higher epoch has claimed the disk. The guest may run only
     /// afterwards. This step can be repeated, except after [`Error::Outranked`] and [`Error::UnknownWriter`].
     fn register(&self, disk: &GuestDisk, claim: &Claim) -> Pending<()>;
@@ -33,30 +36,4 @@ pub(crate) trait DiskFence: Debug + Send + Sync {
     /// Removes the address of a QEMU that no longer has the disk open. The address is blocklisted first, unless
     /// QEMU closed the disk `in_order`.
     fn release(&self, disk: &GuestDisk, in_order: bool) -> Pending<()>;
-}
-
-/// A fence that lets no VM open a Ceph disk.
-#[derive(Debug)]
-pub(crate) struct NoCeph;
-
-fn refusal<T: Send + 'static>() -> Pending<T> {
-    Box::pin(ready(Err(Error::Storage("this host cannot use Ceph pools".into()))))
-}
-
-impl DiskFence for NoCeph {
-    fn claim(&self, _: &GuestDisk, _: Purpose) -> Pending<Claim> {
-        refusal()
-    }
-
-    fn register(&self, _: &GuestDisk, _: &Claim) -> Pending<()> {
-        refusal()
-    }
-
-    fn settle(&self, _: &GuestDisk, _: &Claim) -> Pending<()> {
-        refusal()
-    }
-
-    fn release(&self, _: &GuestDisk, _: bool) -> Pending<()> {
-        refusal()
-    }
 }

@@ -69,6 +69,12 @@ pub enum Error {
     /// An operation on a disk or storage pool failed.
     #[error("{0}")]
     Storage(String),
+    /// A Ceph pool did not respond in time. The operation may still take effect.
+    #[error("{0}")]
+    PoolUnavailable(String),
+    /// An earlier writer of a Ceph disk cannot be fenced permanently yet.
+    #[error("{0}")]
+    FenceDelayed(String),
     /// A later VM instance or operation has claimed a Ceph disk.
     #[error("the Ceph disk {disk} has been claimed with the higher epoch {epoch}")]
     Outranked {

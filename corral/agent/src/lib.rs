@@ -38,6 +38,6 @@ pub use drivers::Drivers;
 pub use error::Error;
 pub use network::{NetworkTask, Tunnel, block_guest_access, detect_network_facts, remove_unused_network};
 pub use presence::Presence;
-#[doc(hidden)]
-pub use storage::fuzz_image;
 pub use storage::{Disks, Exports, ExtractReader, Images, PoolAgent, PoolSetup, StorageTasks};
+#[doc(hidden)]
+pub use storage::{fuzz_ceph_output, fuzz_image};

@@ -62,6 +62,9 @@ pub struct HostStorageReport {
     /// The state of the probed Ceph pools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<PoolId, PoolProbe>,
+    /// The problems of probed Ceph pools that need an administrator, but do not make the pool unusable.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub warnings: BTreeMap<PoolId, String>,
     /// The Ceph disks that this host could not claim, each with the highest epoch in its register.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outranked: BTreeMap<DiskId, Epoch>,

@@ -405,9 +405,8 @@ impl ComputeReconciler {
         self.troubles.retain(|vm, (_, at)| self.seen.contains_key(vm) && now - *at < PROBLEM_REPORT_DURATION);
         let recorded = self.troubles.iter().map(|(&vm, (text, _))| (vm, text.clone()));
         let overdue = self.calls.overdue(now).map(|(vm, text)| {
-            let waiting =
-                "The host is waiting for Ceph to prepare the VM's disks. If this lasts, check Ceph's health.";
-            (vm, if self.disks.writers.is_claiming(vm) { waiting.into() } else { text })
+            let disks = plan.storage.disks.get(&vm).map_or(&[][..], Vec::as_slice);
+            (vm, self.disks.writers.explain_claim(vm, disks).unwrap_or(text))
         });
         recorded.chain(overdue).collect()
     }

@@ -98,8 +98,15 @@ impl Writers {
         })
     }
 
-    pub(super) fn is_claiming(&self, vm: VmId) -> bool {
-        self.claiming.borrow().contains(&vm)
+    /// Returns an explanation for the user if the VM, which has these disks, is waiting for a claim.
+    pub(super) fn explain_claim(&self, vm: VmId, disks: &[AttachedDisk]) -> Option<String> {
+        let waiting = "The host is waiting for Ceph to prepare the VM's disks";
+        self.claiming.borrow().contains(&vm).then(|| match disks.iter().find_map(|it| self.fence.delay(it.disk.id)) {
+            Some(reason) => format!("{waiting}: {reason}."),
+            None => format!(
+                "{waiting}. The first use of a template copies it into the pool. If this lasts, check Ceph's health."
+            ),
+        })
     }
 
     pub(super) fn cancel_claim(&self, vm: VmId) {

@@ -77,6 +77,11 @@ impl Images {
         self.disks.image(template)
     }
 
+    /// Returns a cache of the cluster state that contains the templates.
+    pub(crate) fn catalog(&self) -> StateCache {
+        self.cache.clone()
+    }
+
     /// Returns the exports of this host, or `None` in a single-host cloud.
     pub(super) const fn exports(&self) -> Option<&Exports> {
         self.exports.as_ref()

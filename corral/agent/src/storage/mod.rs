@@ -1,6 +1,7 @@
 //! Storage: the reconciler for a host's local volumes, the agent of a storage pool, and template images.
 
 mod addresses;
+pub(crate) mod ceph;
 mod disks;
 mod download;
 mod exports;
@@ -16,6 +17,7 @@ mod reconciler;
 mod seed;
 pub(crate) mod tasks;
 
+pub use ceph::fuzz_ceph_output;
 pub use disks::Disks;
 pub use exports::Exports;
 pub use extracts::ExtractReader;

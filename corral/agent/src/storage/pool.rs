@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use crate::error::Error;
 use crate::presence::Presence;
 use crate::saved::Saved;
+use crate::storage::ceph::CephPools;
 use crate::storage::disks::Disks;
 use crate::storage::exports::Exports;
 use crate::storage::fetches::Fetches;
@@ -127,6 +128,7 @@ impl PoolAgent {
             store: store.clone(),
             disks: volumes.clone(),
             images: images.clone(),
+            ceph: CephPools::new(HostId::from_bytes(*id.as_bytes())),
             guests: None,
         })?;
         Ok(Self {

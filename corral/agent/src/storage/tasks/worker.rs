@@ -9,17 +9,18 @@ use corral_model::{
 };
 use corral_store::Store;
 
-use super::ceph::Ceph;
+use super::ceph::{Ceph, Importer};
 use super::claims::{disk_of, original, target};
 use super::files::{Files, existing, remove};
 use super::orphans;
 use super::partial::{Partial, remove_where, sync};
 use super::progress::Progress;
-use super::qemu_img::{Input, MIB, QemuImg};
+use super::qemu_img::{Children, Input, MIB, QemuImg};
 use super::runner::{Attempt, Perform, is_lasting};
 use super::simulated::Simulation;
 use crate::error::Error;
 use crate::live_disks::LiveDisks;
+use crate::storage::ceph::CephPools;
 use crate::storage::disks::{Disks, restrict};
 use crate::storage::exports::{Exports, Offer, Owner};
 use crate::storage::images::Images;
@@ -34,6 +35,7 @@ pub(crate) struct WorkerSetup {
     pub(crate) store: Store,
     pub(crate) disks: Disks,
     pub(crate) images: Images,
+    pub(crate) ceph: CephPools,
     /// The VMs on this host, or `None` on a storage host.
     pub(crate) guests: Option<LiveDisks>,
 }
@@ -50,6 +52,12 @@ impl Worker {
         let directory = setup.disks.disk_directory();
         let mark = orphans::mark(&directory).map_err(Error::file("reading", directory))?;
         Ok(Arc::new(Self { setup, mark }))
+    }
+
+    /// Returns the means to copy templates into Ceph outside a task.
+    pub(crate) fn importer(&self) -> Importer {
+        let qemu = QemuImg { mark: self.mark.clone(), children: Children::default() };
+        Importer { images: self.setup.images.clone(), qemu, progress: Progress::default() }
     }
 
     const fn owner(&self) -> Owner {
@@ -82,16 +90,14 @@ impl Worker {
     }
 
     /// Returns the Ceph pool that holds `disk`. Fails if the disk is a file of another agent.
-    async fn ceph(&self, attempt: &Attempt, disk: Disk) -> Result<Ceph<'_>, Error> {
+    async fn ceph(&self, attempt: &Attempt, disk: Disk) -> Result<Ceph, Error> {
         let elsewhere = || Error::Storage(format!("the disk {} is on another host or storage host", disk.id));
         let pool = disk.location.pool().ok_or_else(elsewhere)?;
         let records = self.setup.store.read([path::pool(self.setup.zone, pool)]).await?;
         let access = records.pools.spec(pool).ok_or_else(Error::records_gone)?.ceph.clone();
-        Ok(Ceph {
-            access: access.ok_or_else(elsewhere)?,
-            images: &self.setup.images,
-            qemu: self.qemu(attempt),
-        })
+        let (images, progress) = (self.setup.images.clone(), attempt.progress.clone());
+        let importer = Importer { images, qemu: self.qemu(attempt), progress };
+        Ok(Ceph { pool: self.setup.ceph.get(&access.ok_or_else(elsewhere)?)?, importer })
     }
 
     /// Returns the options with which `qemu-img` reads a disk or snapshot.

@@ -1,0 +1,188 @@
+//! Creates and removes RBD images. An image is filled under a temporary name and then renamed, so an image
+//! with a final name is complete. Ceph refuses to rename over an existing image.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use corral_model::HostId;
+use rustix::io::Errno;
+use tokio::time::{Instant, sleep};
+
+use super::client::{Client, Failure, Report, TIMEOUT, unless};
+use super::output::{self, Info};
+use super::register::missing;
+use crate::error::Error;
+
+/// The text between an image's final name and the rest of a temporary name.
+pub(super) const TEMPORARY: &str = ".new-";
+
+/// How long to retry removing an image that is open. Ceph lists a killed program as a client for 30 s.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The images of one pool.
+#[derive(Clone, Debug)]
+pub(super) struct RbdImages {
+    pub(super) client: Arc<Client>,
+    pub(super) host: HostId,
+}
+
+/// Returns the time within which a program must get through one percent of an image, at 1 MiB/s.
+fn limit_for(size_mib: u64) -> Duration {
+    2 * TIMEOUT + Duration::from_secs(size_mib / 100)
+}
+
+impl RbdImages {
+    /// Looks up an image, or a snapshot written `IMAGE@SNAPSHOT`.
+    pub(super) async fn find(&self, name: &str) -> Result<Option<Info>, Failure> {
+        let text =
+            unless(Errno::NOENT, self.client.rbd(&["info", "--format=json", &self.client.spec(name)]).await)?;
+        text.map(|text| self.client.parsed("rbd info", output::info(&text))).transpose()
+    }
+
+    /// Returns the size of an image or snapshot that must exist.
+    pub(super) async fn size_mib(&self, name: &str) -> Result<u64, Error> {
+        Ok(self.find(name).await?.ok_or_else(|| missing(&self.client.spec(name)))?.size_mib())
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<String>, Failure> {
+        let text = self.client.rbd(&["ls", "--format=json", &self.client.access.pool]).await?;
+        self.client.parsed("rbd ls", output::names(&text))
+    }
+
+    /// Returns the beginning of the temporary names that this host uses for the image `name`.
+    pub(super) fn own_prefix(&self, name: &str) -> String {
+        format!("{name}{TEMPORARY}{}-", self.host)
+    }
+
+    /// Returns a temporary name that no earlier program can still be working on.
+    pub(super) fn temporary(&self, name: &str) -> String {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+        format!("{}{now:x}-{}", self.own_prefix(name), COUNT.fetch_add(1, Ordering::Relaxed))
+    }
+
+    pub(super) async fn create_blank(&self, name: &str, size_mib: u64) -> Result<(), Failure> {
+        self.client
+            .rbd(&["create", "--size", &format!("{size_mib}M"), &self.client.spec(name)])
+            .await
+            .map(drop)
+    }
+
+    /// Creates a copy-on-write clone of a snapshot.
+    pub(super) async fn clone_snapshot(&self, snapshot: &str, name: &str) -> Result<(), Failure> {
+        self.client.rbd(&["clone", &self.client.spec(snapshot), &self.client.spec(name)]).await.map(drop)
+    }
+
+    /// Creates an independent copy of an image or snapshot. The original is opened read-only.
+    pub(super) async fn copy(&self, original: &str, name: &str, report: Report<'_>) -> Result<(), Error> {
+        let limit = limit_for(self.size_mib(original).await?);
+        let arguments = ["cp", &self.client.spec(original), &self.client.spec(name)];
+        self.client.run("rbd", &arguments, limit, report).await?;
+        Ok(())
+    }
+
+    /// Grows an image to at least `size_mib`, and returns its size. `rbd` refuses to shrink an image.
+    pub(super) async fn grow(&self, name: &str, size_mib: u64) -> Result<u64, Error> {
+        let before = self.size_mib(name).await?;
+        if before >= size_mib {
+            return Ok(before);
+        }
+        let arguments =
+            ["resize", "--no-progress", "--size", &format!("{size_mib}M"), &self.client.spec(name)];
+        match self.client.rbd(&arguments).await {
+            Ok(_) => Ok(size_mib),
+            // An earlier attempt may have taken effect in the meantime.
+            Err(failure) if failure.is(Errno::INVAL) => {
+                Some(self.size_mib(name).await?).filter(|now| *now >= size_mib).ok_or_else(|| failure.into())
+            }
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    /// Takes a snapshot unless it exists.
+    pub(super) async fn snapshot(&self, snapshot: &str, limit: Duration) -> Result<(), Failure> {
+        let arguments = ["snap", "create", "--no-progress", &self.client.spec(snapshot)];
+        unless(Errno::EXIST, self.client.run("rbd", &arguments, limit, &|_| {}).await).map(drop)
+    }
+
+    /// Removes a snapshot if it exists. Ceph keeps the data for as long as a clone needs it.
+    pub(super) async fn remove_snapshot(&self, snapshot: &str) -> Result<(), Failure> {
+        let Some(info) = self.find(snapshot).await? else { return Ok(()) };
+        let arguments = ["snap", "rm", &self.client.spec(snapshot)];
+        unless(Errno::NOENT, self.client.run("rbd", &arguments, limit_for(info.size_mib()), &|_| {}).await)
+            .map(drop)
+    }
+
+    /// Gives the complete image `temporary` its final name, and returns the size of the image with that name.
+    /// If another attempt was faster, its image stays. `filled` is the outcome of filling `temporary`.
+    pub(super) async fn publish(
+        &self,
+        temporary: &str,
+        name: &str,
+        filled: Result<u64, Error>,
+    ) -> Result<u64, Error> {
+        let renamed = async {
+            let size_mib = filled?;
+            self.client.rbd(&["rename", &self.client.spec(temporary), &self.client.spec(name)]).await?;
+            Ok(size_mib)
+        };
+        let result = match renamed.await {
+            Err(error @ Error::PoolUnavailable(_)) => return Err(error),
+            Err(error) => self.find(name).await.ok().flatten().map(|info| info.size_mib()).ok_or(error),
+            renamed => renamed,
+        };
+        // Once the name is taken, no other attempt can succeed.
+        let prefix = if result.is_ok() { format!("{name}{TEMPORARY}") } else { temporary.to_owned() };
+        let (images, name) = (self.clone(), name.to_owned());
+        tokio::spawn(async move { images.discard(&name, &prefix).await });
+        result
+    }
+
+    /// Like [`remove_temporaries`](Self::remove_temporaries), but only logs a failure.
+    pub(super) async fn discard(&self, name: &str, prefix: &str) {
+        if let Err(error) = self.remove_temporaries(name, prefix).await {
+            tracing::warn!(%error, image = name, "cannot remove an unfinished RBD image; it is removed with its disk");
+        }
+    }
+
+    /// Removes the temporary images for `name` that begin with `prefix`.
+    pub(super) async fn remove_temporaries(&self, name: &str, prefix: &str) -> Result<(), Error> {
+        for temporary in self.list().await?.iter().filter(|listed| listed.starts_with(prefix)) {
+            let Some(info) = self.find(temporary).await? else { continue };
+            // A rename that was interrupted leaves one image with both names.
+            if self.find(name).await?.is_none_or(|named| named.id != info.id) {
+                self.remove_with_snapshots(temporary).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn remove_with_snapshots(&self, name: &str) -> Result<(), Failure> {
+        if !self.remove(name, &|_| {}).await? {
+            unless(
+                Errno::NOENT,
+                self.client.rbd(&["snap", "purge", "--no-progress", &self.client.spec(name)]).await,
+            )?;
+            self.remove(name, &|_| {}).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes an image unless it has snapshots, and returns whether it is gone. An image with clones moves to
+    /// Ceph's trash, from which Ceph removes it together with its last clone.
+    pub(super) async fn remove(&self, name: &str, report: Report<'_>) -> Result<bool, Failure> {
+        // An interrupted removal has no size any more, but `rbd rm` still finds and finishes it.
+        let limit = limit_for(self.find(name).await?.map_or(0, |info| info.size_mib()));
+        let deadline = Instant::now() + BUSY_TIMEOUT;
+        loop {
+            match self.client.run("rbd", &["rm", &self.client.spec(name)], limit, report).await {
+                Err(failure) if failure.is(Errno::BUSY) && Instant::now() < deadline => {
+                    sleep(Duration::from_secs(2)).await;
+                }
+                Err(failure) if failure.is(Errno::NOTEMPTY) => return Ok(false),
+                removed => return unless(Errno::NOENT, removed).map(|_| true),
+            }
+        }
+    }
+}

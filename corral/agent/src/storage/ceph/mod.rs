@@ -1,0 +1,34 @@
+//! The driver for Ceph pools, which runs the programs `rbd`, `rados` and `ceph`.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `client` | Runs the programs with time limits, and keeps the key out of their arguments |
+//! | `output` | Parses what the programs print |
+//! | `register` | Performs the steps of `corral_planner::register` |
+//! | `gate` | Keeps this host's programs away from an image while QEMU opens it |
+//! | `images` | Creates and removes RBD images, so that only complete images have a name |
+//! | `templates` | Imports, clones and removes the base images of templates |
+//! | `pool` | The operations of storage tasks |
+//! | `fence` | Opens and releases the disks of VMs |
+//! | `probes` | Reports the health of pools, and cleans up in them |
+//!
+//! `docs/internals/ceph-fencing.md` explains the rules.
+
+mod client;
+mod fence;
+mod gate;
+mod images;
+mod output;
+mod pool;
+mod probes;
+mod register;
+mod templates;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use client::ceph_problem;
+pub(crate) use fence::CephFence;
+pub use output::fuzz_ceph_output;
+pub(crate) use pool::{CephPool, CephPools};
+pub(crate) use probes::{ProbeSetup, Probes};
+pub(crate) use templates::TemplateImporter;

@@ -1,0 +1,339 @@
+//! The operations of storage tasks on a Ceph pool. Each can safely run twice, late, or on two hosts at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use corral_model::{
+    CephAccess, DiskId, DiskSource, Epoch, HostId, Original, StoredSnapshot, Task, Tasks, TemplateId,
+};
+use corral_planner::register::{DELETED, Holder, Key, Procedure, Refusal};
+use parking_lot::Mutex;
+use rustix::io::Errno;
+use serde_json::Value;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, sleep};
+
+use super::client::{Client, Report, unless};
+use super::gate::{Gates, hold};
+use super::images::{RbdImages, TEMPORARY};
+use super::output;
+use super::register::DiskRegister;
+use super::templates::{Bases, TemplateImporter};
+use crate::error::Error;
+use crate::guest::rbd_image;
+
+/// The time limit for a snapshot. After about 28 s, `rbd` would take the lock from a stalled guest.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long a task waits for the host of a VM that has just ended to release the disk.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a deletion waits for its claim before it assumes that the pool is full.
+const FULL_POOL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time that `qemu-img` gets to open an image before a VM on this host may open the same image.
+const READER_HEAD_START: Duration = Duration::from_secs(3);
+
+/// The Ceph pools that one agent uses.
+#[derive(Clone, Debug)]
+pub(crate) struct CephPools(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    host: HostId,
+    /// A client stays after its pool's key has changed, because a task may still use its configuration file.
+    clients: Mutex<Vec<Arc<Client>>>,
+    gates: Gates,
+    /// The disks that a `Close` task could not close, each with the highest epoch in its register.
+    outranked: Mutex<BTreeMap<DiskId, Epoch>>,
+}
+
+impl CephPools {
+    pub(crate) fn new(host: HostId) -> Self {
+        let (clients, outranked) = (Mutex::default(), Mutex::default());
+        Self(Arc::new(Shared { host, clients, gates: Gates::default(), outranked }))
+    }
+
+    /// Returns the pool that `access` describes, without contacting Ceph.
+    pub(crate) fn get(&self, access: &CephAccess) -> Result<CephPool, Error> {
+        let mut clients = self.0.clients.lock();
+        let client = match clients.iter().find(|client| client.access == *access) {
+            Some(client) => client.clone(),
+            None => {
+                let client = Arc::new(Client::new(access.clone())?);
+                clients.push(client.clone());
+                client
+            }
+        };
+        Ok(CephPool { shared: self.0.clone(), images: RbdImages { client, host: self.0.host } })
+    }
+
+    /// Returns the disks that the `Close` tasks among `tasks` could not close, each with the highest epoch in
+    /// its register.
+    pub(crate) fn outranked(&self, tasks: &Tasks) -> BTreeMap<DiskId, Epoch> {
+        let mut outranked = self.0.outranked.lock();
+        outranked.retain(|id, highest| {
+            tasks
+                .values()
+                .any(|it| matches!(it, Task::Close { disk, epoch } if disk.id == *id && *epoch <= *highest))
+        });
+        outranked.clone()
+    }
+}
+
+/// One Ceph pool. Methods that return a number return the size of the disk or snapshot in MiB.
+#[derive(Clone, Debug)]
+pub(crate) struct CephPool {
+    shared: Arc<Shared>,
+    images: RbdImages,
+}
+
+fn snapshot_name(snapshot: StoredSnapshot) -> String {
+    format!("{}@{}", rbd_image(snapshot.disk.id), snapshot.id)
+}
+
+impl CephPool {
+    pub(super) fn client(&self) -> &Client {
+        &self.images.client
+    }
+
+    pub(super) const fn host(&self) -> HostId {
+        self.images.host
+    }
+
+    pub(super) fn register(&self, disk: DiskId) -> DiskRegister {
+        DiskRegister { client: self.images.client.clone(), disk }
+    }
+
+    /// Waits until no other program of this agent may open the disk.
+    pub(super) async fn enter(&self, disk: DiskId) -> OwnedMutexGuard<()> {
+        self.shared.gates.enter(&rbd_image(disk)).await
+    }
+
+    fn bases(&self) -> Bases<'_> {
+        Bases { images: &self.images, gates: &self.shared.gates }
+    }
+
+    pub(super) async fn remove_templates(&self, deleted: &BTreeSet<TemplateId>) -> Result<(), Error> {
+        self.bases().remove(deleted).await
+    }
+
+    /// Performs a task that involves no other storage.
+    pub(crate) async fn run(
+        &self,
+        task: &Task,
+        importer: &dyn TemplateImporter,
+        report: Report<'_>,
+    ) -> Result<u64, Error> {
+        match task {
+            Task::Create { disk, size_mib, source } => {
+                self.create(disk.id, *size_mib, source, importer, report).await
+            }
+            Task::Grow { disk, size_mib, guest: None } => self.grow(disk.id, *size_mib).await,
+            Task::Snapshot { snapshot, guest } => self.snapshot(*snapshot, guest.is_some()).await,
+            Task::Close { disk, epoch } => self.close(disk.id, *epoch).await.map(|()| 0),
+            Task::Delete(disk) => self.delete(disk.id, report).await.map(|()| 0),
+            Task::DeleteSnapshot(snapshot) => self.delete_snapshot(*snapshot, report).await.map(|()| 0),
+            Task::Grow { .. } | Task::Share(_) | Task::MakeTemplate { .. } | Task::Extract(_) => {
+                Err(not_alone())
+            }
+        }
+    }
+
+    /// Returns a disk's size, or `None` if the disk does not exist.
+    pub(crate) async fn size_mib(&self, disk: DiskId) -> Result<Option<u64>, Error> {
+        Ok(self.images.find(&rbd_image(disk)).await?.map(|info| info.size_mib()))
+    }
+
+    /// Returns the options of a QEMU block device that reads a disk or snapshot.
+    pub(crate) async fn reader(&self, original: Original) -> Result<Value, Error> {
+        let (disk, name, snapshot) = match original {
+            Original::Disk(disk) => (disk.id, rbd_image(disk.id), None),
+            Original::Snapshot(it) => (it.disk.id, snapshot_name(it), Some(it.id.to_string())),
+        };
+        self.images.size_mib(&name).await?;
+        hold(self.enter(disk).await, READER_HEAD_START);
+        Ok(self.client().block_options(&rbd_image(disk), snapshot.as_deref()))
+    }
+
+    /// Creates a disk that `fill` writes to. `fill` gets the options of a QEMU block device.
+    pub(crate) async fn import<F: Future<Output = Result<(), Error>>>(
+        &self,
+        disk: DiskId,
+        size_mib: u64,
+        fill: impl FnOnce(Value) -> F,
+    ) -> Result<u64, Error> {
+        let temporary = self.images.temporary(&rbd_image(disk));
+        let filling = async {
+            self.images.create_blank(&temporary, size_mib).await?;
+            fill(self.client().block_options(&temporary, None)).await.map(|()| size_mib)
+        };
+        self.create_from(disk, &temporary, filling).await
+    }
+
+    /// Creates a disk unless it exists.
+    pub(super) async fn create(
+        &self,
+        disk: DiskId,
+        size_mib: u64,
+        source: &DiskSource,
+        importer: &dyn TemplateImporter,
+        report: Report<'_>,
+    ) -> Result<u64, Error> {
+        let (images, temporary) = (&self.images, self.images.temporary(&rbd_image(disk)));
+        let filling = async {
+            match source {
+                DiskSource::Blank => images.create_blank(&temporary, size_mib).await?,
+                DiskSource::Template(template) => {
+                    self.bases().clone_to(*template, &temporary, importer).await?
+                }
+                // A clone would keep the snapshot's data, and that of all its ancestors, after their deletion.
+                DiskSource::Snapshot(snapshot) => {
+                    images.copy(&snapshot_name(*snapshot), &temporary, report).await?
+                }
+                DiskSource::Disk(original) => {
+                    images.copy(&rbd_image(original.id), &temporary, report).await?
+                }
+                DiskSource::Shared(_) | DiskSource::Upload(_) => return Err(not_alone()),
+            }
+            images.grow(&temporary, size_mib).await
+        };
+        self.create_from(disk, &temporary, filling).await
+    }
+
+    /// Runs `filling`, which creates the image `temporary`, and names that image after the disk.
+    async fn create_from(
+        &self,
+        disk: DiskId,
+        temporary: &str,
+        filling: impl Future<Output = Result<u64, Error>>,
+    ) -> Result<u64, Error> {
+        let (register, name) = (self.register(disk), rbd_image(disk));
+        let (is_deleted, existing) = tokio::try_join!(register.is_deleted(), self.images.find(&name))?;
+        if is_deleted {
+            return Err(register.explain(Refusal::Deleted));
+        }
+        if let Some(existing) = existing {
+            return Ok(existing.size_mib());
+        }
+        let size_mib = self.images.publish(temporary, &name, filling.await).await?;
+        // A deletion writes its claim before it looks for the image, so one of the two sides sees the other.
+        if register.is_deleted().await? {
+            self.images.remove(&name, &|_| {}).await?;
+            return Err(register.explain(Refusal::Deleted));
+        }
+        Ok(size_mib)
+    }
+
+    /// Removes this host's unfinished images for a disk.
+    pub(crate) async fn abandon(&self, disk: DiskId) {
+        let name = rbd_image(disk);
+        self.images.discard(&name, &self.images.own_prefix(&name)).await;
+    }
+
+    async fn grow(&self, disk: DiskId, size_mib: u64) -> Result<u64, Error> {
+        let name = rbd_image(disk);
+        let before = self.images.size_mib(&name).await?;
+        if before >= size_mib {
+            return Ok(before);
+        }
+        let _alone = self.enter_for_change(disk, false).await?;
+        self.images.grow(&name, size_mib).await
+    }
+
+    async fn snapshot(&self, snapshot: StoredSnapshot, is_in_use: bool) -> Result<u64, Error> {
+        let (register, name) = (self.register(snapshot.disk.id), snapshot_name(snapshot));
+        if let Some(existing) = self.images.find(&name).await? {
+            return Ok(existing.size_mib());
+        }
+        if register.is_deleted().await? {
+            return Err(register.explain(Refusal::Deleted));
+        }
+        self.images.size_mib(&rbd_image(snapshot.disk.id)).await?;
+        let _alone = self.enter_for_change(snapshot.disk.id, is_in_use).await?;
+        self.images.snapshot(&name, SNAPSHOT_TIMEOUT).await?;
+        self.images.size_mib(&name).await
+    }
+
+    /// Waits until a program can change the image without breaking the lock of a writer that is not fenced.
+    /// Ceph would blocklist that writer for an hour, and until then no permanent entry could be added for it.
+    async fn enter_for_change(
+        &self,
+        disk: DiskId,
+        may_be_in_use: bool,
+    ) -> Result<OwnedMutexGuard<()>, Error> {
+        let (register, client) = (self.register(disk), self.client());
+        let (image, deadline) = (client.spec(&rbd_image(disk)), Instant::now() + RELEASE_TIMEOUT);
+        loop {
+            let guard = self.enter(disk).await;
+            let locks = unless(Errno::NOENT, client.rbd(&["lock", "ls", "--format=json", &image]).await)?;
+            let owners =
+                client.parsed("rbd lock ls", output::lock_owners(locks.as_deref().unwrap_or("[]")))?;
+            let Some(owner) = owners.first() else { return Ok(guard) };
+            if may_be_in_use && register.watchers().await?.contains(owner)
+                || !register.read().await?.iter().any(|key| key.writer() == Some(*owner))
+                || client.blocklist().await?.lasting.contains(owner)
+            {
+                return Ok(guard);
+            }
+            if Instant::now() >= deadline {
+                return Err(Error::Storage(format!(
+                    "the disk {disk} is locked by the VM instance at {owner}, which has not been fenced and may be \
+                     hung. Try again when the VM responds or has been stopped"
+                )));
+            }
+            drop(guard);
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn close(&self, disk: DiskId, epoch: Epoch) -> Result<(), Error> {
+        let closed = self.register(disk).finish(Procedure::close(epoch)).await;
+        if let Err(Error::Outranked { disk, epoch }) = &closed {
+            self.shared.outranked.lock().insert(*disk, *epoch);
+        }
+        closed
+    }
+
+    /// Fences all writers for good and removes the image. An image with snapshots stays until the last one is
+    /// deleted. The register stays, so that a late task or start cannot create the disk again.
+    async fn delete(&self, disk: DiskId, report: Report<'_>) -> Result<(), Error> {
+        let register = self.register(disk);
+        match register.write(Key { epoch: DELETED, holder: Holder::Closed }, FULL_POOL_TIMEOUT).await {
+            // A full pool blocks the claim, but lets `rbd` remove an image.
+            Err(failure) if failure.is_timeout() => {
+                let writers: BTreeSet<_> = register.read().await?.iter().filter_map(Key::writer).collect();
+                if !writers.is_empty() {
+                    register.blocklist(&writers).await?;
+                }
+                self.remove_images(disk, report).await?;
+            }
+            written => written?,
+        }
+        register.finish(Procedure::delete()).await?;
+        self.remove_images(disk, report).await
+    }
+
+    async fn remove_images(&self, disk: DiskId, report: Report<'_>) -> Result<(), Error> {
+        let name = rbd_image(disk);
+        self.images.remove(&name, report).await?;
+        self.images.remove_temporaries(&name, &format!("{name}{TEMPORARY}")).await
+    }
+
+    async fn delete_snapshot(&self, snapshot: StoredSnapshot, report: Report<'_>) -> Result<(), Error> {
+        let (disk, name) = (snapshot.disk.id, snapshot_name(snapshot));
+        if self.images.find(&name).await?.is_some() {
+            let _alone = self.enter_for_change(disk, true).await?;
+            self.images.remove_snapshot(&name).await?;
+        }
+        if self.register(disk).is_deleted().await? {
+            self.remove_images(disk, report).await?;
+        }
+        Ok(())
+    }
+}
+
+fn not_alone() -> Error {
+    Error::Storage("this task cannot be performed by Ceph alone".into())
+}

@@ -1,0 +1,249 @@
+//! Probes the Ceph pools in a host's plan. Each pool has its own task, so a hung pool delays no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use corral_model::{
+    DiskId, Epoch, HostStoragePlan, HostStorageReport, PoolId, PoolProbe, TemplateId, ZoneId, path,
+};
+use corral_store::{StateCache, Store};
+use parking_lot::Mutex;
+use rustix::io::Errno;
+use tokio::sync::{Notify, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep};
+
+use super::client::unless;
+use super::fence::CephFence;
+use super::output;
+use super::pool::{CephPool, CephPools};
+use crate::error::Error;
+
+/// The pause between two probes of a pool.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a pool may take to answer a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The interval at which a pool's capacity, blocklist and base images are checked.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The number of blocklist entries from which the operator is warned. Every client downloads the list.
+const BLOCKLIST_ALARM: usize = 10_000;
+
+/// The services that probes use.
+#[derive(Debug)]
+pub(crate) struct ProbeSetup {
+    pub(crate) store: Store,
+    pub(crate) zone: ZoneId,
+    /// A cache that contains the catalog.
+    pub(crate) catalog: StateCache,
+    pub(crate) pools: CephPools,
+    pub(crate) fence: Arc<CephFence>,
+    /// Whether VMs really run. Otherwise every pool is reported as up, and no program is run.
+    pub(crate) is_real: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Findings {
+    /// `None` before the first probe.
+    probe: Option<PoolProbe>,
+    capacity_mib: Option<u64>,
+    warning: Option<String>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    setup: ProbeSetup,
+    changed: Notify,
+}
+
+/// The probes of one host. Dropping this value ends them.
+#[derive(Debug)]
+pub(crate) struct Probes {
+    shared: Arc<Shared>,
+    tasks: JoinSet<()>,
+    running: BTreeMap<PoolId, (AbortHandle, Arc<Mutex<Findings>>)>,
+}
+
+impl Probes {
+    pub(crate) fn new(setup: ProbeSetup) -> Self {
+        let shared = Arc::new(Shared { setup, changed: Notify::new() });
+        Self { shared, tasks: JoinSet::new(), running: BTreeMap::new() }
+    }
+
+    /// Starts and ends probes until exactly `pools` are probed. A new probe continues from `reported`, so that
+    /// a restart of the agent does not change the report.
+    pub(crate) fn apply(&mut self, pools: &BTreeSet<PoolId>, reported: &HostStorageReport) {
+        for (_, (task, _)) in self.running.iter().filter(|(pool, _)| !pools.contains(pool)) {
+            task.abort();
+        }
+        self.running.retain(|pool, _| pools.contains(pool));
+        while self.tasks.try_join_next().is_some() {}
+        for &id in pools {
+            self.running.entry(id).or_insert_with(|| {
+                let probe = reported.pools.get(&id).cloned();
+                let capacity_mib = match probe {
+                    Some(PoolProbe::Up { capacity_mib }) => capacity_mib,
+                    _ => None,
+                };
+                let warning = reported.warnings.get(&id).cloned();
+                let findings = Arc::new(Mutex::new(Findings { probe, capacity_mib, warning }));
+                let probe = Probe { shared: self.shared.clone(), id, findings: findings.clone() };
+                (self.tasks.spawn(probe.run()), findings)
+            });
+        }
+    }
+
+    /// Writes the state of the probed pools, and the disks that the plan's tasks could not close, to `report`.
+    pub(crate) fn report(&self, plan: &HostStoragePlan, report: &mut HostStorageReport) {
+        report.outranked.extend(self.shared.setup.pools.outranked(&plan.tasks));
+        for (&id, (_, findings)) in &self.running {
+            let Findings { probe, warning, .. } = findings.lock().clone();
+            report.pools.extend(probe.map(|probe| (id, probe)));
+            report.warnings.extend(warning.map(|warning| (id, warning)));
+        }
+    }
+
+    /// Waits until the state of a pool changes. This is cancel safe.
+    pub(crate) async fn changed(&self) {
+        self.shared.changed.notified().await;
+    }
+}
+
+/// The task that probes one pool.
+struct Probe {
+    shared: Arc<Shared>,
+    id: PoolId,
+    findings: Arc<Mutex<Findings>>,
+}
+
+impl Probe {
+    async fn run(self) {
+        if !self.shared.setup.is_real {
+            return self.update(|findings| findings.probe = Some(PoolProbe::Up { capacity_mib: None }));
+        }
+        let (usable, receiver) = watch::channel(None);
+        tokio::join!(self.check_health(usable), self.clean_up(receiver));
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Findings)) {
+        let mut findings = self.findings.lock();
+        let before = findings.clone();
+        change(&mut findings);
+        if let Some(PoolProbe::Up { .. }) = findings.probe {
+            findings.probe = Some(PoolProbe::Up { capacity_mib: findings.capacity_mib });
+        }
+        if *findings != before {
+            self.shared.changed.notify_one();
+        }
+    }
+
+    /// Probes the pool forever, and sends it to `usable` whenever it has answered.
+    async fn check_health(&self, usable: watch::Sender<Option<CephPool>>) {
+        let ProbeSetup { store, zone, pools, .. } = &self.shared.setup;
+        loop {
+            // The record is read each time, because the administrator may have changed the key or monitors.
+            let records = store.read([path::pool(*zone, self.id)]).await.ok();
+            if let Some(access) = records.and_then(|records| records.pools.spec(self.id)?.ceph.clone()) {
+                let probed = async {
+                    let pool = pools.get(&access)?;
+                    accepts_writes(&pool).await.map(|()| pool)
+                };
+                let probe = match probed.await {
+                    Ok(pool) => {
+                        usable.send_replace(Some(pool));
+                        PoolProbe::Up { capacity_mib: None }
+                    }
+                    Err(error) => PoolProbe::Down(error.to_string()),
+                };
+                self.update(|findings| {
+                    if let PoolProbe::Down(reason) = &probe
+                        && findings.probe.as_ref() != Some(&probe)
+                    {
+                        tracing::warn!(pool = %self.id, reason, "a Ceph pool is unusable");
+                    }
+                    findings.probe = Some(probe);
+                });
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    /// Does the slower and rarer work on the pool after each successful probe.
+    async fn clean_up(&self, mut usable: watch::Receiver<Option<CephPool>>) {
+        let ProbeSetup { catalog, fence, .. } = &self.shared.setup;
+        let (mut next_survey, mut removed) = (Instant::now(), BTreeSet::<TemplateId>::new());
+        let mut unreleased = BTreeMap::<DiskId, Epoch>::new();
+        while usable.changed().await.is_ok() {
+            let Some(pool) = usable.borrow_and_update().clone() else { continue };
+            let mut results = Vec::new();
+            // The first attempt at a release gets the time until the next probe.
+            let earlier = std::mem::replace(&mut unreleased, fence.unreleased(self.id));
+            for (disk, _) in unreleased.iter().filter(|(disk, epoch)| earlier.get(disk) == Some(epoch)) {
+                results.push(fence.release_again(&pool, *disk).await);
+            }
+            if Instant::now() >= next_survey {
+                // A VM can import the image of a deleted template again.
+                (next_survey, removed) = (Instant::now() + SURVEY_INTERVAL, BTreeSet::new());
+                results.push(self.survey(&pool).await);
+            }
+            // Only a tombstone proves a deletion. A record can also be absent after a restore from a backup.
+            let deleted: BTreeSet<_> = catalog.world().removed_templates.keys().copied().collect();
+            if !deleted.is_subset(&removed) {
+                results.push(pool.remove_templates(&deleted).await);
+                removed = deleted;
+            }
+            for error in results.into_iter().filter_map(Result::err) {
+                tracing::warn!(pool = %self.id, %error, "failed to clean up in a Ceph pool; retrying later");
+            }
+        }
+    }
+
+    async fn survey(&self, pool: &CephPool) -> Result<(), Error> {
+        let client = pool.client();
+        let entries = client.blocklist().await?.entries;
+        let warning = (entries >= BLOCKLIST_ALARM).then(|| {
+            format!(
+                "Ceph's blocklist has more than {} entries. Use `ceph osd blocklist rm` to remove the entries of \
+                 hosts that have rebooted since they were added",
+                entries / 1000 * 1000
+            )
+        });
+        self.update(|findings| findings.warning = warning);
+        let measured =
+            output::capacity_mib(&client.ceph(&["df", "--format=json"]).await?, &client.access.pool);
+        self.update(|findings| findings.capacity_mib = steady(findings.capacity_mib, measured));
+        Ok(())
+    }
+}
+
+/// Sends the pool a write that changes nothing. Like any write, it needs permission, enough OSDs and free space.
+pub(super) async fn accepts_writes(pool: &CephPool) -> Result<(), Error> {
+    let object = format!("probe.{}", pool.host());
+    unless(Errno::NOENT, pool.client().rados(&["rmomapkey", &object, "probe"], PROBE_TIMEOUT).await)?;
+    Ok(())
+}
+
+/// Returns the capacity to report. Ceph's estimate varies constantly, and each change would be a write to the
+/// ensemble.
+fn steady(reported: Option<u64>, measured: Option<u64>) -> Option<u64> {
+    match (reported, measured) {
+        (Some(reported), Some(measured)) if reported.abs_diff(measured) <= reported / 50 => Some(reported),
+        _ => measured.or(reported),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_changes_of_the_capacity_are_not_reported() {
+        assert_eq!(steady(None, Some(1000)), Some(1000));
+        assert_eq!(steady(Some(1000), Some(985)), Some(1000));
+        assert_eq!(steady(Some(1000), Some(900)), Some(900));
+        assert_eq!(steady(Some(1000), None), Some(1000));
+    }
+}
