@@ -34,6 +34,9 @@ const INIT: &str = include_str!("init");
 /// The script with which the guest applies its DHCP lease.
 const DHCP_SCRIPT: &str = include_str!("dhcp");
 
+/// The CGI script that lists the guest's data disks, and stores a note on them.
+const DISKS_SCRIPT: &str = include_str!("disks");
+
 const SECTOR: usize = 512;
 
 /// The size of the `hello` disk image in bytes. The guest keeps a boot counter in the last sector.
@@ -206,6 +209,7 @@ fn build_initramfs(busybox: &Path, modules: &Path) -> Result<Vec<u8>, String> {
     }
     archive.file("init", 0o755, INIT.into());
     archive.file("etc/dhcp", 0o755, DHCP_SCRIPT.into());
+    archive.file("www/cgi-bin/disks", 0o755, DISKS_SCRIPT.into());
     archive.file("etc/acpi/PWRF/00000080", 0o755, "#!/bin/sh\npoweroff -f\n".into());
     archive.file("bin/busybox", 0o755, read(busybox)?);
     for library in libraries(busybox) {
