@@ -87,7 +87,7 @@ pub struct GuestDisks {
     /// The root disk, if the host can tell its location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root: Option<Disk>,
-    /// The disks that the instance is about to open, or has opened but may not use yet.
+    /// The disks that the instance is opening or closing. The guest cannot use them, but QEMU may have them open.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub attaching: BTreeSet<DiskId>,
     /// The disks that could not be attached or detached, each with the reason.

@@ -45,7 +45,7 @@ pub struct ObservedHost {
     pub departures: BTreeMap<VmId, Departure>,
     /// The VMs with a hypervisor call in progress. Such a VM must be assumed to be running until the call
     /// returns, so it is also listed in `guests`. That entry is either the last observed state or the
-    /// instance being started.
+    /// instance being started. A stopped VM whose Ceph disks are being released is busy too.
     pub busy: BTreeSet<VmId>,
     /// For each VM that makes no progress on this host, a message that explains why.
     pub troubles: BTreeMap<VmId, String>,

@@ -28,6 +28,18 @@ use crate::xml::{DiskKind, DomainDisk};
 /// How long a guest may take to release a disk before the detach is reported as failed.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long the report of a stop or detach waits for the release of Ceph disks, and the delay before a failed
+/// release is repeated.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The attempts to release Ceph disks that a VM has closed.
+#[derive(Debug)]
+struct Release {
+    disks: Vec<AttachedDisk>,
+    first: Instant,
+    latest: Instant,
+}
+
 /// A hot plug or unplug that is in progress or has failed.
 #[derive(Debug)]
 struct Change {
@@ -48,6 +60,7 @@ pub(super) struct GuestDiskState {
     /// The disks of the simulated VMs that have more than their original root disk.
     pub(super) simulated: Saved<BTreeMap<VmId, (Epoch, Vec<AttachedDisk>)>>,
     changes: BTreeMap<(VmId, DiskId), Change>,
+    releases: BTreeMap<VmId, Release>,
     /// The steps of the fencing protocol that no VM waits for.
     background: JoinSet<()>,
     /// Limits the concurrent starts of VMs with Ceph disks, which take their turn after their claims.
@@ -62,6 +75,7 @@ impl GuestDiskState {
             described: BTreeMap::new(),
             simulated: Saved::open(directory.join("pretended-disks.json"))?,
             changes: BTreeMap::new(),
+            releases: BTreeMap::new(),
             background: JoinSet::new(),
             turns: Arc::new(Semaphore::new(STARTS_MAX)),
         })
@@ -189,7 +203,12 @@ impl GuestDiskState {
         ended_in_order: impl Fn(Instance) -> bool,
     ) -> Result<(), Error> {
         while self.background.try_join_next().is_some() {}
-        for (vm, writer) in self.writers.all().into_iter().filter(|(vm, _)| is_idle(*vm)) {
+        let writers = self.writers.all();
+        self.releases.retain(|vm, release| {
+            let is_kept = |(attached, _): &(AttachedDisk, Stage)| release.disks.contains(attached);
+            writers.get(vm).is_some_and(|writer| writer.disks.values().any(is_kept))
+        });
+        for (vm, writer) in writers.into_iter().filter(|(vm, _)| is_idle(*vm)) {
             let guest = Instance { vm, epoch: writer.epoch };
             match running.get(&vm).filter(|running| running.epoch == guest.epoch) {
                 Some(running) if running.is_paused || !self.described.contains_key(&vm) => {}
@@ -254,8 +273,33 @@ impl GuestDiskState {
     }
 
     fn release(&mut self, guest: Instance, disks: Vec<AttachedDisk>, in_order: bool) {
-        if let Some(release) = self.writers.release(guest, disks, in_order) {
+        let now = Instant::now();
+        let earlier =
+            self.releases.get(&guest.vm).filter(|it| disks.iter().all(|disk| it.disks.contains(disk)));
+        if earlier.is_some_and(|earlier| now - earlier.latest < RELEASE_INTERVAL) {
+            return;
+        }
+        let first = earlier.map_or(now, |earlier| earlier.first);
+        if let Some(release) = self.writers.release(guest, disks.clone(), in_order) {
             self.background.spawn(release);
+            self.releases.insert(guest.vm, Release { disks, first, latest: now });
+        }
+    }
+
+    /// Returns the disks that are being released. A stop or detach is reported only afterwards, so that the next
+    /// operation on the disk finds no writer. If Ceph is slow, the report does not wait.
+    pub(super) fn closing(&self) -> impl Iterator<Item = (VmId, DiskId)> {
+        let recent = self
+            .releases
+            .iter()
+            .filter(|(vm, it)| self.writers.is_releasing(**vm) && it.first.elapsed() < RELEASE_INTERVAL);
+        recent.flat_map(|(&vm, release)| release.disks.iter().map(move |attached| (vm, attached.disk.id)))
+    }
+
+    /// Waits until a background step has ended. This method is cancel safe.
+    pub(super) async fn next_step(&mut self) {
+        if self.background.join_next().await.is_none() {
+            std::future::pending().await
         }
     }
 

@@ -132,8 +132,13 @@ impl ComputeReconciler {
         self.await_end_events(plan, reported, &running).await;
         self.nics.retain(|vm, (epoch, _)| running.get(vm).is_some_and(|guest| guest.epoch == *epoch));
         self.shutdown_since.retain(|vm, _| running.contains_key(vm));
-        let attached = self.disks.observe(&self.driver, plan, &running, &busy).await?;
+        let mut attached = self.disks.observe(&self.driver, plan, &running, &busy).await?;
         self.tidy_disks(plan, &running, &busy)?;
+        let mut busy = self.calls.busy();
+        for (vm, disk) in self.disks.closing() {
+            attached.attaching.entry(vm).or_default().insert(disk);
+            busy.extend((!running.contains_key(&vm)).then_some(vm));
+        }
         let describe = |vm, guest: &RunningGuest| Guest {
             epoch: guest.epoch,
             shutdown_elapsed_ms: self.shutdown_since.get(vm).map(|since| since.elapsed().as_millis() as u64),
@@ -148,7 +153,7 @@ impl ComputeReconciler {
             tried: self.tried.clone(),
             transfers: self.transfers.in_progress(),
             departures: self.transfers.departures(),
-            busy: self.calls.busy(),
+            busy,
             attached,
             ..ObservedHost::default()
         })
@@ -197,6 +202,7 @@ impl ComputeReconciler {
         tokio::select! {
             end = self.driver.next_end() => self.record_end(end, reported),
             returned = self.calls.next() => self.record_call(returned),
+            () = self.disks.next_step() => {}
             Some(ended) = self.transfers.ended.recv() => self.record_transfer(&ended)?,
         }
         Ok(())

@@ -94,7 +94,7 @@ impl Writers {
             let known = all.remove(&guest.vm).filter(|writer| writer.epoch == guest.epoch);
             let mut writer = known.unwrap_or_else(|| Writer { epoch: guest.epoch, ..Writer::default() });
             change(&mut writer);
-            all.extend((writer.is_suspended || !writer.disks.is_empty()).then_some((guest.vm, writer)));
+            all.extend((!writer.disks.is_empty()).then_some((guest.vm, writer)));
         })
     }
 
@@ -107,6 +107,10 @@ impl Writers {
                 "{waiting}. The first use of a template copies it into the pool. If this lasts, check Ceph's health."
             ),
         })
+    }
+
+    pub(super) fn is_releasing(&self, vm: VmId) -> bool {
+        self.releasing.borrow().contains(&vm)
     }
 
     pub(super) fn cancel_claim(&self, vm: VmId) {
@@ -172,14 +176,14 @@ impl Writers {
     }
 
     /// Returns a future that releases disks that QEMU has closed, and then forgets them. Returns `None` while
-    /// another release of the VM is in progress. After a failure, the next start fences the old writer.
+    /// another release of the VM is in progress. A disk whose release fails is kept for another attempt.
     pub(super) fn release(
         &self,
         guest: Instance,
         disks: Vec<AttachedDisk>,
         in_order: bool,
     ) -> Option<impl Future<Output = ()> + use<>> {
-        if self.releasing.borrow().contains(&guest.vm) {
+        if self.is_releasing(guest.vm) {
             return None;
         }
         let (this, releasing) = (self.clone(), Member::of(&self.releasing, guest.vm));
@@ -187,28 +191,32 @@ impl Writers {
             let mut steps = JoinSet::new();
             for &attached in &disks {
                 let this = this.clone();
-                steps
-                    .spawn(async move { this.fence.release(&this.look_up(attached).await?, in_order).await });
+                steps.spawn(async move {
+                    // A pool that has been removed has nothing to release.
+                    if let Some(disk) = this.find(attached).await? {
+                        this.fence.release(&disk, in_order).await?;
+                    }
+                    let forget = |writer: &mut Writer| drop(writer.disks.remove(&attached.disk.id));
+                    this.of(guest).map_or(Ok(()), |_| this.change(guest, forget))
+                });
             }
-            let forget = |writer: &mut Writer| {
-                writer.disks.retain(|_, (attached, _)| !disks.contains(attached));
-                writer.is_suspended &= !writer.disks.is_empty();
-            };
-            let mut results = steps.join_all().await;
-            results.extend(this.of(guest).map(|_| this.change(guest, forget)));
-            for error in results.into_iter().filter_map(Result::err) {
+            for error in steps.join_all().await.into_iter().filter_map(Result::err) {
                 tracing::warn!(vm = %guest.vm, %error, "failed to release a Ceph disk");
             }
             drop(releasing);
         })
     }
 
-    /// Reads the pool's record, because the key is never saved on the host.
     async fn look_up(&self, attached: AttachedDisk) -> Result<GuestDisk, Error> {
-        let pool = attached.disk.location.pool().ok_or_else(Error::records_gone)?;
+        self.find(attached).await?.ok_or_else(Error::records_gone)
+    }
+
+    /// Reads the record of a disk's pool, because the saved claims do not contain the key.
+    async fn find(&self, attached: AttachedDisk) -> Result<Option<GuestDisk>, Error> {
+        let Some(pool) = attached.disk.location.pool() else { return Ok(None) };
         let records = self.store.read([path::pool(self.zone, pool)]).await?;
         let access = records.pools.spec(pool).and_then(|pool| pool.ceph.clone());
-        Ok(GuestDisk::on_ceph(attached, pool, access.ok_or_else(Error::records_gone)?))
+        Ok(access.map(|access| GuestDisk::on_ceph(attached, pool, access)))
     }
 
     /// Runs one step for several disks at once, until all have succeeded or one has failed.

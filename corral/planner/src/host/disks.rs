@@ -69,7 +69,7 @@ pub struct ObservedDisks {
     pub open: BTreeMap<VmId, OpenDisks>,
     /// The running VMs that have a Ceph disk open.
     pub on_ceph: BTreeSet<VmId>,
-    /// The disks that are being attached, or that a VM has opened but may not use yet.
+    /// The disks that each VM is opening or closing.
     pub attaching: BTreeMap<VmId, BTreeSet<DiskId>>,
     /// The reason why the latest attempt to attach or detach a disk failed.
     pub failures: BTreeMap<VmId, BTreeMap<DiskId, String>>,

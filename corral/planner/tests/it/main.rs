@@ -9,6 +9,7 @@ mod ceph;
 mod cloud;
 mod disks;
 mod ensemble;
+mod guest_disks;
 mod host;
 mod migrations;
 mod networks;
