@@ -17,8 +17,8 @@ install_missing() {
 
 install_libvirt() {
     # From Debian 13 on, the drivers and virtlogd are separate packages.
-    install_missing 'qemu-system-x86_64 qemu-img qemu-storage-daemon libvirtd virtlogd virsh dnsmasq iptables ebtables nft ip curl' \
-        qemu-system-x86 qemu-utils libvirt-daemon libvirt-clients dnsmasq-base iptables nftables iproute2 curl \
+    install_missing 'qemu-system-x86_64 qemu-img qemu-storage-daemon libvirtd virtlogd virsh dnsmasq iptables ebtables nft ip curl /usr/share/OVMF' \
+        qemu-system-x86 ovmf qemu-utils libvirt-daemon libvirt-clients dnsmasq-base iptables nftables iproute2 curl \
         '?name("^libvirt-daemon-(log|driver-(qemu|network|nwfilter))$")'
     # The package that creates this user needs systemd.
     getent group libvirt-qemu >/dev/null || groupadd -r libvirt-qemu
@@ -28,6 +28,19 @@ install_libvirt() {
 # Installs the programs that the script `image` needs.
 install_image_tools() {
     install_missing 'cpio mformat grub-mkimage /usr/lib/grub/i386-pc/boot.img' cpio mtools grub-common grub-pc-bin
+}
+
+# Turns an image from the script `image` into a raw one that only UEFI can boot.
+# Usage: make_uefi_image IMAGE RAW-FILE
+make_uefi_image() {
+    install_missing /usr/lib/grub/x86_64-efi/linux.mod grub-efi-amd64-bin
+    qemu-img convert -O raw "$1" "$2"
+    # The BIOS boot code becomes `int 18h`, which tells the BIOS that the disk cannot boot.
+    printf '\xcd\x18' | dd "of=$2" conv=notrunc status=none
+    grub-mkimage -O x86_64-efi -o "$2.efi" -p / part_msdos fat normal echo linux boot font gfxterm all_video serial terminal
+    mmd -i "$2@@1M" ::EFI ::EFI/BOOT
+    mcopy -i "$2@@1M" "$2.efi" ::EFI/BOOT/BOOTX64.EFI
+    chmod 644 "$2"
 }
 
 # Starts libvirtd in the background, and virtlogd unless it still runs. Their files are below DIRECTORY, and so are

@@ -75,8 +75,6 @@ pub struct ObservedDisks {
     pub failures: BTreeMap<VmId, BTreeMap<DiskId, String>>,
     /// The disks in the plan that their VM may write to.
     pub granted: BTreeSet<(VmId, DiskId)>,
-    /// The disks that no VM may open now, because a storage task is using them.
-    pub held: BTreeSet<DiskId>,
 }
 
 /// Returns the disks that a VM must have on `host`, the root disk first. The list is empty if `plan` does not
@@ -160,20 +158,16 @@ impl ObservedDisks {
         self.open.get(&vm).into_iter().flat_map(OpenDisks::values)
     }
 
-    /// Returns whether `vm` may open a disk, because no task and no other VM on this host is using it.
+    /// Returns whether `vm` may open a disk, because no other VM on this host is using it.
     fn is_free(&self, vm: VmId, disk: DiskId) -> bool {
         let has = |other: &VmId| self.of(*other).any(|open| open.disk == disk);
-        !self.held.contains(&disk)
-            && !self.open.keys().any(|other| *other != vm && has(other))
+        !self.open.keys().any(|other| *other != vm && has(other))
             && !self.attaching.iter().any(|(other, disks)| *other != vm && disks.contains(&disk))
     }
 
     /// Returns whether a VM that is about to start may open all its disks.
     pub(super) fn are_free(&self, plan: &HostPlan, vm: VmId) -> bool {
-        match plan.storage.disks.get(&vm) {
-            Some(disks) => disks.iter().all(|planned| self.is_free(vm, planned.disk.id)),
-            None => !self.held.contains(&DiskId::root_of(vm)),
-        }
+        plan.storage.disks.get(&vm).into_iter().flatten().all(|planned| self.is_free(vm, planned.disk.id))
     }
 
     /// Returns the next change that brings a running VM's data disks in line with the plan. A change that has

@@ -94,9 +94,6 @@ fn vm_starts_only_when_every_disk_is_granted_and_free() {
     let mut case = Case::new(&[ROOT, SHARED, ON_CEPH, LOCAL]);
     assert_eq!(case.actions(), []);
     case.grant(SHARED, EPOCH);
-    case.observed.attached.held.insert(LOCAL.disk.id);
-    assert_eq!(case.actions(), [], "a task has the file open");
-    case.observed.attached.held.clear();
     case.run(OTHER, &[LOCAL]);
     assert_eq!(case.actions(), [], "another VM has the file open");
     case.run(OTHER, &[]);
