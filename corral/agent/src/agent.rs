@@ -10,10 +10,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corral_model::{
     AttachedDisk, Destination, DiskId, Epoch, Facts, Host, HostId, HostPlan, HostReport, MigrationRole,
-    NetworkFacts, NetworkId, Nic, ROOT_DEVICE, StorageFacts, Transaction, Versioned, Vm, VmAllocation, VmId,
-    VolumeLocation, World, ZoneId, path,
+    MirrorPhase, NetworkFacts, NetworkId, Nic, ROOT_DEVICE, StorageFacts, Transaction, Versioned, Vm,
+    VmAllocation, VmId, VolumeLocation, World, ZoneId, path,
 };
 use corral_planner::host::{Decision, HostAction, ObservedHost, planned_disks, reconcile, update_access};
+use corral_planner::mirror::{self, MirrorAction};
 use corral_store::{StateCache, Store};
 use tokio::time::sleep;
 
@@ -202,13 +203,16 @@ impl Agent {
             self.presence.check()?;
             let plan = self.plan();
             let observed = self.observe(&plan).await?;
-            let decision = self.decide(&plan, &observed);
+            let (decision, mirror_actions) = self.decide(&plan, &observed);
             if decision.report != self.reported.record {
                 self.report(decision.report).await?;
             }
             let (mut acted, has_actions) = (false, !decision.actions.is_empty());
             for action in decision.actions {
                 acted |= self.act(&plan, action).await?;
+            }
+            for (vm, action) in mirror_actions {
+                acted |= self.act_on_mirror(&plan, vm, action).await?;
             }
             for vm in self.compute.outdated_nics(&plan) {
                 let nics = self.network.prepare_nics(&plan.network.nics[&vm], true).await;
@@ -245,14 +249,16 @@ impl Agent {
         Ok(observed)
     }
 
-    fn decide(&self, plan: &HostPlan, observed: &ObservedHost) -> Decision {
+    fn decide(&self, plan: &HostPlan, observed: &ObservedHost) -> (Decision, Vec<(VmId, MirrorAction)>) {
         let mut decision = reconcile(plan, observed, &self.reported);
         decision.report.session = self.store.session().or(self.reported.session);
         decision.report.network = self.network.task.report(&self.reported.network);
         decision.report.storage.outranked.extend(self.compute.outranked());
         self.probes.report(&plan.storage, &mut decision.report.storage);
         decision.report.storage.tasks = self.setup.tasks.reports();
-        decision
+        decision.report.storage.sent_percent = self.compute.sent_percent();
+        let mirror_actions = mirror::decide(plan, observed, &self.compute.mirrors(), &mut decision);
+        (decision, mirror_actions)
     }
 
     async fn report(&mut self, report: HostReport) -> Result<(), Error> {
@@ -290,7 +296,8 @@ impl Agent {
                 }
             }
             HostAction::Send { vm, from, to } => {
-                self.compute.send(vm, to, self.storage.host_specifics(vm, from))?
+                let disks = planned_disks(plan, self.setup.id, vm);
+                self.compute.send(vm, to, self.storage.host_specifics(vm, from), &disks)?;
             }
             HostAction::AbortMigration(vm) => {
                 self.compute.cancel_transfer(vm);
@@ -322,6 +329,27 @@ impl Agent {
             Some(disks) => disks.iter().any(|attached| locked.contains(&attached.disk.id)),
             None => locked.contains(&DiskId::root_of(vm)),
         }
+    }
+
+    /// Performs one action on a VM's mirror. Returns whether it succeeded. A failure, such as a full file system,
+    /// does not stop the agent, and the action is repeated later.
+    async fn act_on_mirror(
+        &mut self,
+        plan: &HostPlan,
+        vm: VmId,
+        action: MirrorAction,
+    ) -> Result<bool, Error> {
+        let target = match &action {
+            MirrorAction::Work(saved) if saved.phase == MirrorPhase::Copying => {
+                let pool = saved.mirror.to.disk.location.pool().map(|pool| path::pool(self.setup.zone, pool));
+                Some(self.storage.guest_disk(saved.mirror.to, &self.store.read(pool).await?))
+            }
+            _ => None,
+        };
+        let result = self.compute.change_mirror(plan, vm, action, target);
+        Ok(result
+            .inspect_err(|error| tracing::warn!(%vm, %error, "failed to save the phase of a disk move"))
+            .is_ok())
     }
 
     /// Saves on disk that this host is about to start or receive the VM with this `epoch` (start number),
@@ -433,8 +461,10 @@ impl Agent {
             }
             let plan = self.plan();
             update_access(&self.cache.world(), self.setup.id, &plan, &mut observed);
-            let decision = self.decide(&plan, &observed);
-            let has_actions = !decision.actions.is_empty() || !self.compute.outdated_nics(&plan).is_empty();
+            let (decision, mirror_actions) = self.decide(&plan, &observed);
+            let has_actions = !decision.actions.is_empty()
+                || !mirror_actions.is_empty()
+                || !self.compute.outdated_nics(&plan).is_empty();
             if has_actions || decision.report != self.reported.record {
                 return Ok(());
             }

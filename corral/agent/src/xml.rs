@@ -10,7 +10,8 @@ use corral_libvirt::Domain;
 use corral_model::{Epoch, Hypervisor, Lease, Network, VmId, ZoneId};
 
 pub(crate) use self::disks::{
-    DiskKind, DomainDisk, attached_disk, backup, ceph_secret, disk_target, domain_disks, hot_plugged_disk,
+    CopyState, DiskKind, DomainDisk, attached_disk, backup, ceph_secret, copy_destination, copy_state,
+    disk_target, domain_disks, hot_plugged_disk,
 };
 use self::element::{Element, element};
 pub(crate) use self::nics::nic_changes;

@@ -55,6 +55,8 @@ impl Refusal {
     pub const NO_NETWORK: i32 = 43;
     /// The operation is not valid in the current state (`VIR_ERR_OPERATION_INVALID`).
     pub const INVALID_OPERATION: i32 = 55;
+    /// Another call has kept the domain locked for too long (`VIR_ERR_OPERATION_TIMEOUT`).
+    pub const OPERATION_TIMEOUT: i32 = 68;
 }
 
 impl Error {

@@ -36,7 +36,7 @@ pub use connection::Connection;
 pub use domain::Domain;
 pub use error::{Error, Refusal};
 pub use events::{DomainEnd, DomainEvent};
-pub use migration::{Cookie, Offer};
+pub use migration::{Cookie, CopiedDisks, Offer};
 pub use network::{Network, NetworkChange};
 pub use procedures::{NodeInfo, Pause};
 pub use statistics::Statistics;

@@ -18,6 +18,10 @@ const FLAGS: u32 = LIVE | 1 << 5 | 1 << 12 | 1 << 13;
 /// libvirt's `VIR_MIGRATE_LIVE` flag, which keeps the domain running while its memory is transferred.
 const LIVE: u32 = 1;
 
+/// The libvirt migration flags `VIR_MIGRATE_NON_SHARED_DISK` and `_NON_SHARED_SYNCHRONOUS_WRITES`. With them,
+/// disks are copied in full, and the copy finishes however fast the guest writes.
+const COPY_DISKS: u32 = 1 << 6 | 1 << 18;
+
 /// libvirt's `VIR_TYPED_PARAM_STRING` type tag, which marks a typed parameter as a string.
 const STRING: i32 = 7;
 
@@ -36,16 +40,29 @@ pub struct Offer {
     pub cookie: Cookie,
 }
 
+/// The disks that a live migration copies. The destination's files must exist and have the same sizes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopiedDisks {
+    /// The device names of the disks, such as `vda`.
+    pub devices: Vec<String>,
+    /// On the destination, the address on which the hypervisor listens for the data. On the source, the address
+    /// to which the hypervisor sends the data.
+    pub address: SocketAddr,
+}
+
 impl Connection {
     /// Begins a live migration on the source host, and returns the domain description that the destination
     /// needs. The domain is not changed yet.
     ///
     /// # Errors
     /// Fails if the domain cannot migrate or the connection breaks.
-    pub async fn begin_migration(&self, domain: &Domain) -> Result<Offer, Error> {
-        let answer = self
-            .call(procedure_ids::MIGRATE_BEGIN, with_parameters(encode_domain(domain), &[]).uint(FLAGS))
-            .await?;
+    pub async fn begin_migration(
+        &self,
+        domain: &Domain,
+        disks: Option<&CopiedDisks>,
+    ) -> Result<Offer, Error> {
+        let arguments = with_disks(encode_domain(domain), &[], disks).uint(flags(disks));
+        let answer = self.call(procedure_ids::MIGRATE_BEGIN, arguments).await?;
         let mut answer = Decoder::new(&answer);
         Ok(Offer { cookie: read_cookie(&mut answer)?, xml: answer.string()? })
     }
@@ -56,14 +73,21 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if the domain cannot be started or the connection breaks.
-    pub async fn prepare_migration(&self, offer: &Offer, address: SocketAddr) -> Result<Cookie, Error> {
+    pub async fn prepare_migration(
+        &self,
+        offer: &Offer,
+        address: SocketAddr,
+        disks: Option<&CopiedDisks>,
+    ) -> Result<Cookie, Error> {
         let (uri, ip) = (format!("tcp://{address}"), address.ip().to_string());
-        let arguments = with_parameters(
+        let arguments = with_disks(
             Encoder::default(),
             &[("destination_xml", &offer.xml), ("migrate_uri", &uri), ("listen_address", &ip)],
+            disks,
         );
-        let answer =
-            self.call(procedure_ids::MIGRATE_PREPARE, arguments.opaque(&offer.cookie.0).uint(FLAGS)).await?;
+        let answer = self
+            .call(procedure_ids::MIGRATE_PREPARE, arguments.opaque(&offer.cookie.0).uint(flags(disks)))
+            .await?;
         read_cookie(&mut Decoder::new(&answer))
     }
 
@@ -78,11 +102,12 @@ impl Connection {
         address: SocketAddr,
         cookie: &Cookie,
         is_live: bool,
+        disks: Option<&CopiedDisks>,
     ) -> Result<Cookie, Error> {
-        let flags = if is_live { FLAGS } else { FLAGS & !LIVE };
+        let flags = if is_live { flags(disks) } else { flags(disks) & !LIVE };
         // The optional URI of the destination daemon is absent (0).
         let arguments =
-            with_parameters(encode_domain(domain).uint(0), &[("migrate_uri", &format!("tcp://{address}"))]);
+            with_disks(encode_domain(domain).uint(0), &[("migrate_uri", &format!("tcp://{address}"))], disks);
         let answer = self
             .call_without_timeout(procedure_ids::MIGRATE_PERFORM, arguments.opaque(&cookie.0).uint(flags))
             .await?;
@@ -129,6 +154,20 @@ impl Connection {
             None => self.call(procedure_ids::MIGRATE_CONFIRM, arguments).await.map(drop),
         }
     }
+}
+
+fn flags(disks: Option<&CopiedDisks>) -> u32 {
+    FLAGS | disks.map_or(0, |_| COPY_DISKS)
+}
+
+/// Appends `parameters`, followed by the parameters that describe `disks`.
+fn with_disks(arguments: Encoder, parameters: &[(&str, &str)], disks: Option<&CopiedDisks>) -> Encoder {
+    let Some(disks) = disks else { return with_parameters(arguments, parameters) };
+    let uri = format!("tcp://{}", disks.address);
+    let mut all = parameters.to_vec();
+    all.push(("disks_uri", &uri));
+    all.extend(disks.devices.iter().map(|device| ("migrate_disks", device.as_str())));
+    with_parameters(arguments, &all)
 }
 
 /// Appends a list of named string parameters.

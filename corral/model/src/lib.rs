@@ -79,7 +79,7 @@ pub use id::{
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
-pub use live_move::{LiveMove, Mirror, MirrorReport, MirrorState, MoveStage};
+pub use live_move::{LiveMove, Mirror, MirrorPhase, MirrorReport, MirrorState, MoveStage, SavedMirror};
 pub use migration::{Departure, Destination, Migration, MigrationRole, MigrationState};
 pub use network::{Lease, Network};
 pub use network_records::{

@@ -81,6 +81,48 @@ pub enum MirrorState {
     /// The guest uses the new disk, which durably holds all of the guest's writes. The guest stays paused until
     /// the host's plan lists the new disk.
     Pivoted,
+    /// The host's plan has listed the new disk, and the guest may have written to it.
+    Resumed,
     /// The mirror has failed for the given reason. The guest has never run on the new disk, and never will.
+    Failed(String),
+}
+
+/// An agent's record of a VM's latest mirror. The agent syncs each phase to disk before it acts on the phase.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedMirror {
+    /// The old and the new disk.
+    pub mirror: Mirror,
+    /// The epoch of the VM instance.
+    pub instance: Epoch,
+    /// The current phase.
+    pub phase: MirrorPhase,
+}
+
+/// The phase of a mirror on the VM's host. The work of each phase can safely be repeated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorPhase {
+    /// The agent starts the copy, and waits until the new disk has all data.
+    Copying,
+    /// The new disk has all data, and receives each write before the guest sees the write complete.
+    Ready,
+    /// The agent pauses the guest and makes the new disk durable.
+    Pausing,
+    /// The agent makes the paused guest use the new disk.
+    Pivoting,
+    /// The paused guest uses the new disk, and waits for the controller to switch the volume.
+    Pivoted,
+    /// The agent resumes the guest on the new disk.
+    Resuming,
+    /// The mirror has succeeded.
+    Resumed,
+    /// The agent cancels the copy.
+    Aborting {
+        /// The reason why the mirror failed.
+        reason: String,
+        /// Whether the agent may have paused the guest, and must resume it.
+        is_paused: bool,
+    },
+    /// The mirror has failed for the given reason.
     Failed(String),
 }

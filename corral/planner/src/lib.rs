@@ -4,6 +4,7 @@
 //! - [`host::reconcile`] compares a host's plan with its guests and returns the agent's next actions.
 //! - [`pool::admit`] does the same for a storage pool, and enforces that a volume has one writer.
 //! - [`register::Procedure`] orders the steps that give a Ceph disk one writer.
+//! - [`mirror::decide`] takes a running VM through the phases of a disk move on its host.
 //! - [`fence::Fence`] decides which addresses an agent accepts from which hosts.
 //! - [`settings::change`] checks a change to the network settings.
 //!
@@ -19,6 +20,7 @@ pub mod encryption;
 pub mod fence;
 pub mod host;
 mod ledger;
+pub mod mirror;
 pub mod pool;
 pub mod register;
 mod schedule;

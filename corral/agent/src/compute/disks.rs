@@ -401,6 +401,18 @@ impl GuestDiskState {
         Box::pin(async move { plug.await?.finish().await })
     }
 
+    /// Gives a simulated VM the new disk of a mirror.
+    pub(super) fn pivot_simulated(
+        &mut self,
+        plan: &HostPlan,
+        guest: Instance,
+        to: AttachedDisk,
+    ) -> Result<(), Error> {
+        let mut disks = self.simulated_disks(plan, guest);
+        disks.iter_mut().filter(|disk| disk.volume == to.volume).for_each(|disk| *disk = to);
+        self.simulated.change(|all| all.extend([(guest.vm, (guest.epoch, disks))]))
+    }
+
     fn simulate(
         &mut self,
         plan: &HostPlan,

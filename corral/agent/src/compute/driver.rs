@@ -10,7 +10,7 @@ use super::libvirt::Libvirt;
 use super::meter::Meter;
 use super::namespace_guests::{NamespaceGuest, has_namespace_guests};
 use super::simulated::SimulatedHypervisor;
-use super::transfer::Transfer;
+use super::transfer::{LocalDisks, Transfer};
 use super::transfers::TransferSide;
 use super::types::{Call, GuestEnd, RunningGuest, Work};
 use crate::error::Error;
@@ -136,7 +136,7 @@ impl HypervisorDriver {
     }
 
     /// Returns a future that live-migrates a VM to another host.
-    pub(crate) fn send(&self, transfer: Transfer, own: HostSpecifics) -> Work {
+    pub(crate) fn send(&self, transfer: Transfer, own: HostSpecifics, disks: Option<LocalDisks>) -> Work {
         let Self::Libvirt(libvirt) = self else {
             let guest =
                 has_namespace_guests().then_some(NamespaceGuest { vm: transfer.vm, epoch: own.epoch });
@@ -146,7 +146,7 @@ impl HypervisorDriver {
             });
         };
         let options = libvirt.options.clone();
-        Box::pin(async move { transfer.send(&options.connect().await?, own, options.kvm).await })
+        Box::pin(async move { transfer.send(&options.connect().await?, own, options.kvm, disks).await })
     }
 
     /// Returns a future that receives a migrating VM on `address`. `register` runs once QEMU has opened the

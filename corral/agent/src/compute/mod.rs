@@ -1,11 +1,15 @@
 //! Compute: the reconciler for the VMs on this host, and the hypervisor drivers that it uses.
 
 mod calls;
+mod disk_relay;
 mod disks;
 mod driver;
+mod durability;
 mod hot_plug;
 mod libvirt;
 mod meter;
+mod mirror_steps;
+mod mirrors;
 mod namespace_guests;
 mod reconciler;
 mod simulated;

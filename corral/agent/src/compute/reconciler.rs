@@ -7,18 +7,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corral_model::{
-    Departure, DesiredState, Destination, DiskId, Ending, Epoch, GuestState, HostId, HostPlan, HostReport,
-    Instance, MigrationRole, NicId, VmId, ZoneId,
+    AttachedDisk, Departure, DesiredState, Destination, DiskId, Ending, Epoch, GuestState, HostId, HostPlan,
+    HostReport, Instance, MigrationRole, MirrorPhase, NicId, VmId, ZoneId,
 };
 use corral_planner::host::{Guest, ObservedHost};
+use corral_planner::mirror::{MirrorAction, ObservedMirror};
 use corral_store::Store;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::calls::{Calls, CompletedCall};
 use super::disks::GuestDiskState;
 use super::driver::HypervisorDriver;
 use super::meter::Meter;
-use super::transfer::Transfer;
+use super::mirror_steps::MirrorDriver;
+use super::mirrors::Mirrors;
+use super::transfer::{LocalDisks, Transfer};
 use super::transfers::{FinishedTransfer, TransferSide, TransferTasks, Transfers};
 use super::types::{Call, GuestEnd, RunningGuest, Work};
 use super::writers::Writers;
@@ -55,6 +59,12 @@ pub(crate) struct ComputeReconciler {
     disks: GuestDiskState,
     calls: Calls,
     transfers: Transfers,
+    /// For each VM that is migrating away with its local disks, the copied share of the data.
+    sent_percent: watch::Receiver<BTreeMap<VmId, u8>>,
+    set_sent_percent: watch::Sender<BTreeMap<VmId, u8>>,
+    mirrors: Mirrors,
+    /// `None` if the VMs are simulated.
+    mirror_driver: Option<MirrorDriver>,
     /// The time of the first shutdown request for each VM.
     shutdown_since: BTreeMap<VmId, Instant>,
     /// For each VM that is paused by a disk error or had a failed hypervisor call, a user-facing explanation
@@ -75,6 +85,13 @@ impl ComputeReconciler {
         migration_address: Option<SocketAddr>,
         tasks: TransferTasks,
     ) -> Result<Self, Error> {
+        let mirrors = tasks.mirrors(directory)?;
+        let mirror_driver = driver.qemu().map(|libvirt| MirrorDriver {
+            options: libvirt.options.clone(),
+            zone,
+            fence: Arc::clone(&fence),
+        });
+        let (set_sent_percent, sent_percent) = watch::channel(BTreeMap::new());
         let transfers = Transfers::open(directory, tasks).await?;
         let writers = Writers::open(directory, fence, store.clone(), zone)?;
         Ok(Self {
@@ -88,6 +105,10 @@ impl ComputeReconciler {
             disks: GuestDiskState::open(host, directory, writers)?,
             calls: Calls::default(),
             transfers,
+            sent_percent,
+            set_sent_percent,
+            mirrors,
+            mirror_driver,
             shutdown_since: BTreeMap::new(),
             troubles: BTreeMap::new(),
             endings: BTreeMap::new(),
@@ -204,6 +225,8 @@ impl ComputeReconciler {
             returned = self.calls.next() => self.record_call(returned),
             () = self.disks.next_step() => {}
             Some(ended) = self.transfers.ended.recv() => self.record_transfer(&ended)?,
+            () = self.mirrors.changed() => {}
+            Ok(()) = self.sent_percent.changed() => {}
         }
         Ok(())
     }
@@ -265,6 +288,47 @@ impl ComputeReconciler {
         self.calls.begin(guest.vm, guest.epoch, Call::ChangeDisk, work);
     }
 
+    pub(crate) fn mirrors(&self) -> BTreeMap<VmId, ObservedMirror> {
+        self.mirrors.observe()
+    }
+
+    /// Performs an action on a VM's mirror. `target` is the new disk, if the action starts the copy.
+    pub(crate) fn change_mirror(
+        &mut self,
+        plan: &HostPlan,
+        vm: VmId,
+        action: MirrorAction,
+        target: Option<Result<GuestDisk, Error>>,
+    ) -> Result<(), Error> {
+        match action {
+            MirrorAction::Save(saved) => {
+                if saved.phase == MirrorPhase::Resuming && !self.is_real() {
+                    self.disks.pivot_simulated(
+                        plan,
+                        Instance { vm, epoch: saved.instance },
+                        saved.mirror.to,
+                    )?;
+                }
+                self.mirrors.save(vm, Some(saved))
+            }
+            MirrorAction::Work(saved) => {
+                let target = target.unwrap_or_else(|| Err(Error::records_gone()));
+                self.mirrors.work(
+                    vm,
+                    saved,
+                    self.mirror_driver.clone(),
+                    target.map_err(|error| error.to_string()),
+                );
+                Ok(())
+            }
+            MirrorAction::Forget => self.mirrors.save(vm, None),
+        }
+    }
+
+    pub(crate) fn sent_percent(&self) -> BTreeMap<VmId, u8> {
+        self.sent_percent.borrow().clone()
+    }
+
     /// Returns the running VMs whose NICs may differ from those that the controller has assigned, and that
     /// are ready for a NIC update.
     pub(crate) fn outdated_nics(&self, plan: &HostPlan) -> Vec<VmId> {
@@ -319,12 +383,20 @@ impl ComputeReconciler {
 
     /// Starts live-migrating a VM to the destination `to`. The parameter `own` holds the VM's epoch and file
     /// paths on this host. In the VM definition that the destination receives, they are replaced with that
-    /// host's values.
-    pub(crate) fn send(&mut self, vm: VmId, to: Destination, own: HostSpecifics) -> Result<(), Error> {
+    /// host's values. The local ones among `disks` are copied to the destination.
+    pub(crate) fn send(
+        &mut self,
+        vm: VmId,
+        to: Destination,
+        own: HostSpecifics,
+        disks: &[AttachedDisk],
+    ) -> Result<(), Error> {
+        let disks = LocalDisks::among(disks, self.migration_address, self.set_sent_percent.clone());
         self.transfers.begin(TransferSide { vm, from: Some(own.epoch), to }, |wanted| {
             self.driver.send(
                 Transfer { store: self.store.clone(), zone: self.zone, vm, to, cancellation: wanted },
                 own,
+                disks,
             )
         })
     }
@@ -477,6 +549,7 @@ impl ComputeReconciler {
 
     fn record_transfer(&mut self, ended: &FinishedTransfer) -> Result<(), Error> {
         let TransferSide { vm, from, to } = ended.side;
+        self.set_sent_percent.send_if_modified(|all| all.remove(&vm).is_some());
         match &ended.failure {
             None => self.driver.transferred(ended.side)?,
             Some(error) => {

@@ -6,19 +6,26 @@
 //! | sends the domain XML | `offer` | starts a copy that waits for the memory |
 //! | sends the memory and pauses the VM | `ready`, `sent` | confirms that the transfer is complete |
 //! | stops the VM, or resumes it if this message does not come | `arrived` | keeps the copy paused |
+//!
+//! If the VM has local disks, QEMU copies them before the memory, through the relay in [`disk_relay`].
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use corral_libvirt::{Connection, Cookie, Offer};
-use corral_model::{Destination, VmId, ZoneId, path};
+use corral_libvirt::{Connection, Cookie, CopiedDisks, Offer};
+use corral_model::{AttachedDisk, Destination, VmId, ZoneId, path};
 use corral_store::Store;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::disk_relay::{self, Invitation, SourceRelay};
+use super::mirror_steps::percent;
 use super::types::Work;
 use crate::error::Error;
 use crate::guest::{GuestSpec, HostSpecifics};
@@ -31,6 +38,12 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The timeout for sending the VM's memory.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// The time that is added to [`SEND_TIMEOUT`] for each MiB of local disks.
+const SEND_TIMEOUT_PER_MIB: Duration = Duration::from_millis(200);
+
+/// How often the progress of the disks' copy is read.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the source host of a live migration waits for the destination to confirm that it has received the
 /// VM. The VM is paused in the meantime.
@@ -49,12 +62,73 @@ struct OfferMessage {
     xml: String,
     cookie: Vec<u8>,
     belongings: HostSpecifics,
+    /// Present if the VM has local disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    disks: Option<Invitation>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct ReadyMessage {
     address: SocketAddr,
     cookie: Vec<u8>,
+}
+
+/// The local disks that the source host sends along with a VM.
+pub(crate) struct LocalDisks {
+    disks: Vec<AttachedDisk>,
+    /// The source host's migration address.
+    address: Option<SocketAddr>,
+    progress: watch::Sender<BTreeMap<VmId, u8>>,
+}
+
+impl LocalDisks {
+    /// Returns `None` if none of `disks` is local.
+    pub(super) fn among(
+        disks: &[AttachedDisk],
+        address: Option<SocketAddr>,
+        progress: watch::Sender<BTreeMap<VmId, u8>>,
+    ) -> Option<Self> {
+        let disks = local(disks.iter().copied());
+        (!disks.is_empty()).then_some(Self { disks, address, progress })
+    }
+
+    async fn open_relay(&self) -> Result<SourceRelay, Error> {
+        let text = "the host has no migration address; start Corral on that host with --address";
+        SourceRelay::open(self.address.ok_or_else(|| Error::Migration(text.into()))?).await
+    }
+
+    async fn publish_progress(&self, libvirt: &Connection, vm: VmId) -> Infallible {
+        loop {
+            sleep(PROGRESS_INTERVAL).await;
+            let (mut done, mut total) = (0, 0);
+            for disk in &self.disks {
+                if let Ok(Some(job)) =
+                    libvirt.block_job(&xml::domain_of(vm), &xml::disk_target(disk.device)).await
+                {
+                    (done, total) = (done + job.done, total + job.total);
+                }
+            }
+            let share = percent(done, total);
+            self.progress.send_if_modified(|all| {
+                let before = all.entry(vm).or_default();
+                std::mem::replace(before, share.max(*before)) < share
+            });
+        }
+    }
+}
+
+fn local(disks: impl Iterator<Item = AttachedDisk>) -> Vec<AttachedDisk> {
+    disks.filter(|attached| attached.disk.location.pool().is_none()).collect()
+}
+
+fn copied(disks: &[AttachedDisk], address: SocketAddr) -> CopiedDisks {
+    CopiedDisks { devices: disks.iter().map(|disk| xml::disk_target(disk.device)).collect(), address }
+}
+
+/// Returns the timeout for sending a VM with these local disks.
+fn send_timeout(disks: &[AttachedDisk]) -> Duration {
+    let size_mib: u64 = disks.iter().map(|disk| disk.size_mib).sum();
+    SEND_TIMEOUT + SEND_TIMEOUT_PER_MIB * u32::try_from(size_mib).unwrap_or(u32::MAX)
 }
 
 /// One host's side of a live migration.
@@ -75,33 +149,50 @@ impl Transfer {
         libvirt: &Connection,
         belongings: HostSpecifics,
         kvm: bool,
+        disks: Option<LocalDisks>,
     ) -> Result<(), Error> {
         let domain = &xml::domain_of(self.vm);
         let is_live = kvm || libvirt.version().await? >= LIVE_EMULATION_MIN_VERSION;
-        let Offer { xml, cookie } =
-            self.with_timeout_or_cancel(BEGIN_TIMEOUT, "libvirt", libvirt.begin_migration(domain)).await??;
-        let ready: ReadyMessage = self
-            .exchange("offer", &OfferMessage { xml, cookie: cookie.0, belongings }, "ready", BEGIN_TIMEOUT)
-            .await?;
+        let sent_disks = disks.as_ref().map_or(&[][..], |local| &local.disks);
+        let relay = match &disks {
+            Some(disks) => Some(disks.open_relay().await?),
+            None => None,
+        };
+        let copied = relay.as_ref().map(|relay| copied(sent_disks, relay.qemu_address));
+        let begin = libvirt.begin_migration(domain, copied.as_ref());
+        let Offer { xml, cookie } = self.with_timeout_or_cancel(BEGIN_TIMEOUT, "libvirt", begin).await??;
+        let invitation = relay.as_ref().map(|relay| relay.invitation);
+        let offer = OfferMessage { xml, cookie: cookie.0, belongings, disks: invitation };
+        let ready: ReadyMessage = self.exchange("offer", &offer, "ready", BEGIN_TIMEOUT).await?;
         let cookie = Cookie(ready.cookie);
-        let mut sending = pin!(libvirt.perform_migration(domain, ready.address, &cookie, is_live));
-        let arrived =
-            match self.with_timeout_or_cancel(SEND_TIMEOUT, "the VM's memory to be sent", &mut sending).await
-            {
-                Ok(sent) => self.exchange("sent", &sent?.0, "arrived", ARRIVAL_TIMEOUT).await.map(Cookie),
-                Err(error) => loop {
-                    // QEMU is hung. Closing the connection leaves the cleanup to libvirt, as when the agent is
-                    // killed.
-                    if let Err(corral_libvirt::Error::Timeout(_)) = libvirt.abort_migration(domain).await {
-                        return Err(error);
-                    }
-                    match timeout(ABORT_RETRY_INTERVAL, &mut sending).await {
-                        Ok(Ok(_)) => break Err(error),
-                        Ok(Err(_)) => return Err(error),
-                        Err(_) => {}
-                    }
-                },
-            };
+        let mut sending =
+            pin!(libvirt.perform_migration(domain, ready.address, &cookie, is_live, copied.as_ref()));
+        // The relay closes before an abort, which ends any write that hangs on the destination.
+        let with_disks = async {
+            let Some((relay, disks)) = relay.zip(disks.as_ref()) else { return (&mut sending).await };
+            tokio::select! {
+                sent = &mut sending => sent,
+                never = relay.run() => match never {},
+                never = disks.publish_progress(libvirt, self.vm) => match never {},
+            }
+        };
+        let limit = send_timeout(sent_disks);
+        let arrived = match self.with_timeout_or_cancel(limit, "the VM's memory to be sent", with_disks).await
+        {
+            Ok(sent) => self.exchange("sent", &sent?.0, "arrived", ARRIVAL_TIMEOUT).await.map(Cookie),
+            Err(error) => loop {
+                // QEMU is hung. Closing the connection leaves the cleanup to libvirt, as when the agent is
+                // killed.
+                if let Err(corral_libvirt::Error::Timeout(_)) = libvirt.abort_migration(domain).await {
+                    return Err(error);
+                }
+                match timeout(ABORT_RETRY_INTERVAL, &mut sending).await {
+                    Ok(Ok(_)) => break Err(error),
+                    Ok(Err(_)) => return Err(error),
+                    Err(_) => {}
+                }
+            },
+        };
         libvirt.confirm_migration(domain, arrived.as_ref().ok()).await?;
         arrived.map(drop)
     }
@@ -121,12 +212,33 @@ impl Transfer {
     ) -> Result<(), Error> {
         let offered: OfferMessage = self.await_message("offer", BEGIN_TIMEOUT).await?;
         let xml = xml::for_destination(&offered.xml, &offered.belongings, own, is_filtered, guest)?;
-        let cookie =
-            libvirt.prepare_migration(&Offer { xml, cookie: Cookie(offered.cookie) }, address).await?;
+        let disks = local(guest.disks.iter().map(|disk| disk.attached));
+        let copied = match (offered.disks, disks.is_empty()) {
+            (Some(_), false) => Some(copied(&disks, disk_relay::free_loopback_address().await?)),
+            (None, true) => None,
+            // The VM would otherwise run on empty disks.
+            _ => {
+                return Err(Error::Migration(
+                    "the two hosts disagree on whether the VM has local disks".into(),
+                ));
+            }
+        };
+        let offer = Offer { xml, cookie: Cookie(offered.cookie) };
+        let cookie = libvirt.prepare_migration(&offer, address, copied.as_ref()).await?;
         self.with_timeout_or_cancel(BEGIN_TIMEOUT, "Ceph", register).await??;
         wiring.connect_nics(&guest.nics).await;
-        let sent =
-            self.exchange("ready", &ReadyMessage { address, cookie: cookie.0 }, "sent", SEND_TIMEOUT).await?;
+        let relay = async {
+            let Some((invitation, copied)) = offered.disks.zip(copied) else { return pending().await };
+            disk_relay::receive(invitation, copied.address, disks.len()).await
+        };
+        let ready = ReadyMessage { address, cookie: cookie.0 };
+        let sent = tokio::select! {
+            sent = self.exchange("ready", &ready, "sent", send_timeout(&disks)) => sent?,
+            error = relay => {
+                self.store.withdraw(self.path("ready"));
+                return Err(error);
+            }
+        };
         let finished = libvirt.finish_migration(&xml::name(self.vm), &Cookie(sent)).await?;
         self.post_final_message(&finished.0).await
     }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
+use super::mirrors::Mirrors;
 use super::types::{RunningGuest, Work};
 use crate::error::Error;
 use crate::saved::Saved;
@@ -55,12 +56,22 @@ impl SavedTransfers {
 /// The live migration tasks of a host. They keep running after the agent that spawned them stops, because
 /// each task must still either resume its VM or record that the VM has moved.
 #[derive(Clone, Debug, Default)]
-pub struct TransferTasks(watch::Sender<()>);
+pub struct TransferTasks {
+    running: watch::Sender<()>,
+    mirrors: Arc<Mutex<Option<Mirrors>>>,
+}
 
 impl TransferTasks {
     /// Waits until all tasks have finished.
     pub async fn ended(&self) {
-        self.0.closed().await;
+        self.running.closed().await;
+    }
+
+    /// Returns the mirrors of the previous agent in this process, or loads them from `directory`.
+    pub(super) fn mirrors(&self, directory: &Path) -> Result<Mirrors, Error> {
+        let mut kept = self.mirrors.lock();
+        let mirrors = kept.clone().map_or_else(|| Mirrors::open(directory), Ok)?;
+        Ok(kept.insert(mirrors).clone())
     }
 }
 
@@ -113,7 +124,7 @@ impl Transfers {
         let (wanted, is_wanted) = watch::channel(());
         self.active.insert(half.vm, ActiveTransfer { to: half.to, cancellation: Some(wanted) });
         let (work, end) = (work(is_wanted), self.end.clone());
-        let (remembered, counted) = (Arc::clone(&self.saved), self.tasks.0.subscribe());
+        let (remembered, counted) = (Arc::clone(&self.saved), self.tasks.running.subscribe());
         tokio::spawn(async move {
             let ended =
                 FinishedTransfer { side: half, failure: work.await.err().map(|error| error.to_string()) };

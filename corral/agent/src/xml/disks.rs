@@ -195,6 +195,39 @@ pub(crate) fn attached_disk(description: &str, vm: VmId, id: DiskId) -> Result<O
     Ok(all(&parse(description)?).find(is_it).map(Element::to_string))
 }
 
+/// Returns the XML of the destination of a disk copy.
+pub(crate) fn copy_destination(disk: &GuestDisk) -> String {
+    storage(&disk.backend).to_string()
+}
+
+/// The state of QEMU's copy of a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CopyState {
+    /// The disk is not being copied.
+    Absent,
+    /// The copy is incomplete, or is being ended.
+    Busy,
+    /// The copy is complete, and receives all new writes.
+    Ready,
+}
+
+/// Returns the disk with this device number in a domain's XML, and the state of its copy.
+pub(crate) fn copy_state(
+    description: &str,
+    vm: VmId,
+    device: u8,
+) -> Result<Option<(DiskId, CopyState)>, Error> {
+    Ok(all(&parse(description)?).find_map(|element| {
+        let disk = DomainDisk::read(element, vm).filter(|disk| disk.device == device)?;
+        let state = match element.find("mirror").next() {
+            None => CopyState::Absent,
+            Some(mirror) if mirror.attribute("ready") == Some("yes") => CopyState::Ready,
+            Some(_) => CopyState::Busy,
+        };
+        Some((disk.id, state))
+    }))
+}
+
 /// Points the disks of a migrating domain at `disks`, which are the same volumes as the destination host reaches
 /// them. The devices that the guest sees stay the same.
 pub(super) fn replace_sources(domain: &mut Element, vm: VmId, disks: &[GuestDisk]) -> Result<(), Error> {

@@ -1,0 +1,207 @@
+//! The libvirt calls of each phase of a mirror. [`corral_planner::mirror`] decides when they run.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use corral_libvirt::{Connection, Domain, Refusal};
+use corral_model::{SavedMirror, VmId, ZoneId};
+use corral_planner::mirror::DiskInUse;
+use tokio::time::{sleep, timeout};
+
+use super::durability::FlushHandle;
+use crate::connection::LibvirtOptions;
+use crate::disk_fence::DiskFence;
+use crate::error::Error;
+use crate::guest::{GuestDisk, Purpose};
+use crate::live_disks::define_secrets;
+use crate::xml::{self, CopyState};
+
+/// How often the progress of a copy is read.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a copy may make no progress. The guest's writes wait for the new disk in the meantime.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long pausing the guest and flushing the new disk may take.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The means with which a host mirrors the disks of VMs that run under QEMU.
+#[derive(Clone, Debug)]
+pub(super) struct MirrorDriver {
+    pub(super) options: LibvirtOptions,
+    pub(super) zone: ZoneId,
+    pub(super) fence: Arc<dyn DiskFence>,
+}
+
+/// A libvirt connection for one phase of one mirror.
+pub(super) struct MirrorStep<'a> {
+    driver: &'a MirrorDriver,
+    libvirt: Connection,
+    vm: VmId,
+    saved: &'a SavedMirror,
+    domain: Domain,
+    device: String,
+}
+
+impl MirrorDriver {
+    /// Connects to libvirt. Fails unless the mirror's VM instance is running.
+    pub(super) async fn connect<'a>(
+        &'a self,
+        vm: VmId,
+        saved: &'a SavedMirror,
+    ) -> Result<MirrorStep<'a>, Error> {
+        let step = MirrorStep {
+            driver: self,
+            libvirt: self.options.connect().await?,
+            vm,
+            saved,
+            domain: xml::domain_of(vm),
+            device: xml::disk_target(saved.mirror.to.device),
+        };
+        step.state().await?;
+        Ok(step)
+    }
+}
+
+impl MirrorStep<'_> {
+    /// Copies the disk to `target` until the two are identical. Returns `None` if the guest already uses `target`.
+    pub(super) async fn copy(
+        &self,
+        target: &GuestDisk,
+        mut progress: impl FnMut(u8),
+    ) -> Result<Option<FlushHandle>, Error> {
+        // The copy of a killed agent cannot be continued, because its flush handle is gone.
+        if self.cancel().await? == DiskInUse::New {
+            return Ok(None);
+        }
+        let handle = timeout(STALL_TIMEOUT, self.begin(target)).await.map_err(|_| stalled())??;
+        let (mut copied, mut since) = (0, Instant::now());
+        loop {
+            match self.state().await? {
+                (_, CopyState::Ready) => return Ok(Some(handle)),
+                (_, CopyState::Absent) => return Err(failed()),
+                (_, CopyState::Busy) => {}
+            }
+            let job = self.libvirt.block_job(&self.domain, &self.device).await?;
+            if let Some(job) = job.filter(|job| job.done != copied) {
+                (copied, since) = (job.done, Instant::now());
+                progress(percent(job.done, job.total));
+            }
+            if since.elapsed() > STALL_TIMEOUT {
+                return Err(stalled());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn begin(&self, target: &GuestDisk) -> Result<FlushHandle, Error> {
+        let handle = FlushHandle::open(&target.backend).await;
+        let handle = handle
+            .map_err(|error| Error::Storage(format!("cannot open the new disk for the copy: {error}")))?;
+        let fence = &self.driver.fence;
+        let claim = if target.is_on_ceph() { Some(fence.claim(target, Purpose::Open).await?) } else { None };
+        define_secrets(&self.libvirt, std::slice::from_ref(target)).await?;
+        self.libvirt
+            .begin_block_copy(&self.domain, &self.device, &xml::copy_destination(target), false)
+            .await?;
+        // The guest may keep running, because nothing reads the new disk before the volume is switched to it.
+        if let Some(claim) = claim {
+            fence.register(target, &claim).await?;
+            fence.settle(target, &claim).await?;
+        }
+        Ok(handle)
+    }
+
+    /// Pauses the guest, and checks that the new disk durably holds all of its writes.
+    pub(super) async fn pause(&self, handle: Option<FlushHandle>) -> Result<DiskInUse, Error> {
+        let handle = handle
+            .ok_or_else(|| Error::Storage("Corral was restarted on the VM's host during the move".into()))?;
+        let pause = async {
+            self.libvirt.suspend(&self.domain).await?;
+            let flushed = handle.flush().await;
+            flushed.map_err(|error| Error::Storage(format!("cannot flush the copy of the disk: {error}")))?;
+            match self.state().await? {
+                (in_use, CopyState::Ready) => Ok(in_use),
+                _ => Err(failed()),
+            }
+        };
+        timeout(PAUSE_TIMEOUT, pause).await.map_err(|_| stalled())?
+    }
+
+    /// Makes the paused guest use the new disk if that is still possible, and ends the copy in any case.
+    pub(super) async fn pivot(&self) -> Result<DiskInUse, Error> {
+        let is_paused = self.libvirt.pause_reason(&self.domain).await?.is_some();
+        if is_paused && self.state().await?.1 == CopyState::Ready {
+            ignore_refusal(self.libvirt.pivot_block_job(&self.domain, &self.device).await)?;
+        }
+        match self.state().await? {
+            (in_use, CopyState::Absent) => Ok(in_use),
+            _ => self.cancel().await,
+        }
+    }
+
+    /// Ends the disk's copy, if there is one.
+    pub(super) async fn cancel(&self) -> Result<DiskInUse, Error> {
+        // libvirt serializes changes to a domain, so this call also waits for an abandoned call to finish.
+        ignore_refusal(self.libvirt.cancel_block_job(&self.domain, &self.device).await)?;
+        match self.state().await? {
+            (in_use, CopyState::Absent) => Ok(in_use),
+            _ => Err(Error::Storage("libvirt has not ended an earlier copy of the disk".into())),
+        }
+    }
+
+    pub(super) async fn resume(&self) -> Result<DiskInUse, Error> {
+        let (in_use, _) = self.state().await?;
+        match self.libvirt.resume(&self.domain).await {
+            // libvirt refuses if the guest is already running.
+            Err(error) if !error.is(Refusal::INVALID_OPERATION) => Err(error.into()),
+            _ => Ok(in_use),
+        }
+    }
+
+    /// Reads the disk in use and the state of its copy from the domain's XML.
+    async fn state(&self) -> Result<(DiskInUse, CopyState), Error> {
+        let stopped = || Error::Storage("the VM stopped during the move".into());
+        let description = match self.libvirt.describe(&self.domain).await {
+            Err(error) if error.is(Refusal::NO_DOMAIN) => return Err(stopped()),
+            description => description?,
+        };
+        if xml::epoch(&description, self.driver.zone) != Some(self.saved.instance) {
+            return Err(stopped());
+        }
+        let mirror = &self.saved.mirror;
+        match xml::copy_state(&description, self.vm, mirror.to.device)? {
+            Some((disk, state)) if disk == mirror.from.disk.id => Ok((DiskInUse::Old, state)),
+            Some((disk, state)) if disk == mirror.to.disk.id => Ok((DiskInUse::New, state)),
+            _ => Err(Error::Storage("the VM does not have the volume's disk open".into())),
+        }
+    }
+}
+
+/// Ignores libvirt's refusal to end a copy, because only the domain's XML shows the outcome. A refusal that is
+/// caused by another unfinished call is kept, since that call may still change the XML.
+fn ignore_refusal(result: Result<(), corral_libvirt::Error>) -> Result<(), Error> {
+    match result {
+        Err(corral_libvirt::Error::Refused(refusal)) if refusal.code != Refusal::OPERATION_TIMEOUT => Ok(()),
+        result => Ok(result?),
+    }
+}
+
+/// Returns `done` as a share of `total`, from 0 to 100.
+pub(super) fn percent(done: u64, total: u64) -> u8 {
+    (u128::from(done) * 100).checked_div(total.into()).map_or(0, |share| share.min(100) as u8)
+}
+
+fn failed() -> Error {
+    Error::Storage(
+        "QEMU could not copy the disk. Check that the destination has free space and is reachable, and that the old \
+         disk is readable"
+            .into(),
+    )
+}
+
+fn stalled() -> Error {
+    Error::Storage(
+        "the copy of the disk made no progress for a minute. Check the old and the new storage".into(),
+    )
+}

@@ -1,0 +1,199 @@
+//! Tracks a host's mirrors, which move the disks of running VMs, and runs their phases in the background.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corral_model::{MirrorPhase, SavedMirror, VmId};
+use corral_planner::mirror::{DiskInUse, ObservedMirror, next_phase};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
+
+use super::durability::FlushHandle;
+use super::mirror_steps::MirrorDriver;
+use crate::error::Error;
+use crate::guest::GuestDisk;
+use crate::saved::Saved;
+
+/// The delay before the failed work of a phase is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The minimum interval between two changes of the reported progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The duration of the copy of a simulated disk.
+const SIMULATED_COPY: Duration = Duration::from_millis(500);
+
+/// The state of a mirror that is lost when the process exits.
+#[derive(Debug, Default)]
+struct Volatile {
+    work: Option<AbortHandle>,
+    percent: u8,
+    handle: Option<FlushHandle>,
+}
+
+#[derive(Debug)]
+struct State {
+    saved: Saved<BTreeMap<VmId, SavedMirror>>,
+    volatile: BTreeMap<VmId, Volatile>,
+}
+
+/// The mirrors of a host. They outlive an agent, so that a lost connection to the ensemble restarts no copy.
+#[derive(Clone, Debug)]
+pub(super) struct Mirrors {
+    state: Arc<Mutex<State>>,
+    changed: Arc<Notify>,
+}
+
+impl Mirrors {
+    pub(super) fn open(directory: &Path) -> Result<Self, Error> {
+        let state = State { saved: Saved::open(directory.join("mirrors.json"))?, volatile: BTreeMap::new() };
+        Ok(Self { state: Arc::new(Mutex::new(state)), changed: Arc::default() })
+    }
+
+    pub(super) fn observe(&self) -> BTreeMap<VmId, ObservedMirror> {
+        let state = self.state.lock();
+        let observe = |(&vm, saved): (&VmId, &SavedMirror)| {
+            let volatile = state.volatile.get(&vm);
+            let is_working = volatile.is_some_and(|it| it.work.is_some());
+            (
+                vm,
+                ObservedMirror {
+                    saved: saved.clone(),
+                    is_working,
+                    percent: volatile.map_or(0, |it| it.percent),
+                },
+            )
+        };
+        state.saved.iter().map(observe).collect()
+    }
+
+    /// Waits until the phase or progress of a mirror has changed. This method is cancel safe.
+    pub(super) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Cancels the work in progress, and replaces or deletes the VM's record.
+    pub(super) fn save(&self, vm: VmId, saved: Option<SavedMirror>) -> Result<(), Error> {
+        let mut state = self.state.lock();
+        let needs_handle = saved.as_ref().is_some_and(|saved| saved.phase == MirrorPhase::Pausing);
+        state.saved.change(|all| {
+            all.remove(&vm);
+            all.extend(saved.map(|saved| (vm, saved)));
+        })?;
+        let Volatile { work, handle, .. } = state.volatile.remove(&vm).unwrap_or_default();
+        work.inspect(AbortHandle::abort);
+        state.volatile.extend(needs_handle.then_some((vm, Volatile { handle, ..Volatile::default() })));
+        Ok(())
+    }
+
+    /// Starts the work of the phase in `saved`, unless the mirror has left that phase. `driver` is `None` for a
+    /// simulated VM. Only the copy needs `target`.
+    pub(super) fn work(
+        &self,
+        vm: VmId,
+        saved: SavedMirror,
+        driver: Option<MirrorDriver>,
+        target: Result<GuestDisk, String>,
+    ) {
+        let mut state = self.state.lock();
+        if state.saved.get(&vm) != Some(&saved) {
+            return;
+        }
+        let this = self.clone();
+        let work = async move {
+            loop {
+                let result = match &driver {
+                    Some(driver) => {
+                        this.run(driver, vm, &saved, &target).await.map_err(|error| error.to_string())
+                    }
+                    None => Ok(simulate(&saved.phase).await),
+                };
+                if let Err(error) = &result {
+                    tracing::warn!(%vm, phase = ?saved.phase, error, "a step of a disk move failed");
+                }
+                if let Some(phase) = next_phase(&saved.phase, result) {
+                    return this.advance(vm, &saved, phase).await;
+                }
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        state.volatile.entry(vm).or_default().work.get_or_insert_with(|| tokio::spawn(work).abort_handle());
+    }
+
+    async fn run(
+        &self,
+        driver: &MirrorDriver,
+        vm: VmId,
+        saved: &SavedMirror,
+        target: &Result<GuestDisk, String>,
+    ) -> Result<DiskInUse, Error> {
+        let step = driver.connect(vm, saved).await?;
+        match saved.phase {
+            MirrorPhase::Copying => {
+                let target = target.as_ref().map_err(|error| Error::Storage(error.clone()))?;
+                let mut reported = Instant::now();
+                let progress = |percent| {
+                    if reported.elapsed() >= PROGRESS_INTERVAL {
+                        reported = Instant::now();
+                        self.state.lock().volatile.entry(vm).and_modify(|it| it.percent = percent);
+                        self.changed.notify_one();
+                    }
+                };
+                let handle = step.copy(target, progress).await?;
+                let in_use = if handle.is_some() { DiskInUse::Old } else { DiskInUse::New };
+                self.state.lock().volatile.entry(vm).and_modify(|it| it.handle = handle);
+                Ok(in_use)
+            }
+            MirrorPhase::Pausing => {
+                let handle = self.state.lock().volatile.get_mut(&vm).and_then(|it| it.handle.take());
+                step.pause(handle).await
+            }
+            MirrorPhase::Pivoting => step.pivot().await,
+            MirrorPhase::Resuming => step.resume().await,
+            MirrorPhase::Aborting { is_paused, .. } => {
+                let in_use = step.cancel().await?;
+                if is_paused { step.resume().await } else { Ok(in_use) }
+            }
+            MirrorPhase::Ready | MirrorPhase::Pivoted | MirrorPhase::Resumed | MirrorPhase::Failed(_) => {
+                Err(Error::Storage("this phase of a disk move has no work".into()))
+            }
+        }
+    }
+
+    /// Saves the phase that follows `before`, unless the agent has changed the record in the meantime.
+    async fn advance(&self, vm: VmId, before: &SavedMirror, phase: MirrorPhase) {
+        let after = SavedMirror { phase, ..before.clone() };
+        while let Err(error) = self.replace(vm, before, &after) {
+            tracing::warn!(%vm, %error, "failed to save the phase of a disk move");
+            sleep(RETRY_DELAY).await;
+        }
+        self.changed.notify_one();
+    }
+
+    fn replace(&self, vm: VmId, before: &SavedMirror, after: &SavedMirror) -> Result<(), Error> {
+        let mut state = self.state.lock();
+        if state.saved.get(&vm) == Some(before) {
+            state.saved.change(|all| all.extend([(vm, after.clone())]))?;
+            let handle = state.volatile.remove(&vm).and_then(|it| it.handle);
+            if after.phase == MirrorPhase::Ready {
+                state.volatile.insert(vm, Volatile { handle, ..Volatile::default() });
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn simulate(phase: &MirrorPhase) -> DiskInUse {
+    if *phase == MirrorPhase::Copying {
+        sleep(SIMULATED_COPY).await;
+    }
+    if matches!(phase, MirrorPhase::Pivoting | MirrorPhase::Resuming) {
+        DiskInUse::New
+    } else {
+        DiskInUse::Old
+    }
+}
