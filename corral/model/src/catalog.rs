@@ -65,7 +65,7 @@ impl Cloud {
     pub const PATH: &str = "/cloud";
 
     /// The latest version of the storage format that this build reads and writes. Version 3 adds networks
-    /// that span hosts, and encryption.
+    /// that span hosts, encryption, data volumes, snapshots and Ceph pools.
     ///
     /// Two kinds of change need no new version: a new directory, which earlier builds ignore, and a new
     /// optional field that can safely be lost. (The release at commit `e200f0f` drops unknown fields when it
@@ -79,6 +79,11 @@ impl Cloud {
     /// Returns the lowest version of the storage format that supports these network settings.
     pub const fn layout_for(networking: &ZoneNetworking) -> u32 {
         if networking.overlay || networking.encrypted { 3 } else { Self::OLDEST_LAYOUT }
+    }
+
+    /// Returns whether the format version allows data volumes, snapshots and Ceph pools.
+    pub const fn has_volumes(&self) -> bool {
+        self.layout >= 3
     }
 
     /// Returns whether this build can open the cloud.

@@ -46,6 +46,9 @@ pub struct JobWork {
     /// The disk that the job is detaching, with the epoch of the VM instance that had it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detaching: Option<(AttachedDisk, Epoch)>,
+    /// Whether the job has begun to fence that instance, which then cannot get the disk back.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub is_fencing: bool,
     /// The error with which the job fails once it has undone its changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,

@@ -2,14 +2,23 @@
 //!
 //! Capacity is reserved by writing it into the desired state of a host or storage pool. The ledger holds
 //! these records as they will be after the changes planned so far, so two planners cannot hand out the same
-//! memory or disk space.
+//! memory or disk space. The space of everything other than a local root disk comes from [`StorageUsage`].
 
 use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
 
 use corral_model::{
     DiskId, Facts, HostId, HostPlan, Placement, PoolId, PoolPlan, Resources, Versioned, VolumeLocation,
     VolumePlan, World,
 };
+
+use crate::health;
+use crate::usage::{StorageUsage, storage_capacity_mib};
+
+/// The maximum number of disks and snapshots on a storage host. Its desired state and its status report are one
+/// znode each, and a znode is limited to 1 MB.
+pub(crate) const VOLUMES_MAX: usize = 1500;
 
 /// The memory that a host keeps for itself, in MiB.
 pub(crate) const MEMORY_RESERVE_MIB: u64 = 256;
@@ -29,15 +38,21 @@ pub(crate) struct Ledger<'a> {
     world: &'a World,
     pub(crate) hosts: BTreeMap<HostId, PlannedHost>,
     pub(crate) pools: BTreeMap<PoolId, PlannedPool>,
+    /// The allocated space, including the reservations of this round. Space that is freed in a round becomes
+    /// available in the next one.
+    pub(crate) usage: StorageUsage,
 }
 
 impl<'a> Ledger<'a> {
     pub(crate) fn new(world: &'a World) -> Self {
-        let hosts =
-            world.hosts.iter().filter_map(|(&id, host)| Some((id, PlannedHost::new(host.plan.clone()?))));
+        let usage = StorageUsage::of(world);
+        let hosts = world.hosts.iter().filter_map(|(&id, host)| {
+            let stored_mib = usage.stored_mib(VolumeLocation::Host(id));
+            Some((id, PlannedHost { stored_mib, ..PlannedHost::new(host.plan.clone()?) }))
+        });
         let pools =
-            world.pools.iter().filter_map(|(&id, pool)| Some((id, PlannedPool::new(pool.plan.clone()?))));
-        Self { world, hosts: hosts.collect(), pools: pools.collect() }
+            world.pools.iter().filter_map(|(&id, pool)| Some((id, PlannedPool { plan: pool.plan.clone()? })));
+        Self { world, hosts: hosts.collect(), pools: pools.collect(), usage }
     }
 
     pub(crate) fn host_plan(&self, host: HostId) -> Option<&HostPlan> {
@@ -48,18 +63,62 @@ impl<'a> Ledger<'a> {
         self.pools.get(&pool)?.plan.volumes.get(&volume).copied()
     }
 
-    /// Returns the unreserved disk space of a host or pool in MiB, if its records are known.
-    pub(crate) fn free_disk_mib(&self, location: VolumeLocation) -> Option<u64> {
-        let (total, granted) = match location {
-            VolumeLocation::Pool(pool) => {
-                (self.world.pools.spec(pool)?.disk_mib, self.pools.get(&pool)?.granted_mib)
+    /// Returns the allocated disk space of a host or pool in MiB.
+    pub(crate) fn allocated_mib(&self, location: VolumeLocation) -> u64 {
+        match location {
+            VolumeLocation::Pool(_) => self.usage.stored_mib(location),
+            VolumeLocation::Host(host) => {
+                self.hosts.get(&host).map_or(0, |planned| planned.granted().disk_mib)
             }
-            VolumeLocation::Host(host) => (
-                self.world.hosts.get(&host)?.facts.as_ref()?.disk_mib,
-                self.hosts.get(&host)?.granted.disk_mib,
-            ),
+        }
+    }
+
+    /// Returns the unreserved disk space of a host or pool in MiB, if its capacity is known.
+    pub(crate) fn free_disk_mib(&self, location: VolumeLocation) -> Option<u64> {
+        Some(storage_capacity_mib(self.world, location)?.saturating_sub(self.allocated_mib(location)))
+    }
+
+    /// Fails with an explanation if a host or pool has less than `mib` of unreserved space.
+    pub(crate) fn check_room(&self, location: VolumeLocation, mib: u64) -> Result<(), String> {
+        match self.free_disk_mib(location) {
+            Some(free_mib) if mib > free_mib => Err(format!(
+                "the operation needs {mib} MiB, but {} has only {free_mib} MiB left; delete volumes or snapshots there, or add capacity",
+                health::describe(self.world, location)
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails with an explanation if a host or pool gets no new disks.
+    pub(crate) fn check_accepts_disks(&self, location: VolumeLocation) -> Result<(), String> {
+        let settings =
+            location.pool().and_then(|pool| self.world.pools.spec(pool)).map(|pool| &pool.settings);
+        let problem = match settings {
+            _ if !health::exists(self.world, location) => "does not exist".into(),
+            Some(settings) if settings.maintenance => "is in maintenance".into(),
+            Some(settings) if settings.is_disabled => "is disabled".into(),
+            _ if location.pool().is_some_and(|pool| self.is_crowded(pool)) => {
+                format!("has reached the limit of {VOLUMES_MAX} volumes")
+            }
+            _ => return Ok(()),
         };
-        Some(total.saturating_sub(granted))
+        Err(format!("{} {problem}, so it gets no new disks", health::describe(self.world, location)))
+    }
+
+    /// Returns whether a storage host has reached [`VOLUMES_MAX`].
+    pub(crate) fn is_crowded(&self, pool: PoolId) -> bool {
+        self.pools.contains_key(&pool) && self.usage.items(VolumeLocation::Pool(pool)) >= VOLUMES_MAX
+    }
+
+    /// Counts `mib` as allocated for the rest of this round. The caller must write a record that keeps the space
+    /// allocated afterwards.
+    pub(crate) fn reserve(&mut self, location: VolumeLocation, mib: u64) {
+        self.usage.add(location, mib);
+        if let VolumeLocation::Host(host) = location {
+            self.hosts
+                .entry(host)
+                .and_modify(|planned| planned.stored_mib = planned.stored_mib.saturating_add(mib));
+        }
     }
 }
 
@@ -70,16 +129,18 @@ pub(crate) struct PlannedHost {
     /// The total resources allocated to the VMs in `plan`. The total is cached because each VM placement
     /// needs it for every host.
     granted: Resources,
+    /// The space of everything on the host other than the root disks in `plan`, in MiB.
+    stored_mib: u64,
 }
 
 impl PlannedHost {
     pub(crate) fn new(plan: Versioned<HostPlan>) -> Self {
         let granted = plan.granted();
-        Self { plan, granted }
+        Self { plan, granted, stored_mib: 0 }
     }
 
     pub(crate) const fn granted(&self) -> Resources {
-        self.granted
+        Resources { disk_mib: self.granted.disk_mib.saturating_add(self.stored_mib), ..self.granted }
     }
 
     /// Applies `change` to the host's desired state, and returns whether that modified it.
@@ -102,19 +163,9 @@ impl PlannedHost {
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedPool {
     pub(crate) plan: Versioned<PoolPlan>,
-    /// The sum of the virtual sizes of the volumes in `plan`.
-    granted_mib: u64,
 }
 
 impl PlannedPool {
-    pub(crate) fn new(plan: Versioned<PoolPlan>) -> Self {
-        Self { granted_mib: plan.granted_mib(), plan }
-    }
-
-    pub(crate) const fn granted_mib(&self) -> u64 {
-        self.granted_mib
-    }
-
     /// Sets a volume's desired state in this pool, or removes the volume if `volume` is `None`. Returns
     /// whether that modified the pool's desired state.
     pub(crate) fn set(&mut self, id: DiskId, volume: Option<VolumePlan>) -> bool {
@@ -122,8 +173,6 @@ impl PlannedPool {
             Some(volume) => self.plan.record.volumes.insert(id, volume),
             None => self.plan.record.volumes.remove(&id),
         };
-        let size = |volume: Option<VolumePlan>| volume.map_or(0, |volume| volume.disk_mib);
-        self.granted_mib = self.granted_mib + size(volume) - size(before);
         before != volume
     }
 }

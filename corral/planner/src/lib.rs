@@ -6,7 +6,7 @@
 //! - [`register::Procedure`] orders the steps that give a Ceph disk one writer.
 //! - [`mirror::decide`] takes a running VM through the phases of a disk move on its host.
 //! - [`fence::Fence`] decides which addresses an agent accepts from which hosts.
-//! - [`settings::change`] checks a change to the network settings.
+//! - [`settings::change`] checks a change to the network settings, and [`settings::enable_volumes`] the switch to volumes.
 //!
 //! The same input always gives the same output, and no state is kept between calls. Any process can therefore make the next
 //! call, and a lost result is simply computed again. This crate has no I/O, reads no clock and uses no randomness.
@@ -18,6 +18,7 @@ mod address_book;
 pub mod controller;
 pub mod encryption;
 pub mod fence;
+mod health;
 pub mod host;
 mod ledger;
 pub mod mirror;
@@ -25,6 +26,8 @@ pub mod pool;
 pub mod register;
 mod schedule;
 pub mod settings;
+mod usage;
 
 pub use ledger::capacity;
 pub use schedule::{Refusals, overhead_mib};
+pub use usage::{StorageUsage, storage_capacity_mib};

@@ -6,12 +6,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Affinity, DesiredState, Facts, HostEntry, HostId, Hypervisor, Placement, PoolId, Resources, Size,
-    Strategy, TargetState, Versioned, Vm, VmId, World,
+    Affinity, DesiredState, Facts, HostEntry, HostId, Hypervisor, Placement, PoolId, PoolProbe, Resources,
+    Size, StorageNeeds, Strategy, TargetState, Versioned, Vm, VmId, VolumeLocation, World,
 };
 
-use crate::ledger::{PlannedHost, PlannedPool, capacity};
+use crate::health::{self, PoolState};
+use crate::ledger::{Ledger, PlannedHost, VOLUMES_MAX, capacity};
 use crate::settings::overlay_problem;
+use crate::usage::storage_capacity_mib;
 
 /// The placement cost added to a host that violates a non-strict affinity group, or on which the VM's last
 /// start failed. The unit is thousandths of the host's capacity.
@@ -20,10 +22,6 @@ const SOFT_PENALTY: u64 = 100;
 /// The placement penalty for a host that has room for a VM, but not for the other VMs that must move with it
 /// because they share an affinity group. This penalty exceeds all other placement costs.
 const LAST_RESORT: u64 = 1_000_000;
-
-/// The maximum number of volumes in a storage pool. The pool's desired state and its status report are one
-/// znode each, and a znode is limited to 1 MB.
-const VOLUMES_MAX: usize = 1500;
 
 /// Returns the memory that a hypervisor needs for each VM in addition to the VM's own, in MiB.
 pub const fn overhead_mib(hypervisor: Hypervisor) -> u64 {
@@ -42,6 +40,10 @@ enum Refusal {
     Maintenance,
     NotRequested,
     Network,
+    Volumes,
+    Uefi,
+    Ceph,
+    CephDown,
     Labels,
     Groups,
     Cpu,
@@ -58,6 +60,10 @@ impl Refusal {
             Self::Maintenance => ("is in maintenance", "are in maintenance"),
             Self::NotRequested => ("is not the requested host", "are not the requested host"),
             Self::Network => ("lacks overlay network support", "lack overlay network support"),
+            Self::Volumes => ("runs an earlier version of Corral", "run an earlier version of Corral"),
+            Self::Uefi => ("lacks UEFI firmware", "lack UEFI firmware"),
+            Self::Ceph => ("lacks Ceph support", "lack Ceph support"),
+            Self::CephDown => ("cannot reach the Ceph pool", "cannot reach the Ceph pool"),
             Self::Labels => ("lacks the required labels", "lack the required labels"),
             Self::Groups => ("is ruled out by affinity groups", "are ruled out by affinity groups"),
             Self::Cpu => ("has too little free CPU", "have too little free CPU"),
@@ -102,20 +108,34 @@ pub(crate) struct HostSearch<'a> {
     pub(crate) avoid: Option<HostId>,
     /// The source host, if the VM is being migrated.
     pub(crate) migration_source: Option<HostId>,
+    /// The pool of a root disk that the VM's record does not name yet.
+    pub(crate) new_pool: Option<PoolId>,
+    /// The space that the VM needs on the host besides its root disk, in MiB.
+    pub(crate) local_mib: u64,
 }
 
-/// The settings of the zone that affect placement.
-#[derive(Clone, Copy, Default)]
+/// The settings of the zone and the disks of the VM that affect placement.
 struct Policy {
     placement: Placement,
     has_overlay: bool,
+    /// Whether the host must support more than a VM's original root disk.
+    has_volumes: bool,
+    /// The Ceph pools that hold the VM's disks.
+    ceph: BTreeSet<PoolId>,
 }
 
 impl Policy {
-    fn of(world: &World) -> Self {
-        let zone = world.zone().map(|(_, zone)| zone);
-        zone.map(|zone| Self { placement: zone.placement, has_overlay: zone.networking.overlay })
-            .unwrap_or_default()
+    fn of(world: &World, search: &HostSearch<'_>) -> Self {
+        let (zone, allocation) = (world.zone().map(|(_, zone)| zone), world.vms.status(search.id));
+        let pools = allocation.into_iter().flat_map(|allocation| allocation.pools()).chain(search.new_pool);
+        let ceph: BTreeSet<_> = pools.filter(|&pool| world.is_ceph(pool)).collect();
+        Self {
+            placement: zone.map(|zone| zone.placement).unwrap_or_default(),
+            has_overlay: zone.is_some_and(|zone| zone.networking.overlay),
+            has_volumes: !ceph.is_empty()
+                || allocation.is_some_and(|allocation| !allocation.disks.is_empty()),
+            ceph,
+        }
     }
 }
 
@@ -147,7 +167,7 @@ impl HostSearch<'_> {
         world: &World,
         hosts: &BTreeMap<HostId, PlannedHost>,
     ) -> Result<HostId, Refusals> {
-        let policy = Policy::of(world);
+        let policy = Policy::of(world, &self);
         let neighbours = self.neighbours(world, hosts);
         let mut refusals = Refusals::default();
         let mut best = None;
@@ -156,7 +176,7 @@ impl HostSearch<'_> {
         let mut plans = hosts.iter().peekable();
         for (&id, host) in &world.hosts {
             let planned = plans.next_if(|(of, _)| **of == id).map(|(_, planned)| planned);
-            match self.cost(id, host, planned, policy, &neighbours) {
+            match self.cost(id, host, planned, &policy, &neighbours) {
                 Ok(cost) if best.is_none_or(|(least, _)| cost < least) => best = Some((cost, id)),
                 Ok(_) => {}
                 Err(reason) => *refusals.0.entry(reason).or_default() += 1,
@@ -167,9 +187,9 @@ impl HostSearch<'_> {
 
     /// Returns all hosts that can accept the VM.
     pub(crate) fn all(self, world: &World, hosts: &BTreeMap<HostId, PlannedHost>) -> BTreeSet<HostId> {
-        let policy = Policy::of(world);
+        let policy = Policy::of(world, &self);
         let neighbours = self.neighbours(world, hosts);
-        let fits = |id: &HostId, host| self.cost(*id, host, hosts.get(id), policy, &neighbours).is_ok();
+        let fits = |id: &HostId, host| self.cost(*id, host, hosts.get(id), &policy, &neighbours).is_ok();
         world.hosts.iter().filter(|(id, host)| fits(id, *host)).map(|(&id, _)| id).collect()
     }
 
@@ -215,7 +235,7 @@ impl HostSearch<'_> {
         id: HostId,
         host: &HostEntry,
         planned: Option<&PlannedHost>,
-        Policy { placement, has_overlay }: Policy,
+        policy: &Policy,
         neighbours: &[Neighbours],
     ) -> Result<u64, Refusal> {
         if self.migration_source == Some(id) {
@@ -232,10 +252,14 @@ impl HostSearch<'_> {
         if self.only.is_some_and(|only| only != id) {
             return Err(Refusal::NotRequested);
         }
-        if has_overlay && overlay_problem(facts).is_some() {
+        let placement = policy.placement;
+        if policy.has_overlay && overlay_problem(facts).is_some() {
             return Err(Refusal::Network);
         }
-        if !self.vm.labels.is_subset(&admitted.labels) {
+        self.check_storage(host, facts, policy)?;
+        let lacks_tags =
+            self.vm.storage.is_local && !self.has_pool && !self.vm.storage.tags.is_subset(&admitted.labels);
+        if !self.vm.labels.is_subset(&admitted.labels) || lacks_tags {
             return Err(Refusal::Labels);
         }
         if neighbours.iter().any(|group| group.is_strict && !group.allow(id)) {
@@ -255,6 +279,20 @@ impl HostSearch<'_> {
         Ok(cost + disliked * SOFT_PENALTY + u64::from(is_too_small) * LAST_RESORT)
     }
 
+    fn check_storage(&self, host: &HostEntry, facts: &Facts, policy: &Policy) -> Result<(), Refusal> {
+        let Some(storage) = &facts.storage else {
+            return if policy.has_volumes || self.vm.uefi { Err(Refusal::Volumes) } else { Ok(()) };
+        };
+        if self.vm.uefi && storage.uefi_problem.is_some() {
+            return Err(Refusal::Uefi);
+        }
+        if !policy.ceph.is_empty() && storage.ceph_problem.is_some() {
+            return Err(Refusal::Ceph);
+        }
+        let is_down = |&pool: &PoolId| matches!(health::probe(host, pool), Some(PoolProbe::Down(_)));
+        if policy.ceph.iter().any(is_down) { Err(Refusal::CephDown) } else { Ok(()) }
+    }
+
     /// Returns the host's utilization if the VM were placed on it: the used fraction of the host's scarcest
     /// resource, in thousandths.
     fn utilization(
@@ -268,13 +306,18 @@ impl HostSearch<'_> {
         let needs = needs(self.vm.size, facts.hypervisor, self.has_pool);
         let (granted, has) = (planned.granted(), capacity(facts, placement));
         let share = |granted: u64, own: u64, needs: u64, has: u64, refusal| {
-            let after = granted - own + needs;
-            if after > has && needs > own { Err(refusal) } else { Ok((after * 1000 / has.max(1)).min(1000)) }
+            let after = (granted - own).saturating_add(needs);
+            if after > has && needs > own {
+                Err(refusal)
+            } else {
+                Ok((after.saturating_mul(1000) / has.max(1)).min(1000))
+            }
         };
         let cpu = share(granted.mhz, own.mhz, needs.mhz, has.mhz, Refusal::Cpu)?;
         let memory =
             share(granted.memory_mib, own.memory_mib, needs.memory_mib, has.memory_mib, Refusal::Memory)?;
-        let disk = share(granted.disk_mib, own.disk_mib, needs.disk_mib, has.disk_mib, Refusal::Disk)?;
+        let disk_mib = needs.disk_mib.saturating_add(self.local_mib);
+        let disk = share(granted.disk_mib, own.disk_mib, disk_mib, has.disk_mib, Refusal::Disk)?;
         Ok(cpu.max(memory).max(disk))
     }
 }
@@ -289,50 +332,116 @@ pub(crate) fn needs(size: Size, hypervisor: Hypervisor, has_pool: bool) -> Resou
     }
 }
 
-/// Chooses the least used storage pool for a new disk. Returns `Ok(None)` if the zone has no pools, so that
-/// disks are local to their hosts.
-pub(crate) fn find_pool(
-    world: &World,
-    plans: &BTreeMap<PoolId, PlannedPool>,
-    disk_mib: u64,
-) -> Result<Option<PoolId>, String> {
-    let (mut silent, mut full, mut crowded, mut best) = (0, 0, 0, None);
-    for (&id, entry) in &world.pools {
-        let (Some(pool), true, Some(planned)) = (&entry.pool, entry.alive, plans.get(&id)) else {
-            silent += 1;
-            continue;
+/// The reason why a pool cannot hold a disk. The variants are in the order in which they are checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum PoolRefusal {
+    NotRequested,
+    Tags,
+    Maintenance,
+    Disabled,
+    Unreachable,
+    Ceph,
+    Full,
+    Crowded,
+}
+
+impl PoolRefusal {
+    fn counted(self, count: u32) -> String {
+        let limit = format!("reached the limit of {VOLUMES_MAX} volumes");
+        let phrases = match self {
+            Self::NotRequested => ("is not the requested pool", "are not the requested pool"),
+            Self::Tags => ("lacks the required storage tags", "lack the required storage tags"),
+            Self::Maintenance => Refusal::Maintenance.description(),
+            Self::Disabled => ("is disabled", "are disabled"),
+            Self::Unreachable => Refusal::Unreachable.description(),
+            Self::Ceph => ("needs Ceph support on the VM's host", "need Ceph support on the VM's host"),
+            Self::Full => Refusal::Disk.description(),
+            Self::Crowded => (limit.as_str(), limit.as_str()),
         };
-        if planned.plan.volumes.len() >= VOLUMES_MAX {
-            crowded += 1;
-            continue;
-        }
-        let after = planned.granted_mib() + disk_mib;
-        if after > pool.disk_mib {
-            full += 1;
-            continue;
-        }
-        let share = after.saturating_mul(1_000_000) / pool.disk_mib.max(1);
-        if best.is_none_or(|(least, _)| share < least) {
-            best = Some((share, id));
-        }
+        counted(count, "pool", phrases)
     }
-    match best {
-        Some((_, id)) => Ok(Some(id)),
-        None if world.pools.is_empty() => Ok(None),
-        None => {
-            let limit = format!("reached the limit of {VOLUMES_MAX} volumes");
-            let reasons: Vec<_> = [
-                (silent, Refusal::Unreachable.description()),
-                (full, Refusal::Disk.description()),
-                (crowded, (limit.as_str(), limit.as_str())),
-            ]
-            .into_iter()
-            .filter(|&(count, _)| count > 0)
-            .map(|(count, phrases)| counted(count, "pool", phrases))
-            .collect();
-            Err(format!("no storage pool can hold the VM's disk: {}", reasons.join(", ")))
+}
+
+/// The parameters for choosing a storage pool for a new disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PoolSearch<'a> {
+    pub(crate) size_mib: u64,
+    pub(crate) needs: &'a StorageNeeds,
+    /// The host that must be able to use the disk, if that is decided.
+    pub(crate) host: Option<HostId>,
+    /// The name of the disk in error messages.
+    pub(crate) subject: &'static str,
+}
+
+impl PoolSearch<'_> {
+    /// Chooses the least used of the suitable pools. Returns `Ok(None)` if the disk must be local to a host, because
+    /// its offering says so or the zone has no pools.
+    pub(crate) fn run(self, world: &World, ledger: &Ledger<'_>) -> Result<Option<PoolId>, String> {
+        let needs_pool = self.needs.pool.is_some() || !self.needs.is_local && !self.needs.tags.is_empty();
+        if !needs_pool && (self.needs.is_local || world.pools.is_empty()) {
+            return Ok(None);
         }
+        let (mut refusals, mut best) = (BTreeMap::new(), None);
+        for &id in world.pools.keys() {
+            match self.cost(world, ledger, id) {
+                Ok(cost) if best.is_none_or(|(least, _)| cost < least) => best = Some((cost, id)),
+                Ok(_) => {}
+                Err(reason) => *refusals.entry(reason).or_default() += 1,
+            }
+        }
+        best.map(|(_, id)| Some(id)).ok_or_else(|| {
+            let reasons: Vec<_> = refusals.into_iter().map(|(reason, count)| reason.counted(count)).collect();
+            let reasons =
+                if reasons.is_empty() { "the zone has no pools".into() } else { reasons.join(", ") };
+            format!("no storage pool can hold {}: {reasons}", self.subject)
+        })
     }
+
+    /// Returns the pool's used share after adding the disk, in millionths. A pool whose health is not known yet comes
+    /// last.
+    fn cost(&self, world: &World, ledger: &Ledger<'_>, id: PoolId) -> Result<u64, PoolRefusal> {
+        let require = |condition: bool, refusal| if condition { Ok(()) } else { Err(refusal) };
+        let (pool, location) =
+            (world.pools.spec(id).ok_or(PoolRefusal::Unreachable)?, VolumeLocation::Pool(id));
+        require(self.needs.pool.is_none_or(|required| required == id), PoolRefusal::NotRequested)?;
+        require(self.needs.tags.is_subset(&pool.settings.tags), PoolRefusal::Tags)?;
+        require(!pool.settings.maintenance, PoolRefusal::Maintenance)?;
+        require(!pool.settings.is_disabled, PoolRefusal::Disabled)?;
+        let state = health::pool_state(world, id);
+        let has_plan = pool.ceph.is_some() || ledger.pools.contains_key(&id);
+        require(has_plan && !matches!(state, PoolState::Down(_)), PoolRefusal::Unreachable)?;
+        let facts = self.host.and_then(|host| world.hosts.get(&host)?.facts.as_ref());
+        require(
+            pool.ceph.is_none() || facts.is_none_or(|it| health::ceph_problem(it).is_none()),
+            PoolRefusal::Ceph,
+        )?;
+        require(!ledger.is_crowded(id), PoolRefusal::Crowded)?;
+        let after = ledger.allocated_mib(location).saturating_add(self.size_mib);
+        let capacity_mib = storage_capacity_mib(world, location).unwrap_or(u64::MAX);
+        require(after <= capacity_mib, PoolRefusal::Full)?;
+        let share = after.saturating_mul(1_000_000) / capacity_mib.max(1);
+        Ok(if state == PoolState::Up { share } else { share.saturating_add(LAST_RESORT + 1) })
+    }
+}
+
+/// Chooses the host with the most free space for a local disk that belongs to no VM yet. The host must have `tags`
+/// among its labels.
+pub(crate) fn find_disk_host(
+    world: &World,
+    ledger: &Ledger<'_>,
+    size_mib: u64,
+    tags: &BTreeSet<String>,
+) -> Result<HostId, String> {
+    let free_mib = |(&id, entry): (&HostId, &HostEntry)| {
+        let host = entry.host.as_ref().filter(|host| entry.alive && !host.maintenance)?;
+        let free_mib = ledger.free_disk_mib(VolumeLocation::Host(id))?;
+        let is_current = entry.facts.as_ref()?.storage.is_some();
+        (is_current && tags.is_subset(&host.labels) && free_mib >= size_mib).then_some((free_mib, id))
+    };
+    let best = world.hosts.iter().filter_map(free_mib).max();
+    best.map(|(_, id)| id).ok_or_else(|| {
+        format!("no available host has {size_mib} MiB of free disk space and the labels that the offering requires")
+    })
 }
 
 #[cfg(test)]

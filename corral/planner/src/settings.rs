@@ -1,4 +1,4 @@
-//! Checks and builds changes to a zone's network settings.
+//! Checks and builds changes to a zone's network and storage settings.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use corral_model::{Cloud, Facts, HostId, PoolId, Transaction, World, Zone, ZoneId, ZoneNetworking, path};
 
 use crate::encryption::{connected, summary};
+use crate::health::EARLIER_VERSION;
 
 /// A new value for one network setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ pub fn change(world: &World, setting: NetworkSetting) -> Result<Transaction, Str
     }
     check_transition(world, before, &after)?;
     if !before.overlay {
-        transaction = check_hosts(world, cloud.zone)?;
+        transaction = check_hosts(world, cloud.zone, overlay_problem, "networks that span hosts")?;
     }
     let layout = Cloud::layout_for(&after);
     if layout > cloud.layout {
@@ -47,12 +48,31 @@ pub fn change(world: &World, setting: NetworkSetting) -> Result<Transaction, Str
     Ok(transaction.set(path::zone(cloud.zone), zone, &Zone { networking: after, ..zone.record.clone() }))
 }
 
+/// Returns the transaction that raises the cloud's format version to one with data volumes, snapshots and Ceph
+/// pools. Committing fails if a host's record was modified after the host was checked.
+///
+/// # Errors
+/// A host may run an earlier version of Corral. The message says which.
+pub fn enable_volumes(world: &World) -> Result<Transaction, String> {
+    let cloud = world.cloud.as_ref().ok_or("the cluster state has not been loaded yet; try again")?;
+    if cloud.has_volumes() {
+        return Ok(Transaction::default().check(path::CLOUD.into(), cloud));
+    }
+    let checked = check_hosts(
+        world,
+        cloud.zone,
+        |facts| facts.storage.is_none().then_some(EARLIER_VERSION),
+        "volumes",
+    )?;
+    Ok(checked.set(path::CLOUD.into(), cloud, &Cloud { layout: Cloud::LAYOUT, ..cloud.record.clone() }))
+}
+
 /// If a host cannot provide overlay networks (networks that span hosts), returns a message with the reason
 /// and the fix.
 pub fn overlay_problem(facts: &Facts) -> Option<&str> {
     match &facts.network {
         Some(network) => network.overlay_problem.as_deref(),
-        None => Some("it runs an earlier version of Corral; upgrade Corral on that host"),
+        None => Some(EARLIER_VERSION),
     }
 }
 
@@ -85,13 +105,17 @@ fn is_interface_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
 }
 
-/// Checks that every host, including those that are down, supports overlay networks (networks that span
-/// hosts).
-fn check_hosts(world: &World, zone: ZoneId) -> Result<Transaction, String> {
+/// Checks that every host, including those that are down, supports `feature`.
+fn check_hosts(
+    world: &World,
+    zone: ZoneId,
+    problem: fn(&Facts) -> Option<&str>,
+    feature: &str,
+) -> Result<Transaction, String> {
     let (mut transaction, mut problems) = (Transaction::default(), Vec::new());
     for (id, host) in world.hosts.specs() {
         let facts = world.hosts.get(&id).and_then(|entry| entry.facts.as_ref());
-        match facts.map(|facts| (facts, overlay_problem(facts))) {
+        match facts.map(|facts| (facts, problem(facts))) {
             Some((facts, None)) => transaction = transaction.check(path::facts(zone, id), facts),
             Some((_, Some(problem))) => problems.push(format!("host {}: {problem}", host.name)),
             None => problems.push(format!("host {}: it has not finished joining", host.name)),
@@ -99,16 +123,16 @@ fn check_hosts(world: &World, zone: ZoneId) -> Result<Transaction, String> {
     }
     problems.extend(other_earlier_processes(world));
     match summary(problems, "; ") {
-        Some(problems) => Err(format!(
-            "not all hosts are ready for networks that span hosts; fix or remove these hosts first: {problems}"
-        )),
+        Some(problems) => {
+            Err(format!("not all hosts are ready for {feature}; fix or remove these hosts first: {problems}"))
+        }
         None => Ok(transaction),
     }
 }
 
 /// Describes the storage hosts and ensemble hosts that may run an older version of Corral. They run no VMs,
-/// but one of them could be elected controller, and an old controller would move VMs without moving their IP
-/// addresses.
+/// but one of them could be elected controller, and an old controller would move VMs without their IP addresses
+/// or data volumes.
 fn other_earlier_processes(world: &World) -> Vec<String> {
     let is_current =
         |id: &PoolId| world.members.get(&HostId::from_bytes(*id.as_bytes())).is_some_and(|it| it.alive);

@@ -3,8 +3,11 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use corral_model::{Epoch, Failure, Job, JobCommand, JobId, JobOutcome, Transaction, Versioned, World, path};
+use corral_model::{
+    Epoch, Failure, Job, JobCommand, JobId, JobOutcome, JobWork, Transaction, Versioned, World, path,
+};
 
+use super::garbage;
 use super::round::Round;
 
 /// How long the result of a job is kept, in milliseconds: one day.
@@ -56,7 +59,7 @@ impl<C: JobCommand> CurrentJob<'_, C> {
     pub(super) fn begin_waiting(&self, round: &mut Round<'_>, transaction: Transaction, epoch: Epoch) {
         let mut begun = self.record.record.clone();
         (begun.begun, begun.deadline_ms) = (Some(epoch), Some(round.now_ms + NETWORK_WAIT_MS));
-        self.write(round, transaction, &begun);
+        self.write(round, transaction, begun);
     }
 
     /// Returns whether the job's deadline has not passed yet.
@@ -78,7 +81,7 @@ impl<C: JobCommand> CurrentJob<'_, C> {
             self.record.with_command(command)
         };
         begun.begun = Some(epoch);
-        self.write(round, transaction, &begun);
+        self.write(round, transaction, begun);
     }
 
     /// Ends the job, atomically with `transaction`.
@@ -90,7 +93,7 @@ impl<C: JobCommand> CurrentJob<'_, C> {
     pub(super) fn finish_with(&self, round: &mut Round<'_>, transaction: Transaction, outcome: JobOutcome) {
         let mut finished = self.record.record.clone();
         finished.outcome = Some(outcome);
-        self.write(round, transaction, &finished);
+        self.write(round, transaction, finished);
     }
 
     /// Adds a version check to `transaction`, so that it fails if the job's record has changed.
@@ -98,9 +101,24 @@ impl<C: JobCommand> CurrentJob<'_, C> {
         transaction.check(self.record.znode(round.zone, self.id), self.record)
     }
 
-    fn write(&self, round: &mut Round<'_>, transaction: Transaction, job: &Job) {
-        round.push(transaction.set(job.znode(round.zone, self.id), self.record, job));
+    /// Replaces the job's record. A job that ends also gives up its storage tasks and the disks that it did not keep.
+    pub(super) fn write(&self, round: &mut Round<'_>, mut transaction: Transaction, mut job: Job) {
+        if job.outcome.is_some() {
+            let work: JobWork = core::mem::take(&mut job.work);
+            transaction = garbage::release(round, transaction, &work);
+        }
+        round.push(transaction.set(job.znode(round.zone, self.id), self.record, &job));
     }
+}
+
+/// If the cache has no record of a job, returns a transaction that checks that there is none.
+pub(super) fn check_gone(round: &Round<'_>, id: JobId) -> Option<Transaction> {
+    let checks = || {
+        Job::possible_znodes(round.zone, id)
+            .into_iter()
+            .fold(Transaction::default(), Transaction::check_absent)
+    };
+    (!round.world.jobs.contains_key(&id)).then(checks)
 }
 
 /// Deletes finished jobs and stored command results that are more than a day old.

@@ -7,6 +7,10 @@
 //! |---|---|
 //! | `vm` | VM jobs, restarts, failover, live migration and balancing |
 //! | `volume` | the pool of a volume, and which epoch may write to it |
+//! | `storage` | volume jobs, in the order that `queue` gives them |
+//! | `work`, `task` | the storage tasks and new disks of a job, and the agents that run the tasks |
+//! | `garbage` | the deletion of disks |
+//! | `ceph` | the hosts that probe each Ceph pool |
 //! | `nic` | the addresses of VMs, and their entries in pages and host plans |
 //! | `network` | gateways, public addresses, network jobs and deletion |
 //! | `peer` | the list of hosts that exchange guest traffic, and their addresses in the shared network |
@@ -16,14 +20,20 @@
 //! A root volume's write grant and a NIC's address must change atomically with their VM. The `vm` planner therefore calls
 //! `volume` and `nic` to extend its transactions.
 
+mod ceph;
+mod garbage;
 mod host;
 mod job;
 mod network;
 mod nic;
 mod peer;
+mod queue;
 mod round;
+mod storage;
+mod task;
 mod vm;
 mod volume;
+mod work;
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -32,12 +42,25 @@ use corral_model::{Lease, Target, Transaction, World};
 
 pub use network::network_obstacle;
 use round::Round;
+pub use storage::{check_volume_command, progress, volume_obstacle};
 pub use vm::{destinations, obstacle};
+
+pub use crate::health::{PoolState, pool_state};
 
 /// The planners that run in each planning round, in order. Earlier planners have priority for host capacity.
 /// Balancing VMs across hosts comes last, because it runs only if no other planner made a change.
-const PASSES: &[fn(&mut Round<'_>)] =
-    &[vm::plan, host::plan, network::plan, peer::plan, nic::plan, job::plan, vm::balance];
+const PASSES: &[fn(&mut Round<'_>)] = &[
+    vm::plan,
+    storage::plan,
+    garbage::plan,
+    ceph::plan,
+    host::plan,
+    network::plan,
+    peer::plan,
+    nic::plan,
+    job::plan,
+    vm::balance,
+];
 
 /// Resources and addresses that the controller must skip when planning, because their znodes are corrupt.
 #[derive(Clone, Debug, Default)]

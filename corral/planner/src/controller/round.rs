@@ -10,8 +10,9 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use corral_model::{
-    Assignment, DiskId, Endpoint, HostId, HostPlan, Lease, NetworkId, NetworkSpec, Page, PoolId, PoolPlan,
-    Resource as _, ResourceId, Target, Transaction, Versioned, VmId, VolumePlan, World, Write, ZoneId, path,
+    Assignment, DesiredState, DiskId, Endpoint, HostId, HostPlan, HostStoragePlan, Lease, NetworkId,
+    NetworkSpec, Page, PoolId, PoolPlan, Resource as _, ResourceId, Target, Task, TaskId, Transaction,
+    Versioned, VmId, VolumeLocation, VolumePlan, World, Write, ZoneId, path,
 };
 
 use crate::address_book::{AddressBook, PageKey};
@@ -25,6 +26,9 @@ const BATCH_BYTES: usize = 400_000;
 /// The approximate size in bytes of one VM or volume entry in the desired state of a host or pool. Also used
 /// as the overhead of one write.
 const ENTRY_BYTES: usize = 240;
+
+/// The approximate size of a storage task, as a multiple of [`ENTRY_BYTES`].
+const TASK_ENTRIES: usize = 2;
 
 /// The approximate number of extra bytes in a volume's entry in its pool's desired state while a disk
 /// replacement is requested.
@@ -86,8 +90,14 @@ struct Batch {
 
 impl Batch {
     fn add_host_change(&mut self, host: HostId, plan: &HostPlan) {
-        let entries =
-            || plan.guests.len() + plan.network.nics.values().flatten().count() + plan.network.gateways.len();
+        let entries = || {
+            let storage =
+                plan.storage.disks.values().flatten().count() + TASK_ENTRIES * plan.storage.tasks.len();
+            plan.guests.len()
+                + plan.network.nics.values().flatten().count()
+                + plan.network.gateways.len()
+                + storage
+        };
         self.bytes += ENTRY_BYTES * if self.changed_hosts.insert(host) { entries() + 1 } else { 1 };
     }
 
@@ -95,7 +105,8 @@ impl Batch {
         self.bytes += ENTRY_BYTES;
         if self.changed_pools.insert(pool) {
             let restoring = plan.volumes.values().filter(|volume| volume.restoration.is_some()).count();
-            self.bytes += ENTRY_BYTES * plan.volumes.len() + RESTORATION_BYTES * restoring;
+            self.bytes += ENTRY_BYTES * (plan.volumes.len() + TASK_ENTRIES * plan.tasks.len())
+                + RESTORATION_BYTES * restoring;
         }
     }
 }
@@ -218,10 +229,11 @@ impl<'a> Round<'a> {
         let Some(planned) = self.ledger.hosts.get_mut(&host) else {
             return transaction.check_absent(path::host(self.zone, host));
         };
-        let shared = NetworkId::default_of(self.zone);
+        let (world, shared) = (self.world, NetworkId::default_of(self.zone));
         let is_changed = planned.change(|plan| {
             change(plan);
             derive_networks(plan, shared);
+            derive_storage(plan, world);
         });
         if !is_changed {
             return check_unless_empty(transaction, path::plan(self.zone, host), &planned.plan);
@@ -247,6 +259,48 @@ impl<'a> Round<'a> {
         }
         self.batch.add_pool_change(pool, &planned.plan);
         transaction.check(path::pool_plan(self.zone, pool), &planned.plan)
+    }
+
+    /// Makes `transaction` fail if a storage host's stored plan differs from the version that this planning round
+    /// uses.
+    pub(super) fn check_pool(&self, transaction: Transaction, pool: PoolId) -> Transaction {
+        match self.ledger.pools.get(&pool) {
+            Some(planned) => transaction.check(path::pool_plan(self.zone, pool), &planned.plan),
+            None => transaction.check_absent(path::pool(self.zone, pool)),
+        }
+    }
+
+    /// Makes `transaction` fail if a host or pool that gets a new disk has been removed, or if the pool's settings
+    /// have changed.
+    pub(super) fn check_location(&self, transaction: Transaction, location: VolumeLocation) -> Transaction {
+        match location {
+            VolumeLocation::Host(host) => self.check_host(transaction, host),
+            VolumeLocation::Pool(pool) => {
+                transaction.check_same(path::pool(self.zone, pool), self.world.pools.spec(pool))
+            }
+        }
+    }
+
+    /// Sets or removes a task in a storage host's desired state, and adds a check of that record's version to
+    /// `transaction`.
+    pub(super) fn set_pool_task(
+        &mut self,
+        transaction: Transaction,
+        pool: PoolId,
+        id: TaskId,
+        task: Option<&Task>,
+    ) -> Transaction {
+        if let Some(planned) = self.ledger.pools.get_mut(&pool) {
+            let tasks = &mut planned.plan.record.tasks;
+            let before = match task {
+                Some(task) => tasks.insert(id, task.clone()),
+                None => tasks.remove(&id),
+            };
+            if before.as_ref() != task {
+                self.batch.add_pool_change(pool, &planned.plan);
+            }
+        }
+        self.check_pool(transaction, pool)
     }
 
     /// Makes the writes planned for the current resource conditional on `host` still being lost when they are
@@ -347,4 +401,20 @@ fn derive_networks(HostPlan { guests, network, .. }: &mut HostPlan, shared: Netw
     let shared = (network.address.is_some() || !network.gateways.is_empty()).then_some(shared);
     let of_nics = network.nics.values().flatten().map(|nic| nic.network);
     network.networks = of_nics.chain(network.gateways.keys().copied()).chain(shared).collect();
+}
+
+/// Updates the storage part of a host's plan. Removes the disks of VMs that have left the host, and lists the Ceph
+/// pools of the remaining disks.
+fn derive_storage(HostPlan { guests, storage, .. }: &mut HostPlan, world: &World) {
+    let stays = |vm: &VmId| guests.get(vm).is_some_and(|guest| guest.wish != DesiredState::Leave);
+    storage.disks.retain(|vm, _| stays(vm));
+    storage.new_roots.retain(stays);
+    let ceph: Vec<_> = pools_in_use(storage).filter(|&pool| world.is_ceph(pool)).collect();
+    storage.probes.extend(ceph);
+}
+
+/// Iterates over the pools of the disks that a host's VMs use or are moving to.
+pub(super) fn pools_in_use(storage: &HostStoragePlan) -> impl Iterator<Item = PoolId> {
+    let mirrored = storage.mirrors.values().flat_map(|mirror| [&mirror.from, &mirror.to]);
+    storage.disks.values().flatten().chain(mirrored).filter_map(|attached| attached.disk.location.pool())
 }

@@ -1,20 +1,51 @@
-//! The volume planner. It chooses a storage pool for each volume, and decides which VM instance may write to
-//! the volume.
+//! The volume planner. It decides which VM instance may write to a disk on a storage host, and with which epoch.
 //!
-//! Only this module changes the desired state of storage pools. A write grant (fencing token) in it is only a
+//! Only this module changes the write grants of VMs. A write grant (fencing token) in a pool's plan is only a
 //! request: the pool's agent enforces it with [`admit`](crate::pool::admit), and refuses any grant older than
 //! the one it has stored on disk.
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use corral_model::{
-    Destination, DiskId, Epoch, PoolId, Restoration, Transaction, Volume, VolumePlan, VolumeReport,
-    VolumeState, World, WriteGrant,
+    Agent, AttachedDisk, Destination, Disk, DiskId, Epoch, Fencing, GuestDisks, HostId, HostPlan, PoolId,
+    ROOT_DEVICE, Restoration, TargetState, TaskId, Transaction, Vm, VmAllocation, VmId, Volume,
+    VolumeLocation, VolumePlan, VolumeReport, VolumeState, World, WriteGrant, derive_id,
 };
 
 use super::round::Round;
-use crate::schedule::find_pool;
+use super::task;
+use crate::health;
+
+/// Returns the pool of `location` if it is a storage host. Only storage hosts have write grants.
+pub(super) fn storage_host(world: &World, location: VolumeLocation) -> Option<PoolId> {
+    location.pool().filter(|&pool| !world.is_ceph(pool))
+}
+
+/// Returns a storage host's report on one of its disks.
+pub(super) fn report(world: &World, disk: Disk) -> Option<&VolumeReport> {
+    world.pools.status(disk.location.pool()?)?.volumes.get(&disk.id)
+}
+
+/// Returns whether a storage host reports that no instance up to `epoch` can write to a disk.
+pub(super) fn is_closed(world: &World, disk: Disk, epoch: Epoch) -> bool {
+    report(world, disk).is_some_and(|VolumeReport { promise, state, .. }| {
+        matches!(state, VolumeState::Closed | VolumeState::Erased)
+            && promise.host.is_none()
+            && promise.epoch >= epoch
+    })
+}
+
+/// Returns a host's report on the disks of the VM instance with this `epoch`.
+pub(super) fn guest_disks(world: &World, vm: VmId, host: HostId, epoch: Epoch) -> Option<&GuestDisks> {
+    world.hosts.status(host)?.storage.disks.get(&vm).filter(|guest| guest.epoch == epoch)
+}
+
+/// Returns the highest epoch that kept a host from claiming a Ceph disk.
+pub(super) fn outranking_epoch(world: &World, id: DiskId) -> Option<Epoch> {
+    world.hosts.statuses().filter_map(|(_, report)| report.storage.outranked.get(&id).copied()).max()
+}
 
 /// Iterates over the storage pools' reports on a volume. After a restore from a backup, the reports can be
 /// newer than the controller's records.
@@ -37,30 +68,48 @@ pub(super) fn pool_that_fenced(world: &World, id: DiskId, epoch: Epoch) -> Optio
     reports(world, id).find(|(_, report)| has_fenced(report)).map(|(pool, _)| pool)
 }
 
-/// Returns the epoch (fencing token) that the volume's next writer must exceed. This is the highest epoch
-/// that any storage pool reports for this volume, or that `pool` reports for volumes it has deleted.
+/// Returns the epoch (fencing token) that the disk's next writer must exceed. This is the highest epoch that any
+/// storage host or Ceph register is known to have for this disk, or that `pool` reports for disks it has deleted.
 pub(super) fn highest_epoch(world: &World, id: DiskId, pool: Option<PoolId>) -> Option<Epoch> {
     let forgotten = pool.and_then(|pool| Some(world.pools.status(pool)?.forgotten));
-    reports(world, id).map(|(_, report)| report.promise.epoch).chain(forgotten).max()
+    let in_register = pool.filter(|&pool| world.is_ceph(pool)).and_then(|_| outranking_epoch(world, id));
+    reports(world, id).map(|(_, report)| report.promise.epoch).chain(forgotten).chain(in_register).max()
 }
 
-/// Chooses the pool for a new volume. Returns `Ok(None)` if the zone has no pools, so that the volume is local to its host.
-pub(super) fn choose_pool(round: &Round<'_>, id: DiskId, size_mib: u64) -> Result<Option<PoolId>, String> {
-    match reporting_pool(round.world, id) {
-        Some(pool) => Ok(Some(pool)),
-        None => find_pool(round.world, &round.ledger.pools, size_mib),
+/// Returns an epoch that is above `recorded` and above every epoch that is reported for a disk.
+pub(super) fn fresh_epoch(world: &World, disk: Disk, recorded: Epoch) -> Epoch {
+    highest_epoch(world, disk.id, disk.location.pool())
+        .map_or(recorded, |reported| reported.max(recorded))
+        .next()
+}
+
+/// Returns an error message if one of a VM's disks is in an unusable pool, or if one of its data volumes is on a
+/// removed host.
+pub(super) fn check_reachable(world: &World, allocation: &VmAllocation) -> Result<(), String> {
+    let mut pools = allocation.pools().filter(|pool| world.pools.contains_key(pool));
+    if let Some(outage) = pools.find_map(|pool| health::outage(world, VolumeLocation::Pool(pool))) {
+        return Err(format!("its disk is in {outage}"));
     }
-}
-
-/// Returns an error message if the volume is in a storage pool whose agent has no ZooKeeper session.
-pub(super) fn check_reachable(world: &World, volume: &Volume) -> Result<(), String> {
-    match volume.pool().and_then(|pool| world.pools.get(&pool)) {
-        Some(entry) if !entry.alive => {
-            let name = entry.pool.as_ref().map_or("", |pool| &pool.name);
-            Err(format!("its disk is in storage pool {name}, which is unreachable"))
+    match lost_volume(world, allocation) {
+        Some(lost) => {
+            Err(format!("its volume {} was on a host that was removed; detach the volume", name(world, lost)))
         }
-        _ => Ok(()),
+        None => Ok(()),
     }
+}
+
+/// Returns a data volume of the VM whose local disk is on a removed host.
+pub(super) fn lost_volume<'a>(world: &World, allocation: &'a VmAllocation) -> Option<&'a AttachedDisk> {
+    let mut data = allocation.disks.iter().filter(|attached| attached.device != ROOT_DEVICE);
+    data.find(|it| matches!(it.disk.location, VolumeLocation::Host(host) if !world.hosts.contains_key(&host)))
+}
+
+/// Returns the name of a data volume, or its id if its record is missing.
+pub(super) fn name(world: &World, attached: &AttachedDisk) -> String {
+    world
+        .data_volumes
+        .spec(attached.volume)
+        .map_or_else(|| format!("{}", attached.volume), |spec| spec.name.clone())
 }
 
 /// Fails with an explanation if the volume's host or pool has no room for it to grow to `size_mib`.
@@ -75,24 +124,50 @@ pub(super) fn check_room(round: &Round<'_>, volume: &Volume, size_mib: u64) -> R
     }
 }
 
-/// Gives write access to a volume to the VM instance (host and epoch) in `grant`. If `grant` has no host, no
-/// instance may write. Also cancels any pending migration or disk replacement. Does nothing for a volume on a
-/// host's local disk.
-pub(super) fn grant(
+/// Gives write access to a VM's disks on storage hosts to its instance on the host `writer`, or to no instance.
+/// Also cancels any pending migration or disk replacement, and erases the root disk of an expunged VM.
+pub(super) fn grant_all(
+    round: &mut Round<'_>,
+    mut transaction: Transaction,
+    id: VmId,
+    spec: &Vm,
+    allocation: &VmAllocation,
+    writer: Option<HostId>,
+) -> Transaction {
+    for AttachedDisk { device, disk, size_mib, epoch, .. } in allocation.all_disks(id, spec) {
+        let Some(pool) = storage_host(round.world, disk.location) else { continue };
+        let is_root = device == ROOT_DEVICE;
+        let plan = VolumePlan {
+            promise: WriteGrant { epoch, host: writer },
+            beside: None,
+            disk_mib: size_mib,
+            template: (is_root && (allocation.disks.is_empty() || allocation.has_new_root))
+                .then_some(spec.template),
+            restoration: None,
+            erase: is_root && allocation.wanted == TargetState::Expunged,
+        };
+        transaction = round.set_volume(transaction, pool, disk.id, Some(plan));
+    }
+    transaction
+}
+
+/// Takes write access to a detached disk from all instances up to `epoch`, if the disk is on a storage host.
+pub(super) fn close(
     round: &mut Round<'_>,
     transaction: Transaction,
-    volume: &Volume,
-    grant: WriteGrant,
-    erase: bool,
+    disk: Disk,
+    size_mib: u64,
+    epoch: Epoch,
 ) -> Transaction {
-    let Some((pool, disk)) = volume.pool().zip(volume.disk) else { return transaction };
+    let Some(pool) = storage_host(round.world, disk.location) else { return transaction };
+    let promise = WriteGrant { epoch, host: None };
     let plan = VolumePlan {
-        promise: grant,
+        promise,
         beside: None,
-        disk_mib: volume.size_mib,
-        template: volume.template,
+        disk_mib: size_mib,
+        template: None,
         restoration: None,
-        erase,
+        erase: false,
     };
     round.set_volume(transaction, pool, disk.id, Some(plan))
 }
@@ -115,6 +190,20 @@ impl PooledVolume {
     pub(super) fn find(round: &Round<'_>, volume: &Volume) -> Option<Self> {
         let (pool, id) = (volume.pool()?, volume.disk?.id);
         Some(Self { id, pool, plan: round.ledger.volume_plan(pool, id)? })
+    }
+
+    /// Returns those of `disks` that are on storage hosts, or `None` if a cached plan lacks one of them.
+    pub(super) fn find_all(round: &Round<'_>, disks: &[AttachedDisk]) -> Option<Vec<Self>> {
+        let exported =
+            disks.iter().filter_map(|it| Some((storage_host(round.world, it.disk.location)?, it.disk.id)));
+        exported
+            .map(|(pool, id)| Some(Self { id, pool, plan: round.ledger.volume_plan(pool, id)? }))
+            .collect()
+    }
+
+    /// Returns whether the controller has given write access to some host.
+    pub(super) const fn has_writer(&self) -> bool {
+        self.plan.promise.host.is_some()
     }
 
     /// Returns whether the pool reports that the volume is writable by the host and epoch that the controller
@@ -163,4 +252,40 @@ impl PooledVolume {
     fn write(self, round: &mut Round<'_>, transaction: Transaction, plan: VolumePlan) -> Transaction {
         round.set_volume(transaction, self.pool, self.id, Some(plan))
     }
+}
+
+/// Copies a VM's list of disks into a host's plan.
+pub(super) fn list_disks(plan: &mut HostPlan, id: VmId, allocation: &VmAllocation) {
+    if allocation.disks.is_empty() {
+        return;
+    }
+    plan.storage.disks.insert(id, allocation.disks.clone());
+    if allocation.has_new_root {
+        plan.storage.new_roots.insert(id);
+    } else {
+        plan.storage.new_roots.remove(&id);
+    }
+}
+
+/// Returns `disks` as the instance with this `epoch` opens them when it starts or arrives.
+pub(super) fn with_epoch(disks: &[AttachedDisk], epoch: Epoch) -> Vec<AttachedDisk> {
+    disks.iter().map(|&attached| AttachedDisk { epoch: epoch.max(attached.epoch), ..attached }).collect()
+}
+
+/// Returns the id of the task that closes `disk`. Each attempt has a higher epoch, and so another id.
+pub(super) fn closing_task(disk: Disk, fencing: &Fencing) -> TaskId {
+    derive_id(derive_id::<TaskId>(disk.id, u64::MAX), fencing.epoch.0)
+}
+
+/// Cancels the tasks of `fencing`.
+pub(super) fn withdraw_closing(
+    round: &mut Round<'_>,
+    transaction: Transaction,
+    fencing: &Fencing,
+) -> Transaction {
+    let Some(closer) = fencing.closer.map(Agent::Host) else { return transaction };
+    fencing
+        .disks
+        .iter()
+        .fold(transaction, |all, &disk| task::withdraw(round, all, closer, closing_task(disk, fencing)))
 }

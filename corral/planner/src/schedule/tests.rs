@@ -68,7 +68,7 @@ impl TestZone {
     ) -> Result<usize, String> {
         let id = VmId::from_bytes([number; 16]);
         let mut vm = Vm {
-            storage: corral_model::StorageNeeds::default(),
+            storage: StorageNeeds::default(),
             uefi: false,
             name: String::new(),
             display_name: String::new(),
@@ -86,8 +86,16 @@ impl TestZone {
             security_groups: Default::default(),
         };
         change(&mut vm);
-        let search =
-            HostSearch { id, vm: &vm, has_pool: false, only: None, avoid: None, migration_source: None };
+        let search = HostSearch {
+            id,
+            vm: &vm,
+            has_pool: false,
+            only: None,
+            avoid: None,
+            migration_source: None,
+            new_pool: None,
+            local_mib: 0,
+        };
         let host = search.run(&self.world, &self.plans).map_err(|refusals| refusals.explain())?;
         let granted = needs(vm.size, Hypervisor::Pretended, false);
         let (epoch, wish, template) = (Epoch(1), DesiredState::Run { abrupt: false }, vm.template);

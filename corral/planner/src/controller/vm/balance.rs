@@ -56,7 +56,8 @@ impl VmPlanner<'_, '_> {
                     .is_some_and(|last| self.round.now_ms - last.since_ms < COOLDOWN_MS);
                 if moved_recently
                     || allocation.active_drain().is_some()
-                    || allocation.pool.is_none()
+                    || allocation.is_tied_to_host()
+                    || allocation.volume_job.is_some()
                     || allocation.host != Some(host)
                     || world.awaits_report(allocation)
                 {

@@ -4,17 +4,18 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{HostId, MigrationState, TargetState, VmId, VmState, World};
+use corral_model::{HostId, MigrationState, PoolProbe, TargetState, VmId, VmState, VolumeLocation, World};
 
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
-use crate::controller::{host, network};
+use crate::controller::{host, network, volume};
+use crate::health;
 use crate::ledger::Ledger;
 
 /// Returns the hosts that a VM could migrate to now.
 pub fn destinations(world: &World, vm: VmId) -> BTreeSet<HostId> {
     match DeployedVm::find(world, vm) {
-        Some(vm) if vm.allocation.pool.is_some() && world.zone().is_some() => {
+        Some(vm) if !vm.allocation.is_tied_to_host() && world.zone().is_some() => {
             vm.destination_search(None).all(world, &Ledger::new(world).hosts)
         }
         _ => BTreeSet::new(),
@@ -24,6 +25,9 @@ pub fn destinations(world: &World, vm: VmId) -> BTreeSet<HostId> {
 /// Explains in full sentences what a VM is waiting for and what would help. Returns `None` if it is not waiting.
 pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     lifecycle_obstacle(world, vm, now_ms).or_else(|| {
+        if let Some(obstacle) = volume_obstacle(world, vm) {
+            return Some(obstacle);
+        }
         let allocation =
             world.vms.status(vm).filter(|allocation| allocation.wanted == TargetState::Running)?;
         if allocation.active_drain().is_some_and(|drain| drain.epoch == allocation.epoch) {
@@ -32,6 +36,25 @@ pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
             );
         }
         world.nics_of(vm).find_map(|nic| network::obstacle_of_nic(world, nic.network, allocation.host?))
+    })
+}
+
+/// Explains why a data volume is missing from a running VM, or that a volume job delays the VM's jobs.
+fn volume_obstacle(world: &World, vm: VmId) -> Option<String> {
+    let allocation = world.vms.status(vm)?;
+    let guest = volume::guest_disks(world, vm, allocation.host?, allocation.epoch);
+    let failed = allocation
+        .disks
+        .iter()
+        .find_map(|attached| Some((attached, guest?.failures.get(&attached.disk.id)?)));
+    if let Some((attached, reason)) = failed {
+        return Some(format!(
+            "The VM's host cannot attach volume {}: {reason}.",
+            volume::name(world, attached)
+        ));
+    }
+    allocation.volume_job.map(|job| {
+        format!("Job {job} is working on one of the VM's volumes. Other commands wait for it, except a forced stop.")
     })
 }
 
@@ -51,8 +74,11 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
         return Some(format!("The VM's host was removed, and {refusals}. Add a host or stop other VMs."));
     };
     let is_in_maintenance = entry.host.as_ref()?.maintenance;
-    let has_disk = allocation.pool.and_then(|pool| world.pools.get(&pool)).is_none_or(|pool| pool.alive);
+    let has_disk = volume::check_reachable(world, allocation).is_ok();
     let runs = VmState::of(world, vm) == VmState::Running;
+    if let Some(problem) = ceph_problem(world, vm) {
+        return Some(problem);
+    }
     if runs && entry.alive && has_disk && !is_in_maintenance {
         return None;
     }
@@ -67,7 +93,7 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     if let Some(to) = allocation.destination() {
         return Some(format!("The VM is live-migrating from {name} to {}.", host::name(world, to.host)));
     }
-    if !entry.alive && allocation.pool.is_none() {
+    if !entry.alive && allocation.is_tied_to_host() {
         return Some(format!(
             "Host {name} is unreachable. The VM's disk is on that host, so the VM cannot fail over and waits for the host to return."
         ));
@@ -88,7 +114,7 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     }
     let stays = format!("Host {name} is in maintenance, but the VM cannot migrate");
     match (
-        allocation.pool,
+        allocation.pool.filter(|_| !allocation.is_tied_to_host()),
         planner.find_destination(deployed, None),
         allocation.migration.as_ref().map(|last| &last.state),
     ) {
@@ -101,11 +127,26 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     }
 }
 
+/// Explains that one of a VM's Ceph pools is down, for all hosts or only for the VM's host.
+fn ceph_problem(world: &World, vm: VmId) -> Option<String> {
+    let allocation = world.vms.status(vm)?;
+    allocation.pools().filter(|&pool| world.is_ceph(pool)).find_map(|pool| {
+        let location = VolumeLocation::Pool(pool);
+        if let Some(outage) = health::outage(world, location) {
+            return Some(format!("The VM is stalled: its disk is in {outage}. The VM continues when the pool recovers. Check `ceph status`."));
+        }
+        let host = allocation.host?;
+        let PoolProbe::Down(reason) = health::probe(world.hosts.get(&host)?, pool)? else { return None };
+        let (host, pool) = (host::name(world, host), health::describe(world, location));
+        Some(format!("The VM may be stalled: host {host} cannot use {pool} ({reason}). Check that host's connection to Ceph."))
+    })
+}
+
 /// Returns the reason that a VM's host has reported for the VM being stuck. Returns `None` if the cause is an
 /// unreachable storage pool.
 fn host_reported_problem(world: &World, vm: VmId) -> Option<&str> {
     let allocation = world.vms.status(vm)?;
-    let has_disk = allocation.pool.and_then(|pool| world.pools.get(&pool)).is_none_or(|pool| pool.alive);
+    let has_disk = volume::check_reachable(world, allocation).is_ok();
     let host = world.hosts.get(&allocation.host?).filter(|host| host.alive && has_disk)?;
     host.report.as_ref()?.troubles.get(&vm).map(String::as_str)
 }
@@ -113,21 +154,40 @@ fn host_reported_problem(world: &World, vm: VmId) -> Option<&str> {
 /// Explains what would delay a command on a VM whose target state is not `Running`.
 fn obstacle_while_off(world: &World, vm: VmId) -> Option<String> {
     if let Some(allocation) = &world.vms.get(&vm)?.status {
-        let silent = match (allocation.pool, allocation.host) {
-            (Some(pool), _) => world
-                .pools
-                .get(&pool)
-                .filter(|entry| !entry.alive)
-                .and_then(|entry| Some(&entry.pool.as_ref()?.name)),
-            (None, Some(host)) => world
-                .hosts
-                .get(&host)
-                .filter(|entry| !entry.alive)
-                .and_then(|entry| Some(&entry.host.as_ref()?.name)),
-            (None, None) => None,
-        };
-        if let Some(name) = silent {
+        if let Some(reason) = allocation
+            .fencing
+            .as_ref()
+            .and_then(|fencing| fencing.failure.as_ref())
+            .filter(|_| !world.is_off(vm))
+        {
+            return Some(format!(
+                "The VM's host is unreachable, and its Ceph disks could not be closed: {reason}. Corral keeps trying."
+            ));
+        }
+        if let Some(lost) = volume::lost_volume(world, allocation).filter(|_| allocation.pool.is_some()) {
+            let name = volume::name(world, lost);
+            return Some(format!(
+                "The VM cannot start, because the host that held its volume {name} was removed. Detach the volume."
+            ));
+        }
+        if let Some(problem) = allocation
+            .pools()
+            .filter(|&pool| world.is_ceph(pool))
+            .find_map(|pool| health::outage(world, VolumeLocation::Pool(pool)))
+        {
+            return Some(format!("The VM's disk is in {problem}. Check `ceph status`."));
+        }
+        let mut pools =
+            allocation.pools().filter(|&pool| !world.is_ceph(pool)).filter_map(|pool| world.pools.get(&pool));
+        let pool = pools.find(|entry| !entry.alive).and_then(|entry| Some(&entry.pool.as_ref()?.name));
+        let host =
+            allocation.host.filter(|_| allocation.is_tied_to_host()).and_then(|host| world.hosts.get(&host));
+        let host = host.filter(|entry| !entry.alive).and_then(|entry| Some(&entry.host.as_ref()?.name));
+        if let Some(name) = pool.or(host) {
             return Some(format!("The VM's disk is on {name}, which is unreachable. Restart Corral there."));
+        }
+        if allocation.volume_job.is_some() {
+            return None;
         }
     }
     let is_asked = world.jobs.values().any(|job| job.target.id() == Some(vm) && job.outcome.is_none());

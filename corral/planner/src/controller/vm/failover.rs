@@ -1,4 +1,4 @@
-//! Failover of VMs whose root volume is in a pool.
+//! Failover of VMs whose disks are in pools.
 //!
 //! Failover needs no proof that the old guest has stopped. The next start has a higher epoch, and the pool closes the volume to
 //! all lower epochs before it opens it again. The lost host powers off the old guest when it returns.
@@ -6,24 +6,25 @@
 use alloc::format;
 
 use corral_model::{
-    DesiredState, EventKind, HostId, TargetState, Transaction, VmAllocation, VolumeReport, VolumeState,
-    WriteGrant,
+    AttachedDisk, DesiredState, EventKind, HostId, ROOT_DEVICE, TargetState, Transaction, VmAllocation,
+    VmState, VolumeState, WriteGrant,
 };
 
 use super::planner::{DeployedVm, VmPlanner, has_ended};
-use crate::controller::host;
+use crate::controller::volume::PooledVolume;
+use crate::controller::{host, volume};
 
 impl VmPlanner<'_, '_> {
-    /// Plans recovery for a VM whose disk is in a storage pool. Reacts to unexpected running instances of the
+    /// Plans recovery for a VM with a disk in a storage pool. Reacts to unexpected running instances of the
     /// VM, to the pool's status reports, and to the loss of the VM's host. Returns `true` if the VM needs no
     /// further planning in this round.
     pub(super) fn supervise_pooled(&mut self, vm: DeployedVm<'_>) -> bool {
         if let Some(stray) = self.strays.get(&vm.id).copied() {
-            if stray.epoch > vm.allocation.epoch {
+            if stray.epoch > vm.allocation.epoch && self.can_adopt(vm, stray) {
                 self.adopt(vm, stray.host, stray.epoch);
                 return true;
             }
-            if vm.allocation.host != Some(stray.host) {
+            if vm.allocation.host != Some(stray.host) && stray.epoch <= vm.allocation.epoch {
                 let eviction = self.evict(Transaction::default(), stray.host, vm, vm.allocation.epoch);
                 self.push_unless_empty(vm, eviction);
             }
@@ -32,11 +33,17 @@ impl VmPlanner<'_, '_> {
         match vm.allocation.wanted {
             TargetState::Running => self.keep_running(vm, host),
             TargetState::Stopped | TargetState::Destroyed
-                if !self.world.is_off(vm.id) && host::is_lost(self.round, host) =>
+                if !self.world.is_off(vm.id) && host::is_lost(self.round, host) && self.can_be_fenced(vm) =>
             {
                 // The guest cannot be asked to shut down. Revoking its write grant makes it harmless.
-                let power_off = self.set_desired_state(Transaction::default(), vm, DesiredState::PowerOff);
-                self.push_unless_empty(vm, power_off);
+                let exported = PooledVolume::find_all(self.round, &vm.allocation.all_disks(vm.id, vm.spec));
+                if self.world.hosts.contains_key(&host)
+                    || exported.is_none_or(|all| all.iter().any(PooledVolume::has_writer))
+                {
+                    let power_off =
+                        self.set_desired_state(Transaction::default(), vm, DesiredState::PowerOff);
+                    self.push_unless_empty(vm, power_off);
+                }
                 true
             }
             _ => false,
@@ -44,25 +51,28 @@ impl VmPlanner<'_, '_> {
     }
 
     fn keep_running(&mut self, vm: DeployedVm<'_>, host: HostId) -> bool {
-        let wanted = WriteGrant { epoch: vm.allocation.epoch, host: Some(host) };
-        match self.world.root_volume_report(vm.id) {
-            Some(VolumeReport { promise, state: VolumeState::Failed(reason), .. }) if *promise == wanted => {
-                self.retry_start(vm, reason);
-                return true;
-            }
-            // The pool has a later grant than the allocation, so the cluster state was restored from a backup.
-            Some(VolumeReport { promise, state, .. })
-                if *promise != wanted
-                    && !wanted.supersedes(promise)
-                    && !matches!(state, VolumeState::Failed(_)) =>
-            {
-                self.restart_anywhere(vm);
-                return true;
-            }
-            _ => {}
+        if let Some(lost) = volume::lost_volume(self.world, vm.allocation) {
+            let name = volume::name(self.world, lost);
+            self.give_up(
+                vm,
+                format!(
+                    "the host that held its volume {name} was removed; detach the volume and start the VM"
+                ),
+            );
+            return true;
+        }
+        if vm
+            .allocation
+            .all_disks(vm.id, vm.spec)
+            .into_iter()
+            .any(|attached| self.restore_access(vm, host, attached))
+        {
+            return true;
         }
         if host::is_lost(self.round, host) {
-            self.fail_over(vm, host);
+            if !vm.allocation.is_tied_to_host() {
+                self.fail_over(vm, host);
+            }
             return true;
         }
         // The VM is being rebooted: start it again once the guest has shut down.
@@ -72,7 +82,49 @@ impl VmPlanner<'_, '_> {
             }
             return true;
         }
-        host::is_in_maintenance(self.world, host) && self.drain(vm, host)
+        host::is_in_maintenance(self.world, host) && !vm.allocation.is_tied_to_host() && self.drain(vm, host)
+    }
+
+    /// Reacts if a VM that should run cannot open one of its disks, or has lost access to it. Returns `true` if the
+    /// VM needs no further planning in this round.
+    fn restore_access(&mut self, vm: DeployedVm<'_>, host: HostId, attached: AttachedDisk) -> bool {
+        let (world, disk) = (self.world, attached.disk);
+        let wanted = WriteGrant { epoch: attached.epoch, host: Some(host) };
+        let is_data = attached.device != ROOT_DEVICE;
+        let guest = volume::guest_disks(world, vm.id, host, vm.allocation.epoch);
+        let guest = guest.filter(|_| is_data && VmState::of(world, vm.id) == VmState::Running);
+        // A running VM does not depend on a data disk that it has not opened yet.
+        let (opened, is_pending) = match guest.map(|guest| guest.open.get(&disk.id)) {
+            Some(Some(&epoch)) => (Some(epoch), false),
+            Some(None) => (None, true),
+            None => (None, is_data && VmState::of(world, vm.id) == VmState::Running),
+        };
+        // The storage or the guest has a later epoch than the allocation if the cluster state comes from a backup.
+        let is_outranked = match volume::report(world, disk).map(|report| (report.promise, &report.state)) {
+            Some((promise, VolumeState::Failed(reason))) if promise == wanted && !is_pending => {
+                self.retry_start(vm, reason);
+                return true;
+            }
+            Some((_, VolumeState::Failed(_))) => false,
+            Some((promise, _)) => promise != wanted && !wanted.supersedes(&promise),
+            None => {
+                world.hosts.status(host).and_then(|it| it.storage.outranked.get(&disk.id))
+                    >= Some(&attached.epoch)
+            }
+        };
+        let epoch = match opened {
+            Some(opened) if opened > attached.epoch => opened,
+            _ if !is_outranked => return false,
+            _ if is_pending => volume::fresh_epoch(world, disk, attached.epoch),
+            _ => {
+                self.restart_anywhere(vm);
+                return true;
+            }
+        };
+        let mut allocation = vm.copy_allocation();
+        allocation.disks.iter_mut().filter(|other| **other == attached).for_each(|other| other.epoch = epoch);
+        self.change_disks(vm, &allocation);
+        true
     }
 
     fn fail_over(&mut self, vm: DeployedVm<'_>, lost: HostId) {

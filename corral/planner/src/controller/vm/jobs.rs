@@ -7,13 +7,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    DesiredState, Failure, FailureKind, GuestState, History, HostId, JobOutcome, MigrationState, RemovedVm,
-    Seed, TargetState, Transaction, Vm, VmAllocation, VmCommand, VmState, VolumeState, path,
+    DesiredState, Failure, FailureKind, GuestState, History, HostId, JobOutcome, MigrationState, ROOT_DEVICE,
+    RemovedVm, Resource as _, Seed, TargetState, Transaction, Vm, VmAllocation, VmCommand, VmId, VmState,
+    VolumeAllocation, VolumeLocation, VolumeSpec, VolumeState, path,
 };
 
 use super::nics::with_nics;
 use super::planner::{DeployedVm, Location, NEVER_STARTED, VmJob, VmPlanner, has_ended};
-use crate::controller::{host, nic, volume};
+use crate::controller::{garbage, host, nic, volume};
 
 impl VmPlanner<'_, '_> {
     /// Runs the deploy job of a new VM: allocates its addresses and, if it is to be started, chooses its
@@ -59,11 +60,17 @@ impl VmPlanner<'_, '_> {
         if !start {
             return job.finish(self.round, guard.create(allocation_path, &stopped), None);
         }
-        match self.find_location(id, spec, host) {
+        match self.find_location(id, spec, host, 0) {
+            // The job goes on in `begin_job` once the volumes are attached.
+            Ok(_) if self.queue.deploying.contains_key(&id) => {
+                let created = job.check(self.round, guard.create(allocation_path, &stopped));
+                self.round.push(created);
+            }
             Ok(Location { host, pool }) => {
                 let epoch = self.next_epoch(id, NEVER_STARTED, pool);
-                let running =
+                let mut running =
                     VmAllocation { wanted: TargetState::Running, host: Some(host), pool, epoch, ..stopped };
+                let guard = self.place_root(guard, id, spec, &mut running);
                 let created = guard.create(allocation_path, &running);
                 let transaction =
                     self.assign(created, id, spec, &running, DesiredState::Run { abrupt: false });
@@ -76,6 +83,37 @@ impl VmPlanner<'_, '_> {
                     VmAllocation { wanted: TargetState::Refused, nameless: true, remark, ..stopped };
                 let transaction = guard.create(allocation_path, &refused).delete(name_path);
                 job.finish(self.round, transaction, Some(Failure { kind: FailureKind::NoRoom, text }));
+            }
+        }
+    }
+
+    /// Prepares `allocation` for the VM's first root disk. The transaction fails if a Ceph pool was removed, which no
+    /// plan's version would show.
+    fn place_root(
+        &mut self,
+        transaction: Transaction,
+        id: VmId,
+        spec: &Vm,
+        allocation: &mut VmAllocation,
+    ) -> Transaction {
+        self.add_root(id, spec, allocation);
+        match allocation.pool.filter(|&pool| self.world.is_ceph(pool)) {
+            Some(pool) => self.round.check_location(transaction, VolumeLocation::Pool(pool)),
+            None => transaction,
+        }
+    }
+
+    /// Handles a job that is queued behind a volume job. Only a command that powers off the VM goes first.
+    pub(super) fn overtake_or_wait(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
+        match job.command {
+            VmCommand::Stop { forced: true } | VmCommand::Destroy { expunge: true } => {
+                self.begin_job(job, vm)
+            }
+            _ if !is_power_off_queued(job) => self.supervise(vm),
+            VmCommand::Stop { .. } | VmCommand::Destroy { .. } => self.begin_job(job, vm),
+            _ => {
+                let text = "the command was waiting for a job on one of the VM's volumes, and was abandoned in favor of a later command to power off the VM";
+                self.fail(job, vm, FailureKind::Refused, text.into());
             }
         }
     }
@@ -94,7 +132,9 @@ impl VmPlanner<'_, '_> {
             return;
         }
         match (job.command, VmState::of(self.world, vm.id)) {
-            (VmCommand::Start { host }, VmState::Stopped) => self.start(job, vm, host),
+            (VmCommand::Start { host } | VmCommand::Deploy { start: true, host }, VmState::Stopped) => {
+                self.start(job, vm, host)
+            }
             (VmCommand::Migrate { host } | VmCommand::MigrateWithVolumes { host }, VmState::Running) => {
                 self.begin_migration_job(job, vm, host)
             }
@@ -191,7 +231,7 @@ impl VmPlanner<'_, '_> {
 
     pub(super) fn start(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, only: Option<HostId>) {
         let location = match (vm.allocation.host, vm.allocation.pool) {
-            (Some(host), None) if only.is_some_and(|only| only != host) => {
+            (Some(host), _) if vm.allocation.is_tied_to_host() && only.is_some_and(|only| only != host) => {
                 return self.fail(
                     job,
                     vm,
@@ -206,7 +246,7 @@ impl VmPlanner<'_, '_> {
                 let text = "the host that held the VM's disk was removed; deploy a new VM";
                 return self.fail(job, vm, FailureKind::Refused, text.into());
             }
-            (None, None) => self.find_location(vm.id, vm.spec, only),
+            (None, None) => self.find_location(vm.id, vm.spec, only, 0),
             (_, pool) => self.check_volume(vm).and_then(|()| {
                 let host = self.find_host(vm, only, None).map_err(|refusals| refusals.explain())?;
                 Ok(Location { host, pool })
@@ -222,7 +262,7 @@ impl VmPlanner<'_, '_> {
         if let Err(text) = self.check_volume(vm) {
             return self.fail(job, vm, FailureKind::Unavailable, text);
         }
-        if forced || vm.allocation.pool.is_none() {
+        if forced || vm.allocation.pools().next().is_none() {
             let location = vm.allocation.host.map(|host| Location { host, pool: vm.allocation.pool });
             return self.run_new_epoch(job, vm, location, DesiredState::Run { abrupt: forced });
         }
@@ -250,7 +290,7 @@ impl VmPlanner<'_, '_> {
         desired: DesiredState,
     ) {
         let pool = location.and_then(|location| location.pool);
-        let allocation = VmAllocation {
+        let mut allocation = VmAllocation {
             wanted: TargetState::Running,
             host: location.map(|location| location.host),
             pool,
@@ -259,6 +299,10 @@ impl VmPlanner<'_, '_> {
             remark: None,
             ..vm.copy_allocation()
         };
+        if vm.allocation.root_disk(vm.id).is_none() {
+            let checks = self.place_root(Transaction::default(), vm.id, vm.spec, &mut allocation);
+            self.round.push(checks);
+        }
         let transaction = self.reallocate(vm, &allocation, desired);
         job.begin(self.round, transaction, allocation.epoch);
     }
@@ -270,7 +314,7 @@ impl VmPlanner<'_, '_> {
     }
 
     fn begin_migration_job(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, only: Option<HostId>) {
-        if vm.allocation.pool.is_none() {
+        if vm.allocation.is_tied_to_host() {
             let text = "the VM's disk is local to its host; live migration requires a disk in a storage pool";
             return self.fail(job, vm, FailureKind::Refused, text.into());
         }
@@ -302,7 +346,10 @@ impl VmPlanner<'_, '_> {
         } else if is_power_off_queued(job) && self.is_stalled(vm) {
             let text = "the host made no progress on this command, so the command was abandoned in favor of a later command to power off the VM";
             self.fail(job, vm, FailureKind::Host, text.into());
-        } else if let Some(text) = (!job.queued.is_empty()).then(|| self.start_obstacle(vm)).flatten() {
+        } else if let Some(text) = (!job.queued.is_empty() || self.queue.awaited.contains(&vm.id))
+            .then(|| self.start_obstacle(vm))
+            .flatten()
+        {
             // Fail the job so that it does not block the VM's later jobs. The VM still starts once there is
             // capacity, unless the next job stops it.
             self.fail(job, vm, FailureKind::NoRoom, text);
@@ -332,12 +379,18 @@ impl VmPlanner<'_, '_> {
     fn await_erasure(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, reported: Option<&GuestState>) {
         let volume = self.world.root_volume_report(vm.id);
         let is_erased = match vm.allocation.pool {
+            Some(pool) if self.world.is_ceph(pool) => true,
             Some(_) => volume.is_some_and(|volume| volume.state == VolumeState::Erased),
             None => vm.allocation.host.is_none() || reported == Some(&GuestState::Erased),
         };
+        let root_epoch = vm.allocation.disks.first().map_or(vm.allocation.epoch, |root| root.epoch);
         if is_erased {
-            self.delete_records(job, vm);
-        } else if let Some(volume) = volume.filter(|volume| volume.promise.epoch > vm.allocation.epoch) {
+            if vm.allocation.volume_job.is_none()
+                && (vm.allocation.disks.is_empty() || self.world.is_off(vm.id))
+            {
+                self.delete_records(job, vm);
+            }
+        } else if let Some(volume) = volume.filter(|volume| volume.promise.epoch > root_epoch) {
             // The cluster state was restored from a backup, and the pool ignores requests with an outdated
             // epoch. Repeat the erase request with the pool's epoch.
             let allocation = VmAllocation { epoch: volume.promise.epoch, ..vm.copy_allocation() };
@@ -379,17 +432,46 @@ impl VmPlanner<'_, '_> {
     /// Returns `None` if nothing prevents a restart, or if the current start attempt may still succeed.
     fn start_obstacle(&self, vm: DeployedVm<'_>) -> Option<String> {
         let is_over = host::is_lost(self.round, vm.allocation.host?) || has_ended(self.world, vm.id);
-        if !is_over || vm.allocation.pool.is_none() {
+        if !is_over || vm.allocation.pools().next().is_none() {
             return None;
         }
         let no_host = || self.find_host(vm, None, None).err().map(|refusals| refusals.explain());
         self.check_volume(vm).err().or_else(no_host)
     }
 
-    /// Deletes all records of a VM whose root volume was erased.
+    /// Detaches the data volumes of a VM that is being expunged, and releases its root disk. Returns `None` if the
+    /// cache does not have the volumes' records yet.
+    fn release_disks(&mut self, vm: DeployedVm<'_>) -> Option<Transaction> {
+        let (world, zone, epoch) = (self.world, self.round.zone, vm.allocation.highest_epoch());
+        let mut transaction = self.check_allocation(vm);
+        for attached in vm.allocation.disks.iter().filter(|attached| attached.device != ROOT_DEVICE) {
+            let stored = world.data_volumes.status(attached.volume)?;
+            let detached = VolumeAllocation {
+                attachment: None,
+                epoch: epoch.max(stored.epoch),
+                ..stored.record.clone()
+            };
+            transaction = transaction.set(VolumeSpec::status_path(zone, attached.volume), stored, &detached);
+        }
+        if let Some(fencing) = &vm.allocation.fencing {
+            transaction = volume::withdraw_closing(self.round, transaction, fencing);
+        }
+        let root = vm.root_volume();
+        Some(match root.disk {
+            Some(disk)
+                if !vm.allocation.disks.is_empty()
+                    && volume::storage_host(world, disk.location).is_none() =>
+            {
+                garbage::discard(self.round, transaction, disk, root.size_mib, epoch)
+            }
+            _ => volume::forget(self.round, transaction, &root),
+        })
+    }
+
+    /// Deletes all records of a VM that is off, and whose root volume was erased or can be discarded.
     fn delete_records(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
         let zone = self.round.zone;
-        let mut transaction = self.check_allocation(vm);
+        let Some(mut transaction) = self.release_disks(vm) else { return };
         // If the host has not confirmed that the VM stopped, keep the VM assigned to it, so that the host
         // powers off the old instance when it reconnects.
         if let Some(host) = vm.allocation.host
@@ -397,7 +479,6 @@ impl VmPlanner<'_, '_> {
         {
             transaction = self.unassign(transaction, host, vm.id);
         }
-        transaction = volume::forget(self.round, transaction, &vm.root_volume());
         if !vm.allocation.nameless {
             transaction = transaction.delete(path::name(zone, vm.spec.account, &vm.spec.name));
         }

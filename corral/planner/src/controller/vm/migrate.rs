@@ -9,13 +9,14 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Assignment, DesiredState, Destination, Drain, EventKind, GuestState, HostId, Migration, MigrationRole,
-    MigrationState, Transaction, VmAllocation, VmCommand, VmId, VmState, VolumeState, WriteGrant,
+    Assignment, AttachedDisk, DesiredState, Destination, Drain, EventKind, GuestState, HostId, Migration,
+    MigrationRole, MigrationState, Transaction, VmAllocation, VmCommand, VmId, VmState, VolumeState,
+    WriteGrant,
 };
 
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::host;
-use crate::controller::volume::PooledVolume;
+use crate::controller::volume::{self, PooledVolume};
 use crate::schedule::{HostSearch, needs};
 
 /// The delay before retrying failed VM migrations off a host that is in maintenance, in milliseconds.
@@ -32,6 +33,8 @@ impl<'a> DeployedVm<'a> {
             only,
             avoid: None,
             migration_source: self.allocation.host,
+            new_pool: None,
+            local_mib: 0,
         }
     }
 }
@@ -46,6 +49,15 @@ impl VmPlanner<'_, '_> {
         self.check_volume(vm)?;
         if !vm.allocation.host.is_some_and(|host| host::is_alive(self.world, host)) {
             return Err("the VM's host is unreachable".into());
+        }
+        let guest = vm
+            .allocation
+            .host
+            .and_then(|host| volume::guest_disks(self.world, vm.id, host, vm.allocation.epoch));
+        let is_missing =
+            |it: &&AttachedDisk| guest.is_some_and(|guest| !guest.open.contains_key(&it.disk.id));
+        if let Some(missing) = vm.allocation.disks.iter().find(is_missing) {
+            return Err(format!("the VM has not opened its volume {}", volume::name(self.world, missing)));
         }
         vm.destination_search(only)
             .run(self.world, &self.round.ledger.hosts)
@@ -77,10 +89,15 @@ impl VmPlanner<'_, '_> {
     pub(super) fn begin_migration(&mut self, vm: DeployedVm<'_>, host: HostId) -> Option<Destination> {
         let from = vm.allocation.host?;
         let source = self.assignment(vm.id, from)?.clone();
-        let volume = PooledVolume::find(self.round, &vm.root_volume())?;
+        let exported = PooledVolume::find_all(self.round, &vm.allocation.all_disks(vm.id, vm.spec))?;
         let runs = VmState::of(self.world, vm.id) == VmState::Running
-            && matches!(source.wish, DesiredState::Run { .. });
-        if !runs || !volume.is_open(self.world) || self.is_in_migration(from) || self.is_in_migration(host) {
+            && matches!(source.wish, DesiredState::Run { .. })
+            && vm.allocation.volume_job.is_none();
+        if !runs
+            || !exported.iter().all(|volume| volume.is_open(self.world))
+            || self.is_in_migration(from)
+            || self.is_in_migration(host)
+        {
             return None;
         }
         let granted = needs(vm.spec.size, self.world.hosts.get(&host)?.facts.as_ref()?.hypervisor, true);
@@ -96,8 +113,10 @@ impl VmPlanner<'_, '_> {
         let all = self.set_role(all, vm.id, from, Some(MigrationRole::Send(to)));
         let all = self.round.change_host(all, host, |plan| {
             plan.guests.insert(vm.id, receive);
+            let disks = volume::with_epoch(&vm.allocation.disks, to.epoch);
+            volume::list_disks(plan, vm.id, &VmAllocation { disks, ..vm.copy_allocation() });
         });
-        let all = volume.begin_migration(self.round, all, to);
+        let all = exported.into_iter().fold(all, |all, volume| volume.begin_migration(self.round, all, to));
         self.round.push(all);
         Some(to)
     }
@@ -105,9 +124,10 @@ impl VmPlanner<'_, '_> {
     /// Completes or cancels a VM's live migration, once the reports of the hosts and the storage pool
     /// determine its outcome.
     pub(super) fn continue_migration(&mut self, vm: DeployedVm<'_>, to: Destination) {
-        let (Some(from), Some(volume)) =
-            (vm.allocation.host, PooledVolume::find(self.round, &vm.root_volume()))
-        else {
+        let (Some(from), Some(exported)) = (
+            vm.allocation.host,
+            PooledVolume::find_all(self.round, &vm.allocation.all_disks(vm.id, vm.spec)),
+        ) else {
             return;
         };
         let role = |host| self.assignment(vm.id, host).and_then(|assignment| assignment.duty);
@@ -115,7 +135,7 @@ impl VmPlanner<'_, '_> {
         // can reach the cache later. Wait for them.
         if role(from) != Some(MigrationRole::Send(to))
             || role(to.host) != Some(MigrationRole::Receive)
-            || !volume.is_migrating_to(to)
+            || !exported.iter().all(|volume| volume.is_migrating_to(to))
         {
             return;
         }
@@ -126,18 +146,19 @@ impl VmPlanner<'_, '_> {
                     host: Some(to.host),
                     epoch: to.epoch,
                     remark: None,
+                    disks: volume::with_epoch(&vm.allocation.disks, to.epoch),
                     ..vm.copy_allocation()
                 };
                 let all = self.record_migration(vm, moved, to, state);
                 let all = self.evict(all, from, vm, to.epoch);
                 let all = self.set_role(all, vm.id, to.host, Some(MigrationRole::TakeOver));
-                volume.hand_over(self.round, all, to)
+                exported.into_iter().fold(all, |all, volume| volume.hand_over(self.round, all, to))
             }
             state @ MigrationState::CalledOff(_) => {
                 let all = self.record_migration(vm, vm.copy_allocation(), to, state);
                 let all = self.set_role(all, vm.id, from, None);
                 let all = self.evict(all, to.host, vm, to.epoch);
-                volume.cancel_migration(self.round, all)
+                exported.into_iter().fold(all, |all, volume| volume.cancel_migration(self.round, all))
             }
         };
         self.round.push(all);
@@ -157,10 +178,14 @@ impl VmPlanner<'_, '_> {
         let has_ended = self.world.guest_report(id).is_some_and(|guest| {
             guest.epoch > epoch || guest.epoch == epoch && guest.state != GuestState::Running
         });
-        let source_grant = WriteGrant { epoch, host: Some(from) };
-        let has_volume = self.world.root_volume_report(id).is_some_and(|volume| {
-            volume.promise == source_grant && !matches!(volume.state, VolumeState::Failed(_))
-        });
+        let has_disk = |attached: &AttachedDisk| {
+            let source_grant = WriteGrant { epoch: attached.epoch, host: Some(from) };
+            volume::storage_host(self.world, attached.disk.location).is_none()
+                || volume::report(self.world, attached.disk).is_some_and(|volume| {
+                    volume.promise == source_grant && !matches!(volume.state, VolumeState::Failed(_))
+                })
+        };
+        let has_volume = vm.allocation.all_disks(id, vm.spec).iter().all(has_disk);
         let reason = match (departure.map(|departure| &departure.failure), arrival.map(|guest| &guest.state))
         {
             // The guest already runs at the destination if the cluster state comes from a backup taken during the migration.

@@ -1,9 +1,11 @@
 //! The VM planner.
 
 mod balance;
+mod disks;
 mod drain;
 mod explain;
 mod failover;
+mod fencing;
 mod jobs;
 mod migrate;
 mod nics;
@@ -15,11 +17,13 @@ mod supervise;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use corral_model::{VmCommand, VmEntry, VmId};
+use corral_model::{VmAllocation, VmCommand, VmEntry, VmId};
 
 pub(super) use self::balance::balance;
+pub(super) use self::disks::VmDraft;
 pub use self::explain::{destinations, obstacle};
 use self::planner::{DeployedVm, VmJob, VmPlanner};
+use super::queue::Queue;
 use super::round::Round;
 use super::{host, job, nic};
 
@@ -28,6 +32,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
     let world = round.world;
     let jobs = job::current_jobs::<VmCommand>(world);
     let mut planner = VmPlanner::new(round);
+    planner.queue = Queue::of(world);
     for job in jobs.values().filter(|job| world.vms.spec(job.target).is_none()) {
         planner.finish_without_vm(job);
         planner.round.end_decision();
@@ -58,13 +63,21 @@ impl VmPlanner<'_, '_> {
             return job.into_iter().for_each(|job| self.deploy(job, spec));
         };
         let vm = DeployedVm { id, spec, allocation };
-        if self.world.awaits_report(allocation) || self.repair_allocation(vm) {
+        if self.world.awaits_report(allocation)
+            || self.repair_allocation(vm)
+            || self.release_abandoned_lock(vm)
+            || self.continue_fencing(vm)
+            || self.confirm_root(vm)
+        {
             return;
         }
         let destination = allocation.destination();
         match (destination, job) {
             // Jobs wait until the migration has completed or failed.
             (Some(to), _) => self.continue_migration(vm, to),
+            (None, Some(job)) if job.record.begun.is_none() && self.has_volume_job(vm) => {
+                self.overtake_or_wait(job, vm)
+            }
             (None, Some(job)) if job.record.begun.is_none() => self.begin_job(job, vm),
             (None, Some(job)) => self.continue_job(job, vm),
             (None, None) if self.continue_drain(vm) => {}
@@ -75,5 +88,21 @@ impl VmPlanner<'_, '_> {
                 self.round.require_lost(host);
             }
         }
+    }
+
+    /// Returns whether a job on one of the VM's volumes is running, or comes before the VM's next job.
+    fn has_volume_job(&self, vm: DeployedVm<'_>) -> bool {
+        vm.allocation.volume_job.is_some() || self.queue.blocked.contains(&vm.id)
+    }
+
+    /// Unlocks the VM if its volume job was deleted before it finished. Returns whether it did.
+    fn release_abandoned_lock(&mut self, vm: DeployedVm<'_>) -> bool {
+        let Some(is_gone) = vm.allocation.volume_job.and_then(|id| job::check_gone(self.round, id)) else {
+            return false;
+        };
+        let unlocked = self.set_allocation(vm, &VmAllocation { volume_job: None, ..vm.copy_allocation() });
+        self.round.push(is_gone);
+        self.round.push(unlocked);
+        true
     }
 }

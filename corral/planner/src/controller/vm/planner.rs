@@ -5,13 +5,14 @@ use alloc::string::String;
 
 use corral_model::{
     Assignment, DesiredState, DiskId, Epoch, EventKind, GuestState, History, HostId, PoolId, Resources,
-    Transaction, Versioned, Vm, VmAllocation, VmCommand, VmId, Volume, World, WriteGrant, path,
+    Transaction, Versioned, Vm, VmAllocation, VmCommand, VmId, Volume, World, path,
 };
 
 use crate::controller::job::CurrentJob;
+use crate::controller::queue::Queue;
 use crate::controller::round::Round;
 use crate::controller::{host, volume};
-use crate::schedule::{HostSearch, Refusals, needs};
+use crate::schedule::{HostSearch, PoolSearch, Refusals, needs};
 
 /// The value of the epoch (start counter) for a VM that was never started.
 pub(super) const NEVER_STARTED: Epoch = Epoch(0);
@@ -68,6 +69,8 @@ pub(super) struct VmPlanner<'r, 'w> {
     /// The source hosts of automatic VM migrations (those without a job) for which this planning round has
     /// begun draining the VM.
     pub(super) draining_hosts: BTreeSet<HostId>,
+    /// The volume jobs that affect the jobs of VMs.
+    pub(super) queue: Queue<'w>,
 }
 
 impl<'r, 'w> VmPlanner<'r, 'w> {
@@ -89,7 +92,14 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
                 .and_modify(|latest| *latest = instance.max(*latest))
                 .or_insert(instance);
         }
-        Self { world, round, strays, newer_instances, draining_hosts: BTreeSet::new() }
+        Self {
+            world,
+            round,
+            strays,
+            newer_instances,
+            draining_hosts: BTreeSet::new(),
+            queue: Queue::default(),
+        }
     }
 
     /// Returns a copy of the VM's event history with one event added. The event is attributed to the
@@ -106,11 +116,14 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
     pub(super) fn next_epoch(&self, id: VmId, current: Epoch, pool: Option<PoolId>) -> Epoch {
         let granted = volume::highest_epoch(self.world, DiskId::root_of(id), pool);
         let stray = self.strays.get(&id).map(|stray| stray.epoch);
-        let migration =
-            self.world.vms.status(id).and_then(|allocation| Some(allocation.migration.as_ref()?.to.epoch));
+        let allocation = self.world.vms.status(id);
+        let issued = allocation.map(|allocation| allocation.highest_epoch());
+        let disks = allocation.iter().flat_map(|allocation| &allocation.disks).map(|attached| attached.disk);
+        let of_disks =
+            disks.filter_map(|disk| volume::highest_epoch(self.world, disk.id, disk.location.pool())).max();
         let reported = self.world.guest_report(id).map(|guest| guest.epoch);
         let in_fences = self.newer_instances.get(&id).map(|&(epoch, _)| epoch);
-        [granted, stray, migration, reported, in_fences]
+        [granted, stray, issued, of_disks, reported, in_fences]
             .into_iter()
             .flatten()
             .fold(current, Epoch::max)
@@ -118,14 +131,30 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
     }
 
     /// Chooses the host and storage pool for a VM's first start. If a running instance or a volume of the VM
-    /// already exists, as after a restore from a backup, its location is used.
+    /// already exists, as after a restore from a backup, its location is used. The host must have `local_mib` of space
+    /// for data volumes.
     pub(super) fn find_location(
         &self,
         id: VmId,
         spec: &Vm,
         only: Option<HostId>,
+        local_mib: u64,
     ) -> Result<Location, String> {
-        let pool = volume::choose_pool(self.round, DiskId::root_of(id), spec.size.disk_mib)?;
+        let of_stray = self
+            .strays
+            .get(&id)
+            .and_then(|stray| volume::guest_disks(self.world, id, stray.host, stray.epoch)?.root);
+        let search = PoolSearch {
+            size_mib: spec.size.disk_mib,
+            needs: &spec.storage,
+            host: only,
+            subject: "the VM's disk",
+        };
+        let pool = match (volume::reporting_pool(self.world, DiskId::root_of(id)), of_stray) {
+            (Some(pool), _) => Some(pool),
+            (None, Some(root)) => root.location.pool(),
+            (None, None) => search.run(self.world, &self.round.ledger)?,
+        };
         let stray = self.strays.get(&id).filter(|_| pool.is_none()).map(|stray| stray.host);
         let search = HostSearch {
             id,
@@ -134,6 +163,8 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
             only: stray.or(only),
             avoid: None,
             migration_source: None,
+            new_pool: pool,
+            local_mib,
         };
         let host = search.run(self.world, &self.round.ledger.hosts).map_err(|refusals| refusals.explain())?;
         Ok(Location { host, pool })
@@ -148,14 +179,23 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         avoid: Option<HostId>,
     ) -> Result<HostId, Refusals> {
         let has_pool = vm.allocation.pool.is_some();
-        let only = if has_pool { only } else { vm.allocation.host };
-        HostSearch { id: vm.id, vm: vm.spec, has_pool, only, avoid, migration_source: None }
-            .run(self.world, &self.round.ledger.hosts)
+        let only = if vm.allocation.is_tied_to_host() { vm.allocation.host } else { only };
+        HostSearch {
+            id: vm.id,
+            vm: vm.spec,
+            has_pool,
+            only,
+            avoid,
+            migration_source: None,
+            new_pool: None,
+            local_mib: 0,
+        }
+        .run(self.world, &self.round.ledger.hosts)
     }
 
-    /// Fails with an explanation if the VM's root volume is in a pool that cannot be reached.
+    /// Fails with an explanation if one of the VM's disks cannot be reached.
     pub(super) fn check_volume(&self, vm: DeployedVm<'_>) -> Result<(), String> {
-        volume::check_reachable(self.world, &vm.root_volume())
+        volume::check_reachable(self.world, vm.allocation)
     }
 
     /// Returns the desired state of `vm` on `host`, or `None` if the VM is not assigned to that host.
@@ -169,10 +209,17 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
     }
 
     /// Returns how to stop the VM. This is normally a graceful shutdown. It is a power-off if the VM's host
-    /// is lost and a storage pool can revoke that host's access to the volume.
+    /// is lost and the VM can be fenced.
     pub(super) fn gentlest_stop(&self, vm: DeployedVm<'_>) -> DesiredState {
         let is_lost = vm.allocation.host.is_some_and(|host| host::is_lost(self.round, host));
-        if vm.allocation.pool.is_some() && is_lost { DesiredState::PowerOff } else { DesiredState::ShutDown }
+        if is_lost && self.can_be_fenced(vm) { DesiredState::PowerOff } else { DesiredState::ShutDown }
+    }
+
+    /// Returns whether the VM can be stopped without its host. That is so if all its disks are in pools, apart from
+    /// those on a removed host.
+    pub(super) fn can_be_fenced(&self, vm: DeployedVm<'_>) -> bool {
+        let is_removed = || vm.allocation.host.is_some_and(|host| !self.world.hosts.contains_key(&host));
+        !vm.allocation.is_tied_to_host() || vm.allocation.pool.is_some() && is_removed()
     }
 
     /// Creates a transaction that fails if the VM's allocation record has changed since it was read.
@@ -195,14 +242,31 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
     }
 
     /// Returns a transaction that replaces the VM's allocation and updates the desired state of its old host,
-    /// new host and storage pool.
+    /// new host and storage pools. A new epoch of the VM also becomes the epoch of its disks.
     pub(super) fn reallocate(
         &mut self,
         vm: DeployedVm<'_>,
         allocation: &VmAllocation,
         desired: DesiredState,
     ) -> Transaction {
+        if allocation.epoch == vm.allocation.epoch || allocation.disks.is_empty() {
+            return self.rewrite(vm, allocation, desired);
+        }
+        let disks = volume::with_epoch(&allocation.disks, allocation.epoch);
+        self.rewrite(vm, &VmAllocation { disks, fencing: None, ..allocation.clone() }, desired)
+    }
+
+    /// Like [`reallocate`](Self::reallocate), but takes the epochs of the disks from `allocation`.
+    pub(super) fn rewrite(
+        &mut self,
+        vm: DeployedVm<'_>,
+        allocation: &VmAllocation,
+        desired: DesiredState,
+    ) -> Transaction {
         let mut transaction = self.set_allocation(vm, allocation);
+        if let (Some(fencing), None) = (&vm.allocation.fencing, &allocation.fencing) {
+            transaction = volume::withdraw_closing(self.round, transaction, fencing);
+        }
         if let Some(old_host) = vm.allocation.host.filter(|_| vm.allocation.host != allocation.host) {
             transaction = if has_ended(self.world, vm.id) {
                 self.unassign(transaction, old_host, vm.id)
@@ -224,8 +288,8 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         self.assign(transaction, vm.id, vm.spec, vm.allocation, desired)
     }
 
-    /// Sets the VM's desired state on its host, and updates the write grant (fencing token) of its root
-    /// volume. `allocation` is the VM's allocation as it will be after the transaction.
+    /// Sets the VM's desired state on its host, and updates the write grants (fencing tokens) of its
+    /// disks. `allocation` is the VM's allocation as it will be after the transaction.
     pub(super) fn assign(
         &mut self,
         transaction: Transaction,
@@ -252,17 +316,17 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
             Assignment { epoch, wish, granted, template: spec.template, pool, duty: None, restoration: None };
         let transaction = self.round.change_host(transaction, host, |plan| {
             plan.guests.insert(id, assignment);
+            volume::list_disks(plan, id, allocation);
         });
         let writer = match desired {
             DesiredState::Run { .. } => Some(host),
             // A guest needs its volume while it shuts down.
-            DesiredState::ShutDown if may_run => Some(host),
+            DesiredState::ShutDown if !self.world.is_off(id) => Some(host),
             DesiredState::ShutDown | DesiredState::PowerOff | DesiredState::Erase | DesiredState::Leave => {
                 None
             }
         };
-        let root = Volume::root(id, spec, Some(allocation));
-        volume::grant(self.round, transaction, &root, WriteGrant { epoch, host: writer }, erase)
+        volume::grant_all(self.round, transaction, id, spec, allocation, writer)
     }
 
     /// Removes the VM's assignment to `host`.

@@ -2,7 +2,7 @@
 //! a host was removed.
 
 use corral_model::{
-    DesiredState, DiskId, Epoch, EventKind, HostId, TargetState, Transaction, VmAllocation, path,
+    DesiredState, DiskId, Epoch, EventKind, HostId, ROOT_DEVICE, TargetState, Transaction, VmAllocation, path,
 };
 
 use super::planner::{DeployedVm, Stray, VmPlanner};
@@ -41,13 +41,54 @@ impl VmPlanner<'_, '_> {
             TargetState::Expunged => DesiredState::Erase,
             TargetState::Stopped | TargetState::Destroyed | TargetState::Refused => DesiredState::ShutDown,
         };
-        let allocation = VmAllocation { host: Some(host), epoch, ..vm.copy_allocation() };
-        let transaction = self.reallocate(vm, &allocation, desired);
+        let mut allocation = VmAllocation { host: Some(host), epoch, ..vm.copy_allocation() };
+        if epoch != vm.allocation.epoch {
+            self.adopt_disks(vm, &mut allocation, host);
+        }
+        let transaction = self.rewrite(vm, &allocation, desired);
         self.round.push(transaction);
+    }
+
+    /// Updates the disks in `allocation` to those that its instance on `host` has open. A data volume that the
+    /// instance lacks gets a new epoch, so that the host can attach it again.
+    fn adopt_disks(&self, vm: DeployedVm<'_>, allocation: &mut VmAllocation, host: HostId) {
+        let (world, instance) = (self.world, allocation.epoch);
+        let guest = volume::guest_disks(world, vm.id, host, instance);
+        let root = guest.and_then(|guest| guest.root);
+        if let Some(root) = root {
+            allocation.pool = root.location.pool();
+            allocation.disks = allocation.all_disks(vm.id, vm.spec);
+        }
+        for attached in &mut allocation.disks {
+            let is_root = attached.device == ROOT_DEVICE;
+            attached.disk = root.filter(|_| is_root).unwrap_or(attached.disk);
+            attached.epoch = match guest.and_then(|guest| guest.open.get(&attached.disk.id)) {
+                Some(&opened) => opened,
+                None if is_root => instance,
+                None => volume::fresh_epoch(world, attached.disk, attached.epoch.max(instance)),
+            };
+        }
+        (allocation.fencing, allocation.has_new_root) = (None, false);
+    }
+
+    /// Returns whether the VM's records can follow an instance on another host. They cannot if they have a local data
+    /// volume on the recorded host, or if the instance's root disk is unknown.
+    pub(super) fn can_adopt(&self, vm: DeployedVm<'_>, stray: Stray) -> bool {
+        let mut data = vm.allocation.disks.iter().filter(|attached| attached.device != ROOT_DEVICE);
+        let has_root = vm.allocation.pool.is_some() || self.has_reported_root(vm, stray);
+        vm.allocation.host == Some(stray.host) || has_root && data.all(|it| it.disk.location.pool().is_some())
+    }
+
+    fn has_reported_root(&self, vm: DeployedVm<'_>, stray: Stray) -> bool {
+        volume::guest_disks(self.world, vm.id, stray.host, stray.epoch)
+            .is_some_and(|guest| guest.root.is_some())
     }
 
     /// Updates the allocation of a VM that is recorded as never started, but was found running on a host.
     fn adopt_first_start(&mut self, vm: DeployedVm<'_>, stray: Stray) {
+        if !vm.allocation.disks.is_empty() || self.has_reported_root(vm, stray) {
+            return self.adopt(vm, stray.host, stray.epoch);
+        }
         let mut allocation = vm.allocation.clone();
         allocation.record.pool = volume::reporting_pool(self.world, DiskId::root_of(vm.id));
         if allocation.pool.is_none() {
@@ -72,7 +113,7 @@ impl VmPlanner<'_, '_> {
         if !newer.is_some_and(|&(epoch, other)| epoch >= vm.allocation.epoch && other != host) {
             return;
         }
-        let transaction = if vm.allocation.pool.is_none() {
+        let transaction = if vm.allocation.pools().next().is_none() {
             let epoch = self.next_epoch(vm.id, vm.allocation.epoch, None);
             self.reallocate(
                 vm,
@@ -99,6 +140,7 @@ impl VmPlanner<'_, '_> {
         let (remark, history) = (Some(reason.into()), self.history_with(vm, EventKind::Stopped, reason));
         let allocation = VmAllocation { wanted, host: None, remark, history, ..vm.copy_allocation() };
         let is_removed = Transaction::default().check_absent(path::host(zone, host));
-        self.round.push(is_removed.set(path::allocation(zone, vm.id), vm.allocation, &allocation));
+        self.round.push(is_removed);
+        self.change_disks(vm, &allocation);
     }
 }

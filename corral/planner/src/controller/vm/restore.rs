@@ -1,17 +1,23 @@
 //! The restore job, which gives a VM a new root volume and keeps its name and address.
 //!
 //! The VM is powered off. Then its host or pool replaces the volume and reports the result. A VM that was running starts again.
+//! A VM with listed disks gets a new root disk instead, and the old one is deleted afterwards.
 
 use alloc::format;
 
 use corral_model::{
-    DesiredState, DiskId, Failure, FailureKind, Restoration, Restore, Restored, Size, TargetState,
-    Transaction, Vm, VmAllocation, VmCommand, VolumeLocation, path,
+    DesiredState, DiskId, DiskSource, Failure, FailureKind, Restoration, Restore, Restored, Size,
+    TargetState, Transaction, Vm, VmAllocation, VmCommand, VolumeId, VolumeLocation, path,
 };
 
+use super::disks::VmDraft;
 use super::planner::{DeployedVm, VmJob, VmPlanner};
-use crate::controller::host;
 use crate::controller::volume::{self, PooledVolume};
+use crate::controller::work::{Halt, Step, Work};
+use crate::controller::{garbage, host};
+
+/// The step of a restore job that creates the new root disk.
+const CREATE_STEP: u8 = 0;
 
 impl VmPlanner<'_, '_> {
     /// Begins a restore job by powering off the VM. Fails the job instead if the VM's disk cannot be
@@ -24,7 +30,15 @@ impl VmPlanner<'_, '_> {
             VmCommand::Restore(Restore { start: vm.allocation.wanted == TargetState::Running, ..restore });
         let stopped = VmAllocation { wanted: TargetState::Stopped, remark: None, ..vm.copy_allocation() };
         // The space for the new volume is reserved now, so that no other VM takes it.
-        let size = Size { disk_mib: restore.disk_mib.max(vm.spec.size.disk_mib), ..vm.spec.size };
+        let more_mib = if vm.allocation.disks.is_empty() {
+            restore.disk_mib.saturating_sub(vm.spec.size.disk_mib)
+        } else {
+            0
+        };
+        if let Some(pool) = vm.allocation.pool {
+            self.round.ledger.reserve(VolumeLocation::Pool(pool), more_mib);
+        }
+        let size = Size { disk_mib: vm.spec.size.disk_mib + more_mib, ..vm.spec.size };
         let grown = Vm { size, ..vm.spec.clone() };
         let power_off = self.reallocate(DeployedVm { spec: &grown, ..vm }, &stopped, DesiredState::PowerOff);
         job.begin_as(self.round, power_off, restore.epoch, &command);
@@ -41,6 +55,12 @@ impl VmPlanner<'_, '_> {
                 FailureKind::Refused,
                 "another command changed the VM's state before this command finished".into(),
             );
+        }
+        if vm.allocation.volume_job.is_some() {
+            return;
+        }
+        if !vm.allocation.disks.is_empty() {
+            return self.restore_with_new_disk(job, vm, restore);
         }
         let order = Restoration { job: job.id, template, disk_mib };
         let Some(restored) = self.restoration_result(vm, order) else {
@@ -62,6 +82,40 @@ impl VmPlanner<'_, '_> {
         self.round.push(update);
         self.withdraw_order(vm);
         if start { self.start(job, vm, None) } else { self.succeed(job, vm) }
+    }
+
+    fn restore_with_new_disk(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, restore: Restore) {
+        let mut work = Work::of(job);
+        if work.result(CREATE_STEP).is_some() && work.state.disks.is_empty() {
+            return if restore.start { self.start(job, vm, None) } else { self.succeed(job, vm) };
+        }
+        let outcome = match self.replace_root(&mut work, vm, restore) {
+            Ok(()) | Err(Halt::Wait) => Halt::Wait,
+            Err(Halt::Fail(Failure { kind, text })) => Halt::Fail(Failure {
+                kind,
+                text: format!("the disk was not replaced, and the VM is stopped: {text}"),
+            }),
+        };
+        work.guard(self.check_allocation(vm));
+        work.commit(self.round, job, Err(outcome));
+    }
+
+    /// Creates the new root disk, and switches the VM to it once the VM is off.
+    fn replace_root(&mut self, work: &mut Work, vm: DeployedVm<'_>, restore: Restore) -> Step {
+        let old = vm
+            .root_volume()
+            .disk
+            .ok_or_else(|| Halt::refused("the host that held the VM's disk was removed"))?;
+        let source = DiskSource::Template(restore.template);
+        let new = work.create_disk(self.round, CREATE_STEP, old.location, restore.disk_mib, source)?;
+        let mut draft =
+            VmDraft::find(self.world, vm.id).filter(|_| self.world.is_off(vm.id)).ok_or(Halt::Wait)?;
+        draft.spec.template = restore.template;
+        draft.switch_disk(VolumeId::root_of(vm.id), new.disk, new.size_mib, None);
+        work.keep_disk(new.disk.id);
+        let (switch, epoch) = (draft.write(self.round), vm.allocation.highest_epoch());
+        work.push(garbage::discard(self.round, switch, old, vm.spec.size.disk_mib, epoch));
+        Ok(())
     }
 
     /// Returns the result that the volume's host or storage pool reports for a disk replacement. Succeeds at
@@ -130,6 +184,14 @@ impl VmPlanner<'_, '_> {
         if vm.allocation.wanted == TargetState::Running {
             self.check_restart_possible(vm)?;
         }
-        volume::check_room(self.round, &root, restore.disk_mib).map_err(failure(FailureKind::NoRoom))
+        match root.location().filter(|_| !vm.allocation.disks.is_empty()) {
+            // The old disk stays until the new one is complete.
+            Some(location) => {
+                self.round.ledger.check_accepts_disks(location).map_err(failure(FailureKind::Unavailable))?;
+                self.round.ledger.check_room(location, restore.disk_mib)
+            }
+            None => volume::check_room(self.round, &root, restore.disk_mib),
+        }
+        .map_err(failure(FailureKind::NoRoom))
     }
 }

@@ -17,7 +17,7 @@ impl VmPlanner<'_, '_> {
     /// Handles the state that the VM's host or storage pool last reported, for example by restarting a VM
     /// that crashed.
     pub(super) fn supervise(&mut self, vm: DeployedVm<'_>) {
-        if vm.allocation.pool.is_some() && self.supervise_pooled(vm) {
+        if (vm.allocation.pool.is_some() || !vm.allocation.disks.is_empty()) && self.supervise_pooled(vm) {
             return;
         }
         let (Some(host), Some(guest)) = (vm.allocation.host, self.world.guest_report(vm.id)) else { return };
@@ -76,10 +76,10 @@ impl VmPlanner<'_, '_> {
     /// Chooses the host on which to retry a failed start. A VM with a local disk stays on its host. A VM with
     /// its disk in a storage pool prefers another host, unless that is much more loaded.
     fn host_for_retry(&self, vm: DeployedVm<'_>) -> Option<HostId> {
-        match vm.allocation.pool {
-            Some(_) => self.find_host(vm, None, vm.allocation.host).ok(),
-            None => vm.allocation.host,
+        if vm.allocation.is_tied_to_host() {
+            return vm.allocation.host;
         }
+        self.find_host(vm, None, vm.allocation.host).ok()
     }
 
     /// Stops trying to run a VM: sets its target state to `Stopped`, and records the reason for `corral why`.

@@ -1,0 +1,266 @@
+//! Deletes the disks that no volume uses any more.
+//!
+//! A disk is deleted only because a [`Garbage`] record orders it. The record is written in the transaction that
+//! takes the disk from its volume or ends its job, and stays until an agent has confirmed the deletion.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+
+use corral_model::{
+    Agent, Disk, DiskId, Epoch, Garbage, JobWork, ReservedDisk, Resource as _, Task, TaskId, TaskReport,
+    Transaction, Versioned, VolumeId, VolumeLocation, VolumePlan, VolumeSpec, VolumeState, World, WriteGrant,
+    derive_id, path,
+};
+
+use super::round::Round;
+use super::{task, volume};
+use crate::health;
+
+/// The delay after the first failed deletion, in milliseconds. It doubles with each attempt, six times at most.
+const RETRY_MS: i64 = 15_000;
+
+/// Orders the deletion of a disk that a volume has used. `epoch` is the highest that the records have for it.
+pub(super) fn discard(
+    round: &mut Round<'_>,
+    transaction: Transaction,
+    disk: Disk,
+    size_mib: u64,
+    epoch: Epoch,
+) -> Transaction {
+    let reported = volume::highest_epoch(round.world, disk.id, disk.location.pool());
+    write_order(
+        round,
+        transaction,
+        ReservedDisk { disk, size_mib, creator: None },
+        epoch.max(reported.unwrap_or(epoch)),
+    )
+}
+
+/// Orders the deletion of a disk that a job has reserved, and that may or may not exist.
+pub(super) fn discard_reserved(
+    round: &mut Round<'_>,
+    transaction: Transaction,
+    reserved: ReservedDisk,
+) -> Transaction {
+    write_order(round, transaction, reserved, Epoch(0))
+}
+
+/// Cancels the tasks of a job that ends, and orders the deletion of the disks that it did not keep.
+pub(super) fn release(round: &mut Round<'_>, mut transaction: Transaction, work: &JobWork) -> Transaction {
+    for assigned in work.tasks.values() {
+        transaction = task::withdraw(round, transaction, assigned.agent, assigned.id);
+    }
+    work.disks.values().fold(transaction, |all, &reserved| discard_reserved(round, all, reserved))
+}
+
+fn write_order(
+    round: &Round<'_>,
+    mut transaction: Transaction,
+    reserved: ReservedDisk,
+    epoch: Epoch,
+) -> Transaction {
+    let ReservedDisk { disk, size_mib, creator } = reserved;
+    let path = Garbage::path(round.zone, disk.id);
+    if let Some(stored) = round.world.garbage.get(&disk.id) {
+        return transaction.check(path, stored);
+    }
+    let mut epoch = epoch;
+    if let Some(pool) = volume::storage_host(round.world, disk.location) {
+        transaction = round.check_pool(transaction, pool);
+        let planned = round.ledger.volume_plan(pool, disk.id);
+        let grants = planned.into_iter().flat_map(|plan| plan.beside.into_iter().chain([plan.promise]));
+        epoch = grants.map(|grant| grant.epoch).fold(epoch, Epoch::max);
+    }
+    let location = disk.location;
+    let garbage =
+        Garbage { location, size_mib, epoch, creator, agent: None, attempts: 0, retry_ms: 0, failure: None };
+    transaction.create(path, &garbage)
+}
+
+/// Takes the next step in the deletion of each discarded disk.
+pub(super) fn plan(round: &mut Round<'_>) {
+    let world = round.world;
+    // After a restore from a backup, a host that has not reported yet may be using a discarded disk.
+    if world.garbage.is_empty() || world.hosts.values().any(|host| host.is_quiet()) {
+        return;
+    }
+    let in_use = disks_in_use(world);
+    for (id, stored) in world.garbage.specs() {
+        let is_quiet =
+            stored.location.pool().and_then(|pool| world.pools.get(&pool)).is_some_and(|it| it.is_quiet());
+        if !is_quiet && !round.is_excluded(id) {
+            Deletion { round, disk: Disk { id, location: stored.location }, stored }.advance(&in_use);
+            round.end_decision_about(id);
+        }
+    }
+}
+
+/// Returns the disks that a guest on a connected host has open, or that a live move needs.
+fn disks_in_use(world: &World) -> BTreeSet<DiskId> {
+    let reports = world.hosts.values().filter(|host| host.alive).filter_map(|host| host.report.as_ref());
+    let guests = reports.flat_map(|report| report.storage.disks.values());
+    let open = guests.flat_map(|guest| guest.open.keys().chain(&guest.attaching)).copied();
+    let moves = world.vms.statuses().filter_map(|(_, allocation)| allocation.active_move());
+    let mirrors = moves.flat_map(|live_move| &live_move.mirrors);
+    open.chain(mirrors.flat_map(|mirror| [mirror.from.disk.id, mirror.to.disk.id])).collect()
+}
+
+struct Deletion<'r, 'w> {
+    round: &'r mut Round<'w>,
+    disk: Disk,
+    stored: &'w Versioned<Garbage>,
+}
+
+impl Deletion<'_, '_> {
+    fn advance(&mut self, in_use: &BTreeSet<DiskId>) {
+        let (world, zone, disk) = (self.round.world, self.round.zone, self.disk);
+        if let Some(owner) = self.round.ledger.usage.owner(disk.id) {
+            return self.end(self.check_owner(owner));
+        }
+        if !health::exists(world, disk.location) {
+            let path = match disk.location {
+                VolumeLocation::Host(host) => path::host(zone, host),
+                VolumeLocation::Pool(pool) => path::pool(zone, pool),
+            };
+            return self.end(Transaction::default().check_absent(path));
+        }
+        if let Some(agent) = self.stored.agent {
+            return self.await_task(agent);
+        }
+        if in_use.contains(&disk.id) || self.round.is_before(self.stored.retry_ms) || !self.close_export() {
+            return;
+        }
+        let creator = self.stored.creator.filter(|host| world.hosts.contains_key(host));
+        let agent = match creator {
+            Some(host) => Some(Agent::Host(host)).filter(|&agent| !task::is_lost(self.round, agent)),
+            None => task::choose_agent(self.round, disk.location, self.seed()).ok(),
+        };
+        if let Some(agent) = agent {
+            let begun = self.set(&Garbage { agent: Some(agent), ..self.stored.record.clone() });
+            let id = self.task_id();
+            let transaction = task::assign(self.round, begun, agent, id, &Task::Delete(disk));
+            self.round.push(transaction);
+        }
+    }
+
+    /// Returns a check that a volume's record, which lists the disk, is current.
+    fn check_owner(&self, owner: VolumeId) -> Transaction {
+        let (world, zone, vm) = (self.round.world, self.round.zone, owner.vm_if_root());
+        match world.data_volumes.status(owner) {
+            Some(allocation) => {
+                Transaction::default().check(VolumeSpec::status_path(zone, owner), allocation)
+            }
+            None => Transaction::default().check_same(path::allocation(zone, vm), world.vms.status(vm)),
+        }
+    }
+
+    /// Lets a storage host fence and erase a disk that has a write grant. Returns whether that is done.
+    fn close_export(&mut self) -> bool {
+        let (world, disk) = (self.round.world, self.disk);
+        let Some(pool) = volume::storage_host(world, disk.location) else { return true };
+        let planned = self.round.ledger.volume_plan(pool, disk.id);
+        let reported = world.pools.status(pool).and_then(|report| report.volumes.get(&disk.id));
+        let highest = volume::highest_epoch(world, disk.id, Some(pool)).unwrap_or_default();
+        match (planned.filter(|plan| plan.erase), reported) {
+            (Some(_), Some(report)) if report.state == VolumeState::Erased => return true,
+            (Some(plan), _) if highest <= plan.promise.epoch && !is_stuck(plan, reported) => return false,
+            (None, None) if planned.is_none() => return true,
+            // A VM has used the disk since the order was written, so the order comes from a backup.
+            (None, Some(report)) if planned.is_none() && report.promise.epoch > self.stored.epoch => {
+                let checked = self.round.check_pool(Transaction::default(), pool);
+                self.end(checked);
+                return false;
+            }
+            _ => {}
+        }
+        let floor = planned.map_or(self.stored.epoch, |plan| plan.promise.epoch.max(self.stored.epoch));
+        let promise = WriteGrant { epoch: floor.max(highest).next(), host: None };
+        let disk_mib = self.stored.size_mib;
+        let erase =
+            VolumePlan { promise, beside: None, disk_mib, template: None, restoration: None, erase: true };
+        let failure = reported.and_then(|report| match &report.state {
+            VolumeState::Failed(reason) if planned.is_some_and(|plan| plan.erase) => Some(reason.clone()),
+            _ => None,
+        });
+        let record = match failure {
+            Some(reason) => self.postponed(reason),
+            None => self.stored.record.clone(),
+        };
+        let transaction = self.round.set_volume(self.set(&record), pool, disk.id, Some(erase));
+        self.round.push(transaction);
+        false
+    }
+
+    fn await_task(&mut self, agent: Agent) {
+        let (world, id) = (self.round.world, self.task_id());
+        let is_replaceable = task::home(agent) != self.disk.location;
+        let next = match task::report(world, agent, id) {
+            Some(TaskReport::Done(_)) => {
+                let transaction = match volume::storage_host(world, self.disk.location) {
+                    Some(pool) => self.round.set_volume(Transaction::default(), pool, self.disk.id, None),
+                    None => Transaction::default(),
+                };
+                return self.end(transaction);
+            }
+            Some(TaskReport::Failed(reason)) => self.postponed(reason.clone()),
+            _ if is_replaceable && task::is_lost(self.round, agent) => {
+                Garbage { agent: None, attempts: self.stored.attempts + 1, ..self.stored.record.clone() }
+            }
+            _ => {
+                // A host that was removed and has joined again has an empty plan.
+                let again =
+                    task::assign(self.round, Transaction::default(), agent, id, &Task::Delete(self.disk));
+                if !again.writes.is_empty() {
+                    self.round.push(again.check(self.path(), self.stored));
+                }
+                return;
+            }
+        };
+        let written = self.set(&next);
+        let transaction = task::withdraw(self.round, written, agent, id);
+        self.round.push(transaction);
+    }
+
+    /// Returns the record after a failed attempt.
+    fn postponed(&self, reason: String) -> Garbage {
+        Garbage {
+            agent: None,
+            attempts: self.stored.attempts + 1,
+            retry_ms: self.round.now_ms + (RETRY_MS << self.stored.attempts.min(6)),
+            failure: Some(reason),
+            ..self.stored.record.clone()
+        }
+    }
+
+    /// Removes the order and its task, atomically with `transaction`.
+    fn end(&mut self, transaction: Transaction) {
+        let (mut transaction, id) = (transaction.delete_unchanged(self.path(), self.stored), self.task_id());
+        if let Some(agent) = self.stored.agent {
+            transaction = task::withdraw(self.round, transaction, agent, id);
+        }
+        self.round.push(transaction);
+    }
+
+    fn set(&self, record: &Garbage) -> Transaction {
+        Transaction::default().set(self.path(), self.stored, record)
+    }
+
+    fn path(&self) -> String {
+        Garbage::path(self.round.zone, self.disk.id)
+    }
+
+    fn task_id(&self) -> TaskId {
+        derive_id(self.disk.id, self.stored.attempts.into())
+    }
+
+    fn seed(&self) -> u128 {
+        u128::from_be_bytes(*self.task_id().as_bytes())
+    }
+}
+
+/// Returns whether a storage host has failed to apply `plan`, and needs a new grant before it tries again.
+fn is_stuck(plan: VolumePlan, reported: Option<&corral_model::VolumeReport>) -> bool {
+    reported.is_some_and(|report| {
+        report.promise == plan.promise && matches!(report.state, VolumeState::Failed(_))
+    })
+}

@@ -1,0 +1,79 @@
+//! The order between the jobs of a VM and the jobs of its volumes.
+//!
+//! These jobs run one at a time, the oldest first. The order is only a matter of fairness. The exclusion itself
+//! rests on the locks in the VM's and the volume's records, because a cache can lack a job.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use corral_model::{HostId, VmCommand, VmId, VolumeCommand, VolumeId, World};
+
+use super::job::{self, CurrentJob};
+
+pub(super) type VolumeJob<'w> = CurrentJob<'w, VolumeCommand>;
+
+/// The unfinished volume jobs, and their effect on the jobs of VMs.
+#[derive(Default)]
+pub(super) struct Queue<'w> {
+    /// The volume jobs whose turn it is.
+    pub(super) ready: Vec<VolumeJob<'w>>,
+    /// The VMs whose next job must wait for a volume job.
+    pub(super) blocked: BTreeSet<VmId>,
+    /// The VMs whose current job delays a volume job.
+    pub(super) awaited: BTreeSet<VmId>,
+    /// The VMs whose first start waits until a volume is attached, each with the host that the user chose.
+    pub(super) deploying: BTreeMap<VmId, Option<HostId>>,
+}
+
+impl<'w> Queue<'w> {
+    pub(super) fn of(world: &'w World) -> Self {
+        let mut queue = Self::default();
+        let mut jobs: Vec<_> = job::unfinished_jobs::<VolumeCommand>(world).collect();
+        if jobs.is_empty() {
+            return queue;
+        }
+        jobs.sort_by_key(|job| job.record.begun.is_none());
+        let (vm_jobs, mut volumes) = (job::current_jobs::<VmCommand>(world), BTreeSet::new());
+        for job in jobs.into_iter().filter(|job| volumes.insert(job.target)) {
+            let Some(vm) = vm_of(world, job.target, &job.command) else {
+                queue.ready.push(job);
+                continue;
+            };
+            let is_first = match vm_jobs.get(&vm) {
+                _ if job.record.begun.is_some() => true,
+                _ if queue.blocked.contains(&vm) => false,
+                None => true,
+                Some(other) if other.record.begun.is_some() => false,
+                // cloud-init sets up only the disks that the guest has at its first boot.
+                Some(CurrentJob { command: VmCommand::Deploy { start: true, host }, .. })
+                    if attach_target(&job.command) == Some(vm) =>
+                {
+                    queue.deploying.insert(vm, *host);
+                    true
+                }
+                Some(other) => (job.record.created_ms, job.id) < (other.record.created_ms, other.id),
+            };
+            if is_first {
+                queue.blocked.insert(vm);
+                queue.ready.push(job);
+            } else {
+                queue.awaited.insert(vm);
+            }
+        }
+        queue
+    }
+}
+
+/// Returns the VM that a volume belongs to, or will belong to after `command`.
+pub(super) fn vm_of(world: &World, volume: VolumeId, command: &VolumeCommand) -> Option<VmId> {
+    world.volume(volume)?.attached.map(|(vm, _)| vm).or(attach_target(command))
+}
+
+/// Returns the VM to which `command` attaches its volume.
+pub(super) const fn attach_target(command: &VolumeCommand) -> Option<VmId> {
+    match *command {
+        VolumeCommand::Create { attach_to } => attach_to,
+        VolumeCommand::Attach { vm, .. } => Some(vm),
+        _ => None,
+    }
+}

@@ -1,0 +1,67 @@
+//! Tells users how far a storage job has come, and what a volume is waiting for.
+
+use alloc::format;
+use alloc::string::String;
+
+use corral_model::{JobId, Task, TaskReport, VolumeCommand, VolumeId, World};
+
+use crate::controller::{job, task, volume};
+use crate::health;
+
+/// Returns the progress of a job from 0 to 100. Only a job that copies data has values in between.
+pub fn progress(world: &World, id: JobId) -> u8 {
+    let Some(job) = world.jobs.get(&id) else { return 0 };
+    if job.outcome.is_some() {
+        return 100;
+    }
+    let copies = job.work.tasks.values().filter(|assigned| {
+        matches!(
+            assigned.task,
+            Task::Create { .. } | Task::Snapshot { .. } | Task::MakeTemplate { .. } | Task::Extract(_)
+        )
+    });
+    let percents = copies.map(|assigned| match task::report(world, assigned.agent, assigned.id) {
+        _ if assigned.result.is_some() => 100,
+        Some(TaskReport::Done(_)) => 100,
+        Some(TaskReport::Running { percent }) => u32::from(*percent),
+        Some(TaskReport::Failed(_)) | None => 0,
+    });
+    let (sum, count) = percents.fold((0, 0), |(sum, count), percent| (sum + percent, count + 1));
+    sum.checked_div(count).map_or(0, |mean: u32| mean.min(99) as u8)
+}
+
+/// Explains in full sentences why a volume is unusable or what it is waiting for. Returns `None` if it is ready.
+pub fn volume_obstacle(world: &World, id: VolumeId) -> Option<String> {
+    let volume = world.volume(id)?;
+    if let Some(reason) = world.data_volumes.status(id).and_then(|record| record.failure.as_ref()) {
+        return Some(format!("The volume is unusable: {reason}. Delete it and create it again."));
+    }
+    if let Some(outage) = volume.location().and_then(|location| health::outage(world, location)) {
+        return Some(format!("The volume's disk is on {outage}."));
+    }
+    let guest = volume.attached.and_then(|(vm, _)| {
+        let allocation = world.vms.status(vm)?;
+        volume::guest_disks(world, vm, allocation.host?, allocation.epoch)
+    });
+    if let Some(reason) = guest.zip(volume.disk).and_then(|(guest, disk)| guest.failures.get(&disk.id)) {
+        return Some(format!("The VM's host cannot attach or detach the volume: {reason}."));
+    }
+    let current = job::unfinished_jobs::<VolumeCommand>(world).find(|job| job.target == id)?;
+    if current.record.begun.is_none() {
+        return Some(
+            "A command for this volume waits for an earlier command on the volume or its VM.".into(),
+        );
+    }
+    let pending = current.record.work.tasks.values().find(|assigned| assigned.result.is_none());
+    Some(match pending.map(|assigned| task::home(assigned.agent)) {
+        Some(home) => match health::outage(world, home) {
+            Some(outage) => format!("A command for this volume waits for {outage}."),
+            None => format!(
+                "A command for this volume is running on {} ({}% done).",
+                health::describe(world, home),
+                progress(world, current.id)
+            ),
+        },
+        None => "A command for this volume waits for the VM's host or the storage pool to respond.".into(),
+    })
+}

@@ -1,0 +1,98 @@
+//! The jobs of volumes. [`Operation`] gives a job's handler access to the volume and its VM, and `dispatch`
+//! chooses the handler.
+
+mod attach;
+mod checks;
+mod explain;
+mod lifecycle;
+pub(super) mod operation;
+mod resize;
+
+use corral_model::{
+    Failure, FailureKind, Resource as _, Transaction, VolumeAllocation, VolumeCommand, VolumeOrigin,
+    VolumeSpec, path,
+};
+
+pub use self::checks::check_volume_command;
+pub use self::explain::{progress, volume_obstacle};
+use self::operation::Operation;
+use super::job;
+use super::queue::{self, Queue, VolumeJob};
+use super::round::Round;
+use super::work::{Halt, Step};
+
+/// Takes the next step of each volume job whose turn it is.
+pub(super) fn plan(round: &mut Round<'_>) {
+    let world = round.world;
+    let queue = Queue::of(world);
+    for job in queue.ready.iter() {
+        if round.is_excluded(job.target) {
+            continue;
+        }
+        if world.volume(job.target).is_none() {
+            finish_without_volume(round, job);
+        } else if let Some(mut operation) = Operation::open(round, job) {
+            let deploying = queue::attach_target(&job.command).and_then(|vm| queue.deploying.get(&vm));
+            operation.required_host = deploying.copied().flatten();
+            let outcome = dispatch(&mut operation);
+            operation.commit(outcome);
+        }
+        round.end_decision_about(job.target);
+    }
+    release_abandoned_locks(round);
+}
+
+fn dispatch(op: &mut Operation<'_, '_>) -> Step {
+    let job = op.job;
+    if job.record.begun.is_none() && !lifecycle::is_satisfied(op) {
+        op.guard_report();
+        check_volume_command(op.round.world, job.target, &job.command)?;
+    }
+    match &job.command {
+        VolumeCommand::Create { attach_to } => lifecycle::create(op, *attach_to, fill),
+        VolumeCommand::Attach { vm, device } => attach::attach(op, *vm, *device, |_| Ok(())),
+        VolumeCommand::Detach => attach::detach(op),
+        VolumeCommand::Resize { size_mib, offering } => resize::resize(op, *size_mib, *offering),
+        VolumeCommand::Destroy { expunge } => lifecycle::destroy(op, *expunge),
+        VolumeCommand::Recover => lifecycle::recover(op),
+        VolumeCommand::Move { .. } => Err(Halt::refused("not supported")),
+        VolumeCommand::Snapshot(_)
+        | VolumeCommand::Revert(_)
+        | VolumeCommand::MakeTemplate(_)
+        | VolumeCommand::Extract { .. }
+        | VolumeCommand::SnapshotVm(_)
+        | VolumeCommand::RevertVm(_) => Err(Halt::refused("not supported")),
+    }
+}
+
+/// Gives a new volume a disk with the contents that its origin names. Not called once the volume has a disk.
+fn fill(op: &mut Operation<'_, '_>, origin: &VolumeOrigin) -> Step {
+    match origin {
+        VolumeOrigin::Blank => attach::create_blank_disk(op),
+        VolumeOrigin::Snapshot(_) | VolumeOrigin::Upload(_) => Err(Halt::refused("not supported")),
+    }
+}
+
+/// Finishes a job whose volume does not exist. The transaction checks that, in case the cache is merely stale.
+fn finish_without_volume(round: &mut Round<'_>, job: &VolumeJob<'_>) {
+    let text = "the volume no longer exists".into();
+    let removes = matches!(job.command, VolumeCommand::Destroy { .. });
+    let is_gone = Transaction::default()
+        .check_absent(VolumeSpec::path(round.zone, job.target))
+        .check_absent(path::vm(round.zone, job.target.vm_if_root()));
+    job.finish(round, is_gone, (!removes).then_some(Failure { kind: FailureKind::Refused, text }));
+}
+
+/// Unlocks the volumes whose job was deleted before it finished.
+fn release_abandoned_locks(round: &mut Round<'_>) {
+    for (id, allocation) in round.world.data_volumes.statuses() {
+        let Some(is_gone) = allocation.job.and_then(|holder| job::check_gone(round, holder)) else {
+            continue;
+        };
+        if !round.is_excluded(id) {
+            let unlocked = VolumeAllocation { job: None, ..allocation.record.clone() };
+            round.push(is_gone.set(VolumeSpec::status_path(round.zone, id), allocation, &unlocked));
+            round.end_decision_about(id);
+        }
+    }
+}

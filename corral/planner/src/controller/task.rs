@@ -1,0 +1,107 @@
+//! Chooses the agent for a storage task, and adds the task to that agent's plan or removes it.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use corral_model::{Agent, PoolProbe, Task, TaskId, TaskReport, Transaction, VolumeLocation, World};
+
+use super::host;
+use super::round::Round;
+use crate::health;
+
+/// Returns the agent that works on disks in `location` while no VM uses them. `seed` spreads the work on a Ceph
+/// pool over the hosts. A Ceph pool gets an agent even if it is down, because a full pool must allow deletions.
+pub(super) fn choose_agent(round: &Round<'_>, location: VolumeLocation, seed: u128) -> Result<Agent, String> {
+    let world = round.world;
+    let agent = match location {
+        VolumeLocation::Host(host) => Agent::Host(host),
+        VolumeLocation::Pool(pool) if !world.is_ceph(pool) => Agent::Pool(pool),
+        VolumeLocation::Pool(pool) => {
+            let rank = |entry| match health::probe(entry, pool) {
+                Some(PoolProbe::Up { .. }) => 0,
+                None => 1,
+                Some(PoolProbe::Down(_)) => 2,
+            };
+            let able = world.hosts.iter().filter(|(_, entry)| health::can_use_ceph(entry));
+            let mut ranked: Vec<_> = able.map(|(&host, entry)| (rank(entry), host)).collect();
+            let best = ranked.iter().map(|&(rank, _)| rank).min();
+            ranked.retain(|&(rank, _)| Some(rank) == best);
+            let chosen = seed.checked_rem(ranked.len() as u128).map(|index| ranked[index as usize].1);
+            let none = || format!("no connected host can use {}", health::describe(world, location));
+            return chosen.map(Agent::Host).ok_or_else(none);
+        }
+    };
+    if is_lost(round, agent) { Err(unreachable(world, agent)) } else { Ok(agent) }
+}
+
+/// Returns whether an agent cannot be expected to run tasks.
+pub(super) fn is_lost(round: &Round<'_>, agent: Agent) -> bool {
+    match agent {
+        Agent::Host(id) => host::is_lost(round, id),
+        Agent::Pool(id) => round.world.pools.get(&id).is_none_or(|entry| !entry.alive),
+    }
+}
+
+/// Returns the agent's own storage.
+pub(super) const fn home(agent: Agent) -> VolumeLocation {
+    match agent {
+        Agent::Host(host) => VolumeLocation::Host(host),
+        Agent::Pool(pool) => VolumeLocation::Pool(pool),
+    }
+}
+
+/// Returns the error message for a lost agent.
+pub(super) fn unreachable(world: &World, agent: Agent) -> String {
+    let state = if health::exists(world, home(agent)) { "is unreachable" } else { "was removed" };
+    format!("{} {state}", health::describe(world, home(agent)))
+}
+
+/// Returns an agent's report on a task.
+pub(super) fn report(world: &World, agent: Agent, id: TaskId) -> Option<&TaskReport> {
+    match agent {
+        Agent::Host(host) => world.hosts.status(host)?.storage.tasks.get(&id),
+        Agent::Pool(pool) => world.pools.status(pool)?.tasks.get(&id),
+    }
+}
+
+/// Adds a task to an agent's plan. Leaves `transaction` as it is if the plan has the task, or if the agent was
+/// removed.
+pub(super) fn assign(
+    round: &mut Round<'_>,
+    transaction: Transaction,
+    agent: Agent,
+    id: TaskId,
+    task: &Task,
+) -> Transaction {
+    match agent {
+        Agent::Host(host)
+            if round.ledger.host_plan(host).is_some_and(|it| !it.storage.tasks.contains_key(&id)) =>
+        {
+            round.change_host(transaction, host, |plan| drop(plan.storage.tasks.insert(id, task.clone())))
+        }
+        Agent::Pool(pool)
+            if round.ledger.pools.get(&pool).is_some_and(|it| !it.plan.tasks.contains_key(&id)) =>
+        {
+            round.set_pool_task(transaction, pool, id, Some(task))
+        }
+        Agent::Host(_) | Agent::Pool(_) => transaction,
+    }
+}
+
+/// Removes a task from an agent's plan, which cancels the task if it is unfinished.
+pub(super) fn withdraw(
+    round: &mut Round<'_>,
+    transaction: Transaction,
+    agent: Agent,
+    id: TaskId,
+) -> Transaction {
+    match agent {
+        Agent::Host(host) => {
+            // The cached plan may lack the task only because it is stale.
+            let transaction = round.check_host(transaction, host);
+            round.change_host(transaction, host, |plan| drop(plan.storage.tasks.remove(&id)))
+        }
+        Agent::Pool(pool) => round.set_pool_task(transaction, pool, id, None),
+    }
+}
