@@ -67,14 +67,17 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
 /// The nextest filter for the tests of Corral's networks with `cs`, Libcloud and Ansible.
 const NETWORK_CLIENTS: &str = "package(corral)&test(/^network_clients::/)";
 
+/// The nextest filter for the tests of Corral's driver against a real Ceph cluster.
+const CEPH: &str = "package(corral-agent)&test(/^storage::ceph::tests::/)";
+
 impl Area {
     fn run(self, workspace: &Workspace) -> Result<()> {
         match self {
             Self::RustOnly => rust_only::check(workspace),
             // Exclude the upgrade tests, which need a build of an earlier release. `cargo xtask long corral`
-            // runs them, and the tests of networks with CloudStack's clients.
+            // runs them, the tests of networks with CloudStack's clients, and those with Ceph.
             Self::External => product::debug(workspace)?.run(&format!(
-                "cargo nextest run --locked --run-ignored=only -E !({}|{NETWORK_CLIENTS})",
+                "cargo nextest run --locked --run-ignored=only -E !({}|{NETWORK_CLIENTS}|{CEPH})",
                 upgrade::TESTS
             )),
             Self::Tools => tools(workspace),
@@ -115,6 +118,7 @@ impl Area {
                 upgrade::check(workspace)?;
                 product::debug(workspace)?
                     .run(&format!("cargo nextest run --locked --run-ignored=all -E {NETWORK_CLIENTS}"))?;
+                workspace.run(&format!("cargo nextest run --locked --run-ignored=all -E {CEPH}"))?;
                 product::debug(workspace)?.run_all(&[
                     "corral/testing/network",
                     "corral/testing/guest",
