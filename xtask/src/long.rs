@@ -44,8 +44,8 @@ enum Area {
     Python,
     /// Test Zabra's and Corral's web consoles in a browser
     Console,
-    /// Test Corral alongside its previous release, with real VMs under QEMU, and on a small fleet of hosts
-    /// (needs root)
+    /// Test Corral alongside its previous release, with real VMs under QEMU, with Ceph, and on a small fleet
+    /// of hosts (needs root)
     Corral,
 }
 
@@ -123,6 +123,7 @@ impl Area {
                     "corral/testing/network",
                     "corral/testing/guest",
                     "corral/testing/hosts",
+                    "corral/testing/storage/run",
                     "corral/testing/fleet",
                 ])
             }

@@ -1,0 +1,106 @@
+"""Runs storage scenarios. The scenarios of one file share a cloud in its own network, mount and PID namespaces."""
+
+import argparse
+import importlib
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from pathlib import Path
+
+from hosts import HERE, libvirt_function
+from rig import SCENARIOS, Rig
+
+# For each file: the number of hosts that run VMs, and the options of `corral up`.
+FILES = {
+    "volumes": (2, ["--session-timeout", "10"]),
+    "faults": (4, ["--session-timeout", "3", "--no-encryption"]),
+    "benchmark": (2, []),
+}
+DEFAULT_FILES = ["volumes", "faults"]
+
+# The shell is the first process of the PID namespace. It reaps daemons, and everything ends when it exits.
+ISOLATED = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]
+INIT = 'mount -t tmpfs -o mode=755 rig /run && "$@"; exit $?'
+
+
+def run_scenario(rig: Rig, name: str) -> None:
+    """Runs a scenario, and the checks that all scenarios share."""
+    print(f"== {name}")
+    began = time.monotonic()
+    SCENARIOS[name](rig)
+    rig.check_key_is_secret()
+    rig.remove_everything()
+    rig.check_no_leftovers()
+    print(f"   passed ({time.monotonic() - began:.0f} s)")
+
+
+def run_inside(arguments: argparse.Namespace) -> int:
+    hosts, options = FILES[arguments.names[0].partition(".")[0]]
+    rig = Rig(arguments.inside, hosts, arguments.seed, arguments.runs)
+    try:
+        rig.start(*options)
+        for name in arguments.names:
+            run_scenario(rig, name)
+    except Exception:
+        traceback.print_exc()
+        rig.print_logs()
+        return 1
+    return 0
+
+
+def run_isolated(names: list[str], arguments: argparse.Namespace) -> bool:
+    with tempfile.TemporaryDirectory() as work:
+        # Guests run as libvirt-qemu.
+        os.chmod(work, 0o755)
+        # A copy, because another build may replace the binary during the run.
+        environment = {name: value for name, value in os.environ.items() if "proxy" not in name.lower()}
+        environment["CORRAL_BIN"] = shutil.copy(os.environ["CORRAL_BIN"], f"{work}/corral")
+        options = ["--inside", work, "--seed", str(arguments.seed), "--runs", str(arguments.runs)]
+        command = [*ISOLATED, INIT, "-", sys.executable, "-B", "-u", __file__, *options, *names]
+        return subprocess.run(command, env=environment).returncode == 0
+
+
+def install() -> None:
+    libvirt_function("install_libvirt")
+    libvirt_function("install_missing", "as ld wg wireguard-go", "binutils", "wireguard-tools", "wireguard-go")
+    subprocess.run([HERE.parent / "ceph-rig", "install"], check=True)
+
+
+def main() -> int:
+    for file in FILES:
+        importlib.import_module(file)
+    parser = argparse.ArgumentParser(prog="corral/testing/storage/run", description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"{', '.join(FILES)}, or one of their scenarios")
+    parser.add_argument("--list", action="store_true", help="list the scenarios")
+    parser.add_argument("--runs", type=int, default=50, help="the number of faults in the campaign (default: 50)")
+    parser.add_argument("--seed", type=int, default=1, help="chooses the faults and their details (default: 1)")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    if arguments.inside:
+        # The rig mounts file systems and kills whole hosts, which is safe only in its own namespaces.
+        if os.getppid() != 1 or os.listdir("/run"):
+            parser.error("--inside is only for the rig's own use")
+        return run_inside(arguments)
+    if arguments.list:
+        for name, function in SCENARIOS.items():
+            print(f"{name}: {function.__doc__}")
+        return 0
+    aliases = {name: {name, *name.split(".")} for name in SCENARIOS}
+    if unknown := set(arguments.names).difference(*aliases.values()):
+        parser.error(f"no file or scenario is named {', '.join(sorted(unknown))}; see --list")
+    if os.geteuid() != 0:
+        parser.error("creating network namespaces needs root")
+    install()
+    chosen = [name for name in SCENARIOS if aliases[name] & set(arguments.names or DEFAULT_FILES)]
+    groups = {file: [name for name in chosen if file in aliases[name]] for file in FILES}
+    failed = [file for file, names in groups.items() if names and not run_isolated(names, arguments)]
+    print(f"failed: {' '.join(failed)}" if failed else "passed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,49 @@
+"""Judges the sectors that the boots of guest.s have signed.
+
+Each boot signs a sector of its own, and copies into it the signature that it found in the sector before. A write of an
+old boot after its successor's first read therefore leaves a difference that stays on the disk. No violation depends on
+being sampled at the right moment.
+"""
+
+import struct
+from itertools import pairwise, takewhile
+from typing import NamedTuple
+
+SECTOR = 512
+# The size of the guest's image, and so of the part of a disk that holds signatures.
+JOURNAL_BYTES = 1 << 20
+
+
+class Signature(NamedTuple):
+    boot: int
+    writes: int
+    previous_boot: int
+    previous_writes: int
+    surprises: int
+
+
+def signatures(disk: bytes) -> list[Signature]:
+    """Returns the signatures on a disk, oldest boot first."""
+    sectors = (Signature(*struct.unpack_from("<5I", disk, at)) for at in range(SECTOR, JOURNAL_BYTES, SECTOR))
+    return list(takewhile(lambda signature: signature.boot, sectors))
+
+
+def stale_writes(journal: list[Signature]) -> list[str]:
+    """Describes each sign that the disk had two writers."""
+    found = [
+        f"boot {old.boot:08X} is at write {old.writes}, but its successor {new.boot:08X} "
+        f"began after write {new.previous_writes} of boot {new.previous_boot:08X}"
+        for old, new in pairwise(journal)
+        if (old.boot, old.writes) != (new.previous_boot, new.previous_writes)
+    ]
+    return found + [f"boot {it.boot:08X} read back other data {it.surprises} times" for it in journal if it.surprises]
+
+
+def lost_writes(journal: list[Signature], acknowledged: dict[int, int]) -> list[str]:
+    """Describes each acknowledged write that is missing. `acknowledged` must be older than `journal`."""
+    stored = {signature.boot: signature.writes for signature in journal}
+    return [
+        f"write {writes} of boot {boot:08X} was acknowledged, but the disk has only {stored.get(boot, 0)}"
+        for boot, writes in acknowledged.items()
+        if stored.get(boot, 0) < writes
+    ]

@@ -1,0 +1,369 @@
+"""A cloud of real `corral up` processes with three kinds of storage. No route leaves the rig.
+
+    s        10.99.0.9     ensemble, controller, API, and the storage host, whose pool has the tag `nbd`
+    h1, h2…  10.99.0.1, …  agents with libvirt and local storage
+    ceph     10.99.0.99    a monitor and three OSDs; the pool `ceph`
+
+The rig reads disks with `qemu-img` and `rbd`, and never through Corral.
+"""
+
+import base64
+import contextlib
+import json
+import os
+import re
+import secrets
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import BinaryIO
+from urllib.parse import quote
+
+import oracle
+from cloudstack import Client, Json
+from hosts import HERE, Host, add_node, plug_in
+from node import run, spawn, until
+
+KINDS = ("local", "nbd", "ceph")
+CEPH_ADDRESS = "10.99.0.99"
+MIB, GIB = 1 << 20, 1 << 30
+ACKNOWLEDGEMENT = re.compile(rb"=([0-9A-F]{8}):([0-9A-F]{8})\n")
+
+Scenario = Callable[["Rig"], None]
+SCENARIOS: dict[str, Scenario] = {}
+
+
+def scenario(function: Scenario) -> Scenario:
+    SCENARIOS[f"{function.__module__}.{function.__name__}"] = function
+    return function
+
+
+class RefusedError(Exception):
+    """A `corral` command failed."""
+
+
+class RecordingClient(Client):
+    """Keeps the API's distinct answers, so that they can be searched for Ceph's key."""
+
+    def __init__(self, host: Host, answers: set[str]) -> None:
+        super().__init__(host, host.data)
+        self.answers = answers
+
+    def send(self, command: str, **parameters: object) -> Json:
+        answer = super().send(command, **parameters)
+        self.answers.add(json.dumps(answer))
+        return answer
+
+
+class Ceph:
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.node = directory, add_node("ceph")
+
+    def script(self, command: str, *arguments: str) -> list[str]:
+        return self.node.command(str(HERE.parent / "ceph-rig"), command, str(self.directory), *arguments)
+
+    def start(self, command: str, *arguments: str) -> None:
+        """Runs a command of ceph-rig that leaves daemons behind."""
+        with self.directory.with_suffix(".log").open("a") as log:
+            subprocess.run(self.script(command, *arguments), stdout=log, stderr=log, check=True)
+
+    def admin(self, *command: str) -> str:
+        return run(*self.script("admin", *command))
+
+    def process(self, daemon: str) -> int:
+        return int((self.directory / f"{daemon}.pid").read_text())
+
+    def await_osds(self) -> None:
+        def are_up() -> bool:
+            return json.loads(self.admin("ceph", "osd", "stat", "--format=json"))["num_up_osds"] == 3
+
+        until(are_up, "all OSDs are up", 180, 1)
+
+
+class Vm:
+    """A VM that runs guest.s."""
+
+    def __init__(self, rig: "Rig", name: str, **parameters: object) -> None:
+        """Requests the VM, without waiting for it."""
+        self.rig, self.name, self.requested = rig, name, time.time()
+        self.id: str = rig.api.send("deployVirtualMachine", name=name, zoneid=rig.zone, **parameters)["id"]
+        self.domain = f"corral-{self.id}"
+        self._acknowledged: dict[int, int] = {}
+        self._logs: dict[Path, bytes] = {}
+
+    def row(self) -> Json:
+        return self.rig.api("listVirtualMachines", id=self.id)[0]
+
+    @property
+    def host(self) -> Host:
+        name = self.row()["hostname"]
+        return next(host for host in self.rig.hosts if host.name == name)
+
+    def acknowledged(self) -> dict[int, int]:
+        """Returns the last write of each boot that the guest has reported on its serial port, on any host."""
+        for host in self.rig.hosts:
+            path = host.data / f"logs/{self.id}.log"
+            with contextlib.suppress(FileNotFoundError):
+                text, known = path.read_bytes(), self._logs.get(path, b"")
+                self._logs[path] = text
+                start = known.rfind(b"\n") + 1 if text.startswith(known) else 0
+                for match in ACKNOWLEDGEMENT.finditer(text, start):
+                    boot, writes = int(match[1], 16), int(match[2], 16)
+                    self._acknowledged[boot] = max(writes, self._acknowledged.get(boot, 0))
+        return dict(self._acknowledged)
+
+    def forget(self, journal: list[oracle.Signature]) -> None:
+        """Expects only the writes in `journal` from now on, because the disk was reverted."""
+        self.acknowledged()
+        self._acknowledged = {signature.boot: signature.writes for signature in journal}
+
+    def await_writes(self, count: int = 2) -> int:
+        """Waits until a boot has made further writes, and returns that boot."""
+        before = self.acknowledged()
+
+        def writer() -> int | None:
+            return next((boot for boot, n in self.acknowledged().items() if n >= before.get(boot, 0) + count), None)
+
+        return until(writer, f"{self.name} writes", 180)
+
+    def await_new_boot(self, known: dict[int, int]) -> int:
+        return until(lambda: min(self.acknowledged().keys() - known, default=None), f"{self.name} boots", 180, 0.02)
+
+    @contextlib.contextmanager
+    def unharmed(self) -> Iterator[None]:
+        """Checks that the same boot keeps writing, and loses no write."""
+        boot = self.await_writes(1)
+        yield
+        assert self.await_writes() == boot, f"{self.name} was restarted"
+        self.check()
+
+    def journal(self) -> list[oracle.Signature]:
+        return oracle.signatures(self.rig.read(self.name, 0, oracle.JOURNAL_BYTES))
+
+    def check(self) -> list[oracle.Signature]:
+        """Fails if the root disk had two writers or lost a write."""
+        acknowledged = self.acknowledged()
+        journal = self.journal()
+        violations = oracle.stale_writes(journal) + oracle.lost_writes(journal, acknowledged)
+        assert journal and not violations, f"the disk of {self.name}: {violations or 'no boot has signed'}"
+        return journal
+
+    def monitor(self, command: str, **arguments: object) -> object:
+        request = json.dumps({"execute": command, "arguments": arguments})
+        answer = json.loads(self.host.virsh("qemu-monitor-command", self.domain, request))
+        assert "return" in answer, answer
+        return answer["return"]
+
+    def device(self, volume: str) -> str:
+        """Returns QEMU's name for the guest's device of a volume."""
+        row = self.rig.volume(volume)
+        alias = "virtio-disk0" if row["type"] == "ROOT" else f"ua-{row['id']}"
+        return f"/machine/peripheral/{alias}/virtio-backend"
+
+    def write(self, volume: str, offset: int, byte: int, length: int = MIB) -> None:
+        """Writes through the guest's device, because the BIOS gives the guest only its root disk."""
+        for request in (f"write -P {byte} {offset} {length}", "flush"):
+            line = f'qemu-io -d {self.device(volume)} "{request}"'
+            answer = self.monitor("human-monitor-command", **{"command-line": line})
+            assert not answer, answer
+
+    def sizes(self) -> list[int]:
+        """Returns the sizes of the writable disks that the guest sees, in ascending order."""
+        devices = self.monitor("query-block")
+        assert isinstance(devices, list)
+        return sorted(it["inserted"]["image"]["virtual-size"] for it in devices if not it["inserted"]["ro"])
+
+
+class Rig:
+    def __init__(self, work: Path, hosts: int, seed: int, runs: int) -> None:
+        self.work, self.seed, self.runs = work, seed, runs
+        # Everything that Corral has shown to users.
+        self.answers: set[str] = set()
+        wire = add_node("wire")
+        wire.ip("link add switch up type bridge")
+        self.ceph = Ceph(work / "ceph")
+        plug_in(self.ceph.node, CEPH_ADDRESS, wire)
+        self.s = Host("s", 9, wire, work)
+        self.hosts = [Host(f"h{number}", number, wire, work) for number in range(1, hosts + 1)]
+        self.h1, self.h2 = self.hosts[:2]
+        self.image = work / "guest.img"
+        # File systems of their own, which a scenario can fill.
+        self.volumes, self.local_disks = self.s.data / "volumes", self.h1.data / "disks"
+        for directory in (self.volumes, self.local_disks):
+            directory.mkdir()
+            run("mount", "-t", "tmpfs", "-o", "size=64G,mode=711", "disks", str(directory))
+
+    def start(self, *options: str) -> None:
+        """Starts the cloud, with additional options for every `corral up`."""
+        ceph = spawn(self.ceph.start, "up", CEPH_ADDRESS)
+        for host in self.hosts:
+            host.start_libvirt()
+        self._build_image()
+        (self.work / "key").write_text(secrets.token_hex(32))
+        common = ["--key", str(self.work / "key"), *options, "--libvirt"]
+        # Without a libvirt, the storage host would simulate its disks.
+        self.s.arguments = [*common, str(self.h1.socket), "--hosts", self.s.address, "--only", "api,controller,storage"]
+        self.h1.await_libvirt()
+        self.s.start_agent()
+        for host in self.hosts:
+            host.await_libvirt()
+            host.arguments = [*common, str(host.socket), "--join", self.s.address, "--only", "agent"]
+            host.start()
+        for host in self.hosts:
+            host.await_ready()
+        self.api = RecordingClient(self.s, self.answers)
+        self.zone: str = self.api("listZones")[0]["id"]
+        self.await_hosts(self.hosts)
+        ceph.join()
+        self._add_storage()
+
+    def _build_image(self) -> None:
+        code = str(self.work / "guest.o")
+        run("as", "--32", "-o", code, str(HERE / "guest.s"))
+        run("ld", "-m", "elf_i386", "-Ttext", "0x7c00", "--oformat", "binary", "-o", str(self.image), code)
+        os.truncate(self.image, oracle.JOURNAL_BYTES)
+
+    def _add_storage(self) -> None:
+        (pool,) = self.api("listStoragePools")
+        self.api("updateStoragePool", id=pool["id"], name="nbd", tags="nbd")
+        self.ceph_key = run(*self.ceph.script("key")).strip()
+        url = f"rbd://corral@{CEPH_ADDRESS}:3300/corral"
+        self.corral("pool", "add", "ceph", url, "--key-file", "-", "--tags", "ceph", stdin=self.ceph_key)
+        for kind in KINDS:
+            storage = {"storagetype": "local"} if kind == "local" else {"tags": kind}
+            self.api("createDiskOffering", name=kind, displaytext=kind, customized=True, **storage)
+            self.add_offering(kind, **storage)
+
+    def add_offering(self, name: str, **parameters: object) -> None:
+        size = {"cpunumber": 1, "cpuspeed": 100, "memory": 32}
+        self.api("createServiceOffering", name=name, displaytext=name, offerha=True, **size, **parameters)
+
+    def corral(self, *arguments: str, stdin: str = "") -> str:
+        """Runs a `corral` command, and returns all that it printed."""
+        command = self.s.command(os.environ["CORRAL_BIN"], "--data", str(self.s.data), *arguments)
+        done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=300)
+        self.answers.add(output := done.stdout + done.stderr)
+        if done.returncode != 0:
+            raise RefusedError(f"corral {' '.join(arguments)}: {output}")
+        return output
+
+    def refuses(self, reason: str, *arguments: str) -> None:
+        """Checks that a `corral` command fails with a message that matches `reason`."""
+        try:
+            output = self.corral(*arguments)
+        except RefusedError as error:
+            assert re.search(reason, str(error).partition(": ")[2]), f"expected {reason!r} from {error}"
+        else:
+            raise AssertionError(f"corral {' '.join(arguments)} should fail: {output}")
+
+    def await_hosts(self, hosts: list[Host]) -> None:
+        def are_up() -> bool:
+            return {host.name for host in hosts} <= {it["name"] for it in self.api("listHosts") if it["state"] == "Up"}
+
+        until(are_up, "the hosts are up", 180, 0.2)
+
+    def pool(self, name: str) -> Json:
+        return next(pool for pool in self.api("listStoragePools") if pool["name"] == name)
+
+    def templates(self) -> dict[str, str]:
+        return {it["name"]: it["id"] for it in self.api("listTemplates", templatefilter="self")}
+
+    def begin_deploy(self, name: str, offering: str, host: Host | None, image: str, **parameters: object) -> Vm:
+        if image == "guest" and image not in self.templates():
+            self.corral("image", "add", image, str(self.image))
+        offerings = {it["name"]: it["id"] for it in self.api("listServiceOfferings")}
+        parameters |= {"templateid": self.templates()[image], "serviceofferingid": offerings[offering]}
+        parameters |= {"hostid": host.id} if host else {}
+        return Vm(self, name, **parameters)
+
+    def deploy(self, name: str, offering: str, host: Host | None = None, image: str = "guest", **more: object) -> Vm:
+        """Starts a VM, and waits until it writes. The offerings are named after the kinds of storage."""
+        vm = self.begin_deploy(name, offering, host, image, **more)
+        state = until(lambda: {vm.row()["state"]} & {"Running", "Error"}, f"{name} starts", 180)
+        assert state == {"Running"}, self.corral("why", name)
+        vm.await_writes(1)
+        return vm
+
+    def volume(self, name: str) -> Json:
+        """Returns a data volume, or the root volume of the VM with this name."""
+        return next(it for it in self.api("listVolumes") if it["name"] in (name, f"ROOT-{name}"))
+
+    def disk(self, name: str) -> Path | str:
+        """Returns the file or the RBD image of a volume."""
+        volume = self.volume(name)
+        if volume["storage"] == "ceph":
+            return f"corral/corral-{volume['path']}"
+        directory = self.volumes if volume["storage"] == "nbd" else self.work / volume["storage"] / "data/disks"
+        return directory / f"{volume['path']}.qcow2"
+
+    @contextlib.contextmanager
+    def export(self, disk: Path | str) -> Iterator[BinaryIO]:
+        """Opens a raw copy of a qcow2 file or an RBD image."""
+        with tempfile.TemporaryDirectory(dir=self.work) as directory:
+            copy = Path(directory, "disk")
+            if isinstance(disk, Path):
+                run("qemu-img", "convert", "--force-share", "-f", "qcow2", "-O", "raw", str(disk), str(copy))
+            else:
+                self.ceph.admin("rbd", "export", "--no-progress", disk, str(copy))
+            with copy.open("rb") as file:
+                yield file
+
+    def read(self, volume: str, offset: int, length: int) -> bytes:
+        with self.export(self.disk(volume)) as file:
+            return os.pread(file.fileno(), length, offset)
+
+    def expect(self, disk: Path | str, size: int, marks: dict[int, int]) -> None:
+        """Checks a disk's size, and that the MiB at each offset in `marks` is filled with the given byte."""
+        with self.export(disk) as file:
+            assert (found := os.fstat(file.fileno()).st_size) == size, f"{disk} has {found} bytes instead of {size}"
+            for offset, byte in marks.items():
+                data = set(os.pread(file.fileno(), MIB, offset))
+                assert data == {byte}, f"{disk} has the bytes {data} at {offset} instead of {byte}"
+
+    def remove_everything(self) -> None:
+        for vm in self.api("listVirtualMachines"):
+            self.corral("rm", vm["id"])
+        for snapshot in self.api("listSnapshots"):
+            self.corral("snapshot", "rm", snapshot["id"])
+        for volume in self.api("listVolumes", type="DATADISK"):
+            self.corral("volume", "rm", volume["id"], "--expunge")
+        for template in self.templates().keys() - {"hello"}:
+            self.corral("image", "rm", template)
+
+    def leftovers(self) -> list[str]:
+        """Lists what the storage still holds or reserves. Downloads stay for hours, and registers for good."""
+        directories = [self.volumes, *(host.data / "disks" for host in self.hosts)]
+        files = [path for directory in directories for path in directory.rglob("*") if path.is_file()]
+        found = [str(path) for path in files if path.parent.name != "extracts"]
+        objects = self.ceph.admin("rados", "--pool", "corral", "ls").split()
+        found += [name for name in objects if re.match(r"rbd_(id|header|data|object_map)\.", name)]
+        return found + ([f"{size} bytes reserved in Ceph"] if (size := self.pool("ceph")["disksizeallocated"]) else [])
+
+    def check_no_leftovers(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            until(lambda: not self.leftovers(), "the storage is empty", 90, 1)
+            return
+        raise AssertionError(f"left behind: {self.leftovers()}")
+
+    def check_key_is_secret(self) -> None:
+        """Searches answers, logs, libvirt's files, the arguments of Ceph's programs and all processes for the key."""
+        for command in ("listEvents", "listAsyncJobs", "listStoragePools", "listAlerts", "listConfigurations"):
+            self.api(command)
+        places = {"an answer": "\n".join(self.answers).encode()}
+        patterns = ["corral.log", "calls", "libvirtd.out", "log/**/*.log", "run/qemu/*.xml", "etc/secrets/*"]
+        files = [path for pattern in patterns for path in self.work.glob(f"[sh]*/{pattern}")]
+        for path in [*files, *Path("/proc").glob("[0-9]*/cmdline"), *Path("/proc").glob("[0-9]*/environ")]:
+            with contextlib.suppress(OSError):
+                places[str(path)] = path.read_bytes()
+        # The first 16 characters are a header.
+        secret = self.ceph_key[16:38]
+        forms = [secret, secret.replace("+", "-").replace("/", "_"), quote(secret, safe="")]
+        forms += [base64.b64decode(self.ceph_key)[12:].hex(), base64.b64encode(self.ceph_key.encode())[24:48].decode()]
+        leaks = [place for place, text in places.items() if any(form.encode() in text for form in forms)]
+        assert not leaks, f"Ceph's key is in {leaks}"
+
+    def print_logs(self) -> None:
+        for log in [*sorted(self.work.glob("*/corral.log")), *self.work.glob("ceph.log")]:
+            print(f"-- {log.relative_to(self.work)}", *log.read_text().splitlines()[-15:], sep="\n")
