@@ -39,8 +39,8 @@ impl LiveMove {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveStage {
-    /// Tasks are creating the new disks.
-    Creating,
+    /// The new disks exist and are empty. The move waits for write access to them, or for both hosts to be free.
+    Preparing,
     /// The hypervisor is copying the data. The volumes still use the old disks.
     Copying,
     /// The volumes use the new disks. The old disks are kept until the guest has resumed or ended.

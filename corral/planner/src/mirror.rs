@@ -9,8 +9,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    AttachedDisk, DesiredState, DiskId, HostPlan, Mirror, MirrorPhase, MirrorReport, MirrorState,
-    SavedMirror, VmId,
+    AttachedDisk, DesiredState, DiskId, HostPlan, MigrationRole, Mirror, MirrorPhase, MirrorReport,
+    MirrorState, SavedMirror, VmId,
 };
 
 use crate::host::{Decision, HostAction, ObservedHost};
@@ -77,7 +77,7 @@ pub fn decide(
     for (&vm, observed) in mirrors {
         let SavedMirror { mirror, instance, phase } = &observed.saved;
         let is_wanted = plan.storage.mirrors.get(&vm) == Some(mirror);
-        if is_wanted {
+        if is_wanted || is_received_again(plan, vm, &observed.saved) {
             let report = MirrorReport { to: mirror.to.disk.id, state: state(observed) };
             decision.report.storage.mirrors.insert(vm, report);
         }
@@ -107,7 +107,37 @@ pub fn decide(
             actions.extend(begin(plan, host, vm, mirror).map(|saved| (vm, MirrorAction::Save(saved))));
         }
     }
+    for (&vm, assignment) in plan.guests.iter().filter(|(_, it)| it.duty == Some(MigrationRole::TakeOver)) {
+        // The disks that a migration has copied count as a finished mirror, of which there is no record yet.
+        let local =
+            plan.storage.disks.get(&vm).into_iter().flatten().find(|it| it.disk.location.pool().is_none());
+        if let Some(&to) = local
+            && !plan.storage.mirrors.contains_key(&vm)
+            && mirrors
+                .get(&vm)
+                .is_none_or(|it| it.saved.instance != assignment.epoch && is_over(&it.saved.phase))
+        {
+            let (mirror, instance) = (Mirror { from: to, to }, assignment.epoch);
+            actions.push((
+                vm,
+                MirrorAction::Save(SavedMirror { mirror, instance, phase: MirrorPhase::Resumed }),
+            ));
+        }
+    }
     actions
+}
+
+/// Returns whether the plan asks this host to receive a disk that a VM has already used here. The cluster state
+/// then comes from a backup, and the controller must not discard the disk.
+fn is_received_again(plan: &HostPlan, vm: VmId, saved: &SavedMirror) -> bool {
+    saved.phase == MirrorPhase::Resumed
+        && plan.guests.get(&vm).is_some_and(|it| it.duty == Some(MigrationRole::Receive))
+        && saved.mirror.to.disk.location.pool().is_none()
+        && plan
+            .storage
+            .disks
+            .get(&vm)
+            .is_some_and(|disks| disks.iter().any(|it| it.disk == saved.mirror.to.disk))
 }
 
 /// Returns the first record of a mirror, once the guest is ready for it.

@@ -132,7 +132,7 @@ pub(super) fn bound_host(allocation: &VmAllocation) -> Option<HostId> {
 
 /// Checks that a VM could use all its disks if `volume` were in `location`. A stopped VM can follow its only
 /// local disk to another host.
-pub(super) fn check_location(
+pub(in crate::controller) fn check_location(
     world: &World,
     vm: VmId,
     allocation: &VmAllocation,

@@ -5,6 +5,7 @@ use alloc::string::String;
 
 use corral_model::{JobId, Task, TaskReport, VolumeCommand, VolumeId, World};
 
+use crate::controller::vm::live_move_progress;
 use crate::controller::{job, task, volume};
 use crate::health;
 
@@ -13,6 +14,9 @@ pub fn progress(world: &World, id: JobId) -> u8 {
     let Some(job) = world.jobs.get(&id) else { return 0 };
     if job.outcome.is_some() {
         return 100;
+    }
+    if let Some(percent) = live_move_progress(world, id) {
+        return percent;
     }
     let copies = job.work.tasks.values().filter(|assigned| {
         matches!(
@@ -51,6 +55,9 @@ pub fn volume_obstacle(world: &World, id: VolumeId) -> Option<String> {
         return Some(
             "A command for this volume waits for an earlier command on the volume or its VM.".into(),
         );
+    }
+    if let Some(percent) = live_move_progress(world, current.id) {
+        return Some(format!("The volume is moving while its VM runs ({percent}% done)."));
     }
     let pending = current.record.work.tasks.values().find(|assigned| assigned.result.is_none());
     Some(match pending.map(|assigned| task::home(assigned.agent)) {

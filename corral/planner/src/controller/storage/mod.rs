@@ -2,9 +2,10 @@
 //! chooses the handler.
 
 mod attach;
-mod checks;
+pub(super) mod checks;
 mod explain;
 mod lifecycle;
+mod live;
 pub(super) mod operation;
 mod resize;
 
@@ -55,6 +56,7 @@ fn dispatch(op: &mut Operation<'_, '_>) -> Step {
         VolumeCommand::Resize { size_mib, offering } => resize::resize(op, *size_mib, *offering),
         VolumeCommand::Destroy { expunge } => lifecycle::destroy(op, *expunge),
         VolumeCommand::Recover => lifecycle::recover(op),
+        VolumeCommand::Move { to, offering } if live::is_live(op)? => live::move_live(op, *to, *offering),
         VolumeCommand::Move { .. } => Err(Halt::refused("not supported")),
         VolumeCommand::Snapshot(_)
         | VolumeCommand::Revert(_)

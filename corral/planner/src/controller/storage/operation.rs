@@ -67,7 +67,9 @@ impl<'r, 'w> Operation<'r, 'w> {
         let draft = match queue::vm_of(world, job.target, &job.command) {
             Some(vm) if world.vms.contains_key(&vm) => {
                 let draft = VmDraft::find(world, vm)?;
-                let is_migrating = draft.allocation.destination().is_some() && expected.is_none();
+                let is_migrating = (draft.allocation.destination().is_some()
+                    || draft.allocation.active_move().is_some())
+                    && expected.is_none();
                 let is_busy = round.followed.contains(&vm) || round.is_excluded(vm) || is_migrating;
                 if is_busy
                     || draft.allocation.volume_job != expected

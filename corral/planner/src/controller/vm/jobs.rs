@@ -135,9 +135,10 @@ impl VmPlanner<'_, '_> {
             (VmCommand::Start { host } | VmCommand::Deploy { start: true, host }, VmState::Stopped) => {
                 self.start(job, vm, host)
             }
-            (VmCommand::Migrate { host } | VmCommand::MigrateWithVolumes { host }, VmState::Running) => {
-                self.begin_migration_job(job, vm, host)
+            (VmCommand::MigrateWithVolumes { host }, VmState::Running) => {
+                self.begin_migration_with_volumes(job, vm, host)
             }
+            (VmCommand::Migrate { host }, VmState::Running) => self.begin_migration_job(job, vm, host),
             // The VM is still paused on the destination of a live migration, so it cannot shut down yet.
             // Leave the job waiting.
             (
@@ -200,9 +201,8 @@ impl VmPlanner<'_, '_> {
         let reported = self.world.guest_report(vm.id).filter(|guest| guest.epoch == vm.allocation.epoch);
         let reported = reported.map(|guest| &guest.state);
         match job.command {
-            VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. } => {
-                self.await_migration(job, vm, reported)
-            }
+            VmCommand::Migrate { .. } => self.await_migration(job, vm, reported),
+            VmCommand::MigrateWithVolumes { .. } => self.continue_migration_with_volumes(job, vm),
             VmCommand::Deploy { .. }
             | VmCommand::Start { .. }
             | VmCommand::Reboot { .. }
@@ -315,7 +315,7 @@ impl VmPlanner<'_, '_> {
 
     fn begin_migration_job(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, only: Option<HostId>) {
         if vm.allocation.is_tied_to_host() {
-            let text = "the VM's disk is local to its host; live migration requires a disk in a storage pool";
+            let text = "the VM has a disk that is local to its host; use migrateVirtualMachineWithVolume, or move the volume to a storage pool";
             return self.fail(job, vm, FailureKind::Refused, text.into());
         }
         if only == vm.allocation.host {

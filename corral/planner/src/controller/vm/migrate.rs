@@ -10,10 +10,11 @@ use alloc::string::String;
 
 use corral_model::{
     Assignment, AttachedDisk, DesiredState, Destination, Drain, EventKind, GuestState, HostId, Migration,
-    MigrationRole, MigrationState, Transaction, VmAllocation, VmCommand, VmId, VmState, VolumeState,
-    WriteGrant,
+    MigrationRole, MigrationState, MoveStage, Transaction, VmAllocation, VmCommand, VmId, VmState,
+    VolumeState, WriteGrant,
 };
 
+use super::live_move::{ABANDONED, arriving_disks, has_outlived_backup, is_power_off_pending};
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::host;
 use crate::controller::volume::{self, PooledVolume};
@@ -79,6 +80,7 @@ impl VmPlanner<'_, '_> {
                 .any(|since_ms| self.round.now_ms - since_ms < DRAIN_RETRY_MS)
         };
         !must_wait
+            && vm.allocation.active_move().is_none()
             && !self.is_in_migration(host)
             && !self.has_draining_vm(host)
             && self.find_destination(vm, None).is_ok_and(|to| self.migrate_unasked(vm, to))
@@ -92,7 +94,11 @@ impl VmPlanner<'_, '_> {
         let exported = PooledVolume::find_all(self.round, &vm.allocation.all_disks(vm.id, vm.spec))?;
         let runs = VmState::of(self.world, vm.id) == VmState::Running
             && matches!(source.wish, DesiredState::Run { .. })
-            && vm.allocation.volume_job.is_none();
+            && vm.allocation.volume_job.is_none()
+            && match vm.allocation.active_move() {
+                Some(live_move) => live_move.host == Some(host) && live_move.stage == MoveStage::Preparing,
+                None => !vm.allocation.is_tied_to_host(),
+            };
         if !runs
             || !exported.iter().all(|volume| volume.is_open(self.world))
             || self.is_in_migration(from)
@@ -100,7 +106,11 @@ impl VmPlanner<'_, '_> {
         {
             return None;
         }
-        let granted = needs(vm.spec.size, self.world.hosts.get(&host)?.facts.as_ref()?.hypervisor, true);
+        let granted = needs(
+            vm.spec.size,
+            self.world.hosts.get(&host)?.facts.as_ref()?.hypervisor,
+            vm.allocation.pool.is_some(),
+        );
         let to = Destination { host, epoch: self.next_epoch(vm.id, vm.allocation.epoch, vm.allocation.pool) };
         let receive = Assignment { epoch: to.epoch, granted, duty: Some(MigrationRole::Receive), ..source };
         let drain = vm.allocation.drain.map(|drain| Drain { to: None, ..drain });
@@ -109,11 +119,11 @@ impl VmPlanner<'_, '_> {
             VmAllocation { drain, ..vm.copy_allocation() },
             to,
             MigrationState::UnderWay,
-        );
+        )?;
         let all = self.set_role(all, vm.id, from, Some(MigrationRole::Send(to)));
         let all = self.round.change_host(all, host, |plan| {
             plan.guests.insert(vm.id, receive);
-            let disks = volume::with_epoch(&vm.allocation.disks, to.epoch);
+            let disks = volume::with_epoch(&arriving_disks(vm.allocation), to.epoch);
             volume::list_disks(plan, vm.id, &VmAllocation { disks, ..vm.copy_allocation() });
         });
         let all = exported.into_iter().fold(all, |all, volume| volume.begin_migration(self.round, all, to));
@@ -146,16 +156,16 @@ impl VmPlanner<'_, '_> {
                     host: Some(to.host),
                     epoch: to.epoch,
                     remark: None,
-                    disks: volume::with_epoch(&vm.allocation.disks, to.epoch),
+                    disks: volume::with_epoch(&arriving_disks(vm.allocation), to.epoch),
                     ..vm.copy_allocation()
                 };
-                let all = self.record_migration(vm, moved, to, state);
+                let Some(all) = self.record_migration(vm, moved, to, state) else { return };
                 let all = self.evict(all, from, vm, to.epoch);
                 let all = self.set_role(all, vm.id, to.host, Some(MigrationRole::TakeOver));
                 exported.into_iter().fold(all, |all, volume| volume.hand_over(self.round, all, to))
             }
             state @ MigrationState::CalledOff(_) => {
-                let all = self.record_migration(vm, vm.copy_allocation(), to, state);
+                let Some(all) = self.record_migration(vm, vm.copy_allocation(), to, state) else { return };
                 let all = self.set_role(all, vm.id, from, None);
                 let all = self.evict(all, to.host, vm, to.epoch);
                 exported.into_iter().fold(all, |all, volume| volume.cancel_migration(self.round, all))
@@ -186,6 +196,10 @@ impl VmPlanner<'_, '_> {
                 })
         };
         let has_volume = vm.allocation.all_disks(id, vm.spec).iter().all(has_disk);
+        let live_move = vm.allocation.active_move();
+        if live_move.is_some_and(|live_move| has_outlived_backup(self.world, id, live_move)) {
+            return MigrationState::HandedOver;
+        }
         let reason = match (departure.map(|departure| &departure.failure), arrival.map(|guest| &guest.state))
         {
             // The guest already runs at the destination if the cluster state comes from a backup taken during the migration.
@@ -201,6 +215,7 @@ impl VmPlanner<'_, '_> {
             // restarting, it may hold the only copy of the running VM.
             _ if host::is_lost(self.round, to.host) => "the destination host became unreachable".into(),
             _ if !has_volume => "the VM lost access to its disk during the migration".into(),
+            _ if live_move.is_some() && is_power_off_pending(self.world, id) => ABANDONED.into(),
             _ => return MigrationState::UnderWay,
         };
         MigrationState::CalledOff(reason)
@@ -213,21 +228,23 @@ impl VmPlanner<'_, '_> {
     }
 
     /// Returns a transaction that records `state` as the state of the VM's live migration to the destination
-    /// `to`. The rest of the VM's allocation record is taken from `allocation`.
+    /// `to`. The rest of the VM's allocation record is taken from `allocation`. Returns `None` if the cache
+    /// lacks a record that the transaction must change.
     fn record_migration(
-        &self,
+        &mut self,
         vm: DeployedVm<'_>,
-        allocation: VmAllocation,
+        mut allocation: VmAllocation,
         to: Destination,
         state: MigrationState,
-    ) -> Transaction {
+    ) -> Option<Transaction> {
+        let of_disks = self.follow_migration(vm, &mut allocation, &state)?;
         // Add no history event for a migration that a user requested, because its job is already listed as an
         // event.
         let has_job = || {
             let mut running =
                 self.world.jobs.values().filter(|job| job.begun.is_some() && job.outcome.is_none());
             running.any(
-                |job| matches!(job.decode(), Some((target, VmCommand::Migrate { .. })) if target == vm.id),
+                |job| matches!(job.decode(), Some((target, VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. })) if target == vm.id),
             )
         };
         let history = match &state {
@@ -242,7 +259,9 @@ impl VmPlanner<'_, '_> {
             _ => vm.allocation.history.clone(),
         };
         let migration = Some(Migration { to, state, since_ms: self.round.now_ms });
-        self.set_allocation(vm, &VmAllocation { migration, history, ..allocation })
+        let mut transaction = self.set_allocation(vm, &VmAllocation { migration, history, ..allocation });
+        transaction.writes.extend(of_disks.writes);
+        Some(transaction)
     }
 
     fn set_role(

@@ -7,7 +7,9 @@ mod explain;
 mod failover;
 mod fencing;
 mod jobs;
+mod live_move;
 mod migrate;
+mod migrate_volumes;
 mod nics;
 mod planner;
 mod recovery;
@@ -22,6 +24,8 @@ use corral_model::{VmAllocation, VmCommand, VmEntry, VmId};
 pub(super) use self::balance::balance;
 pub(super) use self::disks::VmDraft;
 pub use self::explain::{destinations, obstacle};
+pub(super) use self::live_move::{begin_live_move, live_move_outcome, live_move_progress};
+pub use self::migrate_volumes::{check_migration_with_volumes, destinations_with_volumes};
 use self::planner::{DeployedVm, VmJob, VmPlanner};
 use super::queue::Queue;
 use super::round::Round;
@@ -64,6 +68,7 @@ impl VmPlanner<'_, '_> {
         };
         let vm = DeployedVm { id, spec, allocation };
         if self.world.awaits_report(allocation)
+            || self.continue_live_move(vm)
             || self.repair_allocation(vm)
             || self.release_abandoned_lock(vm)
             || self.continue_fencing(vm)

@@ -1,0 +1,43 @@
+//! The job that moves the volume of a running VM.
+
+use corral_model::{DiskOfferingId, VolumeLocation};
+
+use super::checks::check_needs;
+use super::operation::Operation;
+use crate::controller::vm::{begin_live_move, live_move_outcome};
+use crate::controller::work::{Halt, Step};
+
+/// Returns whether a job that moves its volume has to do so under a running VM.
+pub(super) fn is_live(op: &Operation<'_, '_>) -> Step<bool> {
+    Ok(outcome(op).is_some() || op.instance()?.is_some())
+}
+
+fn outcome(op: &Operation<'_, '_>) -> Option<Step> {
+    live_move_outcome(&op.draft.as_ref()?.allocation, op.job.id)
+}
+
+pub(super) fn move_live(
+    op: &mut Operation<'_, '_>,
+    to: VolumeLocation,
+    offering: Option<DiskOfferingId>,
+) -> Step {
+    match outcome(op) {
+        Some(outcome) => outcome?,
+        None if op.volume.location() == Some(to) => {}
+        None => {
+            let world = op.round.world;
+            let offered = offering.and_then(|id| world.disk_offerings.get(&id));
+            check_needs(world, to, &offered.map_or_else(|| op.needs(), |offered| offered.storage.clone()))?;
+            op.check_location(to)?;
+            let draft = op
+                .draft
+                .as_mut()
+                .filter(|draft| draft.allocation.active_move().is_none())
+                .ok_or(Halt::Wait)?;
+            let from = draft.disk(op.volume.id).ok_or(Halt::Wait)?;
+            return begin_live_move(op.round, (op.job.id, &mut op.work), draft, None, &[(from, to)]);
+        }
+    }
+    op.set_offering(offering);
+    Ok(())
+}
