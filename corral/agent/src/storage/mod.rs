@@ -14,6 +14,7 @@ mod own_disks;
 mod pool;
 mod qmp;
 mod reconciler;
+mod reserve;
 mod seed;
 pub(crate) mod tasks;
 

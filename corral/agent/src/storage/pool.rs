@@ -24,6 +24,7 @@ use crate::storage::disks::Disks;
 use crate::storage::exports::Exports;
 use crate::storage::fetches::Fetches;
 use crate::storage::images::Images;
+use crate::storage::reserve::Reserve;
 use crate::storage::tasks::{StorageTasks, Worker, WorkerSetup};
 
 /// How often an idle agent checks that its exports still exist.
@@ -71,6 +72,7 @@ pub struct PoolAgent {
     fetches: Fetches,
     worker: Arc<Worker>,
     grants: Saved<StoredGrants>,
+    reserve: Reserve,
     failures: BTreeMap<DiskId, (WriteGrant, String)>,
     restored: BTreeMap<DiskId, Restored>,
     /// The last status report that this pool's agent wrote to the ensemble.
@@ -132,6 +134,7 @@ impl PoolAgent {
             guests: None,
         })?;
         Ok(Self {
+            reserve: Reserve::new(&setup.directory),
             setup,
             store,
             cache,
@@ -159,6 +162,9 @@ impl PoolAgent {
         self.setup.tasks.recover(&self.worker, &tasks, &self.reported.tasks).await;
         loop {
             self.alive.check()?;
+            if !self.setup.is_simulated && !self.volumes.is_full() {
+                self.reserve.fill();
+            }
             let plan = self.plan();
             self.setup.tasks.apply(&self.worker, &plan.tasks);
             // Read the reports first, so that the disk of a finished task is among the observed ones.
@@ -239,8 +245,9 @@ impl PoolAgent {
         true
     }
 
-    fn save_grants(&mut self, new: impl IntoIterator<Item = (DiskId, WriteGrant)>) -> Result<(), Error> {
-        self.grants.change(|promises| promises.volumes.extend(new))
+    fn save_grants(&mut self, new: BTreeMap<DiskId, WriteGrant>) -> Result<(), Error> {
+        let mut save = || self.grants.change(|promises| promises.volumes.extend(&new));
+        save().or_else(|error| if self.reserve.release() { save() } else { Err(error) })
     }
 
     /// Waits until the controller changes the pool's volume assignments, a task advances, an image fetch
@@ -312,7 +319,7 @@ impl PoolAgent {
                 self.restored.insert(volume_id, order.result(failure));
                 Ok(())
             }
-            PoolAction::Grant(promise) => self.save_grants([(volume_id, promise)]),
+            PoolAction::Grant(promise) => self.save_grants([(volume_id, promise)].into()),
             PoolAction::Close(promise) => self.exports.close(volume_id, promise).await,
             PoolAction::Open(promise) | PoolAction::OpenStandby(promise) => {
                 self.exports.open(volume_id, promise, &self.volumes.disk(volume_id)).await

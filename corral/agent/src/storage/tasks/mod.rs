@@ -12,6 +12,8 @@ pub(crate) mod progress;
 pub(crate) mod qemu_img;
 mod runner;
 pub(crate) mod simulated;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 pub use runner::StorageTasks;
