@@ -4,22 +4,29 @@
 mod copies;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use corral_model::{DiskId, Epoch, HostId, TemplateId, WriteGrant};
 use serde_json::{Value, json};
+use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
 
 pub(crate) use self::copies::{Offer, Owner};
 use crate::error::Error;
 use crate::storage::qmp::{EXPORT_DELETED, Qmp};
+
+/// How long to wait for room in the backlog of the daemon's control socket.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The NBD exports of this host. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -169,7 +176,20 @@ impl Daemon {
 
     /// Whether the daemon is already running.
     async fn is_running(&mut self) -> bool {
-        self.qmp.is_some() || tokio::net::UnixStream::connect(self.socket()).await.is_ok()
+        self.qmp.is_some() || !self.dial().await.is_err_and(|error| is_absent(&error))
+    }
+
+    /// Connects to the control socket. Its backlog is so short that a busy daemon refuses connections.
+    async fn dial(&self) -> io::Result<UnixStream> {
+        let deadline = Instant::now() + BACKLOG_TIMEOUT;
+        loop {
+            match UnixStream::connect(self.socket()).await {
+                Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < deadline => {
+                    sleep(Duration::from_millis(10)).await;
+                }
+                stream => return stream,
+            }
+        }
     }
 
     /// Runs a QMP command, starting the daemon if necessary.
@@ -184,24 +204,18 @@ impl Daemon {
 
     async fn connected(&mut self) -> Result<&mut Qmp, Error> {
         if self.qmp.is_none() {
-            let socket = self.socket();
-            let is_refused = match tokio::net::UnixStream::connect(&socket).await {
-                Ok(_) => false,
+            let stream = match self.dial().await {
                 // Start a daemon only if nothing listens on the socket. An unresponsive daemon still holds
                 // its disks.
-                Err(error) => {
-                    use std::io::ErrorKind::{ConnectionRefused, NotFound};
-                    if !matches!(error.kind(), ConnectionRefused | NotFound) {
-                        return Err(Error::file("connecting to", socket)(error));
-                    }
-                    true
+                Err(error) if is_absent(&error) => {
+                    self.start().await?;
+                    self.dial().await
                 }
+                stream => stream,
             };
-            if is_refused {
-                self.start().await?;
-            }
+            let stream = stream.map_err(Error::file("connecting to", self.socket()))?;
             self.check_address()?;
-            self.qmp = Some(Qmp::connect(&socket).await?);
+            self.qmp = Some(Qmp::negotiate(stream).await?);
         }
         Ok(self.qmp.as_mut().expect("the QMP connection should have just been opened"))
     }
@@ -336,6 +350,11 @@ impl Daemon {
         let _ = self.connected().await?.run("blockdev-del", json!({ "node-name": node })).await;
         Ok(())
     }
+}
+
+/// Returns whether a connection failed because no daemon is running.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
 }
 
 /// Returns the name of the block node for a disk or image, and whether it is among `nodes`.

@@ -1,7 +1,6 @@
 //! A client for QMP, QEMU's control protocol: one JSON object per line, with a response to each command and
 //! events in between.
 
-use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -28,9 +27,8 @@ pub(crate) struct Qmp {
 }
 
 impl Qmp {
-    /// Connects to a QMP socket and negotiates capabilities.
-    pub(crate) async fn connect(socket: &Path) -> Result<Self, Error> {
-        let stream = UnixStream::connect(socket).await.map_err(Error::file("connecting to", socket))?;
+    /// Negotiates capabilities on a new connection.
+    pub(crate) async fn negotiate(stream: UnixStream) -> Result<Self, Error> {
         let (from, to) = stream.into_split();
         let mut qmp = Self { lines: BufReader::new(from).lines(), writer: to, events: Vec::new() };
         let greeting = qmp.read().await?;

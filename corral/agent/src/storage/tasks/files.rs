@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use corral_model::{DiskId, Original, TaskId, TaskResult};
-use rustix::process::{Flock, FlockType, fcntl_getlk};
 use tokio::time::{Instant, sleep};
 
 use super::partial::{Partial, sync};
@@ -19,10 +18,7 @@ use crate::storage::exports::Exports;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a task polls a file lock or a backup job.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The byte of an image file that QEMU locks while it may write to the image.
-const WRITE_LOCK_BYTE: u64 = 101;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The files of one agent, as seen by one task.
 pub(super) struct Files<'a> {
@@ -151,7 +147,7 @@ impl Files<'_> {
     /// Waits until no process has the disk open for writing.
     async fn wait_until_closed(&self, disk: DiskId) -> Result<(), Error> {
         let (file, deadline) = (self.disks.disk(disk), Instant::now() + CLOSE_TIMEOUT);
-        while has_writer(&file) {
+        while self.qemu.has_writer(&file).await {
             if Instant::now() > deadline {
                 return Err(Error::Storage(
                     "the disk is in use; stop its VM or detach the volume first".into(),
@@ -182,14 +178,4 @@ pub(super) async fn remove(file: &Path) -> Result<(), Error> {
         |error: std::io::Error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) };
     tokio::fs::remove_file(file).await.or_else(is_absent).map_err(Error::file("removing", file))?;
     sync(file.parent().unwrap_or(file)).await.or_else(is_absent).map_err(Error::file("removing", file))
-}
-
-/// Returns whether a QEMU process has an image open for writing.
-fn has_writer(file: &Path) -> bool {
-    let lock = Flock { start: WRITE_LOCK_BYTE, length: 1, ..FlockType::WriteLock.into() };
-    match std::fs::File::open(file) {
-        Ok(file) => fcntl_getlk(&file, &lock).is_ok_and(|held| held.is_some()),
-        // On a file system without ACLs, only the hypervisor has access while the VM runs.
-        Err(error) => error.kind() == ErrorKind::PermissionDenied,
-    }
 }

@@ -143,6 +143,14 @@ impl QemuImg {
         self.run(arguments, None, None).await.map(drop)
     }
 
+    /// Returns whether a process has a qcow2 file open for writing. A missing or damaged file has no writer.
+    pub(super) async fn has_writer(&self, file: &Path) -> bool {
+        let opened = self.run(["info", "-f", "qcow2", &Input::qcow2(file).name()], None, None).await;
+        // On a file system without ACLs, only the hypervisor has access to the file while the VM runs.
+        let signs = ["Failed to get shared \"write\" lock", "Permission denied"];
+        opened.is_err_and(|error| signs.iter().any(|sign| error.to_string().contains(sign)))
+    }
+
     /// Fails unless the metadata of a qcow2 file is consistent and accounts for all data in the file.
     pub(super) async fn check(&self, file: &Path) -> Result<(), Error> {
         self.run(["check", "-q", "-f", "qcow2", &Input::qcow2(file).name()], None, None).await.map(drop)

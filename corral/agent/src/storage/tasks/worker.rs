@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use corral_model::{
     Disk, DiskId, DiskSource, Instance, Original, SharedExport, StoredSnapshot, Task, TaskId, TaskResult,
@@ -25,6 +26,9 @@ use crate::storage::disks::{Disks, restrict};
 use crate::storage::exports::{Exports, Offer, Owner};
 use crate::storage::images::Images;
 use crate::storage::import::Import;
+
+const CLEANUP_ATTEMPTS: u32 = 3;
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The storage and services that an agent's tasks use.
 #[derive(Debug)]
@@ -328,10 +332,8 @@ impl Perform for Worker {
         }
         let lasting: Vec<TaskId> =
             tasks.iter().filter(|(_, task)| is_lasting(task)).map(|(&id, _)| id).collect();
-        if let Some(exports) = self.setup.images.exports()
-            && let Err(error) = exports.end_leftovers(self.owner(), lasting.clone()).await
-        {
-            tracing::warn!(%error, "cannot end the backups and exports of earlier storage tasks");
+        if let Some(exports) = self.setup.images.exports() {
+            insist(|| exports.end_leftovers(self.owner(), lasting.clone())).await;
         }
         remove_where(&disks.partial_disks(), |_| true).await;
         remove_where(&disks.partial_images(), |_| true).await;
@@ -407,15 +409,14 @@ impl Perform for Worker {
 
     async fn clean(&self, attempt: &Attempt, is_complete: bool) {
         let (disks, id, target) = (&self.setup.disks, attempt.id, target(&attempt.task));
-        let ended = match (&attempt.task, self.setup.images.exports()) {
-            (Task::Share(_) | Task::Extract(_), Some(exports)) => exports.withdraw(self.owner(), id).await,
-            (Task::Snapshot { .. }, Some(exports)) if self.server().is_some() && self.is_here(target) => {
-                exports.end_backup(target.id).await
+        match (&attempt.task, self.setup.images.exports()) {
+            (Task::Share(_) | Task::Extract(_), Some(exports)) => {
+                insist(|| exports.withdraw(self.owner(), id)).await
             }
-            _ => Ok(()),
-        };
-        if let Err(error) = ended {
-            tracing::warn!(%error, task = %id, "cannot end the backup or export of a storage task");
+            (Task::Snapshot { .. }, Some(exports)) if self.server().is_some() && self.is_here(target) => {
+                insist(|| exports.end_backup(target.id)).await;
+            }
+            _ => {}
         }
         let prefix = id.to_string();
         for directory in [disks.partial_disks(), disks.partial_images(), disks.extracts()] {
@@ -428,5 +429,14 @@ impl Perform for Worker {
         {
             ceph.abandon(&attempt.task).await;
         }
+    }
+}
+
+/// Ends a backup or export in the daemon, with a few retries. If they all fail, the next process tries again.
+async fn insist<F: Future<Output = Result<(), Error>>>(end: impl Fn() -> F) {
+    for _ in 0..CLEANUP_ATTEMPTS {
+        let Err(error) = end().await else { return };
+        tracing::warn!(%error, "cannot end the backup or export of a storage task");
+        tokio::time::sleep(CLEANUP_RETRY_DELAY).await;
     }
 }
