@@ -27,6 +27,10 @@ pub(super) enum Subject {
 enum Kind {
     Fence,
     Quick,
+    /// A disk from a template, which is quick unless the image has to be fetched first.
+    Clone,
+    /// A snapshot, which is quick on Ceph and a copy elsewhere.
+    Snapshot,
     Copy,
     /// A download from a server that the user chose, and that may be arbitrarily slow.
     Upload {
@@ -38,8 +42,8 @@ impl Kind {
     const fn limit(self) -> usize {
         match self {
             Self::Fence => 16,
-            Self::Quick | Self::Upload { .. } => 8,
-            Self::Copy => 4,
+            Self::Quick | Self::Clone | Self::Upload { .. } => 8,
+            Self::Snapshot | Self::Copy => 4,
         }
     }
 }
@@ -158,11 +162,9 @@ fn lane(task: &Task) -> Lane {
         | Task::Grow { .. }
         | Task::Delete(_)
         | Task::DeleteSnapshot(_) => Kind::Quick,
-        Task::Create { .. }
-        | Task::Snapshot { .. }
-        | Task::Share(_)
-        | Task::MakeTemplate { .. }
-        | Task::Extract(_) => Kind::Copy,
+        Task::Create { source: DiskSource::Template(_), .. } => Kind::Clone,
+        Task::Snapshot { .. } => Kind::Snapshot,
+        Task::Create { .. } | Task::Share(_) | Task::MakeTemplate { .. } | Task::Extract(_) => Kind::Copy,
     };
     let location = target(task).location;
     let source = original(task).map(|original| disk_of(original).location);
