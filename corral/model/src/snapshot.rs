@@ -1,6 +1,6 @@
 //! Snapshots of volumes, the policies that schedule them, and copies of volumes for download.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use core::fmt;
 
@@ -54,6 +54,12 @@ pub struct SnapshotAllocation {
     pub size_mib: u64,
     /// The snapshot's state.
     pub state: SnapshotState,
+    /// The host that is taking the snapshot. If that host is lost, only it can delete the snapshot for good.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taker: Option<HostId>,
+    /// The jobs that are copying the snapshot. The snapshot is not deleted while there are any.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub readers: BTreeSet<JobId>,
 }
 
 /// The state of a snapshot.

@@ -97,6 +97,10 @@ plain_resource!(Garbage, DiskId, Directory::Zone("garbage"));
 pub struct Garbage {
     /// The storage that holds the disk.
     pub location: VolumeLocation,
+    /// The disk of which a snapshot was taken, if this order deletes that snapshot and not a disk. The record
+    /// then has the snapshot's id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot_of: Option<DiskId>,
     /// The space that stays allocated until the disk is gone, in MiB.
     pub size_mib: u64,
     /// The highest epoch with which a VM instance could write to the disk.

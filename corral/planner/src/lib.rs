@@ -26,6 +26,7 @@ pub mod pool;
 pub mod register;
 mod schedule;
 pub mod settings;
+mod time_zone;
 mod usage;
 
 pub use ledger::capacity;

@@ -30,6 +30,12 @@ pub fn storage_capacity_mib(world: &World, location: VolumeLocation) -> Option<u
     }
 }
 
+/// Returns the space that is allocated for a snapshot of `size_mib`. A Ceph snapshot shares the data of its disk,
+/// and any other snapshot is a full copy.
+pub(crate) fn snapshot_mib(world: &World, location: VolumeLocation, size_mib: u64) -> u64 {
+    if location.pool().is_some_and(|pool| world.is_ceph(pool)) { 0 } else { size_mib }
+}
+
 /// The space allocated on every host and in every pool: volumes, snapshots, downloads, the reservations of
 /// unfinished jobs, and disks that await deletion.
 #[derive(Clone, Debug, Default)]
@@ -96,7 +102,9 @@ impl StorageUsage {
         disks.into_iter().for_each(|(disk, size_mib)| usage.add(disk.location, size_mib));
         for (_, snapshot) in world.snapshots.statuses() {
             let has_failed = matches!(snapshot.state, SnapshotState::Failed(_));
-            usage.add(snapshot.disk.location, if has_failed { 0 } else { snapshot.size_mib });
+            let location = snapshot.disk.location;
+            usage
+                .add(location, if has_failed { 0 } else { snapshot_mib(world, location, snapshot.size_mib) });
         }
         for extract in world.extracts.values() {
             let pool = PoolId::from_bytes(*extract.host.as_bytes());

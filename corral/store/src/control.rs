@@ -12,6 +12,7 @@ use zabra_recipes::lock::{Lock, Mutex};
 use crate::cache::{StateCache, SyncState};
 use crate::stall::Stall;
 use crate::store::{Error, Store};
+use crate::time_zones::utc_offset;
 
 /// How often the controller runs the planner when the cluster state is not changing. Periodic runs are needed
 /// to expire old jobs.
@@ -45,7 +46,7 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
             let world = cache.world_and_mark_seen();
             drop_assigned(&mut stall.exclusions.addresses, &world);
             stall.expire(Instant::now());
-            controller::plan_without(&world, now_ms(), &stall.exclusions)
+            controller::plan_in_time_zones(&world, now_ms(), &stall.exclusions, utc_offset)
         };
         let grace_period = store.client().session_timeout() * OUTAGE_GRACE_SESSION_TIMEOUTS;
         let contact = *cache.sync_state.borrow();

@@ -13,6 +13,7 @@ mod networks;
 mod queries;
 mod stall;
 mod store;
+mod time_zones;
 
 pub use cache::StateCache;
 pub use control::control;

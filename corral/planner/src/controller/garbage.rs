@@ -1,4 +1,4 @@
-//! Deletes the disks that no volume uses any more.
+//! Deletes the disks that no volume uses any more, and the data of deleted snapshots.
 //!
 //! A disk is deleted only because a [`Garbage`] record orders it. The record is written in the transaction that
 //! takes the disk from its volume or ends its job, and stays until an agent has confirmed the deletion.
@@ -7,14 +7,15 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 use corral_model::{
-    Agent, Disk, DiskId, Epoch, Garbage, JobWork, ReservedDisk, Resource as _, Task, TaskId, TaskReport,
-    Transaction, Versioned, VolumeId, VolumeLocation, VolumePlan, VolumeSpec, VolumeState, World, WriteGrant,
-    derive_id, path,
+    Agent, Disk, DiskId, Epoch, Garbage, GuestDisks, HostId, JobWork, ReservedDisk, Resource as _,
+    SnapshotId, StoredSnapshot, Task, TaskId, TaskReport, Transaction, Versioned, VolumeId, VolumeLocation,
+    VolumePlan, VolumeSpec, VolumeState, World, WriteGrant, derive_id, path,
 };
 
 use super::round::Round;
 use super::{task, volume};
 use crate::health;
+use crate::usage::snapshot_mib;
 
 /// The delay after the first failed deletion, in milliseconds. It doubles with each attempt, six times at most.
 const RETRY_MS: i64 = 15_000;
@@ -45,6 +46,29 @@ pub(super) fn discard_reserved(
     write_order(round, transaction, reserved, Epoch(0))
 }
 
+/// Orders the deletion of a snapshot's data. `taker` is the host that may still be taking the snapshot.
+pub(super) fn discard_snapshot(
+    round: &Round<'_>,
+    transaction: Transaction,
+    snapshot: StoredSnapshot,
+    size_mib: u64,
+    taker: Option<HostId>,
+) -> Transaction {
+    let location = snapshot.disk.location;
+    let garbage = Garbage {
+        location,
+        snapshot_of: Some(snapshot.disk.id),
+        size_mib: snapshot_mib(round.world, location, size_mib),
+        epoch: Epoch(0),
+        creator: taker,
+        agent: None,
+        attempts: 0,
+        retry_ms: 0,
+        failure: None,
+    };
+    transaction.create(Garbage::path(round.zone, DiskId::from_bytes(*snapshot.id.as_bytes())), &garbage)
+}
+
 /// Cancels the tasks of a job that ends, and orders the deletion of the disks that it did not keep.
 pub(super) fn release(round: &mut Round<'_>, mut transaction: Transaction, work: &JobWork) -> Transaction {
     for assigned in work.tasks.values() {
@@ -72,8 +96,17 @@ fn write_order(
         epoch = grants.map(|grant| grant.epoch).fold(epoch, Epoch::max);
     }
     let location = disk.location;
-    let garbage =
-        Garbage { location, size_mib, epoch, creator, agent: None, attempts: 0, retry_ms: 0, failure: None };
+    let garbage = Garbage {
+        location,
+        snapshot_of: None,
+        size_mib,
+        epoch,
+        creator,
+        agent: None,
+        attempts: 0,
+        retry_ms: 0,
+        failure: None,
+    };
     transaction.create(path, &garbage)
 }
 
@@ -131,14 +164,14 @@ impl Deletion<'_, '_> {
             return;
         }
         let creator = self.stored.creator.filter(|host| world.hosts.contains_key(host));
-        let agent = match creator {
+        let agent = match creator.or_else(|| self.host_with_snapshots_disk()) {
             Some(host) => Some(Agent::Host(host)).filter(|&agent| !task::is_lost(self.round, agent)),
             None => task::choose_agent(self.round, disk.location, self.seed()).ok(),
         };
         if let Some(agent) = agent {
             let begun = self.set(&Garbage { agent: Some(agent), ..self.stored.record.clone() });
-            let id = self.task_id();
-            let transaction = task::assign(self.round, begun, agent, id, &Task::Delete(disk));
+            let (id, task) = (self.task_id(), self.task());
+            let transaction = task::assign(self.round, begun, agent, id, &task);
             self.round.push(transaction);
         }
     }
@@ -208,8 +241,8 @@ impl Deletion<'_, '_> {
             }
             _ => {
                 // A host that was removed and has joined again has an empty plan.
-                let again =
-                    task::assign(self.round, Transaction::default(), agent, id, &Task::Delete(self.disk));
+                let task = self.task();
+                let again = task::assign(self.round, Transaction::default(), agent, id, &task);
                 if !again.writes.is_empty() {
                     self.round.push(again.check(self.path(), self.stored));
                 }
@@ -247,6 +280,29 @@ impl Deletion<'_, '_> {
 
     fn path(&self) -> String {
         Garbage::path(self.round.zone, self.disk.id)
+    }
+
+    /// Returns the host whose guest has the disk of a Ceph snapshot open. Ceph deletes the snapshot through that
+    /// guest's client, and only its host can tell whether the client responds.
+    fn host_with_snapshots_disk(&self) -> Option<HostId> {
+        let world = self.round.world;
+        let disk = self
+            .stored
+            .snapshot_of
+            .filter(|_| self.disk.location.pool().is_some_and(|it| world.is_ceph(it)))?;
+        let mut reports = world.hosts.statuses().filter(|(host, _)| world.hosts[host].alive);
+        let has_it = |guest: &GuestDisks| guest.open.contains_key(&disk);
+        reports.find(|(_, report)| report.storage.disks.values().any(has_it)).map(|(host, _)| host)
+    }
+
+    fn task(&self) -> Task {
+        match self.stored.snapshot_of {
+            Some(id) => Task::DeleteSnapshot(StoredSnapshot {
+                id: SnapshotId::from_bytes(*self.disk.id.as_bytes()),
+                disk: Disk { id, ..self.disk },
+            }),
+            None => Task::Delete(self.disk),
+        }
     }
 
     fn task_id(&self) -> TaskId {

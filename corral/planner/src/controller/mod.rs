@@ -8,6 +8,7 @@
 //! | `vm` | VM jobs, restarts, failover, live migration and balancing |
 //! | `volume` | the pool of a volume, and which epoch may write to it |
 //! | `storage` | volume jobs, in the order that `queue` gives them |
+//! | `copies` | snapshots, their policies, and the jobs that copy disks which are not in use |
 //! | `work`, `task` | the storage tasks and new disks of a job, and the agents that run the tasks |
 //! | `garbage` | the deletion of disks |
 //! | `ceph` | the hosts that probe each Ceph pool |
@@ -21,6 +22,7 @@
 //! `volume` and `nic` to extend its transactions.
 
 mod ceph;
+pub mod copies;
 mod garbage;
 mod host;
 mod job;
@@ -46,12 +48,14 @@ pub use storage::{check_volume_command, progress, volume_obstacle};
 pub use vm::{check_migration_with_volumes, destinations, destinations_with_volumes, obstacle};
 
 pub use crate::health::{PoolState, pool_state};
+pub use crate::time_zone::UtcOffset;
 
 /// The planners that run in each planning round, in order. Earlier planners have priority for host capacity.
 /// Balancing VMs across hosts comes last, because it runs only if no other planner made a change.
 const PASSES: &[fn(&mut Round<'_>)] = &[
     vm::plan,
     storage::plan,
+    copies::plan,
     garbage::plan,
     ceph::plan,
     host::plan,
@@ -91,27 +95,42 @@ pub fn plan(world: &World, now_ms: i64) -> Vec<Transaction> {
     plan_without(world, now_ms, &Exclusions::default()).transactions
 }
 
-/// Like [`plan`], but skips the resources and addresses in `exclusions`.
+/// Like [`plan`], but skips the resources and addresses in `exclusions`. Snapshot policies use UTC.
 pub fn plan_without(world: &World, now_ms: i64, exclusions: &Exclusions) -> Plan {
-    let round = run(world, now_ms, exclusions, None);
+    plan_in_time_zones(world, now_ms, exclusions, |_, _| 0)
+}
+
+/// Like [`plan_without`], but schedules snapshots in the time zones of their policies.
+pub fn plan_in_time_zones(
+    world: &World,
+    now_ms: i64,
+    exclusions: &Exclusions,
+    utc_offset: UtcOffset,
+) -> Plan {
+    let round = run(world, now_ms, exclusions, utc_offset, None);
     round.map(|round| Plan { wake_ms: round.wake_ms, transactions: round.finish() }).unwrap_or_default()
 }
 
 /// Runs a planning round as [`plan_without`] does, and returns the resources whose planned changes write or
 /// check the znode at `path`.
 pub fn resources_using_path(world: &World, now_ms: i64, exclusions: &Exclusions, path: &str) -> Vec<Target> {
-    run(world, now_ms, exclusions, Some(path)).map(|round| round.users_of_traced_path).unwrap_or_default()
+    // Time zones change the next time of a policy, but not the znodes that the policy uses.
+    run(world, now_ms, exclusions, |_, _| 0, Some(path))
+        .map(|round| round.users_of_traced_path)
+        .unwrap_or_default()
 }
 
 fn run<'a>(
     world: &'a World,
     now_ms: i64,
     exclusions: &Exclusions,
+    utc_offset: UtcOffset,
     traced_path: Option<&'a str>,
 ) -> Option<Round<'a>> {
     let mut round = Round::new(world, now_ms)?;
     round.excluded.clone_from(&exclusions.resources);
     round.addresses.blocked.clone_from(&exclusions.addresses);
+    round.utc_offset = utc_offset;
     round.traced_path = traced_path;
     if !network::create_shared(&mut round) {
         PASSES.iter().for_each(|pass| pass(&mut round));

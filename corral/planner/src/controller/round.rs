@@ -11,12 +11,13 @@ use core::mem::take;
 
 use corral_model::{
     Assignment, DesiredState, DiskId, Endpoint, HostId, HostPlan, HostStoragePlan, Lease, NetworkId,
-    NetworkSpec, Page, PoolId, PoolPlan, Resource as _, ResourceId, Target, Task, TaskId, Transaction,
-    Versioned, VmId, VolumeLocation, VolumePlan, World, Write, ZoneId, path,
+    NetworkSpec, Page, PoolId, PoolPlan, Resource as _, ResourceId, SnapshotId, Target, Task, TaskId,
+    Transaction, Versioned, VmId, VolumeLocation, VolumePlan, World, Write, ZoneId, path,
 };
 
 use crate::address_book::{AddressBook, PageKey};
 use crate::ledger::Ledger;
+use crate::time_zone::UtcOffset;
 
 /// The size in bytes at which a batch of planned changes is closed and a new one starts. Each batch becomes
 /// one transaction. The value is well below the server's 1 MB request limit, because the last change in a
@@ -53,6 +54,9 @@ pub(super) struct Round<'a> {
     pub(super) has_overlay: bool,
     /// The VMs for which a change has already been planned in this planning round.
     pub(super) followed: BTreeSet<VmId>,
+    /// The snapshots whose records a decision of this round writes or checks.
+    pub(super) claimed: BTreeSet<SnapshotId>,
+    pub(super) utc_offset: UtcOffset,
     /// The earliest time at which a timeout expires, so that another planning round is needed even if the
     /// cluster state has not changed.
     pub(super) wake_ms: Option<i64>,
@@ -123,6 +127,8 @@ impl<'a> Round<'a> {
             has_overlay: settings.networking.overlay
                 && world.nets.spec(NetworkId::default_of(zone)).is_some(),
             followed: BTreeSet::new(),
+            claimed: BTreeSet::new(),
+            utc_offset: |_, _| 0,
             wake_ms: None,
             uses_traced_page: false,
             now_ms,

@@ -7,6 +7,7 @@
 
 mod ceph;
 mod cloud;
+mod copies;
 mod disks;
 mod ensemble;
 mod guest_disks;

@@ -2,7 +2,6 @@
 
 use corral_model::{DiskOfferingId, VolumeLocation};
 
-use super::checks::check_needs;
 use super::operation::Operation;
 use crate::controller::vm::{begin_live_move, live_move_outcome};
 use crate::controller::work::{Halt, Step};
@@ -25,9 +24,7 @@ pub(super) fn move_live(
         Some(outcome) => outcome?,
         None if op.volume.location() == Some(to) => {}
         None => {
-            let world = op.round.world;
-            let offered = offering.and_then(|id| world.disk_offerings.get(&id));
-            check_needs(world, to, &offered.map_or_else(|| op.needs(), |offered| offered.storage.clone()))?;
+            op.check_offering(to, offering)?;
             op.check_location(to)?;
             let draft = op
                 .draft

@@ -17,10 +17,10 @@ use corral_model::{
 pub use self::checks::check_volume_command;
 pub use self::explain::{progress, volume_obstacle};
 use self::operation::Operation;
-use super::job;
 use super::queue::{self, Queue, VolumeJob};
 use super::round::Round;
-use super::work::{Halt, Step};
+use super::work::Step;
+use super::{copies, job};
 
 /// Takes the next step of each volume job whose turn it is.
 pub(super) fn plan(round: &mut Round<'_>) {
@@ -57,13 +57,13 @@ fn dispatch(op: &mut Operation<'_, '_>) -> Step {
         VolumeCommand::Destroy { expunge } => lifecycle::destroy(op, *expunge),
         VolumeCommand::Recover => lifecycle::recover(op),
         VolumeCommand::Move { to, offering } if live::is_live(op)? => live::move_live(op, *to, *offering),
-        VolumeCommand::Move { .. } => Err(Halt::refused("not supported")),
-        VolumeCommand::Snapshot(_)
-        | VolumeCommand::Revert(_)
-        | VolumeCommand::MakeTemplate(_)
-        | VolumeCommand::Extract { .. }
-        | VolumeCommand::SnapshotVm(_)
-        | VolumeCommand::RevertVm(_) => Err(Halt::refused("not supported")),
+        VolumeCommand::Move { to, offering } => copies::move_offline(op, *to, *offering),
+        VolumeCommand::Snapshot(snapshot) => copies::take_snapshot(op, *snapshot),
+        VolumeCommand::Revert(snapshot) => copies::revert(op, *snapshot),
+        VolumeCommand::MakeTemplate(template) => copies::template_from_volume(op, *template),
+        VolumeCommand::Extract { token } => copies::extract(op, token),
+        VolumeCommand::SnapshotVm(id) => copies::take_vm_snapshot(op, *id),
+        VolumeCommand::RevertVm(id) => copies::revert_vm(op, *id),
     }
 }
 
@@ -71,7 +71,8 @@ fn dispatch(op: &mut Operation<'_, '_>) -> Step {
 fn fill(op: &mut Operation<'_, '_>, origin: &VolumeOrigin) -> Step {
     match origin {
         VolumeOrigin::Blank => attach::create_blank_disk(op),
-        VolumeOrigin::Snapshot(_) | VolumeOrigin::Upload(_) => Err(Halt::refused("not supported")),
+        VolumeOrigin::Snapshot(snapshot) => copies::create_from_snapshot(op, *snapshot),
+        VolumeOrigin::Upload(upload) => copies::upload(op, upload),
     }
 }
 

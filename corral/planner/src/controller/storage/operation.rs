@@ -298,6 +298,35 @@ impl<'r, 'w> Operation<'r, 'w> {
         self.spec.as_ref().map(|spec| spec.storage.clone()).or_else(of_root).unwrap_or_default()
     }
 
+    /// Makes [`choose_location`](Self::choose_location) return `location`, if that suits the volume and has room.
+    pub(in crate::controller) fn prefer_location(&mut self, location: VolumeLocation, size_mib: u64) {
+        if self.work.state.location.is_some() {
+            return;
+        }
+        let (world, ledger, mut needs) = (self.round.world, &self.round.ledger, self.needs());
+        needs.pool = needs.pool.or(location.pool().filter(|_| !needs.is_local));
+        let host = self.draft.as_ref().and_then(|draft| draft.allocation.host);
+        let search = PoolSearch { size_mib, needs: &needs, host, subject: "the volume" };
+        let is_suitable = search.run(world, ledger) == Ok(location.pool())
+            && (location.pool().is_some() || self.draft.is_none())
+            && checks::check_needs(world, location, &needs).is_ok()
+            && ledger.check_accepts_disks(location).and(ledger.check_room(location, size_mib)).is_ok();
+        self.work.state.location = is_suitable.then_some(location);
+    }
+
+    /// Fails the job unless `location` has the kind of storage and the tags that `offering` requires, or else
+    /// that the volume requires now.
+    pub(in crate::controller) fn check_offering(
+        &self,
+        location: VolumeLocation,
+        offering: Option<DiskOfferingId>,
+    ) -> Step {
+        let world = self.round.world;
+        let offered = offering.and_then(|id| world.disk_offerings.get(&id));
+        let needs = offered.map_or_else(|| self.needs(), |offered| offered.storage.clone());
+        Ok(checks::check_needs(world, location, &needs)?)
+    }
+
     /// Chooses the location for the volume's first disk. The choice is kept for as long as it suits the VM.
     pub(in crate::controller) fn choose_location(&mut self, size_mib: u64) -> Step<VolumeLocation> {
         if let Some(location) = self.work.state.location.filter(|&it| self.check_location(it).is_ok()) {

@@ -1,0 +1,182 @@
+//! The conditions under which snapshots and copies are allowed. The API checks them to refuse a command at
+//! once, and the controller checks them again when it runs the job.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use corral_model::{
+    JobId, SnapshotAllocation, SnapshotCommand, SnapshotId, SnapshotState, TargetState, Versioned, VmId,
+    VmSnapshotId, VmState, Volume, VolumeCommand, VolumeId, VolumeOrigin, World,
+};
+
+/// Checks that a snapshot of the volume can be taken.
+///
+/// # Errors
+/// The reason why not, for the user.
+pub fn check_snapshot(world: &World, volume: VolumeId) -> Result<(), String> {
+    volume_with_data(world, volume).map(drop)
+}
+
+/// Checks that a volume has data and that no VM uses it, so that it can be copied to a template or download.
+///
+/// # Errors
+/// The reason why not, for the user.
+pub fn check_offline_copy(world: &World, volume: VolumeId) -> Result<(), String> {
+    let volume = volume_with_data(world, volume)?;
+    check_stopped(world, &volume).map_err(|text| format!("{text}, or copy a snapshot of the volume"))
+}
+
+/// Checks that a snapshot is complete.
+///
+/// # Errors
+/// The reason why the snapshot cannot be read, for the user.
+pub fn check_snapshot_ready(world: &World, snapshot: SnapshotId) -> Result<(), String> {
+    ready_snapshot(world, snapshot).map(drop)
+}
+
+/// Checks that a volume can be reverted to a snapshot.
+///
+/// # Errors
+/// The reason why not, for the user.
+pub fn check_revert(world: &World, volume: VolumeId, snapshot: SnapshotId) -> Result<(), String> {
+    check_snapshot_ready(world, snapshot)?;
+    let volume = volume_with_data(world, volume)?;
+    let spec = world.snapshots.spec(snapshot).filter(|spec| spec.volume == volume.id);
+    if spec.ok_or("the snapshot was taken of another volume")?.template != volume.template {
+        return Err("the VM was reinstalled from another template after the snapshot was taken; create a \
+                    volume or template from the snapshot instead"
+            .into());
+    }
+    check_stopped(world, &volume)
+}
+
+/// Checks that a snapshot can be deleted now.
+///
+/// # Errors
+/// The reason why not, for the user.
+pub fn check_snapshot_deletion(world: &World, snapshot: SnapshotId) -> Result<(), String> {
+    let spec = world.snapshots.spec(snapshot).ok_or("the snapshot no longer exists")?;
+    if spec.vm_snapshot.is_some() {
+        return Err("the snapshot is a part of a VM snapshot; delete the VM snapshot".into());
+    }
+    if snapshots_in_use(world).any(|(_, used)| used == snapshot) {
+        return Err("the snapshot is being taken or copied; try again when that job has finished".into());
+    }
+    Ok(())
+}
+
+/// Checks that a VM snapshot of the VM can be taken.
+///
+/// # Errors
+/// The reason why not, for the user.
+pub fn check_vm_snapshot(world: &World, vm: VmId) -> Result<(), String> {
+    let root = volume_with_data(world, VolumeId::root_of(vm))?;
+    if volumes_of(world, vm).len() > 1 && check_stopped(world, &root).is_err() {
+        return Err("the volumes of a running VM cannot be captured at one moment; stop the VM, or take a \
+                    snapshot of each volume"
+            .into());
+    }
+    Ok(())
+}
+
+/// Checks that a VM can be reverted to one of its VM snapshots.
+///
+/// # Errors
+/// The reason why not, for the user.
+pub fn check_vm_revert(world: &World, id: VmSnapshotId) -> Result<(), String> {
+    let spec = world.vm_snapshots.spec(id).ok_or("the VM snapshot no longer exists")?;
+    let allocation = world.vm_snapshots.status(id).ok_or("the VM snapshot is not complete yet")?;
+    check_state("VM snapshot", &allocation.state)?;
+    let attached = volumes_of(world, spec.vm);
+    if let Some(missing) = allocation.parts.keys().find(|volume| !attached.contains(volume)) {
+        return Err(format!("the VM snapshot includes volume {missing}, which is not attached to the VM"));
+    }
+    if let Some(added) = attached.iter().find(|volume| !allocation.parts.contains_key(volume)) {
+        return Err(format!("volume {added} was attached after the VM snapshot was taken; detach it first"));
+    }
+    allocation.parts.iter().try_for_each(|(&volume, &snapshot)| check_revert(world, volume, snapshot))
+}
+
+/// Returns the record of a snapshot that can be read.
+pub(super) fn ready_snapshot(
+    world: &World,
+    id: SnapshotId,
+) -> Result<&Versioned<SnapshotAllocation>, String> {
+    world.snapshots.spec(id).ok_or("the snapshot no longer exists")?;
+    let allocation = world.snapshots.status(id).ok_or("the snapshot is not complete yet")?;
+    check_state("snapshot", &allocation.state).map(|()| allocation)
+}
+
+/// Returns the root volume and the attached data volumes of a VM.
+pub(super) fn volumes_of(world: &World, vm: VmId) -> BTreeSet<VolumeId> {
+    let listed = world.vms.status(vm).into_iter().flat_map(|allocation| &allocation.disks);
+    let attached =
+        world.data_volumes.statuses().filter(|(_, it)| it.attachment.is_some_and(|at| at.vm == vm));
+    listed.map(|disk| disk.volume).chain(attached.map(|(id, _)| id)).chain([VolumeId::root_of(vm)]).collect()
+}
+
+/// Iterates over the unfinished jobs that take or read a snapshot, including those that have not begun.
+pub(super) fn snapshots_in_use(world: &World) -> impl Iterator<Item = (JobId, SnapshotId)> {
+    world.jobs.specs().filter(|(_, job)| job.outcome.is_none()).flat_map(move |(id, job)| {
+        let used = match (job.decode::<VolumeCommand>(), job.decode::<SnapshotCommand>()) {
+            (Some((_, VolumeCommand::Snapshot(snapshot) | VolumeCommand::Revert(snapshot))), _)
+            | (_, Some((snapshot, SnapshotCommand::MakeTemplate(_)))) => Vec::from([snapshot]),
+            (Some((volume, VolumeCommand::Create { .. })), _) => {
+                match world.data_volumes.spec(volume).map(|spec| &spec.origin) {
+                    Some(&VolumeOrigin::Snapshot(snapshot)) => Vec::from([snapshot]),
+                    _ => Vec::new(),
+                }
+            }
+            (Some((_, VolumeCommand::SnapshotVm(whole) | VolumeCommand::RevertVm(whole))), _) => world
+                .vm_snapshots
+                .status(whole)
+                .into_iter()
+                .flat_map(|it| it.parts.values().copied())
+                .collect(),
+            _ => Vec::new(),
+        };
+        used.into_iter().map(move |snapshot| (id, snapshot))
+    })
+}
+
+fn check_state(kind: &str, state: &SnapshotState) -> Result<(), String> {
+    match state {
+        SnapshotState::Ready => Ok(()),
+        SnapshotState::Creating => Err(format!("the {kind} is not complete yet")),
+        SnapshotState::Deleting => Err(format!("the {kind} is being deleted")),
+        SnapshotState::Failed(reason) => Err(format!("the {kind} is unusable: {reason}")),
+    }
+}
+
+fn volume_with_data(world: &World, id: VolumeId) -> Result<Volume, String> {
+    let volume = world.volume(id).ok_or("the volume no longer exists")?;
+    if let Some(allocation) = world.data_volumes.status(id) {
+        if allocation.destroyed_ms.is_some() {
+            return Err("the volume is destroyed; recover it first".into());
+        }
+        if let Some(reason) = &allocation.failure {
+            return Err(format!("the volume is unusable: {reason}"));
+        }
+    }
+    let vm = world.vms.status(id.vm_if_root()).filter(|_| volume.is_root());
+    if vm.is_some_and(|vm| matches!(vm.wanted, TargetState::Destroyed | TargetState::Expunged)) {
+        return Err("the volume's VM is destroyed; recover it first".into());
+    }
+    match volume.disk {
+        Some(_) => Ok(volume),
+        None if volume.is_root() => Err("the volume has no data yet; start its VM first".into()),
+        None => Err("the volume has no data yet; attach it to a running VM first".into()),
+    }
+}
+
+/// Checks that the volume's VM, if any, is stopped or stopping. A job waits for a VM that is stopping.
+fn check_stopped(world: &World, volume: &Volume) -> Result<(), String> {
+    match volume.attached.map(|(vm, _)| VmState::of(world, vm)) {
+        Some(state @ (VmState::Starting | VmState::Running | VmState::Migrating)) => {
+            Err(format!("the volume's VM is {state}; stop the VM first"))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,62 @@
+//! Copies of volumes for download. The task that wrote a copy stays in its agent's plan until the copy expires.
+
+use alloc::collections::BTreeMap;
+
+use corral_model::{Agent, DownloadToken, Extract, Original, PoolId, Resource as _, Task, Transaction};
+
+use super::checks::check_offline_copy;
+use super::copy::{FILE_STEP, copy_to_file, host_of};
+use super::records;
+use crate::controller::round::Round;
+use crate::controller::storage::operation::Operation;
+use crate::controller::task;
+use crate::controller::work::{Halt, Step};
+
+/// How long a copy can be downloaded, in milliseconds: four hours.
+const LIFETIME_MS: i64 = 4 * 60 * 60 * 1000;
+
+pub(in crate::controller) fn extract(op: &mut Operation<'_, '_>, token: &DownloadToken) -> Step {
+    let (world, volume, now_ms) = (op.round.world, op.volume, op.round.now_ms);
+    check_offline_copy(world, volume.id).map_err(Halt::refused)?;
+    let original = Original::Disk(op.quiesce()?);
+    let (_, result) =
+        copy_to_file(op.round, &mut op.work, original, volume.size_mib, Task::Extract(original))?;
+    let (agent, task) = op.work.hand_over(FILE_STEP).ok_or(Halt::Wait)?;
+    let extract = Extract {
+        account: volume.account,
+        volume: volume.id,
+        name: records::describe(world, &volume, now_ms).volume_name,
+        token: token.clone(),
+        host: host_of(agent),
+        task,
+        export: result.export,
+        file_bytes: result.file_bytes,
+        expires_ms: now_ms + LIFETIME_MS,
+    };
+    op.work.push(Transaction::default().create(Extract::path(op.round.zone, op.job.id), &extract));
+    Ok(())
+}
+
+/// Deletes the copies that have expired. A volume keeps only its latest copy, so that repeated requests cannot
+/// fill a host.
+pub(super) fn expire(round: &mut Round<'_>) {
+    let world = round.world;
+    let mut latest = BTreeMap::new();
+    for (id, extract) in world.extracts.specs() {
+        let newest = latest.entry(extract.volume).or_insert((extract.expires_ms, id));
+        *newest = (extract.expires_ms, id).max(*newest);
+    }
+    for (id, extract) in world.extracts.specs() {
+        let is_latest = latest.get(&extract.volume) == Some(&(extract.expires_ms, id));
+        if round.is_excluded(id) || is_latest && round.is_before(extract.expires_ms) {
+            continue;
+        }
+        let mut removal = Transaction::default().delete_unchanged(Extract::path(round.zone, id), extract);
+        // A process that is both a host and a storage host has one id for both agents.
+        for agent in [Agent::Host(extract.host), Agent::Pool(PoolId::from_bytes(*extract.host.as_bytes()))] {
+            removal = task::withdraw(round, removal, agent, extract.task);
+        }
+        round.push(removal);
+        round.end_decision_about(id);
+    }
+}

@@ -1,0 +1,106 @@
+//! Snapshots, and the jobs that copy data to which no VM writes.
+//!
+//! The public functions tell whether a command is allowed.
+//!
+//! | Module | Decides |
+//! |---|---|
+//! | `checks` | whether a command is allowed |
+//! | `records` | the changes to a snapshot's records, and which jobs are reading it |
+//! | `copy` | which agents copy data from one location to another |
+//! | `snapshot` | the jobs that take and delete snapshots |
+//! | `volume` | reverts, volumes from snapshots, uploads, and moves |
+//! | `template` | templates from snapshots and volumes |
+//! | `extract` | copies for download, and their expiry |
+//! | `vm_snapshot` | snapshots of all volumes of a VM |
+//! | `policy`, `calendar` | scheduled snapshots and their retention |
+
+mod calendar;
+mod checks;
+mod copy;
+mod extract;
+mod policy;
+mod records;
+mod snapshot;
+mod template;
+mod vm_snapshot;
+mod volume;
+
+use corral_model::{SnapshotCommand, SnapshotState, TemplateState, VolumeCommand};
+
+pub use self::checks::{
+    check_offline_copy, check_revert, check_snapshot, check_snapshot_deletion, check_snapshot_ready,
+    check_vm_revert, check_vm_snapshot,
+};
+pub(super) use self::extract::extract;
+pub(super) use self::snapshot::take_snapshot;
+pub(super) use self::template::template_from_volume;
+pub(super) use self::vm_snapshot::{revert_vm, take_vm_snapshot};
+pub(super) use self::volume::{create_from_snapshot, move_offline, revert, upload};
+use super::job::current_jobs;
+use super::round::Round;
+use super::work::Work;
+
+/// Plans everything except the jobs on volumes, which the volume job loop passes to this module.
+pub(super) fn plan(round: &mut Round<'_>) {
+    records::release_readers(round);
+    fail_abandoned(round);
+    run_snapshot_jobs(round);
+    vm_snapshot::plan(round);
+    records::mark_lost(round);
+    policy::plan(round);
+    extract::expire(round);
+}
+
+fn run_snapshot_jobs(round: &mut Round<'_>) {
+    for (id, job) in current_jobs::<SnapshotCommand>(round.world) {
+        if round.is_excluded(id) {
+            continue;
+        }
+        match job.command {
+            SnapshotCommand::MakeTemplate(template) => {
+                let mut work = Work::of(&job);
+                let step = template::template_from_snapshot(round, &mut work, job.id, id, template);
+                work.commit(round, &job, step);
+            }
+            SnapshotCommand::Delete => snapshot::delete(round, &job),
+        }
+        round.end_decision_about(id);
+    }
+}
+
+/// Marks the snapshots and templates of failed jobs as failed. A job usually does this itself, but not if it
+/// is refused before it begins or is overruled by a forced stop.
+fn fail_abandoned(round: &mut Round<'_>) {
+    let world = round.world;
+    let is_pending =
+        |state: Option<&SnapshotState>| state.is_none_or(|state| *state == SnapshotState::Creating);
+    let has_pending = world.templates.values().any(|template| template.state == TemplateState::Copying)
+        || world.snapshots.values().any(|entry| is_pending(entry.status.as_ref().map(|it| &it.state)))
+        || world.vm_snapshots.values().any(|entry| is_pending(entry.status.as_ref().map(|it| &it.state)));
+    if !has_pending {
+        return;
+    }
+    for (id, job) in world.jobs.specs() {
+        let Some(failure) = job.outcome.as_ref().and_then(|outcome| outcome.failure.as_ref()) else {
+            continue;
+        };
+        if round.is_excluded(id) {
+            continue;
+        }
+        let transaction = match (job.decode::<VolumeCommand>(), job.decode::<SnapshotCommand>()) {
+            (Some((_, VolumeCommand::Snapshot(snapshot))), _) => {
+                records::fail(round, snapshot, &failure.text)
+            }
+            (Some((_, VolumeCommand::SnapshotVm(whole))), _) => {
+                vm_snapshot::fail(round, whole, &failure.text)
+            }
+            (Some((_, VolumeCommand::MakeTemplate(template))), _)
+            | (_, Some((_, SnapshotCommand::MakeTemplate(template)))) => {
+                template::fail(world, template, &failure.text)
+            }
+            _ => continue,
+        };
+        round.push(transaction);
+        round.end_decision_about(id);
+    }
+}

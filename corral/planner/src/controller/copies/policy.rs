@@ -1,0 +1,118 @@
+//! Snapshot policies, which request snapshots when they are due and delete the oldest ones.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::vec::Vec;
+
+use corral_model::{
+    Interval, Job, JobId, Resource as _, Snapshot, SnapshotId, SnapshotPolicy, SnapshotPolicyId,
+    SnapshotState, Transaction, Versioned, VolumeCommand, VolumeId, VolumeSpec, derive_id, path,
+};
+
+use super::checks::{check_snapshot, snapshots_in_use};
+use super::{calendar, records};
+use crate::controller::round::Round;
+
+pub(super) fn plan(round: &mut Round<'_>) {
+    let world = round.world;
+    if world.snapshot_policies.is_empty() {
+        return;
+    }
+    let mut taken: BTreeMap<(VolumeId, Interval), Vec<(i64, SnapshotId)>> = BTreeMap::new();
+    for (id, snapshot) in world.snapshots.specs() {
+        if let Some(interval) = snapshot.interval {
+            taken.entry((snapshot.volume, interval)).or_default().push((snapshot.created_ms, id));
+        }
+    }
+    let in_use: BTreeSet<_> = snapshots_in_use(world).map(|(_, snapshot)| snapshot).collect();
+    for (id, policy) in world.snapshot_policies.specs() {
+        if round.is_excluded(id) {
+            continue;
+        }
+        let mut taken = taken.remove(&(policy.volume, policy.interval)).unwrap_or_default();
+        taken.sort_unstable();
+        let newest_first: Vec<_> = taken.into_iter().rev().map(|(_, snapshot)| snapshot).collect();
+        // A time that is too far ahead was computed with a wrong clock.
+        let is_plausible = policy.next_ms - round.now_ms <= calendar::longest_gap_ms(policy.interval);
+        if world.volume(policy.volume).is_none() {
+            remove(round, id, policy);
+        } else if is_plausible && round.is_before(policy.next_ms) {
+            prune(round, id, policy, &newest_first, &in_use);
+        } else {
+            let is_pending = |&id: &SnapshotId| {
+                world.snapshots.status(id).is_none_or(|it| it.state == SnapshotState::Creating)
+            };
+            let is_due = is_plausible && policy.next_ms != 0 && !newest_first.iter().any(is_pending);
+            advance(round, id, policy, is_due);
+        }
+        round.end_decision_about(id);
+    }
+}
+
+/// Deletes the policy of a volume that was expunged. Its snapshots stay.
+fn remove(round: &mut Round<'_>, id: SnapshotPolicyId, policy: &Versioned<SnapshotPolicy>) {
+    let removal = Transaction::default()
+        .check_absent(VolumeSpec::path(round.zone, policy.volume))
+        .check_absent(path::vm(round.zone, policy.volume.vm_if_root()))
+        .delete_unchanged(SnapshotPolicy::path(round.zone, id), policy);
+    round.push(removal);
+}
+
+/// Sets the policy's next time, and requests a snapshot if one `is_due`. The next time is in the future, so any
+/// number of missed times gives one snapshot.
+fn advance(round: &mut Round<'_>, id: SnapshotPolicyId, policy: &Versioned<SnapshotPolicy>, is_due: bool) {
+    let (world, zone) = (round.world, round.zone);
+    let next_ms = calendar::next_time(policy, round.now_ms, round.utc_offset);
+    let advanced = SnapshotPolicy { next_ms, ..policy.record.clone() };
+    round.push(Transaction::default().set(SnapshotPolicy::path(zone, id), policy, &advanced));
+    let job: JobId = derive_id(id, policy.next_ms.unsigned_abs());
+    // Tasks and disks of the job take the low numbers.
+    let snapshot: SnapshotId = derive_id(job, u64::MAX);
+    // A time repeats if the clock was set back.
+    let is_new = !world.jobs.contains_key(&job) && !world.snapshots.contains_key(&snapshot);
+    let can_be_taken = is_due && is_new && check_snapshot(world, policy.volume).is_ok();
+    let Some(volume) = world.volume(policy.volume).filter(|_| can_be_taken) else { return };
+    let spec = records::describe(world, &volume, round.now_ms);
+    let name = format!("{}_{}", spec.volume_name, calendar::timestamp(round.now_ms));
+    let spec = Snapshot { name, interval: Some(policy.interval), ..spec };
+    let request = Job::new(volume.id, &VolumeCommand::Snapshot(snapshot), volume.account, None, round.now_ms);
+    let created = Transaction::default().create(Snapshot::path(zone, snapshot), &spec);
+    round.push(created.create(request.znode(zone, job), &request));
+}
+
+/// Deletes the oldest snapshot that the policy no longer keeps. Only complete snapshots count as kept, so a
+/// failed one never displaces a good one. A failed snapshot stays visible until the next attempt has ended.
+fn prune(
+    round: &mut Round<'_>,
+    id: SnapshotPolicyId,
+    policy: &Versioned<SnapshotPolicy>,
+    newest_first: &[SnapshotId],
+    in_use: &BTreeSet<SnapshotId>,
+) {
+    let (world, zone) = (round.world, round.zone);
+    let (mut kept, mut surplus, mut is_latest) = (Vec::new(), None, true);
+    for &snapshot in newest_first {
+        let Some(allocation) = world.snapshots.status(snapshot) else { continue };
+        match allocation.state {
+            SnapshotState::Creating | SnapshotState::Deleting => continue,
+            SnapshotState::Ready if kept.len() < policy.keep.max(1) as usize => {
+                kept.push((snapshot, allocation))
+            }
+            SnapshotState::Failed(_) if is_latest => {}
+            _ if in_use.contains(&snapshot) || !allocation.readers.is_empty() => {}
+            SnapshotState::Ready | SnapshotState::Failed(_) => surplus = Some(snapshot),
+        }
+        is_latest = false;
+    }
+    let Some(surplus) = surplus else { return };
+    if !records::claim(round, kept.iter().map(|&(snapshot, _)| snapshot).chain([surplus])) {
+        return;
+    }
+    // A user may have deleted one of the newer snapshots, or changed the policy.
+    let mut unchanged = Transaction::default().check(SnapshotPolicy::path(zone, id), policy);
+    for (snapshot, allocation) in kept {
+        unchanged = unchanged.check(Snapshot::status_path(zone, snapshot), allocation);
+    }
+    let removal = records::delete(round, unchanged, surplus);
+    round.push(removal);
+}

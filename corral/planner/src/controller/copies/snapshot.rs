@@ -1,0 +1,139 @@
+//! The jobs that take and delete snapshots.
+
+use alloc::collections::BTreeSet;
+
+use corral_model::{
+    Agent, Failure, FailureKind, Instance, Resource as _, Snapshot, SnapshotAllocation, SnapshotCommand,
+    SnapshotId, SnapshotState, StoredSnapshot, Task, Transaction,
+};
+
+use super::checks::{check_snapshot, snapshots_in_use};
+use super::copy::is_ceph;
+use super::records;
+use crate::controller::job::CurrentJob;
+use crate::controller::round::Round;
+use crate::controller::storage::operation::Operation;
+use crate::controller::work::{Halt, Step};
+
+/// A snapshot that a job is about to request.
+#[derive(Clone, Copy)]
+pub(super) struct Order {
+    pub(super) snapshot: StoredSnapshot,
+    pub(super) size_mib: u64,
+    pub(super) agent: Agent,
+    pub(super) guest: Option<Instance>,
+}
+
+impl Order {
+    /// Returns the order for a snapshot of the job's own volume, whose VM may be running.
+    pub(super) fn of_volume(op: &mut Operation<'_, '_>, id: SnapshotId) -> Step<Self> {
+        let access = op.access()?;
+        let snapshot = StoredSnapshot { id, disk: access.disk };
+        Ok(Self { snapshot, size_mib: op.volume.size_mib, agent: access.agent, guest: access.guest })
+    }
+
+    /// Reserves the space for a full copy. A Ceph snapshot shares the data of its disk, and needs none.
+    pub(super) fn reserve(self, round: &mut Round<'_>) -> Step {
+        let location = self.snapshot.disk.location;
+        if !is_ceph(round.world, location) {
+            round.ledger.check_room(location, self.size_mib).map_err(Halt::no_room)?;
+            round.ledger.reserve(location, self.size_mib);
+        }
+        Ok(())
+    }
+
+    /// Creates the snapshot's allocation record, and assigns the task as the job's `step`.
+    pub(super) fn place(self, op: &mut Operation<'_, '_>, step: u8) -> Step {
+        let allocation = SnapshotAllocation {
+            disk: self.snapshot.disk,
+            size_mib: self.size_mib,
+            state: SnapshotState::Creating,
+            taker: match self.agent {
+                Agent::Host(host) => Some(host),
+                Agent::Pool(_) => None,
+            },
+            readers: BTreeSet::new(),
+        };
+        let path = Snapshot::status_path(op.round.zone, self.snapshot.id);
+        op.work.push(Transaction::default().create(path, &allocation));
+        let task = Task::Snapshot { snapshot: self.snapshot, guest: self.guest };
+        op.work.run(op.round, step, self.agent, task).map(drop)
+    }
+}
+
+pub(in crate::controller) fn take_snapshot(op: &mut Operation<'_, '_>, id: SnapshotId) -> Step {
+    let step = take(op, id);
+    if let Err(Halt::Fail(failure)) = &step {
+        let failed = records::fail(op.round, id, &failure.text);
+        op.work.push(failed);
+    }
+    step
+}
+
+fn take(op: &mut Operation<'_, '_>, id: SnapshotId) -> Step {
+    let world = op.round.world;
+    if op.work.agent(0).is_some() {
+        await_task(op, 0)?;
+        return complete(op, &[id]);
+    }
+    if world.snapshots.spec(id).is_none_or(|spec| spec.volume != op.volume.id) {
+        return records::refuse_as_cached(op.round, &mut op.work, id, "the snapshot no longer exists".into());
+    }
+    check_snapshot(world, op.volume.id).map_err(Halt::refused)?;
+    let order = Order::of_volume(op, id)?;
+    order.reserve(op.round)?;
+    if !records::claim(op.round, [id]) {
+        return Err(Halt::Wait);
+    }
+    order.place(op, 0)
+}
+
+/// Waits for the task of a snapshot. The task never moves to another agent, not even if the VM does, so that
+/// only one host can still be taking the snapshot after the job has failed.
+pub(super) fn await_task(op: &mut Operation<'_, '_>, step: u8) -> Step {
+    let assigned = op.job.record.work.tasks.get(&step).ok_or(Halt::Wait)?;
+    op.work.run(op.round, step, assigned.agent, assigned.task.clone()).map(drop)
+}
+
+/// Marks snapshots as ready.
+pub(super) fn complete(op: &mut Operation<'_, '_>, snapshots: &[SnapshotId]) -> Step {
+    let mut transaction = Transaction::default();
+    for &id in snapshots {
+        let allocation = op.round.world.snapshots.status(id).ok_or(Halt::Wait)?;
+        let ready =
+            SnapshotAllocation { state: SnapshotState::Ready, taker: None, ..allocation.record.clone() };
+        transaction = transaction.set(Snapshot::status_path(op.round.zone, id), allocation, &ready);
+    }
+    if !records::claim(op.round, snapshots.iter().copied()) {
+        return Err(Halt::Wait);
+    }
+    op.work.push(transaction);
+    Ok(())
+}
+
+/// Deletes a snapshot once the jobs that need it have ended. Its data is removed in the background.
+pub(super) fn delete(round: &mut Round<'_>, job: &CurrentJob<'_, SnapshotCommand>) {
+    let id = job.target;
+    let Some(spec) = round.world.snapshots.spec(id) else {
+        if records::claim(round, [id]) {
+            job.finish(round, Transaction::default().check_absent(Snapshot::path(round.zone, id)), None);
+        }
+        return;
+    };
+    if spec.vm_snapshot.is_some() {
+        let text = "the snapshot is a part of a VM snapshot; delete the VM snapshot".into();
+        return job.finish(round, Transaction::default(), Some(Failure { kind: FailureKind::Refused, text }));
+    }
+    if is_unused(round, id, job.record.created_ms) && records::claim(round, [id]) {
+        let removal = records::delete(round, Transaction::default(), id);
+        job.finish(round, removal, None);
+    }
+}
+
+/// Returns whether a snapshot has ended, has no readers, and is not needed by a job from before `since_ms`.
+pub(super) fn is_unused(round: &Round<'_>, id: SnapshotId, since_ms: i64) -> bool {
+    let world = round.world;
+    let is_older = |job| world.jobs.get(&job).is_some_and(|job| job.created_ms < since_ms);
+    world.snapshots.status(id).is_some_and(|it| it.state != SnapshotState::Creating && it.readers.is_empty())
+        && !snapshots_in_use(world).any(|(job, used)| used == id && is_older(job))
+}

@@ -1,0 +1,185 @@
+//! VM snapshots. Each part is an ordinary snapshot of one volume, and all parts are taken, reverted to and
+//! deleted together.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use corral_model::{
+    Original, Resource as _, Snapshot, SnapshotId, SnapshotState, StoredSnapshot, Transaction, VmSnapshot,
+    VmSnapshotAllocation, VmSnapshotCommand, VmSnapshotId, VolumeId, derive_id, path,
+};
+
+use super::checks::{check_snapshot, check_vm_revert, check_vm_snapshot, volumes_of};
+use super::copy::copy;
+use super::records;
+use super::snapshot::{Order, await_task, complete, is_unused};
+use crate::controller::job::current_jobs;
+use crate::controller::round::Round;
+use crate::controller::storage::operation::Operation;
+use crate::controller::work::{Halt, Step};
+
+pub(in crate::controller) fn take_vm_snapshot(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
+    let step = if op.work.agent(0).is_some() { await_parts(op, id) } else { request_parts(op, id) };
+    if let Err(Halt::Fail(failure)) = &step {
+        let failed = fail(op.round, id, &failure.text);
+        op.work.push(failed);
+    }
+    step
+}
+
+fn request_parts(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
+    let (world, zone, vm) = (op.round.world, op.round.zone, op.volume.id.vm_if_root());
+    let Some(spec) = world.vm_snapshots.spec(id) else {
+        op.work.push(Transaction::default().check_absent(VmSnapshot::path(zone, id)));
+        return Err(Halt::refused("the VM snapshot no longer exists"));
+    };
+    check_vm_snapshot(world, vm).map_err(Halt::refused)?;
+    let volumes = volumes_of(world, vm);
+    let orders = all(volumes.iter().zip(0..).map(|(&volume, number)| {
+        check_snapshot(world, volume).map_err(Halt::refused)?;
+        let (part, known) = (derive_id(id, number), world.volume(volume).ok_or(Halt::Wait)?);
+        if volumes.len() == 1 {
+            return Ok((known, Order::of_volume(op, part)?));
+        }
+        let disk = op.quiesce_volume(volume)?;
+        let agent = op.work.agent_for(op.round, disk.location)?;
+        Ok((
+            known,
+            Order {
+                snapshot: StoredSnapshot { id: part, disk },
+                size_mib: known.size_mib,
+                agent,
+                guest: None,
+            },
+        ))
+    }))?;
+    orders.iter().try_for_each(|(_, order)| order.reserve(op.round))?;
+    let parts = orders.iter().map(|(volume, order)| (volume.id, order.snapshot.id)).collect();
+    let allocation = VmSnapshotAllocation { parts, state: SnapshotState::Creating };
+    op.work.push(Transaction::default().create(VmSnapshot::status_path(zone, id), &allocation));
+    for ((volume, order), step) in orders.into_iter().zip(0..) {
+        let described = records::describe(world, &volume, spec.created_ms);
+        let part = Snapshot { name: spec.name.clone(), vm_snapshot: Some(id), ..described };
+        op.work.push(Transaction::default().create(Snapshot::path(zone, order.snapshot.id), &part));
+        // `await_parts` learns of an agent that cannot take its part.
+        let _ = order.place(op, step);
+    }
+    Err(Halt::Wait)
+}
+
+fn await_parts(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
+    let allocation = op.round.world.vm_snapshots.status(id).ok_or(Halt::Wait)?;
+    let parts: Vec<_> = allocation.parts.values().copied().collect();
+    all(parts.iter().zip(0..).map(|(_, step)| await_task(op, step)))?;
+    complete(op, &parts)?;
+    let ready = VmSnapshotAllocation { state: SnapshotState::Ready, ..allocation.record.clone() };
+    op.work.push(Transaction::default().set(VmSnapshot::status_path(op.round.zone, id), allocation, &ready));
+    Ok(())
+}
+
+/// Reverts all volumes of a stopped VM. One transaction switches them to their new disks.
+pub(in crate::controller) fn revert_vm(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
+    let world = op.round.world;
+    let allocation = world.vm_snapshots.status(id);
+    if let Err(text) = check_vm_revert(world, id) {
+        // The parts were written together with the VM snapshot, but may reach the cache later.
+        let is_cached =
+            |part| world.snapshots.status(part).is_some_and(|it| it.state != SnapshotState::Creating);
+        let ready = allocation.filter(|it| it.state == SnapshotState::Ready);
+        if ready.is_some_and(|it| !it.parts.values().all(|&part| is_cached(part))) {
+            return Err(Halt::Wait);
+        }
+        return Err(Halt::refused(text));
+    }
+    let parts = &allocation.ok_or(Halt::Wait)?.parts;
+    if !parts.contains_key(&op.volume.id) {
+        return Err(Halt::refused("the VM snapshot was taken of another VM"));
+    }
+    let copies = all(parts.iter().zip(0..).map(|((&volume, &part), slot)| {
+        let (snapshot, size_mib) = records::read(op.round, &mut op.work, op.job.id, part)?;
+        let location = op.quiesce_volume(volume)?.location;
+        let size_mib = size_mib.max(world.volume(volume).ok_or(Halt::Wait)?.size_mib);
+        Ok((volume, copy(op.round, &mut op.work, slot, Original::Snapshot(snapshot), size_mib, location)?))
+    }))?;
+    for (volume, new) in copies {
+        op.switch_disk(volume, new.disk, new.size_mib, None);
+    }
+    Ok(())
+}
+
+/// Runs steps side by side. Stops at the first failure, and waits if any step waits.
+fn all<T>(steps: impl Iterator<Item = Step<T>>) -> Step<Vec<T>> {
+    let (mut results, mut is_waiting) = (Vec::new(), false);
+    for step in steps {
+        match step {
+            Ok(result) => results.push(result),
+            Err(Halt::Wait) => is_waiting = true,
+            Err(failure) => return Err(failure),
+        }
+    }
+    if is_waiting { Err(Halt::Wait) } else { Ok(results) }
+}
+
+/// Returns a transaction that marks an incomplete VM snapshot as failed, and deletes its parts. The
+/// transaction is empty if the VM snapshot has already ended.
+pub(super) fn fail(round: &mut Round<'_>, id: VmSnapshotId, reason: &str) -> Transaction {
+    let allocation = round.world.vm_snapshots.status(id);
+    let parts: Vec<_> = allocation.iter().flat_map(|it| it.parts.values().copied()).collect();
+    if round.world.vm_snapshots.spec(id).is_none()
+        || allocation.is_some_and(|it| it.state != SnapshotState::Creating)
+        || !records::claim(round, parts.iter().copied())
+    {
+        return Transaction::default();
+    }
+    let failed = VmSnapshotAllocation { parts: BTreeMap::new(), state: SnapshotState::Failed(reason.into()) };
+    let transaction =
+        Transaction::default().put(VmSnapshot::status_path(round.zone, id), allocation, &failed);
+    parts.into_iter().fold(transaction, |transaction, part| records::delete(round, transaction, part))
+}
+
+/// Runs the jobs that delete VM snapshots, and deletes the VM snapshots of expunged VMs.
+pub(super) fn plan(round: &mut Round<'_>) {
+    let (world, zone) = (round.world, round.zone);
+    let jobs = current_jobs::<VmSnapshotCommand>(world);
+    for (&id, job) in &jobs {
+        if round.is_excluded(id) {
+            continue;
+        }
+        let removal = match world.vm_snapshots.spec(id) {
+            Some(_) => delete(round, id, job.record.created_ms),
+            None => Some(Transaction::default().check_absent(VmSnapshot::path(zone, id))),
+        };
+        if let Some(removal) = removal {
+            job.finish(round, removal, None);
+            round.end_decision_about(id);
+        }
+    }
+    for (id, spec) in world.vm_snapshots.specs() {
+        if world.volume(VolumeId::root_of(spec.vm)).is_some()
+            || jobs.contains_key(&id)
+            || round.is_excluded(id)
+        {
+            continue;
+        }
+        if let Some(removal) = delete(round, id, i64::MAX) {
+            round.push(removal.check_absent(path::vm(zone, spec.vm)));
+            round.end_decision_about(id);
+        }
+    }
+}
+
+/// Returns a transaction that deletes a VM snapshot, or `None` while it is being taken, is being read, or is
+/// needed by a job from before `since_ms`.
+fn delete(round: &mut Round<'_>, id: VmSnapshotId, since_ms: i64) -> Option<Transaction> {
+    let allocation = round.world.vm_snapshots.status(id).filter(|it| it.state != SnapshotState::Creating)?;
+    let parts: Vec<SnapshotId> = allocation.parts.values().copied().collect();
+    if !parts.iter().all(|&part| is_unused(round, part, since_ms))
+        || !records::claim(round, parts.iter().copied())
+    {
+        return None;
+    }
+    let removal = Transaction::default()
+        .delete_unchanged(VmSnapshot::status_path(round.zone, id), allocation)
+        .delete(VmSnapshot::path(round.zone, id));
+    Some(parts.into_iter().fold(removal, |removal, part| records::delete(round, removal, part)))
+}

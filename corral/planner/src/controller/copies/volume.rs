@@ -1,0 +1,58 @@
+//! The jobs that give a volume a new disk while no VM uses it: reverts, volumes from snapshots, uploads and
+//! moves. The volume keeps its old disk until the new one is complete, so a failed job changes nothing.
+
+use corral_model::{DiskOfferingId, DiskSource, Original, SnapshotId, Upload, VolumeLocation};
+
+use super::checks::check_revert;
+use super::copy::copy;
+use super::records;
+use crate::controller::storage::operation::Operation;
+use crate::controller::work::{Halt, Step};
+
+pub(in crate::controller) fn revert(op: &mut Operation<'_, '_>, snapshot: SnapshotId) -> Step {
+    let (snapshot, size_mib) = records::read(op.round, &mut op.work, op.job.id, snapshot)?;
+    check_revert(op.round.world, op.volume.id, snapshot.id).map_err(Halt::refused)?;
+    let location = op.quiesce()?.location;
+    // A volume never shrinks.
+    let size_mib = size_mib.max(op.volume.size_mib);
+    let new = copy(op.round, &mut op.work, 0, Original::Snapshot(snapshot), size_mib, location)?;
+    op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
+    Ok(())
+}
+
+pub(in crate::controller) fn create_from_snapshot(op: &mut Operation<'_, '_>, snapshot: SnapshotId) -> Step {
+    let (snapshot, size_mib) = records::read(op.round, &mut op.work, op.job.id, snapshot)?;
+    let size_mib = size_mib.max(op.volume.size_mib);
+    op.prefer_location(snapshot.disk.location, size_mib);
+    let location = op.choose_location(size_mib)?;
+    let new = copy(op.round, &mut op.work, 0, Original::Snapshot(snapshot), size_mib, location)?;
+    op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
+    Ok(())
+}
+
+pub(in crate::controller) fn upload(op: &mut Operation<'_, '_>, upload: &Upload) -> Step {
+    let size_mib = op.volume.size_mib;
+    let location = op.choose_location(size_mib)?;
+    let new = op.work.create_disk(op.round, 0, location, size_mib, DiskSource::Upload(upload.clone()))?;
+    op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
+    Ok(())
+}
+
+/// Moves a volume that is detached, or whose VM is stopped.
+pub(in crate::controller) fn move_offline(
+    op: &mut Operation<'_, '_>,
+    to: VolumeLocation,
+    offering: Option<DiskOfferingId>,
+) -> Step {
+    if op.work.agent(0).is_none() {
+        op.check_location(to)?;
+        op.check_offering(to, offering)?;
+    }
+    if op.volume.location() != Some(to) {
+        let disk = op.quiesce()?;
+        let new = copy(op.round, &mut op.work, 0, Original::Disk(disk), op.volume.size_mib, to)?;
+        op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
+    }
+    op.set_offering(offering);
+    Ok(())
+}

@@ -1,0 +1,525 @@
+//! A simulated cloud with every kind of storage, and an oracle that knows what each volume must contain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corral_model::{
+    Agent, DiskOffering, DiskOfferingId, DownloadToken, Failure, HostId, Job, JobCommand, JobId, PoolId,
+    Resource as _, Snapshot, SnapshotCommand, SnapshotId, SnapshotState, StorageNeeds, TemplateId,
+    TemplateState, Transaction, VmCommand, VmId, VmSnapshot, VmSnapshotCommand, VmSnapshotId, VolumeCommand,
+    VolumeId, VolumeLocation, VolumeOrigin, VolumeSpec, World, path,
+};
+use corral_planner::{StorageUsage, controller};
+use serde_json::json;
+
+use super::agents::{CEPH, Contents, INSTALLED, ModelAgent, Name, Storage, UPLOADED, ZEROS, key_of};
+use crate::cloud::{ACCOUNT, ZONE};
+use crate::ensemble::Ensemble;
+
+pub(super) const HOSTS: [HostId; 3] =
+    [HostId::from_bytes([10; 16]), HostId::from_bytes([11; 16]), HostId::from_bytes([12; 16])];
+pub(super) const STORAGE_HOSTS: [PoolId; 2] = [PoolId::from_bytes([100; 16]), PoolId::from_bytes([101; 16])];
+/// A disk offering that allows any storage.
+pub(super) const ANYWHERE: DiskOfferingId = DiskOfferingId::from_bytes([6; 16]);
+pub(super) const CAPACITY_MIB: u64 = 20_000;
+pub(super) const SIZE_MIB: u64 = 1000;
+pub(super) const HOUR_MS: i64 = 3_600_000;
+
+#[derive(Clone)]
+pub(super) struct Cloud {
+    pub(super) rng: fastrand::Rng,
+    pub(super) ensemble: Ensemble,
+    pub(super) storage: Storage,
+    pub(super) agents: BTreeMap<Agent, ModelAgent>,
+    pub(super) now_ms: i64,
+    /// The cache of a controller that has been replaced, or that is still catching up.
+    stale: World,
+    /// A counter for sessions, names and contents.
+    serial: u64,
+    /// Everything that each volume has contained, in order.
+    history: BTreeMap<VolumeId, Vec<Contents>>,
+    /// The unfinished volume jobs, each with the length of every volume's history when the job was created.
+    pending: BTreeMap<JobId, BTreeMap<VolumeId, usize>>,
+    ended: BTreeSet<JobId>,
+    /// The contents of the complete snapshots, templates and downloads.
+    pub(super) promised: BTreeMap<Name, Contents>,
+}
+
+impl Cloud {
+    /// Creates a cloud with three hosts, two storage hosts and a Ceph pool. The last host cannot use Ceph.
+    pub(super) fn new(seed: u64) -> Self {
+        let mut all = Transaction::default()
+            .create(path::CLOUD.into(), &json!({"layout": 3, "zone": ZONE}))
+            .create(
+                DiskOffering::path(ZONE, ANYWHERE),
+                &json!({"name": "any", "display_text": "", "created_ms": 0}),
+            )
+            .create(path::zone(ZONE), &json!({"name": "zone", "network": "10.77.0.0"}));
+        for (number, id) in HOSTS.into_iter().enumerate() {
+            let facts = json!({
+                "address": "127.0.0.1", "hypervisor": "qemu", "version": "7", "cpus": 8, "mhz": 1000,
+                "memory_mib": 8000, "disk_mib": CAPACITY_MIB, "exports": "127.0.0.1:1",
+                "storage": {"ceph_problem": (number == 2).then_some("install ceph-common")},
+            });
+            all = all
+                .create(path::host(ZONE, id), &json!({"name": format!("h{number}")}))
+                .create(path::facts(ZONE, id), &facts)
+                .create(path::plan(ZONE, id), &json!({"guests": {}}))
+                .create(path::report(ZONE, id), &json!({"guests": {}}));
+        }
+        for (number, id) in STORAGE_HOSTS.into_iter().enumerate() {
+            let pool =
+                json!({"name": format!("s{number}"), "address": "127.0.0.1:1", "disk_mib": CAPACITY_MIB});
+            all = all
+                .create(path::pool(ZONE, id), &pool)
+                .create(path::pool_plan(ZONE, id), &json!({"volumes": {}}))
+                .create(path::pool_report(ZONE, id), &json!({"volumes": {}}));
+        }
+        let access =
+            json!({"monitors": [{"host": "127.0.0.1"}], "pool": "corral", "user": "corral", "key": ""});
+        let ceph = json!({"name": "ceph", "address": "", "disk_mib": 0, "ceph": access});
+        let agents = HOSTS.map(Agent::Host).into_iter().chain(STORAGE_HOSTS.map(Agent::Pool));
+        let mut cloud = Self {
+            rng: fastrand::Rng::with_seed(seed),
+            ensemble: Ensemble::new(),
+            storage: Storage::default(),
+            agents: agents.map(|agent| (agent, ModelAgent::default())).collect(),
+            now_ms: 1_000_000_000_000,
+            stale: World::default(),
+            serial: 100,
+            history: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            ended: BTreeSet::new(),
+            promised: BTreeMap::new(),
+        };
+        cloud.commit(&all.create(path::pool(ZONE, CEPH), &ceph));
+        cloud.settle();
+        cloud
+    }
+
+    pub(super) fn world(&self) -> &World {
+        self.ensemble.world()
+    }
+
+    pub(super) fn commit(&mut self, transaction: &Transaction) {
+        self.ensemble.commit(transaction).expect("there are no concurrent writers");
+        self.check();
+    }
+
+    pub(super) fn new_id(&mut self) -> [u8; 16] {
+        self.rng.u128(..).to_be_bytes()
+    }
+
+    /// Creates a job together with the records in `transaction`.
+    fn submit_with<C: JobCommand>(
+        &mut self,
+        transaction: Transaction,
+        target: C::Target,
+        command: &C,
+    ) -> JobId {
+        self.now_ms += 1;
+        let (id, job) =
+            (JobId::from_bytes(self.new_id()), Job::new(target, command, ACCOUNT, None, self.now_ms));
+        self.commit(&transaction.create(job.znode(ZONE, id), &job));
+        id
+    }
+
+    pub(super) fn submit<C: JobCommand>(&mut self, target: C::Target, command: &C) -> JobId {
+        self.submit_with(Transaction::default(), target, command)
+    }
+
+    /// Returns the error of a finished job.
+    pub(super) fn failure(&self, job: JobId) -> Option<Failure> {
+        let record = &self.world().jobs[&job];
+        record.outcome.clone().unwrap_or_else(|| panic!("a job did not finish: {record:?}")).failure
+    }
+
+    /// Runs until the cloud is idle, and asserts that `job` has succeeded.
+    #[track_caller]
+    pub(super) fn complete(&mut self, job: JobId) {
+        self.settle();
+        assert_eq!(self.failure(job), None, "{:?}", self.world().jobs[&job].record);
+    }
+
+    #[track_caller]
+    pub(super) fn run<C: JobCommand>(&mut self, target: C::Target, command: &C) {
+        let job = self.submit(target, command);
+        self.complete(job);
+    }
+
+    /// Runs a VM whose root volume is in `location`.
+    pub(super) fn deploy(&mut self, location: VolumeLocation) -> VmId {
+        self.serial += 1;
+        let (id, name) = (VmId::from_bytes(self.new_id()), format!("vm-{}", self.serial));
+        let vm = json!({
+            "name": name, "display_name": "", "account": ACCOUNT, "template": TemplateId::from_bytes([3; 16]),
+            "offering": ACCOUNT, "size": {"cpus": 1, "mhz": 100, "memory_mib": 100, "disk_mib": SIZE_MIB},
+            "restart": true, "created_ms": 0, "storage": needs(location),
+        });
+        let records = Transaction::default().create(path::name(ZONE, ACCOUNT, &name), &id);
+        let host = match location {
+            VolumeLocation::Host(host) => host,
+            VolumeLocation::Pool(_) => HOSTS[0],
+        };
+        let deploy = VmCommand::Deploy { start: true, host: Some(host) };
+        let job = self.submit_with(records.create(path::vm(ZONE, id), &vm), id, &deploy);
+        self.complete(job);
+        id
+    }
+
+    pub(super) fn create_volume(
+        &mut self,
+        origin: VolumeOrigin,
+        location: VolumeLocation,
+        attach_to: Option<VmId>,
+    ) -> (VolumeId, JobId) {
+        let id = VolumeId::from_bytes(self.new_id());
+        let size_mib = if matches!(origin, VolumeOrigin::Upload(_)) { 0 } else { SIZE_MIB };
+        let spec = json!({
+            "name": "data", "account": ACCOUNT, "size_mib": size_mib, "origin": origin, "storage": needs(location),
+            "created_ms": 0,
+        });
+        let created = Transaction::default().create(VolumeSpec::path(ZONE, id), &spec);
+        (id, self.submit_with(created, id, &VolumeCommand::Create { attach_to }))
+    }
+
+    pub(super) fn snapshot(&mut self, volume: VolumeId) -> (SnapshotId, JobId) {
+        let (id, template) =
+            (SnapshotId::from_bytes(self.new_id()), self.world().volume(volume).and_then(|it| it.template));
+        let spec = json!({
+            "name": "manual", "account": ACCOUNT, "volume": volume, "volume_name": "", "template": template,
+            "created_ms": self.now_ms,
+        });
+        let created = Transaction::default().create(Snapshot::path(ZONE, id), &spec);
+        (id, self.submit_with(created, volume, &VolumeCommand::Snapshot(id)))
+    }
+
+    pub(super) fn snapshot_vm(&mut self, vm: VmId) -> (VmSnapshotId, JobId) {
+        let id = VmSnapshotId::from_bytes(self.new_id());
+        let spec = json!({"name": "whole", "account": ACCOUNT, "vm": vm, "created_ms": self.now_ms});
+        let created = Transaction::default().create(VmSnapshot::path(ZONE, id), &spec);
+        (id, self.submit_with(created, VolumeId::root_of(vm), &VolumeCommand::SnapshotVm(id)))
+    }
+
+    pub(super) fn make_template<C: JobCommand>(
+        &mut self,
+        target: C::Target,
+        command: fn(TemplateId) -> C,
+    ) -> JobId {
+        let id = TemplateId::from_bytes(self.new_id());
+        let template = json!({
+            "name": "copy", "display_text": "", "account": ACCOUNT, "url": "", "format": "qcow2",
+            "state": TemplateState::Copying, "created_ms": 0,
+        });
+        self.submit_with(Transaction::default().create(path::template(id), &template), target, &command(id))
+    }
+
+    pub(super) fn extract(&mut self, volume: VolumeId) -> JobId {
+        self.submit(volume, &VolumeCommand::Extract { token: DownloadToken::new("secret".into()) })
+    }
+
+    /// Lets the current controller plan once. Returns whether it wrote anything.
+    pub(super) fn control(&mut self) -> bool {
+        let transactions = controller::plan(self.world(), self.now_ms);
+        transactions.iter().for_each(|transaction| self.commit(transaction));
+        !transactions.is_empty()
+    }
+
+    /// Lets a controller plan from a cache in which a random part of the records is outdated.
+    pub(super) fn control_with_stale_cache(&mut self) {
+        let share = self.rng.u8(0..=4);
+        for (path, node) in self.ensemble.nodes().filter(|_| self.rng.u8(0..5) < share) {
+            self.stale.apply_znode(path, node).unwrap();
+        }
+        for transaction in controller::plan(&self.stale, self.now_ms) {
+            if self.ensemble.commit(&transaction).is_err() {
+                break;
+            }
+            self.check();
+        }
+    }
+
+    /// Runs one step of every agent. Returns whether a report changed.
+    pub(super) fn step_agents(&mut self) -> bool {
+        let (world, mut reports) = (self.ensemble.snapshot(), Transaction::default());
+        for (&agent, model) in &mut self.agents {
+            match agent {
+                Agent::Host(host) => {
+                    let entry = &world.hosts[&host];
+                    if !model.is_cut {
+                        model.host_plan.clone_from(entry.plan.as_ref().unwrap());
+                    }
+                    let (mut report, before) =
+                        (model.step_host(host, &mut self.storage), entry.report.as_ref().unwrap());
+                    report.session = Some(entry.session);
+                    if !model.is_cut && report != before.record {
+                        reports = reports.replace(path::report(ZONE, host), before, &report);
+                    }
+                }
+                Agent::Pool(pool) => {
+                    let entry = &world.pools[&pool];
+                    if !model.is_cut {
+                        model.pool_plan.clone_from(entry.plan.as_ref().unwrap());
+                    }
+                    let (mut report, before) =
+                        (model.step_pool(pool, &mut self.storage), entry.report.as_ref().unwrap());
+                    report.session = Some(entry.session);
+                    if !model.is_cut && report != before.record {
+                        reports = reports.replace(path::pool_report(ZONE, pool), before, &report);
+                    }
+                }
+            }
+        }
+        drop(world);
+        self.write();
+        self.commit(&reports);
+        !reports.writes.is_empty()
+    }
+
+    /// Lets every guest write to each disk that accepts its writes, whatever the cluster state says.
+    fn write(&mut self) {
+        for (&agent, model) in &self.agents {
+            let Agent::Host(host) = agent else { continue };
+            for attached in model.guests.values().flat_map(|guest| &guest.disks) {
+                if !self.storage.accepts(host, attached) {
+                    continue;
+                }
+                self.serial += 1;
+                let file = self.storage.files.get_mut(&key_of(attached.disk)).unwrap();
+                let first = if attached.device == 0 { INSTALLED } else { ZEROS };
+                let history = self.history.entry(attached.volume).or_insert_with(|| vec![first]);
+                assert_eq!(history.last(), Some(&file.contents), "a guest sees wrong data in {attached:?}");
+                file.contents = self.serial;
+                history.push(self.serial);
+            }
+        }
+    }
+
+    pub(super) fn step(&mut self) -> bool {
+        self.control() | self.step_agents()
+    }
+
+    /// Cuts an agent off from the ensemble and ends its session. Its guests and tasks keep running.
+    pub(super) fn cut(&mut self, agent: Agent) {
+        if !std::mem::replace(&mut self.agents.get_mut(&agent).unwrap().is_cut, true) {
+            self.commit(&Transaction::default().delete(alive(agent)));
+        }
+    }
+
+    pub(super) fn heal(&mut self) {
+        for (&agent, model) in &mut self.agents {
+            (model.is_cut, model.fails, model.is_slow) = (false, false, false);
+            self.serial += 1;
+            // This fails if the agent still has its session.
+            let _ = self.ensemble.commit(&Transaction::default().create(alive(agent), &self.serial));
+        }
+    }
+
+    /// Heals all faults, and runs until nothing is due within ten minutes.
+    pub(super) fn settle(&mut self) {
+        self.heal();
+        for _ in 0..200 {
+            if self.step() {
+                continue;
+            }
+            let plan =
+                controller::plan_without(self.world(), self.now_ms, &controller::Exclusions::default());
+            match plan
+                .wake_ms
+                .filter(|wake_ms| wake_ms - self.now_ms < 600_000 || !self.world().garbage.is_empty())
+            {
+                Some(wake_ms) => self.now_ms = wake_ms,
+                None => return self.stale = self.world().clone(),
+            }
+        }
+        panic!("the cloud did not converge: {:?}", controller::plan(self.world(), self.now_ms));
+    }
+
+    /// Returns what a volume must contain.
+    pub(super) fn contents(&self, volume: VolumeId) -> Option<Contents> {
+        self.history.get(&volume)?.last().copied()
+    }
+
+    fn stored(&self, location: VolumeLocation, name: Name) -> Contents {
+        self.storage.files.get(&(location, name)).unwrap_or_else(|| panic!("{name:?} is missing")).contents
+    }
+
+    /// Records the promises of the jobs that have succeeded, and asserts that all promises hold.
+    fn check(&mut self) {
+        let world = self.ensemble.snapshot();
+        for (id, job) in world.jobs.specs() {
+            if self.ended.contains(&id) {
+                continue;
+            }
+            let lengths = || self.history.iter().map(|(&volume, history)| (volume, history.len())).collect();
+            self.pending.entry(id).or_insert_with(lengths);
+            let Some(outcome) = &job.outcome else { continue };
+            self.ended.insert(id);
+            let lengths = self.pending.remove(&id).unwrap();
+            if outcome.failure.is_none() {
+                self.record_success(&world, id, job, &lengths);
+            }
+        }
+        for volume in world.volumes() {
+            let is_expunging = world
+                .vms
+                .status(volume.id.vm_if_root())
+                .is_some_and(|it| it.wanted == corral_model::TargetState::Expunged);
+            let Some((disk, contents)) = volume.disk.zip(self.contents(volume.id)).filter(|_| !is_expunging)
+            else {
+                continue;
+            };
+            assert_eq!(self.stored(disk.location, Name::Disk(disk.id)), contents, "wrong data in {volume:?}");
+            assert!(self.storage.files[&key_of(disk)].size_mib >= volume.size_mib, "{volume:?} has shrunk");
+        }
+        for (id, snapshot) in world.snapshots.statuses().filter(|(_, it)| it.state == SnapshotState::Ready) {
+            let name = Name::Snapshot(id);
+            assert_eq!(self.stored(snapshot.disk.location, name), self.promised[&name], "a snapshot changed");
+        }
+        let hosts = world.hosts.values().filter_map(|entry| Some(&entry.plan.as_ref()?.storage.tasks));
+        let pools = world.pools.values().filter_map(|entry| Some(&entry.plan.as_ref()?.tasks));
+        for task in hosts.chain(pools).flat_map(BTreeMap::values) {
+            if let Ok(Some((_, Name::Snapshot(id)))) = self.storage.source(task) {
+                assert!(world.snapshots.contains_key(&id), "a snapshot was deleted under {task:?}");
+            }
+        }
+    }
+
+    fn record_success(&mut self, world: &World, id: JobId, job: &Job, lengths: &BTreeMap<VolumeId, usize>) {
+        let template = |cloud: &Self, id| {
+            let template = &world.templates[&id];
+            assert!(matches!(template.state, TemplateState::Ready { .. }), "{template:?}");
+            cloud.stored(location_of(template.host.unwrap()), Name::Template(id))
+        };
+        if let Some((snapshot, SnapshotCommand::MakeTemplate(id))) = job.decode() {
+            assert_eq!(template(self, id), self.promised[&Name::Snapshot(snapshot)]);
+        }
+        let Some((volume, command)) = job.decode::<VolumeCommand>() else { return };
+        let parts = |whole| world.vm_snapshots.status(whole).unwrap().parts.clone();
+        let (taken, restored) = match command {
+            VolumeCommand::Snapshot(snapshot) => ([(volume, snapshot)].into(), BTreeMap::new()),
+            VolumeCommand::SnapshotVm(whole) => (parts(whole), BTreeMap::new()),
+            VolumeCommand::Revert(snapshot) => (BTreeMap::new(), [(volume, snapshot)].into()),
+            VolumeCommand::RevertVm(whole) => (BTreeMap::new(), parts(whole)),
+            VolumeCommand::Create { .. } => {
+                let first = match world.data_volumes.spec(volume).unwrap().origin {
+                    VolumeOrigin::Blank => ZEROS,
+                    VolumeOrigin::Snapshot(snapshot) => self.promised[&Name::Snapshot(snapshot)],
+                    VolumeOrigin::Upload(_) => UPLOADED,
+                };
+                self.history.entry(volume).or_insert_with(|| vec![first]);
+                return;
+            }
+            VolumeCommand::MakeTemplate(id) => {
+                return assert_eq!(Some(template(self, id)), self.contents(volume));
+            }
+            VolumeCommand::Extract { .. } => {
+                let extract = &world.extracts[&id];
+                let copied = self.stored(location_of(extract.host), Name::Extract(extract.task));
+                return assert_eq!(Some(copied), self.contents(volume));
+            }
+            VolumeCommand::Move { to, .. } => {
+                return assert_eq!(world.volume(volume).unwrap().location(), Some(to));
+            }
+            _ => return,
+        };
+        for (volume, snapshot) in taken {
+            let (allocation, name) = (world.snapshots.status(snapshot).unwrap(), Name::Snapshot(snapshot));
+            assert_eq!(allocation.state, SnapshotState::Ready);
+            let (contents, since) =
+                (self.stored(allocation.disk.location, name), lengths.get(&volume).map_or(0, |it| it - 1));
+            assert!(
+                self.history[&volume][since..].contains(&contents),
+                "a snapshot is older than its request"
+            );
+            self.promised.insert(name, contents);
+        }
+        for (volume, snapshot) in restored {
+            self.history.entry(volume).or_default().push(self.promised[&Name::Snapshot(snapshot)]);
+        }
+    }
+
+    /// Asserts that all jobs have ended, and that every file belongs to a record.
+    pub(super) fn assert_tidy(&self) {
+        let world = self.world();
+        for &job in world.jobs.keys() {
+            self.failure(job);
+        }
+        assert!(world.garbage.is_empty(), "{:?}", world.garbage);
+        assert!(world.templates.values().all(|template| template.state != TemplateState::Copying));
+        let states = world.snapshots.values().map(|entry| entry.status.as_ref().map(|it| &it.state));
+        for state in
+            states.chain(world.vm_snapshots.values().map(|entry| entry.status.as_ref().map(|it| &it.state)))
+        {
+            assert!(matches!(state, Some(SnapshotState::Ready | SnapshotState::Failed(_))), "{state:?}");
+        }
+        assert!(world.snapshots.statuses().all(|(_, snapshot)| snapshot.readers.is_empty()));
+        for &(location, name) in self.storage.files.keys() {
+            let is_owned = match name {
+                Name::Disk(_) => {
+                    world.volumes().filter_map(|it| it.disk).any(|disk| key_of(disk) == (location, name))
+                }
+                Name::Snapshot(id) => {
+                    world.snapshots.status(id).is_some_and(|it| it.state == SnapshotState::Ready)
+                }
+                // Hosts remove an image once its template is deleted.
+                Name::Template(id) => world.templates.contains_key(&id),
+                Name::Extract(task) => world.extracts.values().any(|extract| extract.task == task),
+            };
+            assert!(is_owned, "{name:?} was left in {location:?}");
+        }
+        let tasks =
+            self.agents.values().map(|it| it.host_plan.storage.tasks.len() + it.pool_plan.tasks.len());
+        assert_eq!(tasks.sum::<usize>(), world.extracts.len(), "a task was left in a plan");
+    }
+
+    /// Deletes everything, and asserts that no file and no allocated space remains.
+    pub(super) fn assert_nothing_remains_after_deletion(&mut self) {
+        let world = self.ensemble.snapshot();
+        for &vm in world.vms.keys() {
+            self.submit(vm, &VmCommand::Destroy { expunge: true });
+        }
+        if let Some(&whole) = world.vm_snapshots.keys().next() {
+            self.submit(whole, &VmSnapshotCommand::Delete);
+        }
+        self.settle();
+        for &volume in world.data_volumes.keys() {
+            self.submit(volume, &VolumeCommand::Destroy { expunge: true });
+        }
+        self.settle();
+        for snapshot in self.world().snapshots.keys().copied().collect::<Vec<_>>() {
+            self.submit(snapshot, &SnapshotCommand::Delete);
+        }
+        self.now_ms += 5 * HOUR_MS;
+        self.settle();
+        self.assert_tidy();
+        let (world, usage) = (self.world(), StorageUsage::of(self.world()));
+        assert!(world.vms.is_empty() && world.data_volumes.is_empty() && world.snapshots.is_empty());
+        assert!(
+            world.vm_snapshots.is_empty() && world.snapshot_policies.is_empty() && world.extracts.is_empty()
+        );
+        let pools = STORAGE_HOSTS.into_iter().chain([CEPH]).map(VolumeLocation::Pool);
+        for location in pools.chain(HOSTS.map(VolumeLocation::Host)) {
+            assert!(usage.is_unused(location), "{location:?} still has allocated space");
+        }
+    }
+}
+
+fn needs(location: VolumeLocation) -> StorageNeeds {
+    StorageNeeds { is_local: location.pool().is_none(), pool: location.pool(), ..StorageNeeds::default() }
+}
+
+fn alive(agent: Agent) -> String {
+    match agent {
+        Agent::Host(host) => path::alive(ZONE, host),
+        Agent::Pool(pool) => path::pool_alive(ZONE, pool),
+    }
+}
+
+/// Returns the storage of the host or storage host that a template or download names.
+fn location_of(host: HostId) -> VolumeLocation {
+    if HOSTS.contains(&host) {
+        VolumeLocation::Host(host)
+    } else {
+        VolumeLocation::Pool(PoolId::from_bytes(*host.as_bytes()))
+    }
+}

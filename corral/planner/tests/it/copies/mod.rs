@@ -1,0 +1,25 @@
+//! Simulation tests of snapshots and copies. Guests write all the time, and an oracle checks after every
+//! transaction that each volume and snapshot has the right contents.
+
+mod agents;
+mod cloud;
+mod faults;
+mod policies;
+mod scenarios;
+
+use corral_model::{ImageFormat, Upload, VmCommand, VolumeLocation, VolumeOrigin};
+
+use self::agents::CEPH;
+use self::cloud::{HOSTS, STORAGE_HOSTS};
+
+/// One location of each kind.
+const KINDS: [VolumeLocation; 3] =
+    [VolumeLocation::Host(HOSTS[0]), VolumeLocation::Pool(STORAGE_HOSTS[0]), VolumeLocation::Pool(CEPH)];
+
+const START: VmCommand = VmCommand::Start { host: None };
+const STOP: VmCommand = VmCommand::Stop { forced: false };
+
+fn upload() -> VolumeOrigin {
+    let url = "https://example.org/disk.qcow2".into();
+    VolumeOrigin::Upload(Upload { url, format: ImageFormat::Qcow2, checksum: None, anywhere: false })
+}

@@ -1,0 +1,181 @@
+//! The rules of single jobs.
+
+use corral_model::{
+    Agent, FailureKind, JobId, SnapshotCommand, SnapshotState, Transaction, VmCommand, VolumeCommand,
+    VolumeId, VolumeLocation, VolumeOrigin, path,
+};
+use corral_planner::StorageUsage;
+use corral_planner::controller::{self, copies};
+
+use super::agents::UPLOAD_MIB;
+use super::cloud::{CAPACITY_MIB, Cloud, HOSTS, HOUR_MS, SIZE_MIB};
+use super::{KINDS, START, STOP, upload};
+use crate::cloud::ZONE;
+
+#[track_caller]
+fn assert_fails(cloud: &mut Cloud, job: JobId, text: &str) {
+    cloud.settle();
+    let failure = cloud.failure(job).expect("the job should have failed");
+    assert!(failure.text.contains(text), "{failure:?}");
+    cloud.assert_tidy();
+}
+
+#[test]
+fn copies_of_a_running_vms_volume_are_refused() {
+    let mut cloud = Cloud::new(0);
+    let root = VolumeId::root_of(cloud.deploy(KINDS[1]));
+    let (snapshot, job) = cloud.snapshot(root);
+    cloud.complete(job);
+    let jobs = [
+        cloud.submit(root, &VolumeCommand::Revert(snapshot)),
+        cloud.make_template(root, VolumeCommand::MakeTemplate),
+        cloud.extract(root),
+    ];
+    jobs.into_iter().for_each(|job| assert_fails(&mut cloud, job, "stop the VM first"));
+}
+
+#[test]
+fn volume_is_not_reverted_to_a_snapshot_of_another_volume() {
+    let mut cloud = Cloud::new(0);
+    let [one, other] = [KINDS[0], KINDS[0]].map(|location| cloud.deploy(location));
+    let (snapshot, _) = cloud.snapshot(VolumeId::root_of(one));
+    cloud.run(other, &STOP);
+    let job = cloud.submit(VolumeId::root_of(other), &VolumeCommand::Revert(snapshot));
+    assert_fails(&mut cloud, job, "another volume");
+}
+
+#[test]
+fn revert_keeps_the_size_of_a_volume_that_has_grown() {
+    for location in KINDS {
+        let mut cloud = Cloud::new(0);
+        let vm = cloud.deploy(location);
+        let root = VolumeId::root_of(vm);
+        let (snapshot, _) = cloud.snapshot(root);
+        cloud.run(vm, &STOP);
+        let before = cloud.contents(root);
+        cloud.run(root, &VolumeCommand::Resize { size_mib: 2 * SIZE_MIB, offering: None });
+        cloud.run(root, &VolumeCommand::Revert(snapshot));
+        assert_eq!(cloud.world().volume(root).unwrap().size_mib, 2 * SIZE_MIB);
+        assert_ne!(cloud.contents(root), before);
+        cloud.run(vm, &START);
+    }
+}
+
+#[test]
+fn snapshot_outlives_its_vm() {
+    for location in KINDS {
+        let mut cloud = Cloud::new(0);
+        let vm = cloud.deploy(location);
+        let (snapshot, job) = cloud.snapshot(VolumeId::root_of(vm));
+        cloud.complete(job);
+        cloud.run(vm, &VmCommand::Destroy { expunge: true });
+        let (volume, job) = cloud.create_volume(VolumeOrigin::Snapshot(snapshot), location, None);
+        cloud.complete(job);
+        assert_eq!(cloud.world().volume(volume).unwrap().location(), Some(location));
+        cloud.assert_nothing_remains_after_deletion();
+    }
+}
+
+#[test]
+fn deletion_waits_for_a_copy_that_the_controllers_cache_does_not_show() {
+    let mut cloud = Cloud::new(0);
+    let root = VolumeId::root_of(cloud.deploy(KINDS[0]));
+    let (snapshot, job) = cloud.snapshot(root);
+    cloud.complete(job);
+    let mut stale = cloud.world().clone();
+    cloud.agents.values_mut().for_each(|agent| agent.is_slow = true);
+    let (_, copy) = cloud.create_volume(VolumeOrigin::Snapshot(snapshot), KINDS[1], None);
+    while cloud.step() {}
+    assert!(copies::check_snapshot_deletion(cloud.world(), snapshot).is_err());
+    let deletion = cloud.submit(snapshot, &SnapshotCommand::Delete);
+    stale.jobs.insert(deletion, cloud.world().jobs[&deletion].clone());
+
+    let planned = controller::plan(&stale, cloud.now_ms);
+
+    assert!(cloud.ensemble.commit(&planned[0]).is_err());
+    assert!(!cloud.step());
+    cloud.complete(copy);
+    assert_eq!(cloud.failure(deletion), None);
+    cloud.assert_tidy();
+}
+
+#[test]
+fn snapshots_fill_a_storage_host_but_need_no_space_on_ceph() {
+    let mut cloud = Cloud::new(0);
+    let [root, on_ceph] = [KINDS[1], KINDS[2]].map(|location| VolumeId::root_of(cloud.deploy(location)));
+    cloud.snapshot(on_ceph);
+    let jobs: Vec<_> = (0..CAPACITY_MIB / SIZE_MIB).map(|_| cloud.snapshot(root).1).collect();
+    cloud.settle();
+    let failures: Vec<_> = jobs.into_iter().filter_map(|job| cloud.failure(job)).map(|it| it.kind).collect();
+    assert_eq!(failures, [FailureKind::NoRoom]);
+    let usage = StorageUsage::of(cloud.world());
+    assert_eq!([usage.allocated_mib(KINDS[1]), usage.allocated_mib(KINDS[2])], [CAPACITY_MIB, SIZE_MIB]);
+    cloud.assert_nothing_remains_after_deletion();
+}
+
+#[test]
+fn upload_gets_the_images_size_and_fails_if_that_does_not_fit() {
+    let mut cloud = Cloud::new(0);
+    let (volume, job) = cloud.create_volume(upload(), KINDS[1], None);
+    cloud.complete(job);
+    assert_eq!(cloud.world().volume(volume).unwrap().size_mib, UPLOAD_MIB);
+    cloud.run(volume, &VolumeCommand::Resize { size_mib: CAPACITY_MIB - 100, offering: None });
+    let (volume, job) = cloud.create_volume(upload(), KINDS[1], None);
+    assert_fails(&mut cloud, job, "MiB");
+    assert!(cloud.world().data_volumes.status(volume).unwrap().failure.is_some());
+}
+
+#[test]
+fn download_ends_after_four_hours_or_with_the_next_one() {
+    let mut cloud = Cloud::new(0);
+    let vm = cloud.deploy(KINDS[2]);
+    cloud.run(vm, &STOP);
+    cloud.extract(VolumeId::root_of(vm));
+    cloud.settle();
+    let job = cloud.extract(VolumeId::root_of(vm));
+    cloud.run(vm, &START);
+    assert_eq!(cloud.world().extracts.keys().collect::<Vec<_>>(), [&job]);
+    let extract = cloud.world().extracts[&job].clone();
+    assert!(extract.admits("secret", cloud.now_ms + 3 * HOUR_MS));
+    let plan = controller::plan_without(cloud.world(), cloud.now_ms, &controller::Exclusions::default());
+    assert_eq!((plan.transactions, plan.wake_ms), (Vec::new(), Some(extract.expires_ms)));
+    cloud.now_ms += 4 * HOUR_MS;
+    cloud.settle();
+    assert!(cloud.world().extracts.is_empty());
+    cloud.assert_tidy();
+}
+
+#[test]
+fn vm_is_reverted_only_with_the_volumes_of_its_snapshot() {
+    let mut cloud = Cloud::new(0);
+    let vm = cloud.deploy(KINDS[2]);
+    let (whole, job) = cloud.snapshot_vm(vm);
+    cloud.complete(job);
+    let (volume, _) = cloud.create_volume(VolumeOrigin::Blank, KINDS[1], Some(vm));
+    let (_, job) = cloud.snapshot_vm(vm);
+    assert_fails(&mut cloud, job, "stop the VM");
+    cloud.run(vm, &STOP);
+    let job = cloud.submit(VolumeId::root_of(vm), &VolumeCommand::RevertVm(whole));
+    assert_fails(&mut cloud, job, "detach it first");
+    cloud.run(volume, &VolumeCommand::Detach);
+    cloud.run(VolumeId::root_of(vm), &VolumeCommand::RevertVm(whole));
+    cloud.run(vm, &START);
+    cloud.assert_nothing_remains_after_deletion();
+}
+
+#[test]
+fn snapshot_on_a_removed_host_is_unusable_and_can_be_deleted() {
+    let mut cloud = Cloud::new(0);
+    let vm = cloud.deploy(VolumeLocation::Host(HOSTS[2]));
+    let (snapshot, job) = cloud.snapshot(VolumeId::root_of(vm));
+    cloud.complete(job);
+    cloud.run(vm, &VmCommand::Destroy { expunge: true });
+    cloud.cut(Agent::Host(HOSTS[2]));
+    cloud.agents.remove(&Agent::Host(HOSTS[2]));
+    let records = [path::facts, path::plan, path::report, path::host].map(|path| path(ZONE, HOSTS[2]));
+    cloud.commit(&records.into_iter().fold(Transaction::default(), Transaction::delete));
+    cloud.settle();
+    assert!(matches!(cloud.world().snapshots.status(snapshot).unwrap().state, SnapshotState::Failed(_)));
+    cloud.run(snapshot, &SnapshotCommand::Delete);
+    assert!(cloud.world().snapshots.is_empty() && cloud.world().garbage.is_empty());
+}
