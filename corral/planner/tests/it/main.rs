@@ -13,6 +13,7 @@ mod ensemble;
 mod guest_disks;
 mod host;
 mod migrations;
+mod moves;
 mod networks;
 mod restorations;
 mod transfer;

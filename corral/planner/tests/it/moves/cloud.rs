@@ -1,0 +1,331 @@
+//! A simulated cloud with one VM, which writes to a root volume and a data volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corral_model::{
+    Agent, Disk, HostId, HostReport, Job, JobCommand, JobId, PoolId, PoolReport, Resource as _, TaskReports,
+    Transaction, VmAllocation, VmCommand, VmId, VolumeCommand, VolumeId, VolumeLocation, VolumeSpec, World,
+    path,
+};
+use corral_planner::{StorageUsage, controller};
+use serde_json::json;
+
+use super::host::{ModelHost, Rules, Transfer};
+use super::storage::{CEPH, Storage, Writes};
+use crate::cloud::{ACCOUNT, ZONE};
+use crate::ensemble::Ensemble;
+
+pub(super) const VM: VmId = VmId::from_bytes([50; 16]);
+pub(super) const ROOT: VolumeId = VolumeId::root_of(VM);
+pub(super) const DATA: VolumeId = VolumeId::from_bytes([51; 16]);
+pub(super) const HOSTS: [HostId; 2] = [HostId::from_bytes([10; 16]), HostId::from_bytes([11; 16])];
+pub(super) const STORAGE_HOSTS: [PoolId; 2] = [PoolId::from_bytes([100; 16]), PoolId::from_bytes([101; 16])];
+pub(super) const SIZE_MIB: u64 = 1000;
+
+#[derive(Clone)]
+pub(super) struct Cloud {
+    pub(super) rng: fastrand::Rng,
+    pub(super) rules: Rules,
+    pub(super) ensemble: Ensemble,
+    pub(super) storage: Storage,
+    pub(super) hosts: BTreeMap<HostId, ModelHost>,
+    /// The agents that are cut off from the ensemble.
+    cut: BTreeSet<Agent>,
+    pool_tasks: BTreeMap<PoolId, TaskReports>,
+    acknowledged: BTreeMap<VolumeId, Writes>,
+    /// The cache of a controller that has been replaced, or that is still catching up.
+    stale: World,
+    /// The time, which also numbers the writes and sessions.
+    now_ms: i64,
+}
+
+impl Cloud {
+    /// Creates a cloud whose VM runs on the first host, with both volumes on that host's local storage.
+    pub(super) fn new() -> Self {
+        let mut all = Transaction::default()
+            .create(path::CLOUD.into(), &json!({"layout": 3, "zone": ZONE}))
+            .create(path::zone(ZONE), &json!({"name": "zone", "network": "10.77.0.0"}));
+        for (number, id) in HOSTS.into_iter().enumerate() {
+            let facts = json!({
+                "address": "127.0.0.1", "hypervisor": "qemu", "version": "7", "cpus": 8, "mhz": 1000,
+                "memory_mib": 8000, "disk_mib": 10 * SIZE_MIB, "exports": "127.0.0.1:1", "storage": {},
+            });
+            all = all
+                .create(path::host(ZONE, id), &json!({"name": format!("h{number}")}))
+                .create(path::facts(ZONE, id), &facts)
+                .create(path::plan(ZONE, id), &json!({"guests": {}}))
+                .create(path::report(ZONE, id), &json!({"guests": {}}));
+        }
+        for (number, id) in STORAGE_HOSTS.into_iter().enumerate() {
+            let pool =
+                json!({"name": format!("s{number}"), "address": "127.0.0.1:1", "disk_mib": 10 * SIZE_MIB});
+            all = all
+                .create(path::pool(ZONE, id), &pool)
+                .create(path::pool_plan(ZONE, id), &json!({"volumes": {}}))
+                .create(path::pool_report(ZONE, id), &json!({"volumes": {}}));
+        }
+        let access =
+            json!({"monitors": [{"host": "127.0.0.1"}], "pool": "corral", "user": "corral", "key": ""});
+        let vm = json!({
+            "name": "vm", "display_name": "", "account": ACCOUNT, "template": VM, "offering": VM, "restart": true,
+            "size": {"cpus": 1, "mhz": 500, "memory_mib": 500, "disk_mib": SIZE_MIB}, "created_ms": 0,
+        });
+        let volume = json!({"name": "data", "account": ACCOUNT, "size_mib": SIZE_MIB, "origin": "blank", "created_ms": 0});
+        let mut cloud = Self {
+            rng: fastrand::Rng::with_seed(0),
+            rules: Rules::ALL,
+            ensemble: Ensemble::new(),
+            storage: Storage::default(),
+            hosts: HOSTS.into_iter().map(|id| (id, ModelHost::default())).collect(),
+            cut: BTreeSet::new(),
+            pool_tasks: BTreeMap::new(),
+            acknowledged: BTreeMap::new(),
+            stale: World::default(),
+            now_ms: 1_000_000_000_000,
+        };
+        cloud.commit(
+            &all.create(
+                path::pool(ZONE, CEPH),
+                &json!({"name": "ceph", "address": "", "disk_mib": 0, "ceph": access}),
+            )
+            .create(path::name(ZONE, ACCOUNT, "vm"), &VM)
+            .create(path::vm(ZONE, VM), &vm)
+            .create(VolumeSpec::path(ZONE, DATA), &volume),
+        );
+        cloud.heal();
+        cloud.submit(VM, &VmCommand::Deploy { start: true, host: Some(HOSTS[0]) });
+        cloud.settle();
+        cloud.submit(DATA, &VolumeCommand::Create { attach_to: Some(VM) });
+        cloud.settle();
+        for volume in [ROOT, DATA] {
+            cloud.begin_move(volume, VolumeLocation::Host(HOSTS[0]));
+            cloud.settle();
+        }
+        cloud
+    }
+
+    pub(super) fn world(&self) -> &World {
+        self.ensemble.world()
+    }
+
+    pub(super) fn allocation(&self) -> &VmAllocation {
+        self.world().vms.status(VM).unwrap()
+    }
+
+    pub(super) fn host(&mut self) -> &mut ModelHost {
+        let id = self.allocation().host.unwrap();
+        self.hosts.get_mut(&id).unwrap()
+    }
+
+    /// Returns the disk that the cluster state names for a volume.
+    pub(super) fn disk(&self, volume: VolumeId) -> Option<Disk> {
+        self.world().volume(volume)?.disk
+    }
+
+    pub(super) fn commit(&mut self, transaction: &Transaction) {
+        self.ensemble.commit(transaction).unwrap();
+    }
+
+    pub(super) fn submit<C: JobCommand>(&mut self, target: C::Target, command: &C) -> JobId {
+        self.store(Job::new(target, command, ACCOUNT, None, self.now_ms))
+    }
+
+    pub(super) fn begin_move(&mut self, volume: VolumeId, to: VolumeLocation) -> JobId {
+        self.submit(volume, &VolumeCommand::Move { to, offering: None })
+    }
+
+    pub(super) fn begin_migration(&mut self, placements: &[(VolumeId, VolumeLocation)]) -> JobId {
+        let mut job = Job::new(VM, &VmCommand::MigrateWithVolumes { host: None }, ACCOUNT, None, self.now_ms);
+        job.placements.extend(placements.iter().copied());
+        self.store(job)
+    }
+
+    fn store(&mut self, job: Job) -> JobId {
+        self.now_ms += 1;
+        let id = JobId::from_bytes(u128::from(self.now_ms.unsigned_abs()).to_le_bytes());
+        self.commit(&Transaction::default().create(job.znode(ZONE, id), &job));
+        id
+    }
+
+    /// Returns the error of a finished job.
+    pub(super) fn failure(&self, job: JobId) -> Option<String> {
+        self.world().jobs[&job].outcome.clone().expect("the job should have ended").failure.map(|it| it.text)
+    }
+
+    /// Cuts an agent off from the ensemble, and ends its session.
+    pub(super) fn cut(&mut self, agent: Agent) {
+        self.cut.insert(agent);
+        let _ = self.ensemble.commit(&Transaction::default().delete(alive(agent)));
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.cut.clear();
+        self.storage.full.clear();
+        for agent in HOSTS.map(Agent::Host).into_iter().chain(STORAGE_HOSTS.map(Agent::Pool)) {
+            self.now_ms += 1;
+            let _ = self.ensemble.commit(&Transaction::default().create(alive(agent), &self.now_ms));
+        }
+    }
+
+    /// Replaces the cluster state with a backup. Every agent gets a new session.
+    pub(super) fn restore(&mut self, backup: &Ensemble) {
+        self.now_ms += 1;
+        self.ensemble.restore(backup, self.now_ms);
+        self.heal();
+    }
+
+    pub(super) fn crash_storage_daemon(&mut self, pool: PoolId) {
+        self.storage.storage_hosts.get_mut(&pool).unwrap().open.clear();
+        self.hosts
+            .values_mut()
+            .for_each(|host| host.lose_cache(VolumeLocation::Pool(pool), &mut self.storage));
+    }
+
+    /// Runs the controller. Returns whether it has work left.
+    pub(super) fn control(&mut self) -> bool {
+        let plan = controller::plan_without(self.world(), self.now_ms, &controller::Exclusions::default());
+        plan.transactions.iter().for_each(|transaction| self.commit(transaction));
+        !plan.transactions.is_empty() || plan.wake_ms.is_some()
+    }
+
+    /// Runs a controller whose cache has only some of the latest changes.
+    pub(super) fn control_with_an_old_view(&mut self) {
+        for (path, node) in self.ensemble.nodes().filter(|_| self.rng.u8(0..5) > 0) {
+            self.stale.apply_znode(path, node).unwrap();
+        }
+        let _ = controller::plan(&self.stale, self.now_ms).iter().try_for_each(|it| self.ensemble.commit(it));
+    }
+
+    /// Runs one step of a host's agent. Unless `is_current`, its cache lacks the latest changes.
+    pub(super) fn step_host(&mut self, id: HostId, is_current: bool) {
+        let (is_cut, host) = (self.cut.contains(&Agent::Host(id)), self.hosts.get_mut(&id).unwrap());
+        let entry = &self.ensemble.world().hosts[&id];
+        if !is_cut && (is_current || entry.is_quiet()) {
+            host.view = self.ensemble.snapshot();
+        }
+        let last = entry.report.clone().unwrap();
+        let report =
+            HostReport { session: Some(entry.session), ..host.step(id, &last, is_cut, &mut self.storage) };
+        if !is_cut && report != last.record {
+            self.commit(&Transaction::default().set(path::report(ZONE, id), &last, &report));
+        }
+    }
+
+    pub(super) fn step_pool(&mut self, id: PoolId) {
+        if self.cut.contains(&Agent::Pool(id)) {
+            return;
+        }
+        let (entry, tasks) =
+            (self.ensemble.world().pools[&id].clone(), self.pool_tasks.entry(id).or_default());
+        let (plan, last) = (entry.plan.unwrap(), entry.report.unwrap());
+        self.storage.run(&plan.tasks, tasks);
+        let report = PoolReport {
+            session: Some(entry.session),
+            tasks: tasks.clone(),
+            ..self.storage.admit(id, &plan)
+        };
+        if report != last.record {
+            self.commit(&Transaction::default().set(path::pool_report(ZONE, id), &last, &report));
+        }
+    }
+
+    /// Advances the mirror or the outgoing migration of a host.
+    pub(super) fn step_hypervisor(&mut self, id: HostId, is_saved: bool) {
+        let mut host = self.hosts.remove(&id).unwrap();
+        host.work(id, &mut self.storage, self.rules, is_saved);
+        if host.transfer.as_ref().is_some_and(|(_, side)| !matches!(side, Transfer::Receiving(_))) {
+            host.send(self.hosts.values_mut().next().unwrap(), &mut self.storage, self.rules);
+        }
+        self.hosts.insert(id, host);
+    }
+
+    pub(super) fn write(&mut self) {
+        for (&id, host) in &mut self.hosts {
+            self.now_ms += 1;
+            host.write(id, self.now_ms.unsigned_abs(), &mut self.storage, &mut self.acknowledged);
+        }
+    }
+
+    /// Lets every part of the cloud take one step. Returns whether the controller has work left.
+    pub(super) fn step(&mut self) -> bool {
+        let has_work = self.control();
+        STORAGE_HOSTS.into_iter().for_each(|id| self.step_pool(id));
+        for id in HOSTS {
+            self.step_host(id, true);
+            self.step_hypervisor(id, true);
+        }
+        self.write();
+        has_work
+    }
+
+    /// Returns a volume whose recorded disk lacks an acknowledged write.
+    pub(super) fn damaged_volume(&self) -> Option<VolumeId> {
+        let is_intact = |volume, writes: &Writes| {
+            let disk = self.disk(volume).and_then(|disk| self.storage.disks.get(&disk));
+            self.world().volume(volume).is_none() || disk.is_some_and(|disk| disk.is_superset(writes))
+        };
+        self.acknowledged
+            .iter()
+            .find(|&(&volume, writes)| !is_intact(volume, writes))
+            .map(|(&volume, _)| volume)
+    }
+
+    /// Heals all faults, runs until the cloud is idle, and checks that nothing is lost or left over.
+    pub(super) fn settle(&mut self) {
+        self.heal();
+        let mut idle = 0;
+        for _ in 0..500 {
+            idle = if self.step() { 0 } else { idle + 1 };
+            self.now_ms += 1000;
+            if idle == 12 {
+                break;
+            }
+        }
+        let (world, state) = (self.world(), || self.describe());
+        assert!(
+            idle == 12 && world.jobs.values().all(|job| job.outcome.is_some()),
+            "the cloud is stuck: {}",
+            state()
+        );
+        assert_eq!(self.damaged_volume(), None, "{}", state());
+        let recorded: BTreeSet<_> = [ROOT, DATA].into_iter().filter_map(|volume| self.disk(volume)).collect();
+        assert_eq!(self.storage.disks.keys().copied().collect::<BTreeSet<_>>(), recorded, "{}", state());
+        let usage = StorageUsage::of(world);
+        let allocated_mib: u64 = locations().map(|location| usage.allocated_mib(location)).sum();
+        assert_eq!(allocated_mib, recorded.len() as u64 * SIZE_MIB, "{}", state());
+        for (id, host) in &self.hosts {
+            assert!(
+                host.guest.as_ref().is_none_or(|it| it.pause.is_none() && it.copy.is_none()),
+                "{}",
+                state()
+            );
+            assert!(world.hosts[id].plan.as_ref().unwrap().storage.mirrors.is_empty(), "{}", state());
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let world = self.world();
+        let jobs: Vec<_> = world.jobs.values().filter(|job| job.outcome.is_none()).collect();
+        let hosts: Vec<_> =
+            self.hosts.values().map(|host| (&host.guest, &host.saved, &host.transfer)).collect();
+        format!(
+            "\n{:?}\n\n{jobs:?}\n\n{hosts:?}\n\n{:?}\n\n{:?}\n\n{:?}",
+            world.vms.status(VM),
+            world.hosts.values().map(|host| (&host.plan, &host.report)).collect::<Vec<_>>(),
+            world.pools.values().map(|pool| (&pool.plan, &pool.report)).collect::<Vec<_>>(),
+            world.garbage,
+        )
+    }
+}
+
+pub(super) fn locations() -> impl Iterator<Item = VolumeLocation> {
+    let pools = STORAGE_HOSTS.into_iter().chain([CEPH]);
+    HOSTS.map(VolumeLocation::Host).into_iter().chain(pools.map(VolumeLocation::Pool))
+}
+
+fn alive(agent: Agent) -> String {
+    match agent {
+        Agent::Host(id) => path::alive(ZONE, id),
+        Agent::Pool(id) => path::pool_alive(ZONE, id),
+    }
+}

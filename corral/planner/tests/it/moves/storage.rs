@@ -1,0 +1,105 @@
+//! Simulated storage whose disks hold the numbers of the writes that have reached them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corral_model::{
+    AttachedDisk, Disk, DiskId, DiskSource, Epoch, HostId, Original, PoolId, PoolPlan, PoolReport,
+    SharedExport, Task, TaskReport, TaskReports, TaskResult, Tasks, VolumeLocation, WriteGrant,
+};
+use corral_planner::pool::{ObservedPool, PoolAction, admit};
+
+pub(super) const CEPH: PoolId = PoolId::from_bytes([200; 16]);
+
+pub(super) type Writes = BTreeSet<u64>;
+
+#[derive(Clone, Default)]
+pub(super) struct Storage {
+    pub(super) disks: BTreeMap<Disk, Writes>,
+    /// The disks that accept no more data, as if their file system were full.
+    pub(super) full: BTreeSet<Disk>,
+    pub(super) storage_hosts: BTreeMap<PoolId, ObservedPool>,
+    /// The highest epoch that has claimed each Ceph disk.
+    registers: BTreeMap<DiskId, Epoch>,
+    exports: BTreeMap<String, Disk>,
+}
+
+impl Storage {
+    /// Returns whether a guest on `host` can write to a disk.
+    pub(super) fn accepts(&self, host: HostId, &AttachedDisk { disk, epoch, .. }: &AttachedDisk) -> bool {
+        let grant = WriteGrant { epoch, host: Some(host) };
+        self.disks.contains_key(&disk)
+            && !self.full.contains(&disk)
+            && match disk.location {
+                VolumeLocation::Host(holder) => holder == host,
+                VolumeLocation::Pool(CEPH) => self.registers.get(&disk.id).is_none_or(|&it| it <= epoch),
+                VolumeLocation::Pool(pool) => self.storage_hosts[&pool].open.contains(&(disk.id, grant)),
+            }
+    }
+
+    /// Fences the earlier writers of a Ceph disk.
+    pub(super) fn claim(&mut self, disk: Disk, epoch: Epoch) {
+        let highest = self.registers.entry(disk.id).or_default();
+        *highest = epoch.max(*highest);
+    }
+
+    /// Runs the tasks that `reports` does not have yet, and forgets those that are no longer planned.
+    pub(super) fn run(&mut self, tasks: &Tasks, reports: &mut TaskReports) {
+        reports.retain(|id, _| tasks.contains_key(id));
+        for (&id, task) in tasks {
+            reports
+                .entry(id)
+                .or_insert_with(|| self.finish(task).map_or_else(TaskReport::Failed, TaskReport::Done));
+        }
+    }
+
+    fn finish(&mut self, task: &Task) -> Result<TaskResult, String> {
+        let mut result = TaskResult::default();
+        match task {
+            Task::Create { disk, size_mib, source } => {
+                let original = match source {
+                    DiskSource::Disk(original) => Some(original),
+                    DiskSource::Shared(export) => Some(&self.exports[&export.name]),
+                    _ => None,
+                };
+                let read = |original| self.disks.get(original).cloned().ok_or("the source is missing");
+                let writes = original.map(read).transpose()?.unwrap_or_default();
+                self.disks.entry(*disk).or_insert(writes);
+                result.size_mib = *size_mib;
+            }
+            Task::Share(Original::Disk(disk)) => {
+                self.exports.insert(disk.id.to_string(), *disk);
+                result.export =
+                    Some(SharedExport { address: "127.0.0.1:1".into(), name: disk.id.to_string() });
+            }
+            Task::Close { disk, epoch } => self.claim(*disk, *epoch),
+            Task::Delete(disk) => drop(self.disks.remove(disk)),
+            _ => panic!("these scenarios do not need {task:?}"),
+        }
+        Ok(result)
+    }
+
+    /// Runs one step of a storage host's agent, and returns its report without the tasks.
+    pub(super) fn admit(&mut self, pool: PoolId, plan: &PoolPlan) -> PoolReport {
+        let (location, observed) = (VolumeLocation::Pool(pool), self.storage_hosts.entry(pool).or_default());
+        observed.disks =
+            self.disks.keys().filter(|disk| disk.location == location).map(|disk| disk.id).collect();
+        let decision = admit(plan, observed);
+        for (id, action) in decision.actions {
+            match action {
+                PoolAction::Create { .. } => self.disks.extend([(Disk { id, location }, Writes::new())]),
+                PoolAction::Grant(grant) => observed.grants.extend([(id, grant)]),
+                PoolAction::Close(grant) => observed.open.retain(|open| *open != (id, grant)),
+                PoolAction::Open(grant) | PoolAction::OpenStandby(grant) => {
+                    observed.open.extend([(id, grant)])
+                }
+                PoolAction::Restore(_) => panic!("these scenarios reinstall no VM"),
+                PoolAction::Erase => drop(self.disks.remove(&Disk { id, location })),
+                PoolAction::Forget => {
+                    let epoch = observed.grants.remove(&id).map(|grant| grant.epoch).unwrap_or_default();
+                    observed.forgotten = observed.forgotten.max(epoch);
+                }
+            }
+        }
+        decision.report
+    }
+}
