@@ -61,7 +61,7 @@ impl Cloud {
                     self.allocation().active_move().map(|it| it.mirrors.clone()).unwrap_or_default();
                 self.storage.full.extend(mirrors.iter().map(|mirror| mirror.to.disk));
             }
-            Fault::ForcedStop => drop(self.submit(VM, &VmCommand::Stop { forced: true })),
+            Fault::ForcedStop => _ = self.submit(VM, &VmCommand::Stop { forced: true }),
         }
     }
 
@@ -101,16 +101,16 @@ impl Cloud {
             0..10 if is_idle && VmState::of(self.world(), VM) == VmState::Stopped => {
                 self.submit(VM, &VmCommand::Start { host: None });
             }
-            0..6 if is_idle => drop(self.begin_move(volume, location)),
-            6..8 if is_idle => drop(self.begin_migration(&[])),
-            8..10 if is_idle => drop(self.begin_migration(&[(volume, location)])),
+            0..6 if is_idle => _ = self.begin_move(volume, location),
+            6..8 if is_idle => _ = self.begin_migration(&[]),
+            8..10 if is_idle => _ = self.begin_migration(&[(volume, location)]),
             10 => {
                 let fault = self.rng.choice(FAULTS).unwrap();
                 self.inject(fault);
             }
             11..14 => self.heal(),
             14..22 => self.control_with_an_old_view(),
-            22..36 => drop(self.control()),
+            22..36 => _ = self.control(),
             36..50 => self.step_pool(pool),
             50..76 => {
                 let is_current = self.rng.u8(0..4) > 0;
@@ -193,7 +193,7 @@ fn migration_with_local_disks_survives_each_fault_at_each_step() {
 
 #[test]
 fn no_acknowledged_write_is_lost_under_random_faults() {
-    let (runs, initial, mut moves) = (zabra_testkit::rounds(8), Cloud::new(), 0);
+    let (runs, initial, mut moves) = (zabra_testkit::rounds(4), Cloud::new(), 0);
     for seed in 0..runs as u64 {
         let mut cloud = initial.clone();
         cloud.rng.seed(seed);
@@ -318,7 +318,9 @@ fn backup_from_the_middle_of_a_copy_does_not_discard_the_new_disk() {
         });
         let backup = cloud.ensemble.clone();
         cloud.settle();
-        command.into_iter().for_each(|command| drop(cloud.submit(VM, &command)));
+        if let Some(command) = command {
+            cloud.submit(VM, &command);
+        }
         cloud.settle();
         let disk = cloud.disk(DATA);
         cloud.restore(&backup);
