@@ -64,8 +64,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     steps.finish("long")
 }
 
-/// The nextest filter for the tests of Corral's networks with `cs`, Libcloud and Ansible.
-const NETWORK_CLIENTS: &str = "package(corral)&test(/^network_clients::/)";
+/// The nextest filter for the tests of Corral's networks and storage with `cs`, Libcloud and Ansible.
+const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^(network|storage)_clients::/)";
 
 /// The nextest filter for the tests of Corral's driver against a real Ceph cluster.
 const CEPH: &str = "package(corral-agent)&test(/^storage::ceph::tests::/)";
@@ -75,9 +75,9 @@ impl Area {
         match self {
             Self::RustOnly => rust_only::check(workspace),
             // Exclude the upgrade tests, which need a build of an earlier release. `cargo xtask long corral`
-            // runs them, the tests of networks with CloudStack's clients, and those with Ceph.
+            // runs them, the tests of networks and storage with CloudStack's clients, and those with Ceph.
             Self::External => product::debug(workspace)?.run(&format!(
-                "cargo nextest run --locked --run-ignored=only -E !({}|{NETWORK_CLIENTS}|{CEPH})",
+                "cargo nextest run --locked --run-ignored=only -E !({}|{CLOUDSTACK_CLIENTS}|{CEPH})",
                 upgrade::TESTS
             )),
             Self::Tools => tools(workspace),
@@ -117,7 +117,7 @@ impl Area {
             Self::Corral => {
                 upgrade::check(workspace)?;
                 product::debug(workspace)?
-                    .run(&format!("cargo nextest run --locked --run-ignored=all -E {NETWORK_CLIENTS}"))?;
+                    .run(&format!("cargo nextest run --locked --run-ignored=all -E {CLOUDSTACK_CLIENTS}"))?;
                 workspace.run(&format!("cargo nextest run --locked --run-ignored=all -E {CEPH}"))?;
                 product::debug(workspace)?.run_all(&[
                     "corral/testing/network",

@@ -18,6 +18,9 @@ use crate::request::Request;
 /// cache.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a synchronous command waits for its job.
+const JOB_TIMEOUT: Duration = Duration::from_secs(50);
+
 /// How long to wait for a conflicting write to reach the state cache before retrying.
 const CONFLICT_WAIT: Duration = Duration::from_millis(200);
 
@@ -95,6 +98,26 @@ impl Api {
             };
             ApiError::internal(format_args!("nothing was changed: {reason}"))
         })
+    }
+
+    /// Commits a change that queues a job, and waits for the job. Used for commands that are synchronous in
+    /// CloudStack.
+    pub(crate) async fn run_job(
+        &self,
+        plan: impl FnMut(&World) -> Result<Change, ApiError>,
+    ) -> Result<(), ApiError> {
+        let queued = self.change(plan).await?;
+        let id: Option<JobId> = queued.field("jobid").as_str().and_then(|id| id.parse().ok());
+        let id = id.expect("the response should contain a job ID");
+        let outcome = |world: &World| world.jobs.get(&id).and_then(|job| job.outcome.clone());
+        timeout(JOB_TIMEOUT, self.cache.until(|world| outcome(world).is_some())).await.map_err(|_| {
+            ApiError::internal(format_args!(
+                "the command is still running as job {id}; call queryAsyncJobResult for its result"
+            ))
+        })??;
+        outcome(&self.cache.world())
+            .and_then(|outcome| outcome.failure)
+            .map_or(Ok(()), |failure| Err((&failure).into()))
     }
 
     /// Builds a transaction by calling `plan` on the cached cluster state, commits it, and retries on

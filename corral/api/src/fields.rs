@@ -39,7 +39,13 @@ pub(crate) fn domain_name(world: &World, id: DomainId) -> Option<String> {
     Some(world.domains.get(&id)?.name.clone())
 }
 
-/// Joins host tags with commas. Returns `None` if there are none.
+/// Parses a comma-separated list of labels.
+pub(crate) fn labels(text: Option<&str>) -> BTreeSet<String> {
+    let labels = text.unwrap_or_default().split(',').map(str::trim).filter(|label| !label.is_empty());
+    labels.map(str::to_owned).collect()
+}
+
+/// Joins labels with commas. Returns `None` if there are none.
 pub(crate) fn comma_list(labels: &BTreeSet<String>) -> Option<String> {
     (!labels.is_empty()).then(|| labels.iter().cloned().collect::<Vec<_>>().join(","))
 }

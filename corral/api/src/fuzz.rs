@@ -2,7 +2,10 @@
 
 use std::sync::LazyLock;
 
-use corral_model::{NetworkSpec, PublicAddress, Resource as _, Role, Transaction, World, Write, path};
+use corral_model::{
+    DiskOffering, NetworkSpec, PublicAddress, Resource as _, Role, Snapshot, Transaction, VolumeSpec, World,
+    Write, path,
+};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -18,17 +21,21 @@ use crate::response::{ResponseFormat, respond};
 /// The id shared by all resources in the fuzz target's initial cluster state.
 const ID: Uuid = Uuid::from_bytes([1; 16]);
 
+/// The id of the data volume, which must differ from the VM's.
+const VOLUME: Uuid = Uuid::from_bytes([2; 16]);
+
 static CLOUD: LazyLock<World> = LazyLock::new(|| {
     let root = corral_model::DomainId::ROOT;
     let size = json!({ "cpus": 1, "mhz": 500, "memory_mib": 512, "disk_mib": 0 });
     let ready = json!({ "ready": { "disk_mib": 1024, "file_bytes": 1 } });
     let nic = json!({ "id": ID, "network": ID, "lease": "10.1.1.2" });
+    let disk = json!({ "id": VOLUME, "location": { "pool": ID } });
     let balancer = json!({
         "name": "a", "description": "", "address": ID, "protocol": "tcp", "public_port": 80, "private_port": 80,
         "algorithm": "source", "sources": [], "members": [],
     });
     let records = [
-        (path::CLOUD.into(), json!({ "layout": 1, "zone": ID.to_string() })),
+        (path::CLOUD.into(), json!({ "layout": 3, "zone": ID.to_string() })),
         (path::zone(ID.into()), json!({ "network": "10.77.0.0", "networking": { "overlay": true } })),
         (
             NetworkSpec::path(ID.into(), ID.into()),
@@ -55,6 +62,18 @@ static CLOUD: LazyLock<World> = LazyLock::new(|| {
             path::allocation(ID.into(), ID.into()),
             json!({ "wanted": "stopped", "epoch": 0, "lease": "10.1.1.2", "nics": [nic] }),
         ),
+        (VolumeSpec::path(ID.into(), VOLUME.into()), json!({ "size_mib": 1024, "origin": "blank" })),
+        (
+            VolumeSpec::status_path(ID.into(), VOLUME.into()),
+            json!({ "size_mib": 1024, "epoch": 0, "disk": disk }),
+        ),
+        (Snapshot::path(ID.into(), ID.into()), json!({ "volume": VOLUME, "volume_name": "a" })),
+        (
+            Snapshot::status_path(ID.into(), ID.into()),
+            json!({ "disk": disk, "size_mib": 1024, "state": "ready" }),
+        ),
+        (DiskOffering::path(ID.into(), ID.into()), json!({ "display_text": "a" })),
+        (path::pool(ID.into(), ID.into()), json!({ "address": "a:1", "disk_mib": 4096 })),
         (path::domain(root), json!({})),
         (path::account(ID.into()), json!({ "domain": root, "role": Role::Admin, "standing": "enabled" })),
         (
@@ -106,6 +125,7 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
     let mut ids = vec![ID.to_string(), corral_model::DomainId::ROOT.to_string()];
     ids.extend(world.vms.keys().map(ToString::to_string).chain(world.jobs.keys().map(ToString::to_string)));
     ids.extend(world.nets.values().flat_map(|network| network.rules.keys()).map(ToString::to_string));
+    ids.extend(world.volumes().map(|volume| volume.api_id.to_string()));
     let mut pairs = Vec::new();
     for parameter in command.all_parameters() {
         let value = match values.next().unwrap_or_default() {
@@ -151,7 +171,7 @@ mod tests {
         #[test]
         fn arbitrary_command_parameters_never_cause_a_panic(
             command in 0..=u8::MAX,
-            values in prop::collection::vec("|@.|-?[0-9]{1,20}|true|tcp|10\\.1\\.1\\.[0-9]{1,3}(/32)?|tags\\[[0-9]\\]\\.key=.|.{0,8}", 0..12),
+            values in prop::collection::vec("|@.|-?[0-9]{1,20}|true|tcp|daily|UTC|[0-9]:[0-9]|10\\.1\\.1\\.[0-9]{1,3}(/32)?|tags\\[[0-9]\\]\\.key=.|.{0,8}", 0..12),
         ) {
             super::fuzz_commands(&[&[0, command], values.join("\0").as_bytes()].concat());
         }

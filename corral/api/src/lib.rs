@@ -17,6 +17,7 @@ mod dispatch;
 mod error;
 mod fields;
 mod fuzz;
+mod image_source;
 mod lenient_base64;
 mod limits;
 mod networks;
@@ -24,6 +25,7 @@ mod operation;
 mod parameters;
 mod password;
 mod public_key;
+mod rbd_url;
 mod request;
 mod resources;
 mod response;
@@ -34,10 +36,14 @@ mod signature;
 mod time;
 mod user_data;
 mod view;
+mod volumes;
 
 pub use api::Api;
 #[doc(hidden)]
 pub use fuzz::fuzz_commands;
 pub use public_key::{KeyError, PublicKey, fingerprint};
-pub use server::{BODY_MAX, STALE, refusal};
+#[doc(hidden)]
+pub use rbd_url::fuzz_rbd_url;
+pub use resources::with_default_disk_offerings;
+pub use server::{BODY_MAX, Https, STALE, refusal};
 pub use signature::sign;

@@ -21,13 +21,16 @@ const WITH_OWNER: &[&str] = &[
     "createNetwork",
     "createSSHKeyPair",
     "createSecurityGroup",
+    "createTemplate",
     "createVlanIpRange",
+    "createVolume",
     "deleteAffinityGroup",
     "deleteSSHKeyPair",
     "deleteSecurityGroup",
     "deployVirtualMachine",
     "registerSSHKeyPair",
     "registerTemplate",
+    "uploadVolume",
 ];
 
 const LIMITS: &[Limit] = &[
@@ -36,10 +39,8 @@ const LIMITS: &[Limit] = &[
         commands: &["deployVirtualMachine"],
         parameters: &[
             "bootmode=Legacy",
-            "boottype=BIOS",
             "datadiskofferinglist",
             "datadisksdetails",
-            "diskofferingid",
             "externaldetails",
             "hypervisor=KVM",
             "ip6address",
@@ -48,7 +49,6 @@ const LIMITS: &[Limit] = &[
             "overridediskofferingid",
             "password",
             "properties",
-            "size=0",
             "snapshotid",
             "vgpuprofileid",
             "volumeid",
@@ -75,7 +75,6 @@ const LIMITS: &[Limit] = &[
         commands: &["deployVirtualMachine", "startVirtualMachine", "rebootVirtualMachine"],
         parameters: &["bootintosetup=false"],
     },
-    Limit { commands: &["destroyVirtualMachine"], parameters: &["volumeids"] },
     Limit { commands: &["migrateVirtualMachine"], parameters: &["storageid"] },
     Limit { commands: &["restoreVirtualMachine"], parameters: &["diskofferingid", "expunge=true"] },
     Limit {
@@ -199,7 +198,6 @@ const LIMITS: &[Limit] = &[
             "arch=x86_64",
             "bootable=true",
             "deployasis=false",
-            "details",
             "extensionid",
             "externaldetails",
             "isdynamicallyscalable=false",
@@ -210,9 +208,9 @@ const LIMITS: &[Limit] = &[
     },
     Limit { commands: &["updateTemplatePermissions"], parameters: &["accounts", "op", "projectids"] },
     Limit {
-        commands: &["createServiceOffering"],
+        commands: &["createDiskOffering", "createServiceOffering", "updateDiskOffering"],
+        // Corral does not throttle disks.
         parameters: &[
-            // Corral does not throttle VMs.
             "bytesreadrate=0",
             "bytesreadratemax=0",
             "bytesreadratemaxlength=0",
@@ -226,6 +224,58 @@ const LIMITS: &[Limit] = &[
             "iopswriterate=0",
             "iopswriteratemax=0",
             "iopswriteratemaxlength=0",
+        ],
+    },
+    Limit {
+        commands: &["changeOfferingForVolume", "createDiskOffering", "createVolume", "resizeVolume"],
+        parameters: &["maxiops=0", "miniops=0"],
+    },
+    Limit {
+        commands: &["createDiskOffering"],
+        parameters: &["details", "displayoffering=true", "domainid", "encrypt=false", "storagepolicy"],
+    },
+    Limit { commands: &["updateDiskOffering"], parameters: &["displayoffering=true", "domainid=public"] },
+    Limit { commands: &["createVolume", "updateVolume"], parameters: &["customid", "displayvolume=true"] },
+    Limit { commands: &["updateVolume"], parameters: &["chaininfo", "path", "state", "storageid"] },
+    Limit { commands: &["uploadVolume"], parameters: &["imagestoreuuid"] },
+    Limit { commands: &["extractVolume"], parameters: &["mode=HTTP_DOWNLOAD", "url"] },
+    Limit {
+        commands: &["createSnapshot", "createSnapshotPolicy"],
+        parameters: &["storageids", "usestoragereplication=false"],
+    },
+    Limit { commands: &["createSnapshot"], parameters: &["locationtype=primary", "policyid"] },
+    Limit { commands: &["createSnapshot", "createVMSnapshot"], parameters: &["quiescevm=false"] },
+    Limit { commands: &["createSnapshotPolicy"], parameters: &["fordisplay=true"] },
+    Limit {
+        commands: &["createTemplate"],
+        parameters: &[
+            "arch=x86_64",
+            "isdynamicallyscalable=false",
+            "passwordenabled=false",
+            "url",
+            "virtualmachineid",
+        ],
+    },
+    Limit {
+        commands: &["createStoragePool"],
+        parameters: &[
+            "clusterid",
+            "hypervisor=KVM",
+            "managed=false",
+            "podid",
+            "provider=DefaultPrimary",
+            "scope=zone",
+            "storageaccessgroups",
+        ],
+    },
+    Limit {
+        commands: &["createStoragePool", "updateStoragePool"],
+        parameters: &["capacityiops=0", "details", "istagarule=false"],
+    },
+    Limit {
+        commands: &["createServiceOffering"],
+        parameters: &[
+            // Corral does not throttle VMs.
             "limitcpuuse=false",
             "maxiops=0",
             "miniops=0",
@@ -251,7 +301,6 @@ const LIMITS: &[Limit] = &[
             "serviceofferingdetails",
             "storagepolicy",
             "systemvmtype",
-            "tags",
             "vgpuprofileid",
         ],
     },

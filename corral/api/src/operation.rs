@@ -1,10 +1,11 @@
-//! Records a change to a networking resource. The record, called a receipt, holds the API command's result
+//! Records a change to a networking or storage resource. The record, called a receipt, holds the API command's result
 //! and its entry in the event list.
 
 use std::collections::BTreeSet;
 
 use corral_model::{
-    AccountId, JobCommand, JobId, NetworkCommand, NetworkId, Receipt, ReceiptEvent, Transaction, World, path,
+    AccountId, Job, JobCommand, JobId, NetworkCommand, NetworkId, Receipt, ReceiptEvent, Transaction, World,
+    path,
 };
 use serde_json::Value;
 use uuid::Uuid;
@@ -50,11 +51,24 @@ impl Operation {
         transaction: Transaction,
         result: Answer,
     ) -> Result<Change, ApiError> {
-        let (id, job) = request.add_job(Transaction::default(), target, command, now_ms())?;
+        let job = request.new_job(target, command, now_ms());
+        self.queue_job(request, Uuid::new_v4().into(), &job, transaction, result)
+    }
+
+    /// Like [`queue`](Self::queue), for a job whose ID and record the caller has chosen.
+    pub(crate) fn queue_job(
+        self,
+        request: &Request<'_>,
+        id: JobId,
+        job: &Job,
+        transaction: Transaction,
+        result: Answer,
+    ) -> Result<Change, ApiError> {
+        let (zone, _) = request.zone()?;
         let receipt = Receipt { has_job: true, ..self.receipt(request, result.into_fields().into()) };
-        let mut transaction = transaction.create(path::receipt(request.zone()?.0, id), &receipt);
         // The job comes last, so that the controller sees the change before it sees the job.
-        transaction.writes.extend(job.writes);
+        let transaction =
+            transaction.create(path::receipt(zone, id), &receipt).create(job.znode(zone, id), job);
         Ok(Change { transaction, answer: Answer::named("jobid", &id) })
     }
 

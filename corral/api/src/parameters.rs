@@ -16,6 +16,8 @@ pub(crate) const PARAMETERS_MAX: usize = 1000;
 pub(crate) struct Parameters {
     /// The parameter values, keyed by lower-case parameter name.
     values: BTreeMap<String, RawParameter>,
+    /// The scheme and host at which the client reached the API, such as `http://127.0.0.1:8090`.
+    origin: String,
 }
 
 #[derive(Clone, Debug)]
@@ -32,7 +34,16 @@ impl Parameters {
         let given = |(name, value): &(String, String)| {
             (name.to_ascii_lowercase(), RawParameter { name: name.clone(), value: value.clone() })
         };
-        Self { values: pairs.iter().map(given).collect() }
+        Self { values: pairs.iter().map(given).collect(), origin: String::new() }
+    }
+
+    pub(crate) fn with_origin(self, origin: String) -> Self {
+        Self { origin, ..self }
+    }
+
+    /// Returns the start of the URLs in a response. It is empty if the request did not name a host.
+    pub(crate) fn origin(&self) -> &str {
+        &self.origin
     }
 
     /// Returns whether the request contains the parameter, even with an empty value.

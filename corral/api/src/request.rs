@@ -29,9 +29,14 @@ impl<'a> Request<'a> {
 
     /// Rejects a `zoneid` parameter that is not the ID of the only zone.
     pub(crate) fn check_zone(&self) -> Result<(), ApiError> {
+        self.check_zone_in("zoneid")
+    }
+
+    /// Rejects a list of zone IDs in parameter `name` that contains any but the only zone.
+    pub(crate) fn check_zone_in(&self, name: &str) -> Result<(), ApiError> {
         let zone = self.zone()?.0.to_string();
-        match self.parameters.list("zoneid").into_iter().find(|named| *named != zone) {
-            Some(other) => Err(ApiError::no_such("zoneid", other)),
+        match self.parameters.list(name).into_iter().find(|named| *named != zone) {
+            Some(other) => Err(ApiError::no_such(name, other)),
             None => Ok(()),
         }
     }
@@ -46,8 +51,13 @@ impl<'a> Request<'a> {
         created_ms: i64,
     ) -> Result<(JobId, Transaction), ApiError> {
         let (id, (zone, _)) = (Uuid::new_v4().into(), self.zone()?);
-        let job = Job::new(target, command, self.caller.account, self.user_name(), created_ms);
+        let job = self.new_job(target, command, created_ms);
         Ok((id, transaction.create(job.znode(zone, id), &job)))
+    }
+
+    /// Returns the record of a job that runs `command` on `target` and is owned by the caller.
+    pub(crate) fn new_job<C: JobCommand>(&self, target: C::Target, command: &C, created_ms: i64) -> Job {
+        Job::new(target, command, self.caller.account, self.user_name(), created_ms)
     }
 
     /// Returns the caller's user name, which is recorded in jobs and shown by `listEvents`.

@@ -1,11 +1,12 @@
 //! HTTP request handling and authentication.
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, State};
+use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use axum::routing::get;
+use axum::{Extension, Router};
 use corral_model::{User, Versioned};
 use jiff::Timestamp;
 use tracing::warn;
@@ -36,6 +37,10 @@ const PATH_WITH_SLASH: &str = "/client/api/";
 /// The HTTP header that marks a response as possibly stale. The header's value explains why the data may be
 /// out of date.
 pub const STALE: &str = "corral-stale";
+
+/// A request extension that tells the API that the server uses TLS, so that download URLs begin with `https`.
+#[derive(Clone, Copy, Debug)]
+pub struct Https;
 
 impl Api {
     /// Returns a router for `/client/api` and the console's endpoints. Must be called within a Tokio runtime.
@@ -87,6 +92,7 @@ impl Api {
 
 async fn answer(
     State(api): State<Api>,
+    https: Option<Extension<Https>>,
     method: Method,
     uri: Uri,
     headers: HeaderMap,
@@ -105,7 +111,7 @@ async fn answer(
         pairs.retain(|(known, _)| !known.eq_ignore_ascii_case(&name));
         pairs.push((name, value));
     }
-    let parameters = Parameters::new(&pairs);
+    let parameters = Parameters::new(&pairs).with_origin(origin(https.is_some(), &uri, &headers));
     let form = ResponseFormat::from_parameters(&parameters);
     let command = parameters.text("command").ok().flatten().unwrap_or_default().to_owned();
     let cookies = Cookies::new(&headers);
@@ -138,6 +144,15 @@ async fn answer(
             response
         }
     }
+}
+
+/// Returns the scheme and host at which the client reached the API. The client controls both headers, which is
+/// harmless because the result appears only in the response to that client.
+fn origin(is_https: bool, uri: &Uri, headers: &HeaderMap) -> String {
+    let is_https = is_https || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+    let host = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let host = host.or_else(|| uri.authority().cloned());
+    host.map(|host| format!("{}://{host}", if is_https { "https" } else { "http" })).unwrap_or_default()
 }
 
 /// Builds an error response in the format used by the route in `uri`. `body` is all or part of the request

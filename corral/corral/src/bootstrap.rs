@@ -120,12 +120,9 @@ pub(crate) async fn bootstrap(
             .create(path::catalog_name("offerings", "all", name), &id)
             .create(path::offering(id), &offering)
     });
+    let records = corral_api::with_default_disk_offerings(records, zone, created_ms);
     // Create the cloud record last, so that a cloud is visible only once it is complete.
-    store
-        .commit(
-            &records.create(path::CLOUD.into(), &Cloud { layout: Cloud::layout_for(&here.networking), zone }),
-        )
-        .await?;
+    store.commit(&records.create(path::CLOUD.into(), &Cloud { layout: Cloud::LAYOUT, zone })).await?;
     Ok(cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?)
 }
 

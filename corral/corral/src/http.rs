@@ -66,7 +66,11 @@ pub(crate) async fn serve(
         connections_max: NonZeroUsize::new(host_connections_max),
         setting: "corral up --max-connections-per-host",
     };
-    let router = if security.has_tls() { router.layer(map_response(secure_cookies)) } else { router };
+    let router = if security.has_tls() {
+        router.layer(map_response(secure_cookies)).layer(axum::Extension(corral_api::Https))
+    } else {
+        router
+    };
     let router = router.layer(from_fn_with_state(budget, limit));
     serve_http(listener, security, router, IDLE_TIMEOUT, per_host, stop).await;
 }

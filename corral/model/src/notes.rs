@@ -1,5 +1,6 @@
 //! Tags and other data that only the API uses.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
@@ -26,6 +27,9 @@ pub struct Notes {
     /// The latest changes that users made to a VM.
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub changes: History,
+    /// The tags and settings of a VM's root volume, which has no record of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root_volume: Option<Box<Self>>,
 }
 
 impl Notes {

@@ -208,12 +208,24 @@ pub struct Volume {
     pub disk: Option<Disk>,
 }
 
+impl VolumeId {
+    /// Returns the id that the API shows for the root volume with this internal id.
+    pub const fn root_api_id(self) -> Uuid {
+        derive(self.as_bytes(), 2)
+    }
+
+    /// The inverse of [`root_api_id`](Self::root_api_id).
+    pub fn from_root_api_id(id: Uuid) -> Self {
+        derive(id.as_bytes(), 2).into()
+    }
+}
+
 impl Volume {
     /// Returns the volume that a VM boots from.
     pub fn root(id: VmId, vm: &Vm, allocation: Option<&VmAllocation>) -> Self {
         Self {
             id: VolumeId::root_of(id),
-            api_id: derive(id.as_bytes(), 2),
+            api_id: VolumeId::root_of(id).root_api_id(),
             attached: Some((id, ROOT_DEVICE)),
             account: vm.account,
             template: Some(vm.template),

@@ -213,6 +213,14 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         );
         return Err(ApiError::in_use(text));
     }
+    if world.data_volumes.specs().any(|(_, volume)| volume.account == id)
+        || world.snapshots.specs().any(|(_, snapshot)| snapshot.account == id)
+    {
+        return Err(ApiError::in_use(format_args!(
+            "the account {} still has volumes or snapshots; delete them first",
+            known.name
+        )));
+    }
     let has_networking = NetworkView::all_isolated(world).any(|network| network.account == Some(id))
         || world
             .public_addresses

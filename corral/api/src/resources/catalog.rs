@@ -1,6 +1,7 @@
 //! API commands with constant responses: capabilities, hypervisors, OS types, and empty lists for resource
 //! kinds that Corral does not have.
 
+use corral_model::World;
 use serde::Serialize;
 
 use crate::answer::Answer;
@@ -9,6 +10,7 @@ use crate::error::ApiError;
 use crate::networks::has_overlay;
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
+use crate::volumes::{SIZE_MAX_GIB, has_volumes};
 
 /// The id of the only OS type. Corral treats all guest systems alike.
 pub(super) const OS_TYPE: &str = "00000000-0000-4000-8000-000000000002";
@@ -33,7 +35,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[PAGE]),
     Command::empty_list("listAutoScaleVmGroups"),
     Command::empty_list("listClusters"),
-    Command::empty_list("listDiskOfferings"),
     Command::empty_list("listIpForwardingRules"),
     Command::empty_list("listIsos"),
     Command::empty_list("listLBStickinessPolicies"),
@@ -46,14 +47,13 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::empty_list("listProjects"),
     Command::empty_list("listResourceLimits"),
     Command::empty_list("listRouters"),
-    Command::empty_list("listSnapshots"),
     Command::empty_list("listUserData"),
     Command::empty_list("listVPCOfferings"),
     Command::empty_list("listVPCs"),
 ];
 
 fn capabilities(request: &Request<'_>) -> Result<Answer, ApiError> {
-    Ok(Answer::named("capability", &CapabilitiesAnswer::new(has_overlay(request.world))))
+    Ok(Answer::named("capability", &CapabilitiesAnswer::new(request.world)))
 }
 
 fn hypervisors(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -82,20 +82,26 @@ struct CapabilitiesAnswer {
     kvmsnapshotenabled: bool,
     userpublictemplateenabled: bool,
     projectinviterequired: bool,
+    customdiskofferingminsize: u64,
+    customdiskofferingmaxsize: u64,
+    allowuserexpungerecovervolume: bool,
 }
 
 impl CapabilitiesAnswer {
-    fn new(has_security_groups: bool) -> Self {
+    fn new(world: &World) -> Self {
         Self {
             cloudstackversion: RELEASE,
-            securitygroupsenabled: has_security_groups,
+            securitygroupsenabled: has_overlay(world),
             dynamicrolesenabled: false,
             allowuserviewdestroyedvm: true,
             allowuserexpungerecovervm: true,
             defaultuipagesize: 20,
-            kvmsnapshotenabled: false,
+            kvmsnapshotenabled: has_volumes(world),
             userpublictemplateenabled: true,
             projectinviterequired: false,
+            customdiskofferingminsize: 1,
+            customdiskofferingmaxsize: SIZE_MAX_GIB,
+            allowuserexpungerecovervolume: true,
         }
     }
 }

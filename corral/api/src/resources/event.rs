@@ -1,5 +1,5 @@
 //! The event log in the API. It lists VM jobs, changes to VM settings, actions taken by the controller, and
-//! changes to networks.
+//! changes to networks and storage.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use corral_model::{
     AccountId, Event, EventKind, History, Job, JobId, Receipt, ResourceId as _, Role, Vm, VmCommand, VmId,
-    World,
+    VolumeCommand, World,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -24,6 +24,7 @@ use crate::time::time;
 
 use crate::parameters::Parameters;
 use crate::request::Request;
+use crate::volumes::VolumeView;
 
 pub(super) const COMMANDS: &[Command] =
     &[Command::read("listEvents", "Lists the events of the last day, newest first", events)
@@ -67,7 +68,9 @@ fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (vms, role) = (known_vms(world), request.caller.role);
     let jobs =
         world.jobs.iter().filter(|(id, _)| !world.receipts.contains_key(id)).filter_map(|(&id, job)| {
-            let (vm_id, command) = job.decode::<VmCommand>()?;
+            let Some((vm_id, command)) = job.decode::<VmCommand>() else {
+                return of_scheduled_snapshot(world, role, id, job);
+            };
             Some(of_job(role, id, job, command, vm_id, vms.get(&vm_id).map(|(vm, _)| *vm)))
         });
     let receipts = world.receipts.specs().filter_map(|(id, receipt)| of_receipt(world, role, id, receipt));
@@ -169,6 +172,27 @@ fn of_job<'a>(
         level,
         description,
     }
+}
+
+/// Describes a job that a snapshot policy created. Returns `None` for any other job.
+fn of_scheduled_snapshot<'a>(world: &World, role: Role, id: JobId, job: &Job) -> Option<Row<'a>> {
+    let (volume, VolumeCommand::Snapshot(snapshot)) = job.decode()? else { return None };
+    let name = VolumeView::find(world, volume).map_or_else(|| volume.to_string(), |view| view.name());
+    let (state, level, description) =
+        progress(role, Some(job), format!("taking a scheduled snapshot of the volume {name}"));
+    Some(Row {
+        id: id.into(),
+        at_ms: job.created_ms,
+        resource: snapshot.into(),
+        resource_type: "Snapshot",
+        resource_name: None,
+        owner: job.account,
+        user: Some(SYSTEM),
+        kind: "SNAPSHOT.CREATE",
+        state,
+        level,
+        description,
+    })
 }
 
 fn of_receipt<'a>(world: &World, role: Role, id: JobId, receipt: &'a Receipt) -> Option<Row<'a>> {

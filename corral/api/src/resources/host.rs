@@ -1,10 +1,8 @@
 //! Host commands.
 
-use std::collections::BTreeSet;
-
 use corral_model::{
     Assignment, DesiredState, Host, HostId, Hypervisor, MigrationRole, Role, Template, TemplateState,
-    Transaction, Versioned, World, ZoneId, path,
+    Transaction, Versioned, VolumeLocation, World, ZoneId, path,
 };
 use serde::Serialize;
 
@@ -13,9 +11,10 @@ use crate::answer::Answer;
 use crate::change::Change;
 use crate::command::{Command, PAGE, flag, id, list, text};
 use crate::error::ApiError;
-use crate::fields::comma_list;
+use crate::fields::{comma_list, labels};
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
+use crate::volumes::holds_data;
 
 pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", hosts)
     .takes(&[
@@ -64,12 +63,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[id("id").required(), flag("forced")])
         .only_for(Role::Admin),
 ];
-
-/// Parses a comma-separated list of labels.
-pub(super) fn labels(text: Option<&str>) -> BTreeSet<String> {
-    let labels = text.unwrap_or_default().split(',').map(str::trim).filter(|label| !label.is_empty());
-    labels.map(str::to_owned).collect()
-}
 
 /// Applies `change` to the host given by the `id` parameter. Returns the transaction and a response with the
 /// updated host.
@@ -131,6 +124,11 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
                 "the host still has VMs or their disks. If the host is permanently gone, abandon the VMs and disks with forced=true (--force)",
             ));
         }
+    }
+    if !request.parameters.flag("forced", false) && holds_data(request.world, VolumeLocation::Host(id)) {
+        return Err(ApiError::internal(
+            "the host still stores volumes or snapshots. If the host is permanently gone, abandon them with forced=true (--force)",
+        ));
     }
     let mut as_seen =
         Transaction::default().check_absent(path::alive(zone, id)).check(path::plan(zone, id), plan);

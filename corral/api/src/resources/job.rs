@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use corral_model::{
-    AccountId, Job, JobId, NetworkCommand, NetworkId, Receipt, ResourceId, VmCommand, VmId, VmState, World,
-    path,
+    AccountId, Job, JobId, NetworkCommand, NetworkId, Receipt, ResourceId, SnapshotCommand, VmCommand, VmId,
+    VmState, VolumeCommand, World, path,
 };
+use corral_planner::controller::progress;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::public_address;
 use super::vm::VmAnswer;
+use super::vm::volumes::follow_ups;
+use super::{public_address, storage_job};
 use crate::answer::Answer;
 use crate::api::Api;
 use crate::caller::Caller;
@@ -53,7 +55,10 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
     Box::pin(async move {
         let id: JobId = parameters.required_id("jobid")?;
         catch_up(api, id).await?;
-        let is_going_on = |world: &World| world.jobs.get(&id).is_some_and(|job| job.outcome.is_none());
+        let is_going_on = |world: &World| {
+            let own = world.jobs.get(&id).map(|job| &job.record);
+            own.into_iter().chain(follow_ups(world, id).map(|(_, job)| job)).any(|job| job.outcome.is_none())
+        };
         let _ = timeout(JOB_WAIT, api.cache.until(|world| !is_going_on(world))).await;
         let world = &api.cache.world();
         let request = Request { host: api.host, world, caller, parameters };
@@ -64,7 +69,7 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
         }
         if let Some(job) = world.jobs.get(&id) {
             request.check_access(job.account)?;
-            return Ok(Answer::new(&JobAnswer::new(world, caller, id, job)));
+            return Ok(Answer::new(&JobAnswer::new(&request, id, job)));
         }
         let receipt = world
             .receipts
@@ -150,7 +155,7 @@ fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     ids.sort_unstable();
     Ok(Page::from_parameters(request.parameters)?.render("asyncjobs", ids, |(_, id)| {
         match world.jobs.get(&id) {
-            Some(job) => JobAnswer::new(world, request.caller, id, job),
+            Some(job) => JobAnswer::new(request, id, job),
             None => JobAnswer::of_receipt(id, &world.receipts[&id]),
         }
     }))
@@ -162,6 +167,7 @@ struct JobAnswer {
     jobid: JobId,
     /// The job's status code: 0 while it is running, 1 if it succeeded and 2 if it failed.
     jobstatus: u8,
+    /// The progress of a running job in percent.
     jobprocstatus: u8,
     jobresultcode: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -181,13 +187,14 @@ struct JobAnswer {
 }
 
 impl JobAnswer {
-    fn new(world: &World, caller: Caller, id: JobId, job: &Job) -> Self {
-        let result = JobResult::new(world, caller, id, job);
+    fn new(request: &Request<'_>, id: JobId, job: &Job) -> Self {
+        let (world, result) = (request.world, JobResult::new(request, id, job));
+        let completed = job.outcome.as_ref().filter(|_| result.is_some()).map(|outcome| time(outcome.at_ms));
         let failed = matches!(result, Some(JobResult::Failed { .. }));
         Self {
             jobid: id,
             jobstatus: if result.is_none() { 0 } else { 1 + u8::from(failed) },
-            jobprocstatus: 0,
+            jobprocstatus: if result.is_none() { progress(world, id) } else { 0 },
             jobresultcode: if failed { 530 } else { 0 },
             jobresulttype: result.is_some().then_some("object"),
             jobresult: result,
@@ -196,7 +203,7 @@ impl JobAnswer {
             jobinstanceid: Some(instance_id(world, job).to_string()),
             accountid: job.account,
             created: time(job.created_ms),
-            completed: job.outcome.as_ref().map(|outcome| time(outcome.at_ms)),
+            completed,
         }
     }
 
@@ -239,11 +246,25 @@ enum JobResult {
 
 impl JobResult {
     /// Builds the API representation of a job's result. Returns `None` while the job is still running.
-    fn new(world: &World, caller: Caller, id: JobId, job: &Job) -> Option<Self> {
-        let outcome = job.outcome.as_ref()?;
+    fn new(request: &Request<'_>, id: JobId, job: &Job) -> Option<Self> {
+        let (world, caller, outcome) = (request.world, request.caller, job.outcome.as_ref()?);
         if let Some(failure) = &outcome.failure {
             let errortext = failure_text(caller.role, job, failure);
             return Some(Self::Failed { errorcode: ApiError::from(failure).code, errortext });
+        }
+        for (_, follow_up) in follow_ups(world, id) {
+            // A detach fails if expunging the VM has already detached the volume. The next job decides.
+            let is_detach = matches!(follow_up.decode(), Some((_, VolumeCommand::Detach)));
+            if let Some(failure) = follow_up.outcome.as_ref()?.failure.as_ref().filter(|_| !is_detach) {
+                let errortext = format!(
+                    "the VM's job succeeded, but the job of its data volume failed: {}",
+                    failure.text
+                );
+                return Some(Self::Failed { errorcode: ApiError::from(failure).code, errortext });
+            }
+        }
+        if let Some(answer) = storage_job::result(request, id, job) {
+            return Some(Self::Stored(answer.into_fields().into()));
         }
         if let Some(((_, command), receipt)) = job.decode::<NetworkCommand>().zip(world.receipts.get(&id)) {
             let current = match (command, &receipt.event) {
@@ -282,6 +303,13 @@ fn instance_id(world: &World, job: &Job) -> Uuid {
 fn command_name<'a>(world: &'a World, id: JobId, job: &Job) -> Option<&'a str> {
     if let Some(receipt) = world.receipts.get(&id) {
         return Some(&receipt.command);
+    }
+    // The controller creates the jobs of snapshot policies, which therefore have no receipt.
+    if let Some((_, VolumeCommand::Snapshot(_))) = job.decode() {
+        return Some("createSnapshot");
+    }
+    if let Some((_, SnapshotCommand::Delete)) = job.decode() {
+        return Some("deleteSnapshot");
     }
     Some(match job.decode::<VmCommand>()?.1 {
         VmCommand::Deploy { .. } => "deployVirtualMachine",

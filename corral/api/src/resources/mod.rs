@@ -4,7 +4,9 @@
 
 mod account;
 mod balancer;
+mod capacity;
 mod catalog;
+mod disk_offering;
 mod domain;
 mod event;
 mod firewall;
@@ -27,14 +29,19 @@ mod role;
 mod rule;
 mod security_group;
 mod setting;
+mod snapshot;
+mod snapshot_policy;
+mod storage_job;
 mod tag;
 mod template;
 mod tombstone;
 mod user;
 mod vm;
+mod vm_snapshot;
 mod volume;
 mod zone;
 
+pub use self::disk_offering::with_default_disk_offerings;
 pub(crate) use self::role::role_number;
 use crate::command::Command;
 
@@ -45,7 +52,7 @@ pub(crate) const TABLES: &[&[Command]] = &[
     network::COMMANDS,
     network_offering::COMMANDS,
     host::LIST,
-    pool::COMMANDS,
+    pool::list::COMMANDS,
     catalog::COMMANDS,
     host::COMMANDS,
     offering::COMMANDS,
@@ -53,7 +60,7 @@ pub(crate) const TABLES: &[&[Command]] = &[
     vm::lifecycle::COMMANDS,
     vm::list::COMMANDS,
     nic::COMMANDS,
-    volume::COMMANDS,
+    volume::list::COMMANDS,
     vm::metrics::COMMANDS,
     vm::update::COMMANDS,
     vm::migration::COMMANDS,
@@ -75,4 +82,13 @@ pub(crate) const TABLES: &[&[Command]] = &[
     health_check::COMMANDS,
     security_group::COMMANDS,
     management_server::COMMANDS,
+    capacity::COMMANDS,
+    pool::manage::COMMANDS,
+    disk_offering::COMMANDS,
+    volume::create::COMMANDS,
+    volume::change::COMMANDS,
+    volume::transfer::COMMANDS,
+    snapshot::COMMANDS,
+    snapshot_policy::COMMANDS,
+    vm_snapshot::COMMANDS,
 ];

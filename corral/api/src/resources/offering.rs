@@ -1,19 +1,23 @@
 //! Service offerings, which define VM sizes.
 
-use corral_model::{Notes, Offering, OfferingId, Role, Size, TemplateId, Tombstone, Transaction, path};
+use corral_model::{
+    Notes, Offering, OfferingId, Role, Size, TemplateId, Tombstone, Transaction, World, path,
+};
 use serde::Serialize;
 use uuid::Uuid;
 
+use super::disk_offering::storage_needs;
 use super::recorded;
 use super::tombstone;
 use crate::answer::Answer;
 use crate::change::{Change, now_ms};
 use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, long, number, parameter, text};
 use crate::error::ApiError;
-use crate::fields::{Settings, comma_list};
+use crate::fields::{Settings, comma_list, labels};
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
 use crate::time::time;
+use crate::volumes::has_volumes;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listServiceOfferings", "Lists service offerings (VM sizes)", list)
@@ -45,6 +49,7 @@ pub(super) const COMMANDS: &[Command] = &[
             long("rootdisksize"),
             flag("offerha"),
             text("hosttags"),
+            text("tags"),
         ])
         .shares(&[RECORDED])
         .only_for(Role::Admin),
@@ -60,8 +65,8 @@ pub(super) const COMMANDS: &[Command] = &[
 /// The minimum memory of an offering in MiB, as in CloudStack.
 const MEMORY_MIN: u32 = 32;
 
-/// The service offering parameters that the API stores and returns but does not act on. They only tune
-/// CloudStack features, so a VM still gets the resources it was promised.
+/// The service offering parameters that the API stores and returns. Except for `storagetype` they have
+/// no effect: they only tune CloudStack features, so a VM still gets the resources it was promised.
 const RECORDED: &[Parameter] = &[
     text("cachemode"),
     flag("diskofferingstrictness"),
@@ -96,7 +101,8 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
             && vm.is_none_or(|(_, vm)| vm.offering != **id)
     });
     offerings.sort_by_key(|(id, offering)| (offering.size.memory_mib, offering.created_ms, **id));
-    let mut rows = to_rows(offerings.into_iter().map(|(&id, offering)| OfferingAnswer::new(id, offering)));
+    let mut rows =
+        to_rows(offerings.into_iter().map(|(&id, offering)| OfferingAnswer::new(world, id, offering)));
     keep(&mut rows, parameters, &["storagetype"])?;
     if !parameters.allows("state", "all") {
         keep(&mut rows, parameters, &["state"])?;
@@ -117,8 +123,14 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let mut notes = Notes::default();
     recorded::store(&mut notes, RECORDED, parameters)?;
+    let mut storage = storage_needs(parameters)?;
+    if !storage.tags.is_empty() {
+        request.require_volumes("storage tags")?;
+    }
+    // Older hosts would ignore the storage type, so it is only recorded until the storage features are on.
+    storage.is_local &= has_volumes(request.world);
     let offering = Offering {
-        storage: corral_model::StorageNeeds::default(),
+        storage,
         name: parameters.required("name")?.into(),
         display_text: parameters.text("displaytext")?.map(Into::into),
         size: Size {
@@ -128,7 +140,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
             disk_mib: u64::from(disk_gib) * 1024,
         },
         restart: parameters.flag("offerha", false),
-        labels: super::host::labels(parameters.text("hosttags")?),
+        labels: labels(parameters.text("hosttags")?),
         created_ms: now_ms(),
         notes,
     };
@@ -139,7 +151,10 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let transaction = Transaction::default()
         .create(path::catalog_name("offerings", "all", &offering.name), &id)
         .create(path::offering(id), &offering);
-    Ok(Change { transaction, answer: Answer::named("serviceoffering", &OfferingAnswer::new(id, &offering)) })
+    Ok(Change {
+        transaction,
+        answer: Answer::named("serviceoffering", &OfferingAnswer::new(request.world, id, &offering)),
+    })
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -176,6 +191,8 @@ struct OfferingAnswer {
     created: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     hosttags: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    storagetags: Option<String>,
     limitcpuuse: bool,
     isvolatile: bool,
     encryptroot: bool,
@@ -184,7 +201,7 @@ struct OfferingAnswer {
 }
 
 impl OfferingAnswer {
-    fn new(id: OfferingId, offering: &Offering) -> Self {
+    fn new(world: &World, id: OfferingId, offering: &Offering) -> Self {
         Self {
             id,
             name: offering.name.clone(),
@@ -197,11 +214,12 @@ impl OfferingAnswer {
             iscustomized: false,
             issystem: false,
             defaultuse: false,
-            storagetype: "local",
+            storagetype: if has_volumes(world) && !offering.storage.is_local { "shared" } else { "local" },
             provisioningtype: "thin",
             state: "Active",
             created: time(offering.created_ms),
             hosttags: comma_list(&offering.labels),
+            storagetags: comma_list(&offering.storage.tags),
             limitcpuuse: false,
             isvolatile: false,
             encryptroot: false,

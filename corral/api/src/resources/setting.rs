@@ -1,16 +1,20 @@
-//! Configuration settings for VM placement and networking in the zone.
+//! Configuration settings for VM placement, networking and storage in the zone.
 
-use corral_model::{Placement, Role, Strategy, Transaction, World, Zone, ZoneId, ZoneNetworking, path};
+use corral_model::{
+    Placement, Role, Strategy, Transaction, World, Write, Zone, ZoneId, ZoneNetworking, path,
+};
 use corral_planner::encryption;
 use corral_planner::settings::{self, NetworkSetting};
 use serde::Serialize;
 
+use super::disk_offering::with_default_disk_offerings;
 use crate::answer::Answer;
-use crate::change::Change;
+use crate::change::{Change, now_ms};
 use crate::command::{Command, PAGE, id, text};
 use crate::error::ApiError;
 use crate::request::Request;
 use crate::rows::Page;
+use crate::volumes::has_volumes;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listConfigurations", "Lists settings", list)
@@ -46,6 +50,7 @@ enum Update {
     Placement(Placement),
     Network(NetworkSetting),
     Encryption(bool),
+    Volumes(bool),
 }
 
 const SETTINGS: &[Setting] = &[
@@ -129,6 +134,14 @@ const SETTINGS: &[Setting] = &[
             Some(Update::Network(NetworkSetting::Uplink((!value.is_empty()).then(|| value.into()))))
         },
     },
+    Setting {
+        name: "storage.volumes",
+        kind: "Boolean",
+        description: "Whether data volumes, snapshots, Ceph pools and UEFI are available; cannot be turned off once it is on",
+        accepted_values: "true or false",
+        get: |_, world| has_volumes(world).to_string(),
+        set: |_, value| Some(Update::Volumes(value.to_lowercase().parse().ok()?)),
+    },
 ];
 
 const ACCEPTED_FACTORS: &str = "a number from 0.1 to 100";
@@ -181,7 +194,15 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let update = (setting.set)(zone.placement, value).ok_or_else(|| {
         ApiError::parameter(format_args!("{name} takes {}, not {value:?}", setting.accepted_values))
     })?;
-    let transaction = match update {
+    let volumes = if let Update::Volumes(is_on) = update { Some(is_on) } else { None };
+    let mut transaction = match update {
+        Update::Volumes(true) => settings::enable_volumes(request.world).map_err(ApiError::parameter)?,
+        Update::Volumes(false) if has_volumes(request.world) => {
+            return Err(ApiError::parameter(
+                "storage.volumes cannot be turned off, because VMs depend on their volumes",
+            ));
+        }
+        Update::Volumes(false) => Transaction::default().check(path::zone(id), known),
         Update::Placement(placement) => {
             zone.placement = placement;
             Transaction::default().set(path::zone(id), known, &zone)
@@ -198,10 +219,14 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             settings::change(request.world, change).map_err(ApiError::parameter)?
         }
     };
-    Ok(Change {
-        transaction,
-        answer: Answer::named("configuration", &SettingAnswer::new(setting, &zone, request.world)),
-    })
+    // Network settings can raise the format version too, which also turns the storage features on.
+    let raises_version = |write: &Write| matches!(write, Write::Set { path, .. } if path == path::CLOUD);
+    if transaction.writes.iter().any(raises_version) && request.world.disk_offerings.is_empty() {
+        transaction = with_default_disk_offerings(transaction, id, now_ms());
+    }
+    let mut answer = SettingAnswer::new(setting, &zone, request.world);
+    answer.value = volumes.map_or(answer.value, |is_on| is_on.to_string());
+    Ok(Change { transaction, answer: Answer::named("configuration", &answer) })
 }
 
 #[derive(Serialize)]

@@ -1,10 +1,10 @@
-//! Tags: key-value pairs that owners attach to VMs, templates and networking resources.
+//! Tags: key-value pairs that owners attach to VMs, templates, and networking and storage resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
     AccountId, NetworkSpec, Notes, PublicAddress, Record, Resource as _, Role, Rule, RuleAction, RuleId,
-    Transaction, Versioned, World, path,
+    Snapshot, SnapshotPolicy, Transaction, Versioned, VmSnapshot, VolumeSpec, World, path,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -18,6 +18,7 @@ use crate::networks::{NetworkView, is_held, security_groups};
 use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
+use crate::volumes::{VolumeRecord, VolumeView};
 
 /// The maximum number of tags on one resource.
 const TAGS_MAX: usize = 50;
@@ -48,11 +49,12 @@ fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
     let templates = templates.map(|(id, template)| {
         TagAnswer::all(world, template.account, "Template", &id.to_string(), &template.notes)
     });
-    let networking =
-        networking_notes(world).filter(|(owner, ..)| owner.is_none_or(|owner| owners.include(owner)));
-    let networking =
-        networking.map(|(owner, kind, id, notes)| TagAnswer::all(world, owner, kind, &id.to_string(), notes));
-    let mut rows = to_rows(vms.chain(templates).chain(networking).flatten());
+    let others = networking_notes(world)
+        .chain(storage_notes(world))
+        .filter(|(owner, ..)| owner.is_none_or(|owner| owners.include(owner)));
+    let others =
+        others.map(|(owner, kind, id, notes)| TagAnswer::all(world, owner, kind, &id.to_string(), notes));
+    let mut rows = to_rows(vms.chain(templates).chain(others).flatten());
     keep(&mut rows, request.parameters, &["key", "value", "resourceid", "resourcetype", "customer"])?;
     search(&mut rows, request.parameters, &["key", "value"])?;
     Ok(Page::from_parameters(request.parameters)?.of("tag", rows))
@@ -72,6 +74,31 @@ fn networking_notes(world: &World) -> impl Iterator<Item = (Option<AccountId>, &
     let groups = security_groups(world)
         .map(|(id, group)| (Some(group.account), "SecurityGroup", id.into(), &group.notes));
     own.chain(rules).chain(addresses).chain(groups)
+}
+
+/// Like [`networking_notes`], for volumes, snapshots and snapshot policies.
+fn storage_notes(world: &World) -> impl Iterator<Item = (Option<AccountId>, &'static str, Uuid, &Notes)> {
+    let volumes =
+        VolumeView::all(world).map(|it| (Some(it.volume.account), "Volume", it.volume.api_id, it.notes()));
+    let snapshots =
+        world.snapshots.specs().map(|(id, it)| (Some(it.account), "Snapshot", id.into(), &it.notes));
+    let vm_snapshots =
+        world.vm_snapshots.specs().map(|(id, it)| (Some(it.account), "VMSnapshot", id.into(), &it.notes));
+    let policies = world.snapshot_policies.specs().filter_map(|(id, it)| {
+        Some((Some(world.volume(it.volume)?.account), "SnapshotPolicy", id.into(), &it.notes))
+    });
+    volumes.chain(snapshots).chain(vm_snapshots).chain(policies)
+}
+
+/// Returns notes with the tags in the `tags` parameter of a command that creates a resource.
+pub(super) fn initial_notes(parameters: &Parameters) -> Result<Notes, ApiError> {
+    let tags = parameters.pairs("tags")?;
+    if tags.len() > TAGS_MAX || tags.values().any(String::is_empty) {
+        return Err(ApiError::parameter(format_args!(
+            "a resource can have at most {TAGS_MAX} tags, and each needs a key and a value"
+        )));
+    }
+    Ok(Notes { tags, ..Notes::default() })
 }
 
 const fn rule_type(rule: &Rule) -> &'static str {
@@ -195,10 +222,52 @@ impl TagEdit<'_> {
                     |rule| &mut rule.notes,
                 )
             }
+            "volume" | "snapshot" | "vmsnapshot" | "snapshotpolicy" => self.storage_resource(kind, id),
             other => Err(ApiError::parameter(format_args!(
-                "resourcetype={other}: only UserVm, Template, Network, PublicIpAddress, FirewallRule, PortForwardingRule, \
+                "resourcetype={other}: only UserVm, Template, Volume, Snapshot, VMSnapshot, SnapshotPolicy, \
+                 Network, PublicIpAddress, FirewallRule, PortForwardingRule, \
                  LoadBalancer and SecurityGroup resources can have tags"
             ))),
+        }
+    }
+
+    fn storage_resource(&mut self, kind: &str, id: Uuid) -> Result<(), ApiError> {
+        self.request.require_volumes("tags on volumes and snapshots")?;
+        let (world, (zone, _)) = (self.request.world, self.request.zone()?);
+        let no_such = || ApiError::no_such("resourceids", id);
+        let snapshot = world.snapshots.spec(id.into()).filter(|snapshot| snapshot.vm_snapshot.is_none());
+        match (kind, snapshot) {
+            ("volume", _) => {
+                let VolumeView { volume, record } = VolumeView::by_api_id(world, id).ok_or_else(no_such)?;
+                let owner = Some(volume.account);
+                match record {
+                    VolumeRecord::Root(vm) => {
+                        self.record(path::vm(zone, volume.id.vm_if_root()), owner, vm, |vm| {
+                            vm.notes.root_volume.get_or_insert_default()
+                        })
+                    }
+                    VolumeRecord::Data(spec, _) => {
+                        self.record(VolumeSpec::path(zone, volume.id), owner, spec, |spec| &mut spec.notes)
+                    }
+                }
+            }
+            ("snapshotpolicy", _) => {
+                let policy = world.snapshot_policies.spec(id.into()).ok_or_else(no_such)?;
+                let owner = world.volume(policy.volume).ok_or_else(no_such)?.account;
+                self.record(SnapshotPolicy::path(zone, id.into()), Some(owner), policy, |policy| {
+                    &mut policy.notes
+                })
+            }
+            ("snapshot", Some(spec)) => {
+                self.record(Snapshot::path(zone, id.into()), Some(spec.account), spec, |spec| &mut spec.notes)
+            }
+            // Ansible tags VM snapshots with the type `Snapshot`.
+            _ => {
+                let spec = world.vm_snapshots.spec(id.into()).ok_or_else(no_such)?;
+                self.record(VmSnapshot::path(zone, id.into()), Some(spec.account), spec, |spec| {
+                    &mut spec.notes
+                })
+            }
         }
     }
 

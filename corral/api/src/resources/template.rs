@@ -1,30 +1,30 @@
 //! Templates: the disk images that VMs are created from.
 
 use corral_model::{
-    AccountId, ImageFormat, Notes, Role, Template, TemplateId, TemplateState, Tombstone, Transaction,
-    Versioned, World, ZoneId, path,
+    AccountId, ImageFormat, Notes, Resource as _, Role, Snapshot, SnapshotCommand, Template, TemplateId,
+    TemplateState, Tombstone, Transaction, Versioned, VolumeCommand, VolumeId, World, ZoneId, path,
 };
+use corral_planner::controller::copies::check_snapshot_ready;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::catalog::{OS_NAME, OS_TYPE};
 use super::recorded;
 use super::role::role_number;
 use super::tag::TagAnswer;
-use super::tombstone;
+use super::{tombstone, volume};
 use crate::answer::Answer;
 use crate::change::{Change, now_ms};
 use crate::checksum;
 use crate::command::{Command, OWNER, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
 use crate::error::ApiError;
 use crate::fields::{Owner, Settings};
+use crate::image_source::{image_format, image_url};
+use crate::operation::Operation;
 use crate::request::Request;
 use crate::rows::{Row, filtered, keep};
 use crate::time::time;
-
-/// The maximum length of an image URL, in characters.
-const URL_MAX: usize = 2048;
 
 /// The `zoneid` value that means all zones.
 const ALL_ZONES: &str = "-1";
@@ -63,10 +63,37 @@ pub(super) const COMMANDS: &[Command] = &[
             id("ostypeid"),
             id("zoneid"),
             list("zoneids"),
+            map("details"),
         ])
         .shares(&[OWNER, RECORDED, RECORDED_ON_REGISTER, EXTRACTABLE]),
+    Command::change(
+        "createTemplate",
+        "Creates a template from a snapshot, or from a volume that is not in use",
+        create,
+    )
+    .takes(&[
+        text("name").required(),
+        id("snapshotid"),
+        id("volumeid"),
+        text("displaytext"),
+        flag("ispublic"),
+        flag("isfeatured"),
+        id("ostypeid"),
+        id("zoneid"),
+        map("details"),
+    ])
+    .shares(&[OWNER, RECORDED_ON_CREATE])
+    .asynchronous(),
     Command::change("updateTemplate", "Updates the name and settings of a template", update)
-        .takes(&[id("id").required(), text("name"), text("displaytext"), text("format"), id("ostypeid")])
+        .takes(&[
+            id("id").required(),
+            text("name"),
+            text("displaytext"),
+            text("format"),
+            id("ostypeid"),
+            map("details"),
+            flag("cleanupdetails"),
+        ])
         .shares(&[RECORDED, SORT_KEY]),
     Command::change("updateTemplatePermissions", "Changes who may use a template", update_permissions)
         .takes(&[id("id").required(), flag("ispublic"), flag("isfeatured")])
@@ -81,6 +108,8 @@ pub(super) const COMMANDS: &[Command] = &[
 const RECORDED: &[Parameter] =
     &[flag("forcks"), flag("requireshvm"), flag("sshkeyenabled"), text("templatetag")];
 const RECORDED_ON_REGISTER: &[Parameter] = &[number("bits"), flag("directdownload")];
+const RECORDED_ON_CREATE: &[Parameter] =
+    &[number("bits"), flag("requireshvm"), flag("sshkeyenabled"), text("templatetag")];
 const EXTRACTABLE: &[Parameter] = &[flag("isextractable")];
 const SORT_KEY: &[Parameter] = &[number("sortkey")];
 
@@ -145,14 +174,7 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     check_os_type(request)?;
     let is_in_all_zones = check_zones(request)?;
     let name = parameters.required("name")?;
-    let url = parameters.long_text("url", URL_MAX)?.unwrap_or_default();
-    if !["http://", "https://", "file:///"].iter().any(|scheme| url.starts_with(scheme)) {
-        let text = format_args!("url={url} must begin with http://, https:// or file:///");
-        return Err(ApiError::parameter(text));
-    }
-    if url.starts_with("file:") && !is_admin {
-        return Err(ApiError::denied("only root administrators can register templates from files on a host"));
-    }
+    let url = image_url(request, "register templates")?;
     let format = image_format(parameters.required("format")?)?;
     let hypervisor = parameters.required("hypervisor")?;
     if !hypervisor.eq_ignore_ascii_case("kvm") {
@@ -162,6 +184,7 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     for settings in [RECORDED, RECORDED_ON_REGISTER, EXTRACTABLE] {
         recorded::store(&mut notes, settings, parameters)?;
     }
+    store_details(request, &mut notes)?;
     if is_in_all_zones {
         notes.settings.insert("crossZones".into(), true.into());
     }
@@ -187,12 +210,93 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     Ok(Change { transaction, answer: Answer::list("template", 1, &[row]) })
 }
 
-fn image_format(name: &str) -> Result<ImageFormat, ApiError> {
-    match name.to_uppercase().as_str() {
-        "QCOW2" => Ok(ImageFormat::Qcow2),
-        "RAW" => Ok(ImageFormat::Raw),
-        other => Err(ApiError::parameter(format_args!("format={other} is neither QCOW2 nor RAW"))),
+/// Creates a template, and a job that copies a volume or snapshot into it.
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    request.require_volumes("templates from volumes and snapshots")?;
+    check_os_type(request)?;
+    check_zones(request)?;
+    let id: TemplateId = Uuid::new_v4().into();
+    let (template, job, checks) = match (parameters.is_set("snapshotid"), parameters.is_set("volumeid")) {
+        (true, false) => {
+            let (source, snapshot) = request.snapshot("snapshotid")?;
+            check_snapshot_ready(world, source).map_err(ApiError::parameter)?;
+            let template = copy_of(request, snapshot.account, snapshot.volume, snapshot.template)?;
+            let job = request.new_job(source, &SnapshotCommand::MakeTemplate(id), template.created_ms);
+            (template, job, Transaction::default().check_exists(Snapshot::path(zone, source)))
+        }
+        (false, true) => {
+            let (view, command) = (request.volume("volumeid")?, VolumeCommand::MakeTemplate(id));
+            volume::check(world, &view, &command)?;
+            let template = copy_of(request, view.volume.account, view.volume.id, view.volume.template)?;
+            let job = request.new_job(view.volume.id, &command, template.created_ms);
+            (template, job, view.check_unchanged(zone, Transaction::default()))
+        }
+        _ => return Err(ApiError::parameter("a template needs either snapshotid or volumeid, but not both")),
+    };
+    let operation = Operation {
+        command: "createTemplate",
+        event: "TEMPLATE.CREATE",
+        resource: ("Template", id.into()),
+        owner: template.account,
+        description: format!("creating the template {}", template.name),
+    };
+    let (transaction, result) = (checks.create(path::template(id), &template), answer(world, id, &template));
+    Ok(operation.queue_job(request, Uuid::new_v4().into(), &job, transaction, result)?.with_id(id))
+}
+
+/// Returns the record of a template that will hold a copy of `volume`, which was created from `parent`.
+fn copy_of(
+    request: &Request<'_>,
+    owner: AccountId,
+    volume: VolumeId,
+    parent: Option<TemplateId>,
+) -> Result<Template, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let (name, mut notes) = (parameters.required("name")?, Notes::default());
+    let vm = world.vms.spec(volume.vm_if_root());
+    if vm.map_or_else(|| parent.is_some_and(|parent| needs_uefi(world, parent)), |vm| vm.uefi) {
+        notes.settings.insert("details".into(), json!({ "UEFI": "LEGACY" }));
     }
+    store_details(request, &mut notes)?;
+    recorded::store(&mut notes, RECORDED_ON_CREATE, parameters)?;
+    Ok(Template {
+        name: name.into(),
+        display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
+        account: request.owner_of_copy(owner)?,
+        // A used disk can contain secrets, so even an administrator's copy is private by default.
+        public: parameters.flag("ispublic", false),
+        featured: request.caller.role == Role::Admin && parameters.flag("isfeatured", false),
+        url: String::new(),
+        checksum: None,
+        anywhere: false,
+        host: None,
+        exports: None,
+        format: ImageFormat::Qcow2,
+        state: TemplateState::Copying,
+        created_ms: now_ms(),
+        notes,
+    })
+}
+
+/// Stores the `details` parameter. Its only supported key is `UEFI`, which makes VMs boot with UEFI by default.
+fn store_details(request: &Request<'_>, notes: &mut Notes) -> Result<(), ApiError> {
+    for (key, value) in request.parameters.pairs("details")? {
+        if !key.eq_ignore_ascii_case("UEFI") || !value.eq_ignore_ascii_case("LEGACY") {
+            return Err(ApiError::parameter(format_args!(
+                "Corral does not support details with {key}={value}; the only supported detail is UEFI=LEGACY, \
+                 which selects UEFI without Secure Boot"
+            )));
+        }
+        request.require_volumes("VMs with UEFI")?;
+        notes.settings.insert("details".into(), json!({ key: value }));
+    }
+    Ok(())
+}
+
+/// Returns whether a template has the detail `UEFI`.
+pub(super) fn needs_uefi(world: &World, id: TemplateId) -> bool {
+    world.templates.get(&id).is_some_and(|template| template.notes.settings.contains_key("details"))
 }
 
 /// Validates the zone IDs in the request. Fails if one is unknown, and otherwise returns whether the request
@@ -229,9 +333,12 @@ fn replace(
     known: &Versioned<Template>,
     template: &Template,
 ) -> Change {
-    let row = TemplateAnswer::new(request.world, id, template);
     let transaction = Transaction::default().set(path::template(id), known, template);
-    Change { transaction, answer: Answer::named("template", &row) }
+    Change { transaction, answer: answer(request.world, id, template) }
+}
+
+pub(super) fn answer(world: &World, id: TemplateId, template: &Template) -> Answer {
+    Answer::named("template", &TemplateAnswer::new(world, id, template))
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -241,6 +348,10 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     for settings in [RECORDED, SORT_KEY] {
         recorded::store(&mut template.notes, settings, parameters)?;
     }
+    if parameters.flag("cleanupdetails", false) {
+        template.notes.settings.remove("details");
+    }
+    store_details(request, &mut template.notes)?;
     if let Some(format) = parameters.text("format")? {
         template.format = image_format(format)?;
     }

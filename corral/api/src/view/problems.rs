@@ -1,6 +1,7 @@
 //! Detects current problems and describes each with advice on how to fix it.
 
 use corral_model::{HostEntry, HostId, Role, TargetState, TemplateState, VmId, VmState, World};
+use corral_planner::controller::{PoolState, pool_state};
 use zabra_admin_api::{Problem, Severity};
 
 use super::responses::{host_name, visible};
@@ -42,8 +43,21 @@ fn count_with_noun(count: usize, thing: &str) -> String {
 }
 
 fn storage(world: &World, found: &mut Vec<Problem>) {
-    for (id, entry) in world.pools.iter().filter(|(_, entry)| !entry.alive) {
+    for (id, entry) in &world.pools {
         let Some(pool) = &entry.pool else { continue };
+        if pool.ceph.is_some() {
+            if let PoolState::Down(reason) = pool_state(world, *id) {
+                found.push(problem(
+                    Severity::Error,
+                    format!("The Ceph pool {} is unusable: {}.", pool.name, reason.trim_end_matches('.')),
+                    "Check the cluster with `ceph status`. Only VMs with volumes in this pool are affected.",
+                ));
+            }
+            continue;
+        }
+        if entry.alive {
+            continue;
+        }
         let is_here = |vm: &corral_model::VmEntry| {
             vm.status
                 .as_ref()

@@ -7,6 +7,7 @@ use corral_model::{
     AccountId, DesiredState, GuestState, HostEntry, HostId, Hypervisor, Job as JobRecord, JobId, PoolEntry,
     Resources, TargetState, Versioned, Vm, VmAllocation, VmCommand, VmId, VmState, World,
 };
+use corral_planner::controller::{PoolState, pool_state};
 
 use super::journal::Journal;
 use super::problems::problems;
@@ -180,7 +181,7 @@ fn host(world: &World, id: HostId, entry: &HostEntry) -> Option<Host> {
 }
 
 fn storage_host(entry: &PoolEntry) -> Option<StorageHost> {
-    let pool = entry.pool.as_ref()?;
+    let pool = entry.pool.as_ref().filter(|pool| pool.ceph.is_none())?;
     let plan = entry.plan.as_ref();
     Some(StorageHost {
         name: pool.name.clone(),
@@ -218,8 +219,8 @@ fn machine(world: &World, caller: Caller, id: VmId, vm: &Vm) -> Machine {
 fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) -> Option<String> {
     let remark = place.remark.as_deref().map(|remark| remark.trim_end_matches('.'));
     let host = place.host.and_then(|host| world.hosts.get(&host));
-    let pool = place.pool.and_then(|pool| world.pools.get(&pool));
-    let silent_pool = pool.filter(|pool| !pool.alive).and_then(|pool| pool.pool.as_ref());
+    let is_down = |pool: &_| matches!(pool_state(world, *pool), PoolState::Down(_));
+    let silent_pool = place.pool.filter(is_down).and_then(|pool| world.pools.spec(pool));
     let is_host_silent = host.is_some_and(|host| !host.alive);
     let failed =
         world.guest_report(id).filter(|told| told.epoch == place.epoch).and_then(|told| match &told.state {
@@ -237,7 +238,7 @@ fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) 
                 "The VM's storage pool{name} is not responding. The VM resumes when the pool is back."
             ));
         }
-        if is_host_silent && place.pool.is_none() {
+        if is_host_silent && place.is_tied_to_host() {
             return Some(
                 "The VM's host, which holds the VM's disk, is not responding. The VM resumes when the host is back."
                     .to_owned(),

@@ -16,6 +16,8 @@ mod network_commands;
 mod networks;
 mod parameters;
 mod released;
+mod storage;
+mod storage_clients;
 mod templates;
 mod tutorials;
 mod upgrade;

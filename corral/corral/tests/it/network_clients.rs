@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::clients::{installed, play, root, run_client};
 use crate::cloud::Cloud;
 
-fn assert_passes(script: &str) {
+pub(crate) fn assert_passes(script: &str) {
     let data = tempfile::tempdir().unwrap();
     let mut python = Command::new(installed("python"));
     let output = run_client(python.arg(root().join(script)), &Cloud::start(data.path()));

@@ -12,11 +12,11 @@ const CLOSED_EGRESS: &str = "00000000-0000-4000-8000-000000000101";
 const OPEN_EGRESS: &str = "00000000-0000-4000-8000-000000000102";
 
 /// Splits `a=1 b=2` into parameters.
-fn split(words: &str) -> Vec<(&str, &str)> {
+pub(crate) fn split(words: &str) -> Vec<(&str, &str)> {
     words.split(' ').filter(|word| !word.is_empty()).map(|word| word.split_once('=').unwrap()).collect()
 }
 
-fn id(resource: &Value) -> String {
+pub(crate) fn id(resource: &Value) -> String {
     text(&resource["id"]).to_owned()
 }
 
@@ -29,7 +29,7 @@ impl User {
 
     /// Runs `COMMAND NAME=VALUE...`, and asserts that it is refused with `code` and a message that contains `reason`.
     #[track_caller]
-    fn refused(&self, line: &str, code: u64, reason: &str) {
+    pub(crate) fn refused(&self, line: &str, code: u64, reason: &str) {
         let (command, parameters) = line.split_once(' ').unwrap();
         let result = self.call(command, &split(parameters));
         assert!(
@@ -38,11 +38,11 @@ impl User {
         );
     }
 
-    fn count(&self, line: &str) -> u64 {
+    pub(crate) fn count(&self, line: &str) -> u64 {
         self.send(line)["count"].as_u64().unwrap_or(0)
     }
 
-    fn zone(&self) -> String {
+    pub(crate) fn zone(&self) -> String {
         id(&self.send("listZones")["zone"][0])
     }
 

@@ -17,6 +17,7 @@ const NOT_FILTERS: &[&str] = &[
     "accumulate",
     "allocatedonly",
     "details",
+    "fetchlatest",
     "isrecursive",
     "lbvmips",
     "listall",
@@ -33,7 +34,8 @@ const NOT_FILTERS: &[&str] = &[
 
 /// Parameters of non-list commands that Corral can safely ignore, whatever their value.
 const WITHOUT_EFFECT: &[&str] = &[
-    // Scaling leaves the disk as it is, and never happens while the VM runs.
+    // Scaling leaves the disk as it is, and never happens while the VM runs. A resize that would have to move
+    // or shrink a volume is refused.
     "automigrate",
     "dynamicscalingenabled",
     "shrinkok",
@@ -155,6 +157,12 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
     // Create an account without VMs, for which `listZones` with `available=false` returns no zone.
     let newcomer = admin.create_account("newcomer");
     let balancer = create_networking(&admin, vm);
+    let root = crate::networks::id(&admin.send("listVolumes")["volume"][0]);
+    admin.send(&format!("createSnapshot volumeid={root}"));
+    admin.send(&format!("createVMSnapshot virtualmachineid={vm}"));
+    admin.send(&format!(
+        "createSnapshotPolicy volumeid={root} intervaltype=monthly schedule=0:0:1 maxsnaps=1 timezone=UTC"
+    ));
     let rows =
         |answer: &Value| answer.as_object().unwrap().values().find_map(Value::as_array).map_or(0, Vec::len);
     let has_rows = |answer: &Value| rows(answer) > 0;
@@ -166,6 +174,7 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
             "listTemplates" => (&admin, vec![("templatefilter", "all")]),
             "listNics" => (&admin, vec![("virtualmachineid", vm)]),
             "listLoadBalancerRuleInstances" => (&admin, vec![("id", &*balancer)]),
+            "listStorageProviders" => (&admin, vec![("type", "primary")]),
             "listZones" => (&newcomer, vec![]),
             _ => (&admin, vec![]),
         };
@@ -242,7 +251,7 @@ fn list_commands_return_only_the_rows_that_match_their_filters() {
             &[("memory", "2048"), ("zoneid", zone), ("issystem", "false"), ("state", "all")],
             2,
         ),
-        ("listServiceOfferings", &[("virtualmachineid", id), ("storagetype", "local")], 3),
+        ("listServiceOfferings", &[("virtualmachineid", id), ("storagetype", "shared")], 3),
         (
             "listNetworks",
             &[("canusefordeploy", "true"), ("acltype", "domain"), ("networkfilter", "all"), ("type", "All")],

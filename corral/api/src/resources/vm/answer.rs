@@ -150,7 +150,7 @@ impl VmAnswer {
             affinitygroup: groups.collect(),
             tags: TagAnswer::all(world, vm.account, "UserVm", &id.to_string(), &vm.notes),
             details: remark.map(|why| Details { why: Some(why), waits: None }),
-            boottype: "Bios",
+            boottype: if vm.uefi { "Uefi" } else { "Bios" },
             bootmode: "legacy",
             deleteprotection: false,
             owner: Owner::new(world, vm.account),

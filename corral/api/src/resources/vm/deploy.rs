@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 
 use corral_model::{
-    AccountId, GroupId, HostId, JobId, Notes, Offering, OfferingId, Role, Seed, Size, SshKey, TemplateId,
-    TemplateState, Vm, VmCommand, VmId, World, ZoneId, path,
+    AccountId, GroupId, HostId, JobId, Notes, Offering, OfferingId, Role, Seed, Size, SshKey, StorageNeeds,
+    TemplateId, TemplateState, Vm, VmCommand, VmId, World, ZoneId, path,
 };
 use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 
+use super::volumes::add_data_volume;
 use crate::answer::Answer;
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
 use crate::parameters::Parameters;
 use crate::request::Request;
-use crate::resources::{nic, security_group};
+use crate::resources::{nic, security_group, template};
 use crate::user_data;
 
 /// The validated template, offering and size for a new VM. Host placement happens later.
@@ -26,6 +27,7 @@ struct DeployOptions {
     size: Size,
     restart: bool,
     labels: BTreeSet<String>,
+    storage: StorageNeeds,
 }
 
 pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -44,8 +46,8 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     let (nics, mut checks) = nic::for_deployment(request, account, id)?;
     let security_groups = security_group::for_vm(request, account, &mut checks)?;
     let vm = Vm {
-        storage: corral_model::StorageNeeds::default(),
-        uefi: false,
+        storage: chosen.storage,
+        uefi: boots_with_uefi(request, chosen.template)?,
         display_name: parameters.text("displayname")?.unwrap_or(&name).to_owned(),
         name,
         account,
@@ -70,7 +72,20 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     let command = VmCommand::Deploy { start: parameters.flag("startvm", true), host: chosen_host(request)? };
     let created = checks.create(guard, &id).create(path::vm(zone, id), &vm);
     let (job_id, transaction) = request.add_job(created, id, &command, created_ms)?;
+    let transaction = add_data_volume(request, job_id, (id, &vm), transaction)?;
     Ok(Change { transaction, answer: Answer::new(&DeployAnswer { id, jobid: job_id }) })
+}
+
+/// Reads `boottype`. The default depends on the template.
+fn boots_with_uefi(request: &Request<'_>, template: TemplateId) -> Result<bool, ApiError> {
+    match request.parameters.text("boottype")? {
+        None => Ok(template::needs_uefi(request.world, template)),
+        Some(kind) if kind.eq_ignore_ascii_case("BIOS") => Ok(false),
+        Some(kind) if kind.eq_ignore_ascii_case("UEFI") => {
+            request.require_volumes("VMs with UEFI").map(|()| true)
+        }
+        Some(kind) => Err(ApiError::parameter(format_args!("boottype={kind} must be BIOS or UEFI"))),
+    }
 }
 
 /// Returns the host given by `hostid`, which only root administrators may pass.
@@ -100,7 +115,7 @@ fn choose(request: &Request<'_>) -> Result<DeployOptions, ApiError> {
     let disk_mib = disk_mib(request, template, root_disk_gib(parameters)?, offered.size.disk_mib)?;
     let size = Size { disk_mib, ..offered.size };
     let (restart, labels) = (offered.restart, host_tags(world, offered, template));
-    Ok(DeployOptions { zone, template, offering, size, restart, labels })
+    Ok(DeployOptions { zone, template, offering, size, restart, labels, storage: offered.storage.clone() })
 }
 
 /// Returns the host tags that a VM requires: the tags of its offering, plus its template's `templatetag`.
@@ -111,7 +126,7 @@ pub(super) fn host_tags(world: &World, offering: &Offering, template: TemplateId
 /// Returns the host tags required by a template's `templatetag` setting.
 pub(super) fn template_tags(world: &World, template: TemplateId) -> BTreeSet<String> {
     let tag = world.templates.get(&template).and_then(|template| template.notes.settings.get("templatetag"));
-    crate::resources::host::labels(tag.and_then(Value::as_str))
+    crate::fields::labels(tag.and_then(Value::as_str))
 }
 
 /// Returns the requested root disk size in GiB, from the `rootdisksize` key of the `details` map or else the

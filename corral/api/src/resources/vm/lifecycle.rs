@@ -1,11 +1,12 @@
 //! The life cycle of VMs.
 
-use corral_model::{AccessState, JobId, Restore, Transaction, VmCommand, VmId, World, path};
+use corral_model::{AccessState, JobId, Restore, Transaction, VmCommand, VmId, VolumeId, World, path};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::VmAnswer;
 use super::deploy;
+use super::volumes::destroy_data_volumes;
 use crate::answer::Answer;
 use crate::api::Api;
 use crate::caller::Caller;
@@ -14,6 +15,8 @@ use crate::command::{Command, HandlerFuture, OWNER, flag, id, list, long, map, t
 use crate::error::ApiError;
 use crate::parameters::Parameters;
 use crate::request::Request;
+use crate::resources::template::needs_uefi;
+use crate::volumes::VolumeView;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("deployVirtualMachine", "Creates a VM and starts it", deploy::deploy)
@@ -31,6 +34,9 @@ pub(crate) const COMMANDS: &[Command] = &[
             list("affinitygroupnames"),
             flag("startvm"),
             long("rootdisksize"),
+            id("diskofferingid"),
+            long("size"),
+            text("boottype"),
             map("details"),
             flag("copyimagetags"),
             id("hostid"),
@@ -69,7 +75,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Destroys a VM; if the expunge parameter is true, the VM cannot be recovered",
         destroy,
     )
-    .takes(&[id("id").required(), flag("expunge")])
+    .takes(&[id("id").required(), flag("expunge"), list("volumeids")])
     .asynchronous(),
     Command::wait(
         "recoverVirtualMachine",
@@ -131,14 +137,26 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
             vm.name
         )));
     }
+    if template != vm.template && !vm.uefi && needs_uefi(request.world, template) {
+        return Err(ApiError::parameter(format_args!(
+            "the template needs UEFI, but the VM {} boots with a BIOS; deploy a new VM instead",
+            vm.name
+        )));
+    }
+    check_root_unprotected(request.world, id)?;
     let place = request.world.vms.status(id);
     let epoch = place.map(|place| place.epoch).unwrap_or_default();
     job(request, VmCommand::Restore(Restore { template, disk_mib, epoch, start: false }))
 }
 
-/// Returns an error if the requested VM has `deleteprotection` enabled.
+fn check_root_unprotected(world: &World, vm: VmId) -> Result<(), ApiError> {
+    VolumeView::find(world, VolumeId::root_of(vm)).map_or(Ok(()), |root| root.check_unprotected())
+}
+
+/// Returns an error if the requested VM or its root volume has `deleteprotection` enabled.
 fn check_unprotected(request: &Request<'_>) -> Result<(), ApiError> {
-    let (_, vm) = request.vm("id")?;
+    let (id, vm) = request.vm("id")?;
+    check_root_unprotected(request.world, id)?;
     if vm.notes.settings.get("deleteprotection") == Some(&Value::Bool(true)) {
         return Err(ApiError::parameter(format_args!(
             "{} is protected from deletion; call updateVirtualMachine with deleteprotection=false first",
@@ -150,7 +168,12 @@ fn check_unprotected(request: &Request<'_>) -> Result<(), ApiError> {
 
 fn destroy(request: &Request<'_>) -> Result<Change, ApiError> {
     check_unprotected(request)?;
-    job(request, VmCommand::Destroy { expunge: request.parameters.flag("expunge", false) })
+    let ((vm, known), (zone, _)) = (request.vm("id")?, request.zone()?);
+    let (expunge, created_ms) = (request.parameters.flag("expunge", false), now_ms());
+    let exists = Transaction::default().check(path::vm(zone, vm), known);
+    let (id, transaction) = request.add_job(exists, vm, &VmCommand::Destroy { expunge }, created_ms)?;
+    let transaction = destroy_data_volumes(request, (id, created_ms), vm, expunge, transaction)?;
+    Ok(Change { transaction, answer: Answer::named("jobid", &id) })
 }
 
 fn expunge(request: &Request<'_>) -> Result<Change, ApiError> {

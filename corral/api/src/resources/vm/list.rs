@@ -55,17 +55,17 @@ pub(crate) const COMMANDS: &[Command] =
     &[Command::read("listVirtualMachines", "Lists VMs", list_vms).takes(FILTERS).shares(&[OWNERS, PAGE])];
 
 /// The `hostid` and `storageid` filters, which select VMs by host and by storage pool.
-pub(crate) struct Location {
+struct Location {
     host: Option<HostId>,
     pool: Option<PoolId>,
 }
 
 impl Location {
-    pub(crate) fn new(parameters: &Parameters) -> Result<Self, ApiError> {
+    fn new(parameters: &Parameters) -> Result<Self, ApiError> {
         Ok(Self { host: parameters.id("hostid")?, pool: parameters.id("storageid")? })
     }
 
-    pub(crate) fn fits(&self, world: &World, id: VmId) -> bool {
+    fn fits(&self, world: &World, id: VmId) -> bool {
         let place = || world.vms.status(id);
         self.host.is_none_or(|host| place().is_some_and(|place| place.host == Some(host)))
             && self.pool.is_none_or(|pool| place().is_some_and(|place| place.pool == Some(pool)))

@@ -1,14 +1,15 @@
 //! Live migration.
 
-use corral_model::{Role, VmCommand, VmState};
+use corral_model::{HostId, JobId, Role, Transaction, VmCommand, VmState, path};
 use corral_planner::controller::destinations;
 use serde::Serialize;
+use uuid::Uuid;
 
 use super::deploy::chosen_host;
 use super::lifecycle::job;
 use crate::answer::Answer;
-use crate::change::Change;
-use crate::command::{Command, PAGE, flag, id};
+use crate::change::{Change, now_ms};
+use crate::command::{Command, PAGE, flag, id, map};
 use crate::error::ApiError;
 use crate::request::Request;
 use crate::resources::host::HostAnswer;
@@ -19,6 +20,14 @@ pub(crate) const COMMANDS: &[Command] = &[
         .takes(&[id("virtualmachineid").required(), id("hostid"), flag("autoselect")])
         .asynchronous()
         .only_for(Role::Admin),
+    Command::change(
+        "migrateVirtualMachineWithVolume",
+        "Live-migrates a VM together with its local volumes, and optionally moves volumes to other pools",
+        migrate_with_volumes,
+    )
+    .takes(&[id("virtualmachineid").required(), id("hostid"), flag("autoselect"), map("migrateto")])
+    .asynchronous()
+    .only_for(Role::Admin),
     Command::read(
         "findHostsForMigration",
         "Lists the hosts other than a VM's current one, and whether the VM can migrate to each",
@@ -29,14 +38,46 @@ pub(crate) const COMMANDS: &[Command] = &[
     .only_for(Role::Admin),
 ];
 
-fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
+fn destination(request: &Request<'_>) -> Result<Option<HostId>, ApiError> {
     let host = chosen_host(request)?;
     if host.is_none() && !request.parameters.flag("autoselect", true) {
         return Err(ApiError::parameter(
             "the migration has no destination host; pass a hostid, or omit autoselect=false to let Corral choose one",
         ));
     }
-    job(request, VmCommand::Migrate { host })
+    Ok(host)
+}
+
+fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
+    job(request, VmCommand::Migrate { host: destination(request)? })
+}
+
+fn migrate_with_volumes(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_volumes("migrations with volumes")?;
+    let ((vm, known), (zone, _)) = (request.vm("virtualmachineid")?, request.zone()?);
+    let mut job =
+        request.new_job(vm, &VmCommand::MigrateWithVolumes { host: destination(request)? }, now_ms());
+    for row in request.parameters.rows("migrateto")? {
+        let id = |field: &str| {
+            let text = row
+                .get(field)
+                .ok_or_else(|| ApiError::parameter("each row of migrateto needs volume and pool"))?;
+            text.parse().map_err(|_| ApiError::no_such("migrateto", text))
+        };
+        let view = request.volume_by_id("migrateto", id("volume")?)?;
+        let location = request.location("migrateto", id("pool")?)?;
+        if view.vm() != Some(vm) || job.placements.insert(view.volume.id, location).is_some() {
+            return Err(ApiError::parameter(format_args!(
+                "the volume {} is not attached to {}, or appears twice in migrateto",
+                view.name(),
+                known.name
+            )));
+        }
+    }
+    let id: JobId = Uuid::new_v4().into();
+    let transaction =
+        Transaction::default().check(path::vm(zone, vm), known).create(job.znode(zone, id), &job);
+    Ok(Change { transaction, answer: Answer::named("jobid", &id) })
 }
 
 fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -59,7 +100,7 @@ pub(crate) fn other_hosts(request: &Request<'_>) -> Result<Vec<Row>, ApiError> {
             host: HostAnswer::new(world, *host)?,
             suitableformigration: is_suitable,
             hasenoughcapacity: is_suitable,
-            requires_storage_motion: place.pool.is_none(),
+            requires_storage_motion: place.is_tied_to_host(),
         })
     });
     Ok(to_rows(rows))

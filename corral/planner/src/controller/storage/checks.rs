@@ -175,11 +175,10 @@ pub(in crate::controller) fn check_location(
 
 /// Checks that `location` is the kind of storage that an offering asks for, and has its tags. The tags of local
 /// storage are the host's labels.
-pub(in crate::controller) fn check_needs(
-    world: &World,
-    location: VolumeLocation,
-    needs: &StorageNeeds,
-) -> Check {
+///
+/// # Errors
+/// The offering does not allow the location.
+pub fn check_needs(world: &World, location: VolumeLocation, needs: &StorageNeeds) -> Check {
     let name = health::describe(world, location);
     let tags = match location {
         VolumeLocation::Pool(_) if needs.is_local => {

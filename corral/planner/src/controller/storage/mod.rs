@@ -14,7 +14,7 @@ use corral_model::{
     VolumeSpec, path,
 };
 
-pub use self::checks::check_volume_command;
+pub use self::checks::{check_needs, check_volume_command};
 pub use self::explain::{progress, volume_obstacle};
 use self::operation::Operation;
 use super::queue::{self, Queue, VolumeJob};

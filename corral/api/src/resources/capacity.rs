@@ -1,0 +1,118 @@
+//! The capacity of the zone's hosts and storage.
+
+use corral_model::{Role, VolumeLocation, World, ZoneId};
+use corral_planner::{StorageUsage, storage_capacity_mib};
+use serde::Serialize;
+
+use crate::answer::Answer;
+use crate::command::{Command, PAGE, flag, id, number, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::rows::{Page, keep, search, to_rows};
+
+pub(super) const COMMANDS: &[Command] =
+    &[Command::read("listCapacity", "Lists the total and allocated memory, CPU and storage", list)
+        .takes(&[
+            number("type"),
+            id("zoneid"),
+            text("sortby"),
+            // The figures are always current.
+            flag("fetchlatest"),
+            id("clusterid").never(),
+            id("podid").never(),
+            text("tag").never(),
+        ])
+        .shares(&[PAGE])
+        .only_for(Role::Admin)];
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters, (zoneid, zone)) = (request.world, request.parameters, request.zone()?);
+    let mut capacities = of_hosts(world);
+    capacities.extend(of_storage(world));
+    if parameters.is_set("sortby") {
+        if !parameters.allows("sortby", "usage") {
+            return Err(ApiError::parameter("sortby must be usage"));
+        }
+        capacities.sort_by(|a, b| b.percent().total_cmp(&a.percent()));
+    }
+    let mut rows = to_rows(capacities.into_iter().map(|capacity| CapacityAnswer {
+        capacityallocated: capacity.capacityused,
+        capacity,
+        zoneid,
+        zonename: &zone.name,
+    }));
+    keep(&mut rows, parameters, &["type", "zoneid"])?;
+    search(&mut rows, parameters, &["name"])?;
+    Ok(Page::from_parameters(parameters)?.of("capacity", rows))
+}
+
+#[derive(Serialize)]
+struct CapacityAnswer<'a> {
+    #[serde(flatten)]
+    capacity: Capacity,
+    capacityallocated: u64,
+    zoneid: ZoneId,
+    zonename: &'a str,
+}
+
+/// Returns the capacity of the shared pools and of the hosts' local storage. Pools without a known capacity
+/// are left out.
+fn of_storage(world: &World) -> Vec<Capacity> {
+    let usage = StorageUsage::of(world);
+    let sum = |kind, name, locations: Vec<VolumeLocation>| {
+        let known = locations
+            .into_iter()
+            .filter_map(|it| Some((storage_capacity_mib(world, it)?, usage.allocated_mib(it))));
+        let (total, used) = known.reduce(|a, b| (a.0.saturating_add(b.0), a.1.saturating_add(b.1)))?;
+        Some(Capacity::new(kind, name, total.saturating_mul(1 << 20), 100, used.saturating_mul(1 << 20)))
+    };
+    let pools = sum(3, "STORAGE_ALLOCATED", world.pools.keys().copied().map(VolumeLocation::Pool).collect());
+    let local = sum(9, "LOCAL_STORAGE", world.hosts.keys().copied().map(VolumeLocation::Host).collect());
+    pools.into_iter().chain(local).collect()
+}
+
+#[derive(Serialize)]
+pub(super) struct Capacity {
+    #[serde(rename = "type")]
+    kind: u8,
+    name: &'static str,
+    capacitytotal: u64,
+    capacityused: u64,
+    percentused: String,
+}
+
+impl Capacity {
+    /// Creates a capacity entry whose total is the `physical` amount scaled by the overprovisioning factor
+    /// `percent`.
+    fn new(kind: u8, name: &'static str, physical: u64, percent: u32, used: u64) -> Self {
+        let total = u64::try_from(u128::from(physical) * u128::from(percent) / 100).unwrap_or(u64::MAX);
+        let mut capacity =
+            Self { kind, name, capacitytotal: total, capacityused: used, percentused: String::new() };
+        capacity.percentused = format!("{:.2}", capacity.percent());
+        capacity
+    }
+
+    fn percent(&self) -> f64 {
+        self.capacityused as f64 * 100.0 / self.capacitytotal.max(1) as f64
+    }
+}
+
+/// Returns the zone's total allocatable memory and CPU capacity, and how much of each is allocated.
+pub(super) fn of_hosts(world: &World) -> Vec<Capacity> {
+    let placement = world.zone().map(|(_, zone)| zone.placement).unwrap_or_default();
+    let facts = || world.hosts.values().filter_map(|entry| entry.facts.as_deref());
+    let granted = || world.hosts.values().filter_map(|entry| Some(entry.plan.as_ref()?.granted()));
+
+    let memory = facts().map(|facts| facts.memory_mib << 20).sum();
+    let mhz = facts().map(|facts| u64::from(facts.cpus) * u64::from(facts.mhz)).sum();
+    vec![
+        Capacity::new(
+            0,
+            "MEMORY",
+            memory,
+            placement.memory_percent,
+            granted().map(|all| all.memory_mib << 20).sum(),
+        ),
+        Capacity::new(1, "CPU", mhz, placement.cpu_percent, granted().map(|all| all.mhz).sum()),
+    ]
+}

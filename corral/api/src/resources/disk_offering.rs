@@ -1,0 +1,335 @@
+//! Disk offerings, which define the sizes and storage of data volumes.
+
+use corral_model::{
+    DiskOffering, DiskOfferingId, Notes, Resource as _, Role, StorageNeeds, Transaction, Versioned,
+    VolumeLocation, World, ZoneId, path,
+};
+use corral_planner::controller::check_needs;
+use serde::Serialize;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::recorded;
+use crate::answer::Answer;
+use crate::change::{Change, now_ms};
+use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, list, long, number, text};
+use crate::error::ApiError;
+use crate::fields::{Settings, comma_list, labels};
+use crate::parameters::Parameters;
+use crate::request::Request;
+use crate::rows::{filtered, keep, to_rows};
+use crate::time::time;
+use crate::volumes::size_mib;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listDiskOfferings", "Lists disk offerings (sizes of data volumes)", offerings)
+        .takes(&[
+            id("id"),
+            text("name"),
+            text("state"),
+            id("storageid"),
+            text("storagetype"),
+            id("virtualmachineid"),
+            id("volumeid"),
+            id("zoneid"),
+            flag("encrypt").always("false"),
+        ])
+        .shares(&[OWNERS, PAGE]),
+    Command::change("createDiskOffering", "Creates a disk offering", create)
+        .takes(&[
+            text("name").required(),
+            text("displaytext"),
+            long("disksize"),
+            flag("customized"),
+            text("storagetype"),
+            text("tags"),
+            list("zoneid"),
+        ])
+        .shares(&[RECORDED, RECORDED_ON_CREATE])
+        .only_for(Role::Admin),
+    Command::change(
+        "updateDiskOffering",
+        "Updates a disk offering; existing volumes stay where they are",
+        update,
+    )
+    .takes(&[
+        id("id").required(),
+        text("name"),
+        text("displaytext"),
+        text("state"),
+        text("tags"),
+        text("zoneid"),
+    ])
+    .shares(&[RECORDED, SORT_KEY])
+    .only_for(Role::Admin),
+    Command::change(
+        "deleteDiskOffering",
+        "Deletes a disk offering; volumes that use it keep their size",
+        delete,
+    )
+    .takes(&[id("id").required()])
+    .only_for(Role::Admin),
+];
+
+const RECORDED: &[Parameter] = &[text("cachemode")];
+/// Settings that the API stores and returns. Only `disksizestrictness` has an effect: it forbids resizing.
+const RECORDED_ON_CREATE: &[Parameter] =
+    &[flag("disksizestrictness"), number("hypervisorsnapshotreserve"), text("provisioningtype")];
+const SORT_KEY: &[Parameter] = &[number("sortkey")];
+
+/// The disk offerings of a new cloud: name, and size in GiB.
+const DEFAULTS: [(&str, Option<u64>); 4] =
+    [("small", Some(5)), ("medium", Some(20)), ("large", Some(100)), ("custom", None)];
+
+/// Extends `transaction` so that it also creates the disk offerings with which a cloud starts.
+pub fn with_default_disk_offerings(transaction: Transaction, zone: ZoneId, created_ms: i64) -> Transaction {
+    DEFAULTS.into_iter().fold(transaction, |transaction, (name, size_gib)| {
+        let offering = DiskOffering {
+            name: name.into(),
+            display_text: size_gib.map_or_else(|| "Any size".into(), |gib| format!("{gib} GiB")),
+            size_mib: size_gib.map(|gib| gib * 1024),
+            storage: StorageNeeds::default(),
+            created_ms,
+            notes: Notes::default(),
+        };
+        let id: DiskOfferingId = Uuid::new_v4().into();
+        transaction.create(name_path(name), &id).create(DiskOffering::path(zone, id), &offering)
+    })
+}
+
+/// Returns the path of the znode that keeps the name of an active offering unique.
+fn name_path(name: &str) -> String {
+    path::catalog_name("diskofferings", "all", name)
+}
+
+fn is_active(offering: &DiskOffering) -> bool {
+    !offering.notes.settings.contains_key("state")
+}
+
+fn set_active(offering: &mut DiskOffering, is_active: bool) {
+    if is_active {
+        offering.notes.settings.remove("state");
+    } else {
+        offering.notes.settings.insert("state".into(), "Inactive".into());
+    }
+}
+
+/// Returns whether the offering forbids resizing its volumes.
+pub(super) fn is_strict(offering: &DiskOffering) -> bool {
+    offering.notes.settings.get("disksizestrictness") == Some(&Value::Bool(true))
+}
+
+/// Looks up the active offering whose ID is in parameter `name`, if the request has that parameter.
+pub(super) fn chosen<'a>(
+    request: &Request<'a>,
+    name: &str,
+) -> Result<Option<(DiskOfferingId, &'a DiskOffering)>, ApiError> {
+    let Some(id) = request.parameters.id(name)? else { return Ok(None) };
+    request.require_volumes("data volumes")?;
+    let offering = request.world.disk_offerings.get(&id).ok_or_else(|| ApiError::no_such(name, id))?;
+    if !is_active(offering) {
+        return Err(ApiError::parameter(format_args!(
+            "the disk offering {} is inactive; choose another one",
+            offering.name
+        )));
+    }
+    Ok(Some((id, offering)))
+}
+
+/// Returns the size of a volume with this offering: the offering's fixed size, or else `asked_mib`.
+pub(super) fn size_with(offering: &DiskOffering, asked_mib: Option<u64>) -> Result<Option<u64>, ApiError> {
+    match offering.size_mib.zip(asked_mib) {
+        Some((fixed_mib, asked_mib)) if fixed_mib != asked_mib => Err(ApiError::parameter(format_args!(
+            "the disk offering {} has the fixed size {} GiB; for another size, choose a customized offering",
+            offering.name,
+            fixed_mib / 1024
+        ))),
+        _ => Ok(offering.size_mib.or(asked_mib)),
+    }
+}
+
+/// Fails unless an offering with `needs` allows its volumes in `location`.
+pub(super) fn check_allows(
+    world: &World,
+    needs: &StorageNeeds,
+    location: VolumeLocation,
+) -> Result<(), ApiError> {
+    check_needs(world, location, needs).map_err(|failure| (&failure).into())
+}
+
+/// Reads the `storagetype` and `tags` parameters of a disk offering or service offering.
+pub(super) fn storage_needs(parameters: &Parameters) -> Result<StorageNeeds, ApiError> {
+    let is_local = match parameters.text("storagetype")? {
+        Some(kind) if kind.eq_ignore_ascii_case("local") => true,
+        Some(kind) if !kind.eq_ignore_ascii_case("shared") => {
+            return Err(ApiError::parameter(format_args!("storagetype={kind} must be one of local, shared")));
+        }
+        _ => false,
+    };
+    Ok(StorageNeeds { is_local, tags: labels(parameters.text("tags")?), pool: None })
+}
+
+fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    // Every offering is available to all accounts and VMs, so these parameters are only validated.
+    request.owners()?;
+    request.check_zone()?;
+    if parameters.is_set("virtualmachineid") {
+        request.vm("virtualmachineid")?;
+    }
+    let volume = parameters.is_set("volumeid").then(|| request.volume("volumeid")).transpose()?;
+    let location = parameters.id("storageid")?.map(|id| request.location("storageid", id)).transpose()?;
+    let mut offerings: Vec<_> = world.disk_offerings.specs().collect();
+    offerings.retain(|(_, offering)| {
+        location.is_none_or(|location| check_allows(world, &offering.storage, location).is_ok())
+            && volume.is_none_or(|view| offering.size_mib.is_none_or(|size| size >= view.volume.size_mib))
+    });
+    // Libcloud takes the first offering that fits, so fixed sizes come before customized ones.
+    offerings.sort_by_key(|(id, offering)| {
+        let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
+        (key.unwrap_or(0), offering.size_mib.unwrap_or(u64::MAX), offering.created_ms, *id)
+    });
+    let mut rows = to_rows(offerings.into_iter().map(|(id, offering)| OfferingAnswer::new(id, offering)));
+    keep(&mut rows, parameters, &["storagetype"])?;
+    match parameters.text("state")? {
+        None => rows.retain(|row| row.field("state") == "Active"),
+        Some(state) if state.eq_ignore_ascii_case("all") => {}
+        Some(_) => keep(&mut rows, parameters, &["state"])?,
+    }
+    filtered("diskoffering", rows, parameters)
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    let parameters = request.parameters;
+    request.require_volumes("disk offerings")?;
+    request.check_zone()?;
+    let (name, size_mib) = (parameters.required("name")?, size_mib(parameters, "disksize")?);
+    if size_mib.is_some() == parameters.flag("customized", false) {
+        return Err(ApiError::parameter(
+            "a disk offering needs either disksize or customized=true, but not both",
+        ));
+    }
+    let mut offering = DiskOffering {
+        name: name.into(),
+        display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
+        size_mib,
+        storage: storage_needs(parameters)?,
+        created_ms: now_ms(),
+        notes: Notes::default(),
+    };
+    for settings in [RECORDED, RECORDED_ON_CREATE] {
+        recorded::store(&mut offering.notes, settings, parameters)?;
+    }
+    save(request, Uuid::new_v4().into(), None, &offering)
+}
+
+fn named<'a>(request: &Request<'a>) -> Result<(DiskOfferingId, &'a Versioned<DiskOffering>), ApiError> {
+    let id = request.parameters.required_id("id")?;
+    Ok((id, request.world.disk_offerings.get(&id).ok_or_else(|| ApiError::no_such("id", id))?))
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((id, known), parameters) = (named(request)?, request.parameters);
+    if !parameters.allows("zoneid", "all") {
+        request.check_zone()?;
+    }
+    let mut offering = known.record.clone();
+    if let Some(name) = parameters.text("name")? {
+        offering.name = name.into();
+    }
+    if let Some(text) = parameters.text("displaytext")? {
+        offering.display_text = text.into();
+    }
+    if parameters.has("tags") {
+        offering.storage.tags = labels(parameters.text("tags")?);
+    }
+    match parameters.text("state")?.map(str::to_lowercase).as_deref() {
+        None => {}
+        Some(state @ ("active" | "inactive")) => set_active(&mut offering, state == "active"),
+        Some(_) => return Err(ApiError::parameter("state must be Active or Inactive")),
+    }
+    for settings in [RECORDED, SORT_KEY] {
+        recorded::store(&mut offering.notes, settings, parameters)?;
+    }
+    save(request, id, Some(known), &offering)
+}
+
+/// Deletes an offering. One that volumes still use becomes inactive instead, so that they can show its name.
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (id, known) = named(request)?;
+    let mut transaction = Transaction::default();
+    if request.world.data_volumes.specs().any(|(_, volume)| volume.offering == Some(id)) {
+        let mut offering = known.record.clone();
+        set_active(&mut offering, false);
+        transaction = save(request, id, Some(known), &offering)?.transaction;
+    } else {
+        transaction = transaction.delete_unchanged(DiskOffering::path(request.zone()?.0, id), known);
+        if is_active(known) {
+            transaction = transaction.delete(name_path(&known.name));
+        }
+    }
+    Ok(Change { transaction, answer: Answer::success() })
+}
+
+fn save(
+    request: &Request<'_>,
+    id: DiskOfferingId,
+    known: Option<&Versioned<DiskOffering>>,
+    offering: &DiskOffering,
+) -> Result<Change, ApiError> {
+    let mut transaction =
+        Transaction::default().put(DiskOffering::path(request.zone()?.0, id), known, offering);
+    let old_name = known.filter(|known| is_active(known)).map(|known| &known.name);
+    let new_name = is_active(offering).then_some(&offering.name);
+    if let Some(name) = old_name.filter(|_| old_name != new_name) {
+        transaction = transaction.delete(name_path(name));
+    }
+    if let Some(name) = new_name.filter(|_| old_name != new_name) {
+        if request.world.disk_offerings.values().any(|other| is_active(other) && other.name == *name) {
+            return Err(ApiError::parameter(format_args!("a disk offering named {name} already exists")));
+        }
+        transaction = transaction.create(name_path(name), &id);
+    }
+    Ok(Change { transaction, answer: Answer::named("diskoffering", &OfferingAnswer::new(id, offering)) })
+}
+
+#[derive(Serialize)]
+struct OfferingAnswer {
+    id: DiskOfferingId,
+    name: String,
+    displaytext: String,
+    disksize: u64,
+    iscustomized: bool,
+    storagetype: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tags: Option<String>,
+    provisioningtype: &'static str,
+    disksizestrictness: bool,
+    displayoffering: bool,
+    encrypt: bool,
+    state: &'static str,
+    created: String,
+    #[serde(flatten)]
+    settings: Settings,
+}
+
+impl OfferingAnswer {
+    fn new(id: DiskOfferingId, offering: &DiskOffering) -> Self {
+        Self {
+            id,
+            name: offering.name.clone(),
+            displaytext: offering.display_text.clone(),
+            disksize: offering.size_mib.unwrap_or(0) / 1024,
+            iscustomized: offering.size_mib.is_none(),
+            storagetype: if offering.storage.is_local { "local" } else { "shared" },
+            tags: comma_list(&offering.storage.tags),
+            provisioningtype: "thin",
+            disksizestrictness: false,
+            displayoffering: true,
+            encrypt: false,
+            state: "Active",
+            created: time(offering.created_ms),
+            settings: offering.notes.settings.clone(),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Commands that list storage pools.
+
+use corral_model::{HostId, Role, VolumeCommand, VolumeLocation, World};
+use corral_planner::controller::check_volume_command;
+use corral_planner::{StorageUsage, storage_capacity_mib};
+use serde::Serialize;
+
+use super::answer::{PROVIDER, PoolAnswer};
+use crate::answer::Answer;
+use crate::command::{Command, PAGE, id, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::rows::{Page, filtered, keep, search, to_rows};
+
+pub(crate) const COMMANDS: &[Command] = &[
+    Command::read(
+        "listStoragePools",
+        "Lists storage pools; with scope=HOST, the local storage of hosts",
+        pools,
+    )
+    .takes(&[
+        id("id"),
+        text("name"),
+        id("zoneid"),
+        id("hostid"),
+        text("ipaddress"),
+        text("status"),
+        text("scope"),
+        id("clusterid").never(),
+        text("path"),
+        id("podid").never(),
+        text("storageaccessgroup").never(),
+    ])
+    .shares(&[PAGE])
+    .only_for(Role::Admin),
+    Command::read(
+        "findStoragePoolsForMigration",
+        "Lists the pools other than a volume's current one, and whether the volume can move to each",
+        destinations,
+    )
+    .takes(&[id("id").required()])
+    .shares(&[PAGE])
+    .only_for(Role::Admin),
+    Command::read("listStorageProviders", "Lists storage providers", providers)
+        .takes(&[text("type").required().always("primary")])
+        .shares(&[PAGE])
+        .only_for(Role::Admin),
+];
+
+fn locations(world: &World) -> impl Iterator<Item = VolumeLocation> {
+    let pools = world.pools.keys().copied().map(VolumeLocation::Pool);
+    pools.chain(world.hosts.keys().copied().map(VolumeLocation::Host))
+}
+
+fn pools(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let host = parameters.id::<HostId>("hostid")?;
+    if let Some(host) = host.filter(|host| !world.hosts.contains_key(host)) {
+        return Err(ApiError::no_such("hostid", host));
+    }
+    let shows_local = parameters.is_set("scope") || parameters.is_set("id");
+    let shown = locations(world).filter(|location| match location {
+        // Every host can reach every shared pool.
+        VolumeLocation::Pool(_) => true,
+        VolumeLocation::Host(id) => shows_local && host.is_none_or(|host| host == *id),
+    });
+    let mut rows = to_rows(PoolAnswer::all(world, &StorageUsage::of(world), &shown.collect::<Vec<_>>()));
+    rows.retain(|row| parameters.allows("status", row.field("state").as_str().unwrap_or_default()));
+    keep(&mut rows, parameters, &["zoneid", "ipaddress", "scope", "path"])?;
+    filtered("storagepool", rows, parameters)
+}
+
+fn destinations(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, volume) = (request.world, request.volume("id")?.volume);
+    let usage = StorageUsage::of(world);
+    let others = locations(world).filter(|location| volume.location() != Some(*location));
+    let mut rows = to_rows(others.filter_map(|to| {
+        let has_room = storage_capacity_mib(world, to)
+            .is_none_or(|capacity| usage.allocated_mib(to).saturating_add(volume.size_mib) <= capacity);
+        let command = VolumeCommand::Move { to, offering: None };
+        let suitableformigration = has_room && check_volume_command(world, volume.id, &command).is_ok();
+        Some(DestinationAnswer { pool: PoolAnswer::find(world, &usage, to)?, suitableformigration })
+    }));
+    search(&mut rows, request.parameters, &["name"])?;
+    Ok(Page::from_parameters(request.parameters)?.of("storagepool", rows))
+}
+
+#[derive(Serialize)]
+struct DestinationAnswer {
+    #[serde(flatten)]
+    pool: PoolAnswer,
+    suitableformigration: bool,
+}
+
+fn providers(request: &Request<'_>) -> Result<Answer, ApiError> {
+    filtered(
+        "dataStoreProvider",
+        to_rows([ProviderAnswer { name: PROVIDER, kind: "PRIMARY" }]),
+        request.parameters,
+    )
+}
+
+#[derive(Serialize)]
+struct ProviderAnswer {
+    name: &'static str,
+    #[serde(rename = "type")]
+    kind: &'static str,
+}

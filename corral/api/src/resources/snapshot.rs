@@ -1,0 +1,250 @@
+//! Snapshots of volumes.
+
+use std::collections::BTreeSet;
+
+use corral_model::{
+    Interval, Resource as _, Role, Snapshot, SnapshotAllocation, SnapshotCommand, SnapshotId, SnapshotState,
+    Transaction, VolumeCommand, World, ZoneId,
+};
+use corral_planner::controller::copies::check_snapshot_deletion;
+use jiff::Timestamp;
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::catalog::{OS_NAME, OS_TYPE};
+use super::tag::{TagAnswer, TagFilter, initial_notes};
+use super::volume;
+use crate::answer::Answer;
+use crate::caller::Caller;
+use crate::change::{Change, now_ms};
+use crate::command::{Command, OWNER, OWNERS, PAGE, flag, id, list, map, text};
+use crate::error::ApiError;
+use crate::fields::Owner;
+use crate::operation::Operation;
+use crate::request::Request;
+use crate::rows::{filtered, id_filter, keep, to_rows};
+use crate::time::time;
+use crate::volumes::{VolumeView, describe_location, source_api_id};
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listSnapshots", "Lists snapshots of volumes", snapshots)
+        .takes(&[
+            id("id"),
+            list("ids"),
+            text("name"),
+            text("intervaltype"),
+            text("snapshottype"),
+            id("storageid"),
+            map("tags"),
+            id("volumeid"),
+            id("zoneid"),
+            text("locationtype").always("primary"),
+            id("imagestoreid").never(),
+        ])
+        .shares(&[OWNERS, PAGE]),
+    Command::change("createSnapshot", "Takes a crash-consistent snapshot of a volume", create)
+        // A snapshot has no separate backup step, so `asyncbackup` changes nothing.
+        .takes(&[id("volumeid").required(), text("name"), map("tags"), list("zoneids"), flag("asyncbackup")])
+        .shares(&[OWNER])
+        .asynchronous(),
+    Command::change(
+        "revertSnapshot",
+        "Replaces a volume's contents with one of its snapshots; the volume's VM must be stopped",
+        revert,
+    )
+    .takes(&[id("id").required()])
+    .asynchronous(),
+    Command::change("deleteSnapshot", "Deletes a snapshot", delete)
+        .takes(&[id("id").required(), id("zoneid")])
+        .asynchronous(),
+];
+
+fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let (owners, has_id) = (request.owners_by(&["id", "ids", "volumeid"])?, id_filter(parameters)?);
+    let (tags, volume) = (TagFilter::new(parameters)?, parameters.id::<Uuid>("volumeid")?);
+    let location = parameters.id("storageid")?.map(|id| request.location("storageid", id)).transpose()?;
+    let mut found: Vec<_> = world.snapshots.specs().collect();
+    found.retain(|&(id, snapshot)| {
+        let kind = if snapshot.interval.is_some() { "RECURRING" } else { "MANUAL" };
+        snapshot.vm_snapshot.is_none()
+            && has_id(id.into())
+            && owners.include(snapshot.account)
+            && tags.matches(&snapshot.notes)
+            && volume.is_none_or(|volume| volume == source_api_id(snapshot))
+            && location
+                .is_none_or(|it| world.snapshots.status(id).is_some_and(|status| status.disk.location == it))
+            && (parameters.allows("snapshottype", kind)
+                || parameters.allows("snapshottype", interval_name(snapshot.interval)))
+    });
+    found.sort_unstable_by_key(|(id, snapshot)| (snapshot.created_ms, *id));
+    let unfinished = world.jobs.values().filter(|job| job.outcome.is_none()).filter_map(|job| job.decode());
+    let deleted: BTreeSet<_> = unfinished
+        .filter_map(|(id, command): (_, SnapshotCommand)| (command == SnapshotCommand::Delete).then_some(id))
+        .collect();
+    let mut rows = to_rows(found.into_iter().map(|(id, snapshot)| {
+        let mut answer = SnapshotAnswer::new(world, request.caller, id, snapshot);
+        if deleted.contains(&id) {
+            (answer.state, answer.revertable) = ("Destroying", false);
+        }
+        answer
+    }));
+    keep(&mut rows, parameters, &["intervaltype", "zoneid"])?;
+    filtered("snapshot", rows, parameters)
+}
+
+/// Returns the default name of a snapshot of the volume or VM `source`.
+pub(super) fn default_name(source: &str, created_ms: i64) -> String {
+    let moment = Timestamp::from_millisecond(created_ms).unwrap_or_default();
+    format!("{}_{}", source.chars().take(240).collect::<String>(), moment.strftime("%Y%m%d%H%M%S"))
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_volumes("snapshots")?;
+    request.check_zone_in("zoneids")?;
+    let (view, (zone, _), created_ms) = (request.volume("volumeid")?, request.zone()?, now_ms());
+    let id: SnapshotId = Uuid::new_v4().into();
+    let command = VolumeCommand::Snapshot(id);
+    volume::check(request.world, &view, &command)?;
+    let snapshot = Snapshot {
+        name: request
+            .parameters
+            .text("name")?
+            .map_or_else(|| default_name(&view.name(), created_ms), Into::into),
+        account: request.owner_of_copy(view.volume.account)?,
+        volume: view.volume.id,
+        volume_name: view.name(),
+        template: view.volume.template,
+        offering: view.spec().and_then(|spec| spec.offering),
+        interval: None,
+        vm_snapshot: None,
+        created_ms,
+        notes: initial_notes(request.parameters)?,
+    };
+    let transaction =
+        view.check_unchanged(zone, Transaction::default()).create(Snapshot::path(zone, id), &snapshot);
+    let operation = operation(id, &snapshot, "createSnapshot", "SNAPSHOT.CREATE", "taking");
+    Ok(operation
+        .queue(request, view.volume.id, &command, transaction, answer(request, id, &snapshot))?
+        .with_id(id))
+}
+
+fn revert(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((id, snapshot), (zone, _)) = (request.snapshot("id")?, request.zone()?);
+    let view = VolumeView::find(request.world, snapshot.volume).ok_or_else(|| {
+        ApiError::parameter(format_args!(
+            "the volume {} has been deleted; create a new volume from the snapshot instead",
+            snapshot.volume_name
+        ))
+    })?;
+    let command = VolumeCommand::Revert(id);
+    volume::check(request.world, &view, &command)?;
+    let checks = view.check_unchanged(zone, Transaction::default()).check_exists(Snapshot::path(zone, id));
+    let operation = operation(id, snapshot, "revertSnapshot", "SNAPSHOT.REVERT", "reverting to");
+    operation.queue(request, view.volume.id, &command, checks, answer(request, id, snapshot))
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.check_zone()?;
+    let (id, snapshot) = request.snapshot("id")?;
+    check_snapshot_deletion(request.world, id).map_err(ApiError::parameter)?;
+    let exists = Transaction::default().check_exists(Snapshot::path(request.zone()?.0, id));
+    let operation = operation(id, snapshot, "deleteSnapshot", "SNAPSHOT.DELETE", "deleting");
+    operation.queue(request, id, &SnapshotCommand::Delete, exists, Answer::success())
+}
+
+fn operation(
+    id: SnapshotId,
+    snapshot: &Snapshot,
+    command: &'static str,
+    event: &'static str,
+    doing: &str,
+) -> Operation {
+    let description =
+        format!("{doing} the snapshot {} of the volume {}", snapshot.name, snapshot.volume_name);
+    Operation { command, event, resource: ("Snapshot", id.into()), owner: snapshot.account, description }
+}
+
+pub(super) fn answer(request: &Request<'_>, id: SnapshotId, snapshot: &Snapshot) -> Answer {
+    Answer::named("snapshot", &SnapshotAnswer::new(request.world, request.caller, id, snapshot))
+}
+
+pub(super) const fn interval_name(interval: Option<Interval>) -> &'static str {
+    match interval {
+        None => "MANUAL",
+        Some(Interval::Hourly) => "HOURLY",
+        Some(Interval::Daily) => "DAILY",
+        Some(Interval::Weekly) => "WEEKLY",
+        Some(Interval::Monthly) => "MONTHLY",
+    }
+}
+
+#[derive(Serialize)]
+struct SnapshotAnswer {
+    id: SnapshotId,
+    name: String,
+    state: &'static str,
+    /// The state, or the reason why the snapshot failed.
+    status: String,
+    snapshottype: &'static str,
+    intervaltype: &'static str,
+    volumeid: Uuid,
+    volumename: String,
+    volumetype: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    virtualsize: Option<u64>,
+    revertable: bool,
+    locationtype: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    datastoreid: Option<Uuid>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    datastorename: Option<String>,
+    ostypeid: &'static str,
+    osdisplayname: &'static str,
+    created: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zoneid: Option<ZoneId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zonename: Option<String>,
+    tags: Vec<TagAnswer>,
+    #[serde(flatten)]
+    owner: Option<Owner>,
+}
+
+impl SnapshotAnswer {
+    fn new(world: &World, caller: Caller, id: SnapshotId, snapshot: &Snapshot) -> Self {
+        let allocation: Option<&SnapshotAllocation> = world.snapshots.status(id).map(|status| &status.record);
+        let (state, failure) = match allocation.map(|allocation| &allocation.state) {
+            None | Some(SnapshotState::Creating) => ("Creating", None),
+            Some(SnapshotState::Ready) => ("BackedUp", None),
+            Some(SnapshotState::Failed(reason)) => ("Error", Some(reason.as_str())),
+            Some(SnapshotState::Deleting) => ("Destroying", None),
+        };
+        let shown = allocation.filter(|_| caller.role == Role::Admin);
+        let (datastoreid, datastorename) = shown.map(|it| describe_location(world, it.disk.location)).unzip();
+        let (volume, zone) = (VolumeView::find(world, snapshot.volume), world.zone());
+        Self {
+            id,
+            name: snapshot.name.clone(),
+            state,
+            status: failure.unwrap_or(state).into(),
+            snapshottype: interval_name(snapshot.interval),
+            intervaltype: interval_name(snapshot.interval),
+            volumeid: source_api_id(snapshot),
+            volumename: volume.map_or_else(|| snapshot.volume_name.clone(), |view| view.name()),
+            volumetype: if snapshot.template.is_some() { "ROOT" } else { "DATADISK" },
+            virtualsize: allocation.map(|allocation| allocation.size_mib << 20),
+            revertable: state == "BackedUp" && volume.is_some(),
+            locationtype: "PRIMARY",
+            datastoreid,
+            datastorename: datastorename.flatten(),
+            ostypeid: OS_TYPE,
+            osdisplayname: OS_NAME,
+            created: time(snapshot.created_ms),
+            zoneid: zone.map(|(id, _)| id),
+            zonename: zone.map(|(_, zone)| zone.name.clone()),
+            tags: TagAnswer::all(world, snapshot.account, "Snapshot", &id.to_string(), &snapshot.notes),
+            owner: Owner::new(world, snapshot.account),
+        }
+    }
+}

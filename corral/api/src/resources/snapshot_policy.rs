@@ -1,0 +1,228 @@
+//! Snapshot policies, which take snapshots on a schedule.
+
+use std::collections::BTreeSet;
+
+use corral_model::{Interval, Resource as _, SnapshotPolicy, SnapshotPolicyId, Transaction, World};
+use jiff::tz::TimeZone;
+use serde::Serialize;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::snapshot::interval_name;
+use super::tag::{TagAnswer, initial_notes};
+use super::volume;
+use crate::answer::Answer;
+use crate::change::{Change, derived_id};
+use crate::command::{Command, OWNERS, PAGE, flag, id, list, map, number, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::rows::{Page, id_filter, search, to_rows};
+use crate::time::time;
+use crate::volumes::VolumeView;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listSnapshotPolicies", "Lists snapshot policies", policies)
+        .takes(&[id("id"), id("volumeid"), flag("fordisplay").always("true")])
+        .shares(&[OWNERS, PAGE]),
+    Command::change(
+        "createSnapshotPolicy",
+        "Creates or replaces a volume's snapshot policy for one interval",
+        create,
+    )
+    .takes(&[
+        id("volumeid").required(),
+        text("intervaltype").required(),
+        text("schedule").required(),
+        number("maxsnaps").required(),
+        text("timezone").required(),
+        map("tags"),
+        list("zoneids"),
+    ]),
+    Command::change("deleteSnapshotPolicies", "Deletes snapshot policies, but not their snapshots", delete)
+        .takes(&[id("id"), list("ids")]),
+];
+
+/// The intervals, in the order of CloudStack's numbers for them.
+const INTERVALS: [Interval; 4] = [Interval::Hourly, Interval::Daily, Interval::Weekly, Interval::Monthly];
+
+/// The maximum number of snapshots that one policy keeps.
+const KEEP_MAX: u32 = 100;
+
+/// The maximum number of policies that one request deletes.
+const DELETED_MAX: usize = 100;
+
+fn policies(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let (owners, has_id) = (request.owners_by(&["id", "volumeid"])?, id_filter(parameters)?);
+    let wanted = parameters.is_set("volumeid").then(|| request.volume("volumeid")).transpose()?;
+    let mut found: Vec<_> = world.snapshot_policies.specs().filter(|(id, _)| has_id((*id).into())).collect();
+    found.sort_unstable_by_key(|(_, policy)| (policy.volume, policy.interval));
+    let mut rows = to_rows(found.into_iter().filter_map(|(id, policy)| {
+        let view = VolumeView::find(world, policy.volume)?;
+        let fits =
+            owners.include(view.volume.account) && wanted.is_none_or(|it| it.volume.id == policy.volume);
+        fits.then(|| PolicyAnswer::new(world, id, policy, &view))
+    }));
+    search(&mut rows, parameters, &["volumename"])?;
+    Ok(Page::from_parameters(parameters)?.of("snapshotpolicy", rows))
+}
+
+/// Parses CloudStack's `MM`, `MM:HH` or `MM:HH:DD` into the minute, hour and day.
+fn parse_schedule(interval: Interval, text: &str) -> Result<[u8; 3], ApiError> {
+    let (ranges, expected): (&[_], _) = match interval {
+        Interval::Hourly => (&[0..=59], "MM, the minute"),
+        Interval::Daily => (&[0..=59, 0..=23], "MM:HH, the minute and the hour"),
+        Interval::Weekly => (&[0..=59, 0..=23, 1..=7], "MM:HH:DD, with a day from 1 (Sunday) to 7"),
+        Interval::Monthly => (&[0..=59, 0..=23, 1..=28], "MM:HH:DD, with a day from 1 to 28"),
+    };
+    let invalid = || {
+        let interval = interval_name(Some(interval));
+        ApiError::parameter(format_args!("schedule={text} is not valid; {interval} policies take {expected}"))
+    };
+    let (mut parts, mut schedule) = (text.split(':'), [0; 3]);
+    for (number, range) in schedule.iter_mut().zip(ranges) {
+        let parsed = parts.next().and_then(|part| part.parse().ok());
+        *number = parsed.filter(|number| range.contains(number)).ok_or_else(invalid)?;
+    }
+    if parts.next().is_some() { Err(invalid()) } else { Ok(schedule) }
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    request.require_volumes("snapshots")?;
+    request.check_zone_in("zoneids")?;
+    let (view, (zone, _)) = (request.volume("volumeid")?, request.zone()?);
+    let name = parameters.required("intervaltype")?;
+    let interval = INTERVALS.into_iter().find(|it| interval_name(Some(*it)).eq_ignore_ascii_case(name));
+    let interval = interval.ok_or_else(|| {
+        ApiError::parameter(format_args!("intervaltype={name} must be one of HOURLY, DAILY, WEEKLY, MONTHLY"))
+    })?;
+    let schedule = parameters.required("schedule")?;
+    let [minute, hour, day] = parse_schedule(interval, schedule)?;
+    let keep = parameters.read("maxsnaps")?.filter(|keep| (1..=KEEP_MAX).contains(keep));
+    let keep =
+        keep.ok_or_else(|| ApiError::parameter(format_args!("maxsnaps must be from 1 to {KEEP_MAX}")))?;
+    let time_zone = parameters.required("timezone")?;
+    if !TimeZone::get(time_zone).is_ok_and(|found| !found.is_unknown()) {
+        return Err(ApiError::parameter(format_args!(
+            "timezone={time_zone} is unknown; use UTC or a name such as Europe/Zurich, which needs the package \
+             tzdata on the hosts"
+        )));
+    }
+    // Concurrent requests derive the same ID, so a volume never gets two policies for one interval.
+    let id: SnapshotPolicyId =
+        derived_id(&format!("{} {}", view.volume.id, interval_name(Some(interval)))).into();
+    let known = world.snapshot_policies.get(&id);
+    let mut notes = match known.filter(|_| !parameters.is_set("tags")) {
+        Some(known) => known.notes.clone(),
+        None => initial_notes(parameters)?,
+    };
+    // Ansible compares the schedule with the text that it sent.
+    notes.settings.insert("schedule".into(), schedule.into());
+    let mut policy = SnapshotPolicy {
+        volume: view.volume.id,
+        interval,
+        minute,
+        hour,
+        day,
+        time_zone: time_zone.into(),
+        keep,
+        next_ms: 0,
+        notes,
+    };
+    // Repeating an unchanged schedule must not skip a snapshot that is due.
+    if let Some(known) =
+        known.filter(|it| [it.minute, it.hour, it.day] == [minute, hour, day] && it.time_zone == time_zone)
+    {
+        policy.next_ms = known.next_ms;
+    }
+    let transaction = view.check_unchanged(zone, Transaction::default()).put(
+        SnapshotPolicy::path(zone, id),
+        known,
+        &policy,
+    );
+    let answer = Answer::named("snapshotpolicy", &PolicyAnswer::new(world, id, &policy, &view));
+    let operation =
+        volume::operation(&view, "createSnapshotPolicy", "SNAPSHOTPOLICY.CREATE", "scheduling snapshots of");
+    operation.respond(request, transaction, answer)
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    let mut ids: BTreeSet<SnapshotPolicyId> = parameters.ids("ids", DELETED_MAX)?.into_iter().collect();
+    ids.extend(parameters.id::<SnapshotPolicyId>("id")?);
+    if ids.is_empty() {
+        return Err(ApiError::parameter("pass id or ids"));
+    }
+    let mut transaction = Transaction::default();
+    for id in ids {
+        let view = world.snapshot_policies.get(&id).and_then(|policy| VolumeView::find(world, policy.volume));
+        let view = view.ok_or_else(|| ApiError::no_such("id", id))?;
+        request.check_access(view.volume.account)?;
+        let doing = "deleting a snapshot policy of";
+        let operation = volume::operation(&view, "deleteSnapshotPolicies", "SNAPSHOTPOLICY.DELETE", doing);
+        transaction = transaction.delete(SnapshotPolicy::path(zone, id));
+        transaction = operation.respond(request, transaction, Answer::default())?.transaction;
+    }
+    Ok(Change { transaction, answer: Answer::success() })
+}
+
+#[derive(Serialize)]
+struct PolicyAnswer {
+    id: SnapshotPolicyId,
+    volumeid: Uuid,
+    volumename: String,
+    intervaltype: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<Value>,
+    maxsnaps: u32,
+    timezone: String,
+    fordisplay: bool,
+    /// The time of the next snapshot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralnext: Option<String>,
+    tags: Vec<TagAnswer>,
+}
+
+impl PolicyAnswer {
+    fn new(world: &World, id: SnapshotPolicyId, policy: &SnapshotPolicy, view: &VolumeView<'_>) -> Self {
+        Self {
+            id,
+            volumeid: view.volume.api_id,
+            volumename: view.name(),
+            intervaltype: INTERVALS.iter().take_while(|interval| **interval != policy.interval).count(),
+            schedule: policy.notes.settings.get("schedule").cloned(),
+            maxsnaps: policy.keep,
+            timezone: policy.time_zone.clone(),
+            fordisplay: true,
+            corralnext: (policy.next_ms > 0).then(|| time(policy.next_ms)),
+            tags: TagAnswer::all(
+                world,
+                view.volume.account,
+                "SnapshotPolicy",
+                &id.to_string(),
+                &policy.notes,
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn schedule_has_exactly_the_parts_that_its_interval_uses() {
+        for (interval, valid, parts, invalid) in [
+            (Interval::Hourly, "05", [5, 0, 0], ["60", "5:0", "-1"]),
+            (Interval::Daily, "30:23", [30, 23, 0], ["30", "0:24", "0:0:1"]),
+            (Interval::Weekly, "0:1:7", [0, 1, 7], ["0:1:0", "0:1:8", "0:1"]),
+            (Interval::Monthly, "0:1:28", [0, 1, 28], ["0:1:29", "0:1:1:", "a:b:c"]),
+        ] {
+            assert_eq!(parse_schedule(interval, valid), Ok(parts));
+            for text in invalid {
+                assert_eq!(parse_schedule(interval, text).unwrap_err().code, 431, "{text}");
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The results of the jobs of volumes and snapshots.
+
+use corral_model::{Job, JobId, SnapshotCommand, VmSnapshotCommand, VolumeCommand};
+
+use super::vm::VmAnswer;
+use super::volume::{VolumeAnswer, transfer};
+use super::{snapshot, template, vm_snapshot};
+use crate::answer::Answer;
+use crate::request::Request;
+
+/// Returns the result of a successful storage job, or `None` for a job of another kind. The result shows the
+/// resource as it is now. If the resource is gone, it is the result that was stored with the job.
+pub(super) fn result(request: &Request<'_>, id: JobId, job: &Job) -> Option<Answer> {
+    let (world, caller) = (request.world, request.caller);
+    let stored = world.receipts.get(&id).map(|receipt| &receipt.result);
+    let of_template = |id| Some(template::answer(world, id, world.templates.get(&id)?));
+    let current = if let Some((volume, command)) = job.decode::<VolumeCommand>() {
+        match command {
+            VolumeCommand::Snapshot(id) | VolumeCommand::Revert(id) => {
+                world.snapshots.spec(id).map(|found| snapshot::answer(request, id, found))
+            }
+            VolumeCommand::MakeTemplate(id) => of_template(id),
+            VolumeCommand::Extract { .. } => {
+                stored.and_then(|stored| transfer::download(world, id, stored, request.parameters.origin()))
+            }
+            VolumeCommand::SnapshotVm(id) => {
+                world.vm_snapshots.spec(id).map(|found| vm_snapshot::answer(world, id, found))
+            }
+            VolumeCommand::RevertVm(_) => VmAnswer::find(world, caller, volume.vm_if_root())
+                .map(|vm| Answer::named("virtualmachine", &vm)),
+            _ => VolumeAnswer::find(world, caller, volume).map(|found| Answer::named("volume", &found)),
+        }
+    } else if let Some((_, command)) = job.decode::<SnapshotCommand>() {
+        match command {
+            SnapshotCommand::MakeTemplate(id) => of_template(id),
+            SnapshotCommand::Delete => None,
+        }
+    } else {
+        job.decode::<VmSnapshotCommand>()?;
+        None
+    };
+    let stored = || stored.filter(|result| result.is_object()).map(Answer::new);
+    Some(current.or_else(stored).unwrap_or_else(Answer::success))
+}

@@ -1,0 +1,86 @@
+//! The data volumes that are created or deleted together with a VM.
+//!
+//! Each such volume gets jobs of its own, called follow-up jobs. Their IDs are derived from the ID of the VM's
+//! job, which the API shows as running until they have ended too.
+
+use std::collections::BTreeSet;
+
+use corral_model::{Job, JobId, Transaction, Vm, VmId, VolumeCommand, World};
+use uuid::Uuid;
+
+use crate::answer::Answer;
+use crate::change::derived_id;
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::resources::volume::{self, create};
+use crate::volumes::size_mib;
+
+/// The maximum number of IDs in `volumeids`.
+const VOLUMES_MAX: usize = 32;
+
+fn follow_up_id(job: JobId, number: usize) -> JobId {
+    derived_id(&format!("{job} {number}")).into()
+}
+
+/// Iterates over the follow-up jobs of a VM's job.
+pub(crate) fn follow_ups(world: &World, job: JobId) -> impl Iterator<Item = (JobId, &Job)> {
+    let ids = (0..).map(move |number| follow_up_id(job, number));
+    ids.map_while(|id| Some((id, &world.jobs.get(&id)?.record)))
+}
+
+/// Extends the transaction of a deployment with the data volume that `diskofferingid` and `size` ask for.
+pub(super) fn add_data_volume(
+    request: &Request<'_>,
+    job: JobId,
+    (id, vm): (VmId, &Vm),
+    transaction: Transaction,
+) -> Result<Transaction, ApiError> {
+    let Some(mut spec) = create::blank(request, vm.account)? else {
+        if size_mib(request.parameters, "size")?.is_some() {
+            return Err(ApiError::parameter(
+                "size is the size of a data volume and needs diskofferingid; for the root volume, pass rootdisksize",
+            ));
+        }
+        return Ok(transaction);
+    };
+    // The later time queues the volume's job behind the deployment.
+    (spec.name, spec.created_ms) = (format!("DATA-{}", vm.name), vm.created_ms + 1);
+    Ok(create::add(request, follow_up_id(job, 0), "createVolume", spec, Some(id), transaction)?.transaction)
+}
+
+/// Extends the transaction of `destroyVirtualMachine` with jobs that detach and destroy the volumes in
+/// `volumeids`. They run after the VM's job, which was created at `created_ms`.
+pub(super) fn destroy_data_volumes(
+    request: &Request<'_>,
+    (job, created_ms): (JobId, i64),
+    vm: VmId,
+    expunge: bool,
+    mut transaction: Transaction,
+) -> Result<Transaction, ApiError> {
+    let ids: BTreeSet<Uuid> = request.parameters.ids("volumeids", VOLUMES_MAX)?.into_iter().collect();
+    for (index, id) in ids.into_iter().enumerate() {
+        let view = request.volume_by_id("volumeids", id)?;
+        if view.volume.is_root() || view.vm() != Some(vm) {
+            return Err(ApiError::parameter(format_args!(
+                "the volume {} is not a data volume of this VM; remove it from volumeids",
+                view.name()
+            )));
+        }
+        view.check_unprotected()?;
+        transaction = view.check_unchanged(request.zone()?.0, transaction);
+        let steps = [
+            (VolumeCommand::Detach, volume::operation(&view, "detachVolume", "VOLUME.DETACH", "detaching")),
+            (
+                VolumeCommand::Destroy { expunge },
+                volume::operation(&view, "destroyVolume", "VOLUME.DESTROY", "destroying"),
+            ),
+        ];
+        for (step, (command, operation)) in steps.into_iter().enumerate() {
+            let record = request.new_job(view.volume.id, &command, created_ms + 1 + step as i64);
+            let id = follow_up_id(job, 2 * index + step);
+            transaction =
+                operation.queue_job(request, id, &record, transaction, Answer::success())?.transaction;
+        }
+    }
+    Ok(transaction)
+}

@@ -1,0 +1,202 @@
+//! Commands that attach, detach, resize, rename and delete volumes.
+
+use corral_model::{MAX_DEVICE, Resource as _, Transaction, VolumeCommand, VolumeSpec, World, path};
+use serde_json::Value;
+
+use super::answer::{self, VolumeAnswer};
+use super::create::check_same_account;
+use super::job::{operation, queue};
+use crate::answer::Answer;
+use crate::api::Api;
+use crate::caller::Caller;
+use crate::change::Change;
+use crate::command::{Command, HandlerFuture, flag, id, long, text};
+use crate::error::ApiError;
+use crate::parameters::Parameters;
+use crate::request::Request;
+use crate::resources::disk_offering;
+use crate::volumes::{VolumeRecord, VolumeView, size_mib};
+
+pub(crate) const COMMANDS: &[Command] = &[
+    Command::change("attachVolume", "Attaches a data volume to a running or stopped VM", attach)
+        .takes(&[id("id").required(), id("virtualmachineid").required(), long("deviceid")])
+        .asynchronous(),
+    Command::change("detachVolume", "Detaches a data volume from its VM", detach)
+        .takes(&[id("id"), id("virtualmachineid"), long("deviceid")])
+        .asynchronous(),
+    Command::change("resizeVolume", "Grows a volume", |request| resize(request, "resizeVolume"))
+        .takes(&[id("id").required(), id("diskofferingid"), long("size")])
+        .asynchronous(),
+    Command::change("changeOfferingForVolume", "Changes the disk offering of a data volume", |request| {
+        resize(request, "changeOfferingForVolume")
+    })
+    .takes(&[id("id").required(), id("diskofferingid").required(), long("size")])
+    .asynchronous(),
+    Command::change("updateVolume", "Updates the name and delete protection of a volume", update)
+        .takes(&[id("id").required(), text("name"), flag("deleteprotection")])
+        .asynchronous(),
+    Command::change(
+        "destroyVolume",
+        "Destroys a detached volume; if the expunge parameter is true, the volume cannot be recovered",
+        |request| destroy(request, "destroyVolume", request.parameters.flag("expunge", false)),
+    )
+    .takes(&[id("id").required(), flag("expunge")])
+    .asynchronous(),
+    Command::wait("recoverVolume", "Recovers a destroyed volume", recover).takes(&[id("id").required()]),
+    Command::wait("deleteVolume", "Permanently deletes a detached volume", delete)
+        .takes(&[id("id").required()]),
+];
+
+fn attach(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (view, (vm, known)) = (request.volume("id")?, request.vm("virtualmachineid")?);
+    check_same_account(view.volume.account, known.account)?;
+    let device = request.parameters.read::<u8>("deviceid")?;
+    if device.is_some_and(|device| !(1..=MAX_DEVICE).contains(&device)) {
+        return Err(ApiError::parameter(format_args!(
+            "deviceid must be from 1 to {MAX_DEVICE}; device 0 is the root volume, which cannot be replaced"
+        )));
+    }
+    let mut operation = operation(&view, "attachVolume", "VOLUME.ATTACH", "attaching");
+    operation.description = format!("{} to {}", operation.description, known.name);
+    queue(request, &view, operation, &VolumeCommand::Attach { vm, device })
+}
+
+fn detach(request: &Request<'_>) -> Result<Change, ApiError> {
+    let parameters = request.parameters;
+    let view = match (
+        parameters.is_set("id"),
+        parameters.is_set("virtualmachineid"),
+        parameters.read("deviceid")?,
+    ) {
+        (true, false, None) => request.volume("id")?,
+        (false, true, Some(device)) => {
+            let (vm, known) = request.vm("virtualmachineid")?;
+            let found =
+                VolumeView::all(request.world).find(|view| view.volume.attached == Some((vm, device)));
+            found.ok_or_else(|| {
+                ApiError::parameter(format_args!(
+                    "the VM {} has no volume with deviceid {device}",
+                    known.name
+                ))
+            })?
+        }
+        _ => return Err(ApiError::parameter("pass either id, or both virtualmachineid and deviceid")),
+    };
+    queue(
+        request,
+        &view,
+        operation(&view, "detachVolume", "VOLUME.DETACH", "detaching"),
+        &VolumeCommand::Detach,
+    )
+}
+
+fn resize(request: &Request<'_>, command: &'static str) -> Result<Change, ApiError> {
+    let (world, view) = (request.world, request.volume("id")?);
+    let (asked_mib, current_mib) = (size_mib(request.parameters, "size")?, answer::size_mib(world, &view));
+    let current_id = view.spec().and_then(|spec| spec.offering);
+    let current = current_id.and_then(|id| world.disk_offerings.get(&id)).map(|offering| &offering.record);
+    // Clients repeat the volume's own offering, which may have been deleted since.
+    let new = match request.parameters.id("diskofferingid")? {
+        None if asked_mib.is_none() => return Err(ApiError::parameter("pass size, diskofferingid or both")),
+        Some(id) if Some(id) != current_id => disk_offering::chosen(request, "diskofferingid")?,
+        _ => None,
+    };
+    if let Some((_, offering)) = new {
+        check_offering_applies(&view)?;
+        if let Some(location) = view.volume.location() {
+            disk_offering::check_allows(world, &offering.storage, location)?;
+        }
+    }
+    let size_mib = match new.map(|(_, offering)| offering).or(current) {
+        Some(offering) => disk_offering::size_with(offering, asked_mib)?,
+        None => asked_mib,
+    };
+    let size_mib = size_mib.unwrap_or(current_mib);
+    if size_mib < current_mib {
+        return Err(ApiError::parameter(format_args!(
+            "the volume {} has {current_mib} MiB and cannot shrink; copy its data to a smaller volume instead",
+            view.name()
+        )));
+    }
+    if let Some(strict) =
+        current.filter(|offering| size_mib != current_mib && disk_offering::is_strict(offering))
+    {
+        return Err(ApiError::parameter(format_args!(
+            "the disk offering {} does not allow its volumes to be resized",
+            strict.name
+        )));
+    }
+    let operation = if command == "resizeVolume" {
+        operation(&view, command, "VOLUME.RESIZE", "resizing")
+    } else {
+        operation(&view, command, "VOLUME.CHANGE.DISK.OFFERING", "changing the disk offering of")
+    };
+    queue(request, &view, operation, &VolumeCommand::Resize { size_mib, offering: new.map(|(id, _)| id) })
+}
+
+/// Fails for a root volume, which cannot have a disk offering.
+pub(super) fn check_offering_applies(view: &VolumeView<'_>) -> Result<(), ApiError> {
+    if view.volume.is_root() {
+        return Err(ApiError::parameter("a root volume has no disk offering; omit the disk offering"));
+    }
+    Ok(())
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_volumes("changes to volumes")?;
+    let (view, (zone, _)) = (request.volume("id")?, request.zone()?);
+    let (name, protect) =
+        (request.parameters.text("name")?, request.parameters.maybe_flag("deleteprotection"));
+    let mut answer = VolumeAnswer::new(request.world, request.caller, &view, None);
+    answer.name = name.map_or(answer.name, Into::into);
+    answer.deleteprotection = protect.unwrap_or(answer.deleteprotection);
+    let transaction = match view.record {
+        VolumeRecord::Root(known) => {
+            let mut vm = known.record.clone();
+            let settings = &mut vm.notes.root_volume.get_or_insert_default().settings;
+            settings.extend(name.map(|name| ("name".into(), name.into())));
+            settings.extend(protect.map(|protect| ("deleteprotection".into(), Value::Bool(protect))));
+            Transaction::default().set(path::vm(zone, view.volume.id.vm_if_root()), known, &vm)
+        }
+        VolumeRecord::Data(known, _) => {
+            let (name, is_protected) = (answer.name.clone(), answer.deleteprotection);
+            let spec = VolumeSpec { name, is_protected, ..known.record.clone() };
+            Transaction::default().set(VolumeSpec::path(zone, view.volume.id), known, &spec)
+        }
+    };
+    let operation = operation(&view, "updateVolume", "VOLUME.UPDATE", "updating");
+    operation.complete(request, transaction, Answer::named("volume", &answer))
+}
+
+fn destroy(request: &Request<'_>, command: &'static str, expunge: bool) -> Result<Change, ApiError> {
+    let view = request.volume("id")?;
+    view.check_unprotected()?;
+    let (event, doing) =
+        if expunge { ("VOLUME.DELETE", "deleting") } else { ("VOLUME.DESTROY", "destroying") };
+    queue(request, &view, operation(&view, command, event, doing), &VolumeCommand::Destroy { expunge })
+}
+
+fn delete<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
+    Box::pin(async move {
+        api.run_job(|world| {
+            destroy(&Request { host: api.host, world, caller, parameters }, "deleteVolume", true)
+        })
+        .await?;
+        Ok(Answer::success())
+    })
+}
+
+fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
+    Box::pin(async move {
+        let plan = |world: &World| {
+            let request = &Request { host: api.host, world, caller, parameters };
+            let view = request.volume("id")?;
+            let operation = operation(&view, "recoverVolume", "VOLUME.RECOVER", "recovering");
+            queue(request, &view, operation, &VolumeCommand::Recover)
+        };
+        api.run_job(plan).await?;
+        let world = &api.cache.world();
+        let view = Request { host: api.host, world, caller, parameters }.volume("id")?;
+        Ok(Answer::named("volume", &VolumeAnswer::new(world, caller, &view, None)))
+    })
+}

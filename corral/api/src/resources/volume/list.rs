@@ -1,0 +1,73 @@
+//! The list of volumes.
+
+use corral_model::{HostId, Role, VmId, VolumeLocation};
+use corral_planner::controller::volume_obstacle;
+use uuid::Uuid;
+
+use super::answer::{VolumeAnswer, current_jobs};
+use crate::answer::Answer;
+use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, list, map, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::resources::tag::TagFilter;
+use crate::rows::{filtered, id_filter, keep, to_rows};
+use crate::volumes::{VolumeView, describe_location};
+
+const FILTERS: &[Parameter] = &[
+    id("id"),
+    list("ids"),
+    text("name"),
+    text("type"),
+    text("state"),
+    id("virtualmachineid"),
+    id("zoneid"),
+    id("hostid"),
+    text("storageid"),
+    id("serviceofferingid"),
+    COUNT_ONLY,
+    flag("displayvolume").always("true"),
+    flag("isencrypted").always("false"),
+    id("clusterid").never(),
+    id("diskofferingid"),
+    id("podid").never(),
+    map("tags"),
+];
+
+pub(crate) const COMMANDS: &[Command] = &[
+    Command::read("listVolumes", "Lists volumes", volumes).takes(FILTERS).shares(&[OWNERS, PAGE]),
+    // CloudStack's web UI shows its page of volumes only if this command exists.
+    Command::read("listVolumesMetrics", "Lists volumes, without metrics", volumes)
+        .takes(FILTERS)
+        .shares(&[OWNERS, PAGE]),
+];
+
+fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, caller, parameters) = (request.world, request.caller, request.parameters);
+    let (owners, has_id, tags) = (request.owners()?, id_filter(parameters)?, TagFilter::new(parameters)?);
+    let vm: Option<VmId> = parameters.id("virtualmachineid")?;
+    let host: Option<HostId> = parameters.id("hostid")?;
+    let storage: Option<Uuid> = parameters.id("storageid")?;
+    let fits = |view: &VolumeView<'_>| {
+        let location = view.volume.location();
+        let vm_host = || world.vms.status(view.vm()?)?.host;
+        has_id(view.volume.api_id)
+            && owners.include(view.volume.account)
+            && tags.matches(view.notes())
+            && vm.is_none_or(|vm| view.vm() == Some(vm))
+            && host.is_none_or(|host| location == Some(VolumeLocation::Host(host)) || vm_host() == Some(host))
+            && storage.is_none_or(|id| location.is_some_and(|it| describe_location(world, it).0 == id))
+    };
+    let mut views: Vec<_> = VolumeView::all(world).filter(fits).collect();
+    views.sort_unstable_by_key(|view| (view.created_ms(), !view.volume.is_root(), view.volume.id));
+    let jobs = current_jobs(world);
+    let explains = caller.role == Role::Admin && parameters.has("id");
+    let mut rows = to_rows(views.iter().map(|view| {
+        let mut answer = VolumeAnswer::new(world, caller, view, jobs.get(&view.volume.id).copied());
+        if explains {
+            answer.corralreason = volume_obstacle(world, view.volume.id);
+        }
+        answer
+    }));
+    keep(&mut rows, parameters, &["type", "state", "zoneid", "serviceofferingid", "diskofferingid"])?;
+    filtered("volume", rows, parameters)
+}

@@ -1,0 +1,130 @@
+//! Commands that move a volume to another pool or copy it for download.
+
+use corral_model::{
+    AccountId, DownloadToken, JobId, Role, Transaction, VmState, VolumeCommand, World, ZoneId,
+};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::change::check_offering_applies;
+use super::job::{check, operation, queue};
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, flag, id, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::resources::disk_offering;
+use crate::time::time;
+use crate::volumes::describe_location;
+
+pub(crate) const COMMANDS: &[Command] = &[
+    Command::change("migrateVolume", "Moves a volume to another storage pool", migrate)
+        .takes(&[
+            id("volumeid").required(),
+            id("storageid").required(),
+            flag("livemigrate"),
+            id("newdiskofferingid"),
+        ])
+        .asynchronous()
+        .only_for(Role::Admin),
+    Command::change(
+        "extractVolume",
+        "Copies a volume to a qcow2 file, and returns a URL to download it",
+        extract,
+    )
+    .takes(&[id("id").required(), text("mode").required(), id("zoneid").required()])
+    .asynchronous(),
+];
+
+fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters, view) = (request.world, request.parameters, request.volume("volumeid")?);
+    let to = request.location("storageid", parameters.required_id("storageid")?)?;
+    if view.vm().is_some_and(|vm| VmState::of(world, vm) == VmState::Running)
+        && !parameters.flag("livemigrate", false)
+    {
+        return Err(ApiError::parameter(format_args!(
+            "the volume {} is attached to a running VM; pass livemigrate=true or stop the VM",
+            view.name()
+        )));
+    }
+    let offering = disk_offering::chosen(request, "newdiskofferingid")?;
+    if let Some((_, offering)) = offering {
+        check_offering_applies(&view)?;
+        disk_offering::size_with(offering, Some(view.volume.size_mib))?;
+        disk_offering::check_allows(world, &offering.storage, to)?;
+    }
+    let mut operation = operation(&view, "migrateVolume", "VOLUME.MIGRATE", "moving");
+    operation.description =
+        format!("{} to {}", operation.description, describe_location(world, to).1.unwrap_or_default());
+    queue(request, &view, operation, &VolumeCommand::Move { to, offering: offering.map(|(id, _)| id) })
+}
+
+fn extract(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_volumes("downloads of volumes")?;
+    request.check_zone()?;
+    let (view, (zone, record)) = (request.volume("id")?, request.zone()?);
+    if request.caller.role != Role::Admin && !view.is_extractable(request.world) {
+        return Err(ApiError::denied(format_args!(
+            "the volume {} was created from a template that is not extractable; ask the template's owner to set \
+             isextractable=true",
+            view.name()
+        )));
+    }
+    let token = DownloadToken::new(format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple()));
+    let command = VolumeCommand::Extract { token };
+    check(request.world, &view, &command)?;
+    // Clients get this stored result once the download has expired.
+    let expired = ExtractAnswer {
+        id: view.volume.api_id,
+        name: view.name(),
+        accountid: view.volume.account,
+        mode: "HTTP_DOWNLOAD",
+        state: "DOWNLOAD_URL_NOT_CREATED",
+        zoneid: zone,
+        zonename: record.name.clone(),
+    };
+    let operation = operation(&view, "extractVolume", "VOLUME.EXTRACT", "extracting");
+    let unchanged = view.check_unchanged(zone, Transaction::default());
+    operation.queue(request, view.volume.id, &command, unchanged, Answer::named("volume", &expired))
+}
+
+#[derive(Serialize)]
+struct ExtractAnswer {
+    id: Uuid,
+    name: String,
+    accountid: AccountId,
+    #[serde(rename = "extractMode")]
+    mode: &'static str,
+    state: &'static str,
+    zoneid: ZoneId,
+    zonename: String,
+}
+
+#[derive(Serialize)]
+struct DownloadAnswer<'a> {
+    #[serde(flatten)]
+    stored: &'a serde_json::Value,
+    state: &'static str,
+    url: String,
+    corralexpires: String,
+}
+
+/// Adds the download URL to the `stored` result of an `extractVolume` job. `origin` is the scheme and host at
+/// which the client reached the API. Returns `None` if the download has expired.
+pub(crate) fn download(
+    world: &World,
+    job: JobId,
+    stored: &serde_json::Value,
+    origin: &str,
+) -> Option<Answer> {
+    let extract = world.extracts.get(&job)?;
+    let keep_safe = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
+    let file: String = extract.name.chars().map(keep_safe).take(100).collect();
+    let answer = DownloadAnswer {
+        stored: stored.get("volume").filter(|fields| fields.is_object())?,
+        state: "DOWNLOAD_URL_CREATED",
+        url: format!("{origin}/download/{job}/{}/{file}.qcow2", extract.token.expose()),
+        corralexpires: time(extract.expires_ms),
+    };
+    Some(Answer::named("volume", &answer))
+}
