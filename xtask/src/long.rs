@@ -123,6 +123,7 @@ impl Area {
                     "corral/testing/network",
                     "corral/testing/guest",
                     "corral/testing/hosts",
+                    "corral/testing/moves",
                     "corral/testing/storage/run",
                     "corral/testing/fleet",
                 ])
