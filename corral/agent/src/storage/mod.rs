@@ -10,6 +10,7 @@ mod fetches;
 mod images;
 mod import;
 mod nbd;
+mod nvram;
 mod own_disks;
 mod pool;
 mod qmp;

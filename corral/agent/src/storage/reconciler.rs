@@ -12,15 +12,17 @@ use corral_planner::host::ObservedHost;
 use super::disks::Disks;
 use super::exports::volume_name;
 use super::images::Images;
+use super::nvram::Nvram;
 use super::own_disks::LocalDisks;
 use crate::error::Error;
-use crate::guest::{DiskBackend, GuestDisk, GuestFiles, HostSpecifics, nvram_file};
+use crate::guest::{DiskBackend, GuestDisk, GuestFiles, HostSpecifics};
 
 #[derive(Debug)]
 pub(crate) struct StorageReconciler {
     host: HostId,
     disks: Disks,
     own_disks: LocalDisks,
+    nvram: Nvram,
     images: Images,
     /// The result of each root disk reset (`restoreVirtualMachine`) performed on this host.
     restored: BTreeMap<VmId, Restored>,
@@ -29,7 +31,14 @@ pub(crate) struct StorageReconciler {
 impl StorageReconciler {
     pub(crate) fn open(host: HostId, directory: &Path, disks: Disks, images: Images) -> Result<Self, Error> {
         let own_disks = LocalDisks::open(disks.clone(), directory)?;
-        Ok(Self { host, disks, own_disks, images, restored: BTreeMap::new() })
+        Ok(Self {
+            host,
+            nvram: Nvram::open(disks.clone()),
+            disks,
+            own_disks,
+            images,
+            restored: BTreeMap::new(),
+        })
     }
 
     /// Loads the results of root disk resets from the previous agent's status report, so that no disk is
@@ -42,6 +51,7 @@ impl StorageReconciler {
     pub(crate) fn observe(&mut self, plan: &HostPlan, observed: &mut ObservedHost) {
         self.restored.retain(|vm, _| plan.guests.contains_key(vm));
         self.own_disks.record_found(plan.guests.keys());
+        self.nvram.prune(|vm| observed.guests.contains_key(vm) || observed.transfers.contains_key(vm));
         observed.disks = self.own_disks.all();
         observed.restored.clone_from(&self.restored);
     }
@@ -89,22 +99,12 @@ impl StorageReconciler {
     }
 
     /// Writes the seed disk, prepares the serial log and resets the UEFI variables of a VM that runs under QEMU.
-    pub(crate) fn prepare_files(&self, id: VmId, vm: &Vm) -> Result<(), Error> {
+    pub(crate) fn prepare_files(&mut self, id: VmId, vm: &Vm) -> Result<(), Error> {
         self.disks.write_seed(id, &vm.name, &vm.seed)?;
-        self.remove_nvram(id)?;
-        self.disks.prepare_log(id)
-    }
-
-    /// Deletes a VM's UEFI variables. libvirt creates the file again with the firmware's defaults, so that the VM
-    /// boots in the same way on every host.
-    fn remove_nvram(&self, vm: VmId) -> Result<(), Error> {
-        let file = nvram_file(&self.disks.seed(vm));
-        match std::fs::remove_file(&file) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(Error::file("removing", file)(error))
-            }
-            _ => Ok(()),
+        if vm.uefi {
+            self.nvram.reset(id)?;
         }
+        self.disks.prepare_log(id)
     }
 
     pub(crate) fn files(&self, vm: VmId) -> GuestFiles {
@@ -131,7 +131,6 @@ impl StorageReconciler {
 
     /// Deletes a VM's local root volume, seed disk and serial log.
     pub(crate) fn erase(&mut self, vm: VmId) -> Result<(), Error> {
-        self.remove_nvram(vm)?;
         self.own_disks.erase(vm)
     }
 
