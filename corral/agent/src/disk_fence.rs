@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 use std::pin::Pin;
 
-use corral_model::DiskId;
+use corral_model::{AttachedDisk, DiskId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -36,4 +36,7 @@ pub(crate) trait DiskFence: Debug + Send + Sync {
     /// Removes the address of a QEMU that no longer has the disk open. The address is blocklisted first, unless
     /// QEMU closed the disk `in_order`.
     fn release(&self, disk: &GuestDisk, in_order: bool) -> Pending<()>;
+
+    /// Records that QEMU no longer has the disk open. Its address is released in the background.
+    fn abandon(&self, disk: AttachedDisk) -> Result<(), Error>;
 }

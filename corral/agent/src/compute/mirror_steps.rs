@@ -145,6 +145,10 @@ impl MirrorStep<'_> {
         // libvirt serializes changes to a domain, so this call also waits for an abandoned call to finish.
         ignore_refusal(self.libvirt.cancel_block_job(&self.domain, &self.device).await)?;
         match self.state().await? {
+            // The next attempt opens the target with the same epoch, which a registered writer would prevent.
+            (DiskInUse::Old, CopyState::Absent) => {
+                self.driver.fence.abandon(self.saved.mirror.to).map(|()| DiskInUse::Old)
+            }
             (in_use, CopyState::Absent) => Ok(in_use),
             _ => Err(Error::Storage("libvirt has not ended an earlier copy of the disk".into())),
         }

@@ -122,7 +122,14 @@ impl Client {
     }
 
     pub(super) async fn rados(&self, arguments: &[&str], limit: Duration) -> Result<String, Failure> {
-        self.run("rados", &[&["--pool", &self.access.pool], arguments].concat(), limit, &|_| {}).await
+        // Otherwise `rados` prints the same message for a wrong key as for a timeout.
+        self.run(
+            "rados",
+            &[&["--no-mon-config", "--pool", &self.access.pool], arguments].concat(),
+            limit,
+            &|_| {},
+        )
+        .await
     }
 
     pub(super) async fn ceph(&self, arguments: &[&str]) -> Result<String, Failure> {

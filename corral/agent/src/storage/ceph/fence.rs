@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use corral_model::{DiskId, DiskSource, Epoch, PoolId};
+use corral_model::{AttachedDisk, DiskId, DiskSource, Epoch, PoolId};
 use corral_planner::register::{Address, Key, MalformedKey, Prepared, Procedure, Reply, Step};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -198,7 +198,7 @@ impl CephFence {
             .collect()
     }
 
-    /// Repeats a release that failed, for example because Ceph was unreachable.
+    /// Releases an ended client that was abandoned, or whose release failed.
     pub(super) async fn release_again(&self, pool: &CephPool, disk: DiskId) -> Result<(), Error> {
         let ended = self.writers.lock().get(&disk).filter(|writer| writer.has_ended).cloned();
         match ended {
@@ -232,6 +232,10 @@ impl DiskFence for CephFence {
                 (pool?.1.register(attached.disk.id), Procedure::resumed(attached.epoch, prepared?));
             register.finish(procedure).await
         })
+    }
+
+    fn abandon(&self, disk: AttachedDisk) -> Result<(), Error> {
+        self.record_end(disk.disk.id, disk.epoch).map(drop)
     }
 
     fn release(&self, disk: &GuestDisk, in_order: bool) -> Pending<()> {

@@ -199,6 +199,21 @@ async fn disk_is_started_migrated_failed_over_and_stopped() {
 
 #[tokio::test]
 #[ignore = "needs root and Ceph"]
+async fn abandoned_copy_is_repeated_with_the_same_epoch() {
+    let Some(rig) = Rig::enter(module_path!(), "abandoned_copy_is_repeated_with_the_same_epoch").await else {
+        return;
+    };
+    let host = rig.host(1);
+    let target = rig.attached(host.create(8, DiskSource::Blank).await, 1);
+    let (mut first, _) = open(&host, &target, Purpose::Open).await;
+    let restarted = rig.host(1);
+    restarted.fence.abandon(target.attached).unwrap();
+    let (mut second, _) = open(&restarted, &target, Purpose::Open).await;
+    assert!(second.write(2).await && !first.write(1).await);
+}
+
+#[tokio::test]
+#[ignore = "needs root and Ceph"]
 async fn start_does_not_run_unless_it_is_certain() {
     let Some(rig) = Rig::enter(module_path!(), "start_does_not_run_unless_it_is_certain").await else {
         return;

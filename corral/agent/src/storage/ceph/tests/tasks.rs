@@ -169,7 +169,7 @@ async fn disk_can_be_deleted_from_a_full_pool() {
     let host = rig.host(1);
     let disk = host.create(8, DiskSource::Blank).await;
     for limit in ["nearfull", "backfillfull", "full"] {
-        rig.admin(&format!("ceph osd set-{limit}-ratio 0.001")).await;
+        rig.admin(&format!("ceph osd set-{limit}-ratio 0.00001")).await;
     }
     eventually("the pool is full", async || rig.admin("ceph osd pool ls detail").await.contains(",full"))
         .await;
