@@ -39,6 +39,13 @@ const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A lock for each image that this process is copying, because all copies of an image use one temporary file.
 static COPIES: Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
 
+/// The unchecked file from which an image is imported. A downloaded file is removed when this value is dropped.
+pub(super) struct SourceFile {
+    pub(super) path: PathBuf,
+    bytes: u64,
+    _download: Option<Temporary>,
+}
+
 /// The template images on this host.
 #[derive(Clone, Debug)]
 pub struct Images {
@@ -269,38 +276,48 @@ impl Images {
             return Err(Error::Image("the template was made from a disk, and no host has its image".into()));
         }
         let import = Import { image: self.disks.image(id), is_admin: template.anywhere };
-        let downloaded;
-        let file = match template.url.strip_prefix(FILE) {
-            Some(file) => Path::new(file),
-            None => {
-                downloaded = self.download(&import, &template.url, &|_, _| {}).await?;
-                downloaded.path()
-            }
-        };
-        let metadata = std::fs::metadata(file).map_err(Error::file("reading", file))?;
-        if !metadata.is_file() && !metadata.file_type().is_block_device() {
-            return Err(Error::Image(format!("{} is not a regular file", file.display())));
-        }
-        if let Some(checksum) = &template.checksum {
-            verify_checksum(file, checksum).await?;
-        }
+        let file = self.fetch(&import, &template.url, template.checksum.as_deref(), &|_, _| {}).await?;
         // Simulated VMs never read their image.
-        let disk_mib = if self.is_real { import.run(file).await?.div_ceil(1024 * 1024) } else { 1024 };
-        Ok(TemplateState::Ready { disk_mib, file_bytes: metadata.len() })
+        let disk_mib = if self.is_real { import.run(&file.path).await?.div_ceil(1024 * 1024) } else { 1024 };
+        Ok(TemplateState::Ready { disk_mib, file_bytes: file.bytes })
     }
 
-    /// Downloads the file of an uploaded volume under the same rules as a template, and verifies its checksum.
-    pub(super) async fn download_upload(
+    /// Provides the file of an uploaded volume under the same rules as the file of a template.
+    pub(super) async fn fetch_upload(
         &self,
         import: &Import,
         upload: &Upload,
         progress: OnProgress<'_>,
-    ) -> Result<Temporary, Error> {
-        let file = self.download(import, &upload.url, progress).await?;
-        if let Some(checksum) = &upload.checksum {
-            verify_checksum(file.path(), checksum).await?;
+    ) -> Result<SourceFile, Error> {
+        if upload.url.starts_with(FILE) && !upload.anywhere {
+            return Err(Error::Image("only administrators can upload a file from a host".into()));
         }
-        Ok(file)
+        self.fetch(import, &upload.url, upload.checksum.as_deref(), progress).await
+    }
+
+    /// Downloads the file at `url` unless it is on this host, and verifies its checksum.
+    async fn fetch(
+        &self,
+        import: &Import,
+        url: &str,
+        checksum: Option<&str>,
+        progress: OnProgress<'_>,
+    ) -> Result<SourceFile, Error> {
+        let (path, download) = match url.strip_prefix(FILE) {
+            Some(file) => (PathBuf::from(file), None),
+            None => {
+                let download = self.download(import, url, progress).await?;
+                (download.path().into(), Some(download))
+            }
+        };
+        let metadata = std::fs::metadata(&path).map_err(Error::file("reading", &path))?;
+        if !metadata.is_file() && !metadata.file_type().is_block_device() {
+            return Err(Error::Image(format!("{} is not a regular file", path.display())));
+        }
+        if let Some(checksum) = checksum {
+            verify_checksum(&path, checksum).await?;
+        }
+        Ok(SourceFile { path, bytes: metadata.len(), _download: download })
     }
 
     async fn download(

@@ -74,7 +74,7 @@ pub(crate) enum Command {
     Upload {
         /// The volume's name
         name: String,
-        /// The image's URL, or a file on the host that will store the volume
+        /// The image's URL, or a file on the host that serves the API
         #[arg(value_name = "FILE-OR-URL")]
         source: String,
         /// The file's expected digest, as for `corral image add`

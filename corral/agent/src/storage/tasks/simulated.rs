@@ -110,7 +110,7 @@ impl Simulation<'_> {
     async fn upload(&self, id: TaskId, upload: &Upload, progress: &Progress) -> Result<u64, Error> {
         let partial = Partial::create(&self.disks.partial_disks(), id)?;
         let import = Import { image: partial.path().into(), is_admin: upload.anywhere };
-        self.images.download_upload(&import, upload, &|done, total| progress.set(done, total)).await?;
+        self.images.fetch_upload(&import, upload, &|done, total| progress.set(done, total)).await?;
         Ok(UPLOAD_MIB)
     }
 }

@@ -203,9 +203,9 @@ impl Worker {
         let import = Import { image: partial.path().into(), is_admin: upload.anywhere };
         let convert = async {
             let report = |done, total| download.set(done, total);
-            let file = self.setup.images.download_upload(&import, upload, &report).await?;
+            let file = self.setup.images.fetch_upload(&import, upload, &report).await?;
             download.set(1, 1);
-            Ok(import.run(file.path()).await?)
+            Ok(import.run(&file.path).await?)
         };
         let bytes = partial.fill(convert).await?;
         restrict(partial.path()).map_err(Error::file("restricting access to", partial.path()))?;

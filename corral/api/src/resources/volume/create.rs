@@ -161,8 +161,10 @@ fn upload(request: &Request<'_>) -> Result<Change, ApiError> {
             offering.name
         )));
     }
+    let url = image_url(request, "upload volumes")?;
     let upload = Upload {
-        url: image_url(request, "upload volumes")?.into(),
+        url: url.into(),
+        host: request.host.filter(|_| url.starts_with("file:")),
         format: image_format(parameters.required("format")?)?,
         checksum: parameters.text("checksum")?.map(checksum::normalize).transpose()?,
         anywhere: request.caller.role == Role::Admin,

@@ -1,7 +1,9 @@
 //! The jobs that give a volume a new disk while no VM uses it: reverts, volumes from snapshots, uploads and
 //! moves. The volume keeps its old disk until the new one is complete, so a failed job changes nothing.
 
-use corral_model::{DiskOfferingId, DiskSource, Original, SnapshotId, Upload, VolumeLocation};
+use corral_model::{
+    DiskOfferingId, DiskSource, HostId, Original, PoolId, SnapshotId, Upload, VolumeLocation, World,
+};
 
 use super::checks::check_revert;
 use super::copy::copy;
@@ -31,11 +33,34 @@ pub(in crate::controller) fn create_from_snapshot(op: &mut Operation<'_, '_>, sn
 }
 
 pub(in crate::controller) fn upload(op: &mut Operation<'_, '_>, upload: &Upload) -> Step {
-    let size_mib = op.volume.size_mib;
+    let (size_mib, source) = (op.volume.size_mib, DiskSource::Upload(upload.clone()));
+    let home = upload.host.map(|host| storage_of(op.round.world, host)).transpose()?;
+    if let Some(home) = home {
+        op.prefer_location(home, size_mib);
+    }
     let location = op.choose_location(size_mib)?;
-    let new = op.work.create_disk(op.round, 0, location, size_mib, DiskSource::Upload(upload.clone()))?;
+    let new = match home.filter(|&home| home != location) {
+        // Only the host that has the file can import it. The job deletes that host's disk when it ends.
+        Some(home) => {
+            let imported = op.work.create_disk(op.round, 1, home, size_mib, source)?;
+            copy(op.round, &mut op.work, 0, Original::Disk(imported.disk), imported.size_mib, location)?
+        }
+        None => op.work.create_disk(op.round, 0, location, size_mib, source)?,
+    };
     op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
     Ok(())
+}
+
+/// Returns the storage in which the process with the id `host` can create disks.
+fn storage_of(world: &World, host: HostId) -> Step<VolumeLocation> {
+    let pool = PoolId::from_bytes(*host.as_bytes());
+    match (world.pools.spec(pool), world.hosts.spec(host)) {
+        (Some(_), _) => Ok(VolumeLocation::Pool(pool)),
+        (None, Some(_)) => Ok(VolumeLocation::Host(host)),
+        (None, None) => Err(Halt::refused(
+            "the file is on a host that stores no disks; upload it through another host, or from an HTTP URL",
+        )),
+    }
 }
 
 /// Moves a volume that is detached, or whose VM is stopped.

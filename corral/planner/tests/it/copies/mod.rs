@@ -21,5 +21,11 @@ const STOP: VmCommand = VmCommand::Stop { forced: false };
 
 fn upload() -> VolumeOrigin {
     let url = "https://example.org/disk.qcow2".into();
-    VolumeOrigin::Upload(Upload { url, format: ImageFormat::Qcow2, checksum: None, anywhere: false })
+    VolumeOrigin::Upload(Upload {
+        url,
+        format: ImageFormat::Qcow2,
+        checksum: None,
+        anywhere: false,
+        host: None,
+    })
 }

@@ -40,7 +40,7 @@ fn snapshot_file(site: &Site, snapshot: StoredSnapshot) -> std::path::PathBuf {
 }
 
 fn upload(url: String) -> Upload {
-    Upload { url, format: ImageFormat::Qcow2, checksum: None, anywhere: true }
+    Upload { url, format: ImageFormat::Qcow2, checksum: None, anywhere: true, host: None }
 }
 
 /// Registers a template whose image will be made on `site`.
@@ -194,25 +194,29 @@ async fn upload_passes_the_same_checks_as_a_template() {
         Command::new("qemu-img").args(["create", "-fqcow2", "-Fqcow2", "-b"]).arg(&original).arg(&overlay),
     );
     let (good, disk) = (upload(serve(packed)), site.new_disk());
+    let local = upload(format!("file://{}", original.display()));
     let create = |disk, upload| Task::Create { disk, size_mib: 0, source: DiskSource::Upload(upload) };
     for (upload, reason) in [
-        (upload(serve(std::fs::read(overlay).unwrap())), "refers to another file"),
+        (upload(serve(std::fs::read(&overlay).unwrap())), "refers to another file"),
         (upload(serve(b"<html>".to_vec())), "an HTML or XML page"),
         (Upload { anywhere: false, ..good.clone() }, "has no public address"),
         (Upload { checksum: Some(format!("{{MD5}}{:032}", 0)), ..good.clone() }, "checksum"),
-        (upload(format!("file://{}", original.display())), "download failed"),
+        (Upload { anywhere: false, ..local.clone() }, "only administrators"),
+        (upload(format!("file://{}", overlay.display())), "refers to another file"),
     ] {
         let refusal = site.run(create(disk, upload)).await.unwrap_err();
         assert!(refusal.contains(reason), "{refusal}");
         assert_eq!(site.files(), [original.as_path()]);
     }
-    assert_eq!(site.run(create(disk, good)).await.unwrap().size_mib, 16);
-    assert_is_copy(&site.file(disk.id), 16);
+    for (disk, upload) in [(disk, good), (site.new_disk(), local)] {
+        assert_eq!(site.run(create(disk, upload)).await.unwrap().size_mib, 16);
+        assert_is_copy(&site.file(disk.id), 16);
+    }
 
     let odd = site.new_disk();
     assert_eq!(site.run(create(odd, upload(serve(vec![0; (1 << 20) + 700])))).await.unwrap().size_mib, 2);
     assert_eq!(inspect(&site.file(odd.id)), (2, false));
-    assert_eq!(site.files().len(), 3);
+    assert_eq!(site.files().len(), 4);
 }
 
 #[tokio::test]
