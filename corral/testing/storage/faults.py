@@ -77,7 +77,7 @@ class Lane:
         self.rig.api("stopVirtualMachine", id=self.vm.id, forced=self.random.random() < 0.3)
         self.boots = self.vm.acknowledged()
         self.host.set_trap(step)
-        self.rig.api.send("startVirtualMachine", id=self.vm.id)
+        self.rig.api.send("startVirtualMachine", id=self.vm.id, hostid=self.host.id)
         self.host.await_trap()
 
     def begin_migration(self) -> None:

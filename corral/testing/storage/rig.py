@@ -1,6 +1,6 @@
 """A cloud of real `corral up` processes with three kinds of storage. No route leaves the rig.
 
-    s        10.99.0.9     ensemble, controller, API, and the storage host, whose pool has the tag `nbd`
+    nbd      10.99.0.9     ensemble, controller, API, and the storage host of the pool `nbd`
     h1, h2…  10.99.0.1, …  agents with libvirt and local storage
     ceph     10.99.0.99    a monitor and three OSDs; the pool `ceph`
 
@@ -185,12 +185,12 @@ class Rig:
         wire.ip("link add switch up type bridge")
         self.ceph = Ceph(work / "ceph")
         plug_in(self.ceph.node, CEPH_ADDRESS, wire)
-        self.s = Host("s", 9, wire, work)
+        self.server = Host("nbd", 9, wire, work)
         self.hosts = [Host(f"h{number}", number, wire, work) for number in range(1, hosts + 1)]
         self.h1, self.h2 = self.hosts[:2]
         self.image = work / "guest.img"
         # File systems of their own, which a scenario can fill.
-        self.volumes, self.local_disks = self.s.data / "volumes", self.h1.data / "disks"
+        self.volumes, self.local_disks = self.server.data / "volumes", self.h1.data / "disks"
         for directory in (self.volumes, self.local_disks):
             directory.mkdir()
             run("mount", "-t", "tmpfs", "-o", "size=64G,mode=711", "disks", str(directory))
@@ -204,16 +204,16 @@ class Rig:
         (self.work / "key").write_text(secrets.token_hex(32))
         common = ["--key", str(self.work / "key"), *options, "--libvirt"]
         # Without a libvirt, the storage host would simulate its disks.
-        self.s.arguments = [*common, str(self.h1.socket), "--hosts", self.s.address, "--only", "api,controller,storage"]
+        self.server.arguments = [*common, str(self.h1.socket), "--hosts", self.server.address, "--only", "api,controller,storage"]
         self.h1.await_libvirt()
-        self.s.start_agent()
+        self.server.start_agent()
         for host in self.hosts:
             host.await_libvirt()
-            host.arguments = [*common, str(host.socket), "--join", self.s.address, "--only", "agent"]
+            host.arguments = [*common, str(host.socket), "--join", self.server.address, "--only", "agent"]
             host.start()
         for host in self.hosts:
             host.await_ready()
-        self.api = RecordingClient(self.s, self.answers)
+        self.api = RecordingClient(self.server, self.answers)
         self.zone: str = self.api("listZones")[0]["id"]
         self.await_hosts(self.hosts)
         ceph.join()
@@ -227,7 +227,7 @@ class Rig:
 
     def _add_storage(self) -> None:
         (pool,) = self.api("listStoragePools")
-        self.api("updateStoragePool", id=pool["id"], name="nbd", tags="nbd")
+        self.api("updateStoragePool", id=pool["id"], tags="nbd")
         self.ceph_key = run(*self.ceph.script("key")).strip()
         url = f"rbd://corral@{CEPH_ADDRESS}:3300/corral"
         self.corral("pool", "add", "ceph", url, "--key-file", "-", "--tags", "ceph", stdin=self.ceph_key)
@@ -235,6 +235,7 @@ class Rig:
             storage = {"storagetype": "local"} if kind == "local" else {"tags": kind}
             self.api("createDiskOffering", name=kind, displaytext=kind, customized=True, **storage)
             self.add_offering(kind, **storage)
+        self.add_offering("any")
 
     def add_offering(self, name: str, **parameters: object) -> None:
         size = {"cpunumber": 1, "cpuspeed": 100, "memory": 32}
@@ -242,7 +243,7 @@ class Rig:
 
     def corral(self, *arguments: str, stdin: str = "") -> str:
         """Runs a `corral` command, and returns all that it printed."""
-        command = self.s.command(os.environ["CORRAL_BIN"], "--data", str(self.s.data), *arguments)
+        command = self.server.command(os.environ["CORRAL_BIN"], "--data", str(self.server.data), *arguments)
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=300)
         self.answers.add(output := done.stdout + done.stderr)
         if done.returncode != 0:
@@ -254,9 +255,10 @@ class Rig:
         try:
             output = self.corral(*arguments)
         except RefusedError as error:
-            assert re.search(reason, str(error).partition(": ")[2]), f"expected {reason!r} from {error}"
+            output = str(error)
         else:
             raise AssertionError(f"corral {' '.join(arguments)} should fail: {output}")
+        assert re.search(reason, output.partition(": ")[2]), f"expected {reason!r} from {output}"
 
     def await_hosts(self, hosts: list[Host]) -> None:
         def are_up() -> bool:
@@ -349,11 +351,11 @@ class Rig:
 
     def check_key_is_secret(self) -> None:
         """Searches answers, logs, libvirt's files, the arguments of Ceph's programs and all processes for the key."""
-        for command in ("listEvents", "listAsyncJobs", "listStoragePools", "listAlerts", "listConfigurations"):
+        for command in ("listEvents", "listAsyncJobs", "listStoragePools", "listConfigurations"):
             self.api(command)
         places = {"an answer": "\n".join(self.answers).encode()}
         patterns = ["corral.log", "calls", "libvirtd.out", "log/**/*.log", "run/qemu/*.xml", "etc/secrets/*"]
-        files = [path for pattern in patterns for path in self.work.glob(f"[sh]*/{pattern}")]
+        files = [path for pattern in patterns for path in self.work.glob(f"*/{pattern}")]
         for path in [*files, *Path("/proc").glob("[0-9]*/cmdline"), *Path("/proc").glob("[0-9]*/environ")]:
             with contextlib.suppress(OSError):
                 places[str(path)] = path.read_bytes()

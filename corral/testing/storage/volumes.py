@@ -109,14 +109,14 @@ def web_server(rig: Rig, directory: Path) -> Iterator[str]:
             pass
 
     handler = functools.partial(Handler, directory=str(directory))
-    with http.server.ThreadingHTTPServer((rig.s.address, 0), handler, bind_and_activate=False) as server:
+    with http.server.ThreadingHTTPServer((rig.server.address, 0), handler, bind_and_activate=False) as server:
         server.socket.close()
-        server.socket = rig.s.open_socket()
+        server.socket = rig.server.open_socket()
         server.socket.bind(server.server_address)
         server.server_activate()
         spawn(server.serve_forever)
         try:
-            yield f"http://{rig.s.address}:{server.socket.getsockname()[1]}"
+            yield f"http://{rig.server.address}:{server.socket.getsockname()[1]}"
         finally:
             server.shutdown()
 
@@ -131,7 +131,7 @@ def upload_and_download(rig: Rig, kind: str) -> None:
     offering = next(it["id"] for it in rig.api("listDiskOfferings") if it["name"] == kind)
     vm = rig.deploy("user", kind, rig.h1)
     with web_server(rig, directory) as url:
-        rig.refuses("backing", "volume", "upload", "bad", f"{url}/overlay.qcow2")
+        rig.refuses("another file", "volume", "upload", "bad", f"{url}/overlay.qcow2")
         rig.refuses("(?i)checksum", "volume", "upload", "bad", f"{url}/good.qcow2", "--checksum", "0" * 64)
         source = {"url": f"{url}/good.qcow2", "checksum": hashlib.md5(good.read_bytes()).hexdigest(), "format": "QCOW2"}
         rig.api("uploadVolume", name="data", zoneid=rig.zone, diskofferingid=offering, **source)
@@ -170,6 +170,16 @@ def for_each_kind() -> None:
 
 for_each_kind()
 
+
+def deploy_movable(rig: Rig, **parameters: object) -> Vm:
+    """Starts `db` with the volume `data`, both on h1. Their offerings allow any storage."""
+    vm = rig.deploy("db", "any", rig.h1, **parameters)
+    rig.corral("volume", "create", "data", "1G", "--pool", "nbd", "--attach", "db")
+    for volume in ("db", "data"):
+        rig.corral("volume", "move", volume, "h1")
+    return vm
+
+
 # From h1, this path takes each of the six steps between two kinds of storage once.
 TOUR = ["nbd", "ceph", "h1", "ceph", "nbd", "h1"]
 
@@ -177,8 +187,7 @@ TOUR = ["nbd", "ceph", "h1", "ceph", "nbd", "h1"]
 @scenario
 def live_moves(rig: Rig) -> None:
     """Moves the root and a data volume of a running VM between all kinds of storage."""
-    vm, marks = rig.deploy("db", "local", rig.h1), {}
-    create(rig, "data", "local", vm)
+    vm, marks = deploy_movable(rig), {}
     for number, place in enumerate(TOUR, 1):
         with vm.unharmed():
             vm.write("data", number * 100 * MIB, number)
@@ -196,8 +205,7 @@ def live_moves(rig: Rig) -> None:
 @scenario
 def offline_moves(rig: Rig) -> None:
     """Moves a stopped VM's root volume and a detached volume between all kinds of storage, and between two hosts."""
-    vm = rig.deploy("db", "local", rig.h1)
-    create(rig, "data", "local", vm)
+    vm = deploy_movable(rig)
     vm.write("data", GIB - MIB, 7)
     rig.corral("stop", "db")
     rig.corral("volume", "detach", "data")
@@ -257,9 +265,9 @@ def failover_with_volumes(rig: Rig) -> None:
 @scenario
 def interrupted_moves(rig: Rig) -> None:
     """Kills the agent or the controller while a running VM's root volume moves."""
-    vm = rig.deploy("db", "local", rig.h1, rootdisksize=1)
+    vm = deploy_movable(rig, rootdisksize=1)
     vm.write("db", 8 * MIB, 8, 64 * MIB)
-    for place, victim in (("ceph", rig.h1), ("nbd", rig.s), ("h1", rig.h1), ("ceph", rig.s)):
+    for place, victim in (("ceph", rig.h1), ("nbd", rig.server), ("h1", rig.h1), ("ceph", rig.server)):
         if rig.volume("db")["storage"] == place:
             continue
         with vm.unharmed(), ThreadPoolExecutor() as threads:
@@ -307,7 +315,7 @@ def hung_ceph(rig: Rig) -> None:
 def hung_storage_host(rig: Rig) -> None:
     """A hung storage daemon stalls only the VM whose disk it serves."""
     vms = {kind: rig.deploy(kind, kind, rig.h1) for kind in KINDS}
-    with vms["nbd"].unharmed(), stopped(int((rig.s.data / "exports.pid").read_text())):
+    with vms["nbd"].unharmed(), stopped(int((rig.server.data / "exports.pid").read_text())):
         for kind in ("local", "ceph"):
             work_beside(rig, vms[kind], kind)
         until(lambda: "corralreason" in rig.pool("nbd"), "the pool is reported", 120, 0.5)
@@ -340,7 +348,9 @@ def full_ceph(rig: Rig) -> None:
 @scenario
 def full_file_system(rig: Rig) -> None:
     """A snapshot or a move that runs out of space fails, and harms no VM."""
-    other = rig.deploy("other", "ceph", rig.h1, rootdisksize=1)
+    other = rig.deploy("other", "any", rig.h1, rootdisksize=1)
+    if rig.volume("other")["storage"] != "ceph":
+        rig.corral("volume", "move", "other", "ceph")
     other.write("other", MIB, 1, 16 * MIB)
     for kind, place, directory in (("local", "h1", rig.local_disks), ("nbd", "nbd", rig.volumes)):
         vm = rig.deploy(kind, kind, rig.h1, rootdisksize=1)
@@ -370,7 +380,7 @@ def storage_host_killed(rig: Rig) -> None:
     create(rig, "data", "nbd", vm)
     vm.write("data", 0, 1)
     with vm.unharmed():
-        send_signal([int((rig.s.data / "exports.pid").read_text())], signal.SIGKILL)
+        send_signal([int((rig.server.data / "exports.pid").read_text())], signal.SIGKILL)
     rig.corral("snapshot", "create", "data", "after")
     rig.corral("snapshot", "to-volume", "after", "copy")
     rig.expect(rig.disk("copy"), GIB, {0: 1})
