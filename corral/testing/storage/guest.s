@@ -15,7 +15,8 @@
         .equ surprises, boot + 16       # how often this boot did not read back its own last write
         .equ buffer, 0x8200
 
-        .equ TIMER_VECTOR, 8 * 4
+        .equ SERIAL_VECTOR, 12 * 4
+        .equ PIC, 0x20
         .equ SERIAL, 0x3f8
         .equ POWER_STATUS, 0x600
         .equ POWER_ENABLE, 0x602
@@ -35,9 +36,10 @@ _start:
         mov     di, boot
         mov     cx, 512
         rep stosb
-        mov     eax, offset timer
-        xchg    eax, [TIMER_VECTOR]
-        mov     [bios_timer], eax
+        mov     dword ptr [SERIAL_VECTOR], offset nap
+        in      al, PIC + 1
+        and     al, ~0x10
+        out     PIC + 1, al
         mov     dx, POWER_ENABLE
         mov     ax, 0x100
         out     dx, ax
@@ -69,9 +71,8 @@ sign:
         mov     al, '\n'
         out     dx, al
 
-        .rept   4
         hlt
-        .endr
+        hlt
 
         mov     dx, POWER_STATUS
         in      ax, dx
@@ -110,11 +111,16 @@ transfer:
         mov     [memory], bx
         mov     byte ptr [packet + 2], 1
         pusha
+        cli
+        mov     cl, [boot]              # zero during the search for a sector, which must be quick
+        mov     [may_nap], cl
+        call    request_nap
         mov     si, offset packet
         mov     dl, [drive]
         int     0x13
         popa
-        mov     word ptr [ticks], 0
+        mov     byte ptr [may_nap], 0
+        sti
         jc      transfer
         mov     si, bx
         ret
@@ -136,22 +142,36 @@ print:
         loop    1b
         ret
 
-# The BIOS waits for the disk in a busy loop. Once a request has taken half a second, halt for most of the time.
-timer:
-        pushf
-        lcall   [cs:bios_timer]
-        inc     word ptr cs:[ticks]
-        cmp     word ptr cs:[ticks], 14
-        jne     1f
+# The BIOS waits for the disk in a busy loop that briefly enables interrupts. During a request, the serial port's
+# interrupt is always pending, and this handler halts until the next timer tick. It returns with interrupts disabled,
+# so that the BIOS gets to check the request.
+nap:
+        pusha
+        mov     al, 0x20
+        out     PIC, al
+        cmp     byte ptr cs:[may_nap], 0
+        je      1f
         sti
-        .rept   5
         hlt
-        .endr
-        mov     word ptr cs:[ticks], 13
-1:      iret
+        cli
+        call    request_nap
+        mov     bp, sp
+        and     word ptr [bp + 20], ~0x200
+1:      popa
+        iret
 
-bios_timer: .long 0
-ticks:  .word   0                       # timer interrupts since the last request ended
+# Raises the serial port's interrupt for an empty transmitter.
+request_nap:
+        pusha
+        mov     dx, SERIAL + 1
+        mov     al, 2
+        out     dx, al
+        mov     al, 0
+        out     dx, al
+        popa
+        ret
+
+may_nap: .byte  0
 drive:  .byte   0
 packet: .byte   16, 0
         .word   1

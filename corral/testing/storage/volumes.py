@@ -322,6 +322,12 @@ def hung_storage_host(rig: Rig) -> None:
     until(lambda: rig.pool("nbd")["state"] == "Up", "the pool is up", 180, 0.5)
 
 
+def set_full_ratio(rig: Rig, ratio: str) -> None:
+    # An OSD uses the highest of the three.
+    for level in ("nearfull", "backfillfull", "full"):
+        rig.ceph.admin("ceph", "osd", f"set-{level}-ratio", ratio)
+
+
 @scenario
 def full_ceph(rig: Rig) -> None:
     """Corral refuses to exceed a pool's capacity. When Ceph itself is full, writes wait and deleting works."""
@@ -334,14 +340,14 @@ def full_ceph(rig: Rig) -> None:
     rig.refuses(NO_ROOM, "volume", "grow", "data", "2G")
     rig.corral("pool", "set", "ceph", "--capacity", "1T")
     with vm.unharmed():
-        rig.ceph.admin("ceph", "osd", "set-full-ratio", "0.0001")
+        set_full_ratio(rig, "0.0001")
         try:
             until(lambda: "full" in rig.pool("ceph").get("corralreason", ""), "the pool is reported", 120, 0.5)
             disk = str(rig.disk("data")).partition("/")[2]
             rig.corral("volume", "rm", "data", "--expunge")
             until(lambda: disk not in rig.ceph.admin("rbd", "ls", "corral"), "the image is deleted", 90, 1)
         finally:
-            rig.ceph.admin("ceph", "osd", "set-full-ratio", "0.95")
+            set_full_ratio(rig, "0.95")
         until(lambda: rig.pool("ceph")["state"] == "Up", "the pool is up", 180, 0.5)
 
 
