@@ -35,7 +35,7 @@ pub enum Error {
     },
     /// A disk that was created on this host is missing.
     #[error(
-        "the VM's disk {} is missing. Restore the file or mount its file system, then start the VM again. If the disk is lost, remove the VM",
+        "the VM's disk {} is missing. Restore the file or mount its file system, then start the VM again. If the disk is lost, detach its volume or remove the VM",
         .0.display()
     )]
     Missing(PathBuf),
