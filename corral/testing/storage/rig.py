@@ -204,7 +204,14 @@ class Rig:
         (self.work / "key").write_text(secrets.token_hex(32))
         common = ["--key", str(self.work / "key"), *options, "--libvirt"]
         # Without a libvirt, the storage host would simulate its disks.
-        self.server.arguments = [*common, str(self.h1.socket), "--hosts", self.server.address, "--only", "api,controller,storage"]
+        self.server.arguments = [
+            *common,
+            str(self.h1.socket),
+            "--hosts",
+            self.server.address,
+            "--only",
+            "api,controller,storage",
+        ]
         self.h1.await_libvirt()
         self.server.start_agent()
         for host in self.hosts:
@@ -323,6 +330,12 @@ class Rig:
             for offset, byte in marks.items():
                 data = set(os.pread(file.fileno(), MIB, offset))
                 assert data == {byte}, f"{disk} has the bytes {data} at {offset} instead of {byte}"
+
+    def used_bytes(self, volume: str) -> int:
+        """Returns the space that a volume's disk occupies."""
+        if isinstance(disk := self.disk(volume), Path):
+            return disk.stat().st_blocks * 512
+        return int(json.loads(self.ceph.admin("rbd", "du", "--format=json", disk))["images"][-1]["used_size"])
 
     def remove_everything(self) -> None:
         for vm in self.api("listVirtualMachines"):

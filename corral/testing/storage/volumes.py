@@ -203,6 +203,19 @@ def live_moves(rig: Rig) -> None:
 
 
 @scenario
+def moves_stay_thin(rig: Rig) -> None:
+    """A clone of a template stays small when it moves, although QEMU cannot see the holes of an RBD clone."""
+    rig.corral("pool", "set", "nbd", "--enabled", "false")
+    vm = rig.deploy("db", "any", rig.h1, rootdisksize=1)
+    rig.corral("pool", "set", "nbd", "--enabled", "true")
+    assert rig.volume("db")["storage"] == "ceph"
+    with vm.unharmed():
+        for place in ("nbd", "h1", "ceph"):
+            rig.corral("volume", "move", "db", place)
+            assert (used := rig.used_bytes("db")) < 32 * MIB, f"the disk occupies {used} bytes on {place}"
+
+
+@scenario
 def offline_moves(rig: Rig) -> None:
     """Moves a stopped VM's root volume and a detached volume between all kinds of storage, and between two hosts."""
     vm = deploy_movable(rig)

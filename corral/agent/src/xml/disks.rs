@@ -53,6 +53,8 @@ fn storage(backend: &DiskBackend) -> Element {
         DiskBackend::Nbd { .. } | DiskBackend::Rbd { .. } => driver.attr("type", "raw").attr("cache", "none"),
     };
     let driver = driver.attr("error_policy", "stop").attr("rerror_policy", "stop").attr("discard", "unmap");
+    // QEMU takes all of an RBD clone for data, so a live move would otherwise allocate the whole new disk.
+    let driver = driver.attr("detect_zeroes", "unmap");
     let (kind, source) = match backend {
         DiskBackend::File(file) => ("file", element("source").attr("file", file.display())),
         DiskBackend::Nbd { address, name } => {
