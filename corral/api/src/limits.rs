@@ -238,7 +238,7 @@ const LIMITS: &[Limit] = &[
     Limit { commands: &["createVolume", "updateVolume"], parameters: &["customid", "displayvolume=true"] },
     Limit { commands: &["updateVolume"], parameters: &["chaininfo", "path", "state", "storageid"] },
     Limit { commands: &["uploadVolume"], parameters: &["imagestoreuuid"] },
-    Limit { commands: &["extractVolume"], parameters: &["mode=HTTP_DOWNLOAD", "url"] },
+    Limit { commands: &["extractVolume"], parameters: &["url", "mode=HTTP_DOWNLOAD"] },
     Limit {
         commands: &["createSnapshot", "createSnapshotPolicy"],
         parameters: &["storageids", "usestoragereplication=false"],

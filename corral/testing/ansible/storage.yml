@@ -53,13 +53,19 @@
             state: attached
         - ngine_io.cloudstack.cs_snapshot_policy:
             volume: tables
+            vm: db
             interval_type: monthly
             schedule: "00:03:01"
             max_snaps: 3
 
-    - name: Grow the volume, tag the pool, and revert the VM
+    - name: Remove the policy, grow and detach the volume, tag the pool, and revert the VM
       when: wanted == "changed"
       block:
+        - ngine_io.cloudstack.cs_snapshot_policy:
+            volume: tables
+            vm: db
+            interval_type: monthly
+            state: absent
         - ngine_io.cloudstack.cs_volume:
             name: tables
             zone: here
@@ -70,6 +76,7 @@
         - ngine_io.cloudstack.cs_storage_pool:
             name: ceph
             zone: here
+            storage_url: "{{ pool_url }}"
             storage_tags: [ssd]
         - ngine_io.cloudstack.cs_instance:
             name: db
@@ -87,11 +94,8 @@
         - ngine_io.cloudstack.cs_storage_pool:
             name: ceph
             zone: here
+            storage_url: "{{ pool_url }}"
             allocation_state: maintenance
-        - ngine_io.cloudstack.cs_snapshot_policy:
-            volume: tables
-            interval_type: monthly
-            state: absent
         - ngine_io.cloudstack.cs_volume:
             name: tables
             zone: here

@@ -4,6 +4,7 @@ use corral_model::{
     Assignment, DesiredState, Host, HostId, Hypervisor, MigrationRole, Role, Template, TemplateState,
     Transaction, Versioned, VolumeLocation, World, ZoneId, path,
 };
+use corral_planner::StorageUsage;
 use serde::Serialize;
 
 use super::vm::migration;
@@ -73,7 +74,8 @@ fn replace(request: &Request<'_>, change: impl FnOnce(&mut Host)) -> Result<(Tra
     let mut host = known.record.clone();
     change(&mut host);
     let (zone, _) = request.zone()?;
-    let mut described = HostAnswer::new(request.world, id).ok_or_else(|| ApiError::no_such("id", id))?;
+    let mut described = HostAnswer::new(request.world, &StorageUsage::of(request.world), id)
+        .ok_or_else(|| ApiError::no_such("id", id))?;
     if host.maintenance != known.maintenance {
         described.resourcestate = if host.maintenance { "PrepareForMaintenance" } else { "Enabled" };
     }
@@ -150,7 +152,8 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut rows = if request.parameters.is_set("virtualmachineid") {
         migration::other_hosts(request)?
     } else {
-        to_rows(world.hosts.keys().filter_map(|&id| HostAnswer::new(world, id)))
+        let usage = StorageUsage::of(world);
+        to_rows(world.hosts.keys().filter_map(|&id| HostAnswer::new(world, &usage, id)))
     };
     keep(&mut rows, request.parameters, &["state", "resourcestate", "type", "zoneid"])?;
     filtered("host", rows, request.parameters)
@@ -194,7 +197,7 @@ pub(super) struct HostAnswer {
 }
 
 impl HostAnswer {
-    pub(super) fn new(world: &World, id: HostId) -> Option<Self> {
+    pub(super) fn new(world: &World, usage: &StorageUsage, id: HostId) -> Option<Self> {
         let entry = world.hosts.get(&id)?;
         let (host, facts, zone) = (entry.host.as_ref()?, entry.facts.as_deref(), world.zone());
         let granted = entry.plan.as_ref().map(|plan| plan.granted()).unwrap_or_default();
@@ -228,7 +231,7 @@ impl HostAnswer {
             memoryallocated: granted.memory_mib << 20,
             cpuallocatedvalue: granted.mhz,
             disksizetotal: facts.map(|facts| facts.disk_mib << 20),
-            disksizeallocated: granted.disk_mib << 20,
+            disksizeallocated: usage.allocated_mib(VolumeLocation::Host(id)) << 20,
             zoneid: zone.map(|(id, _)| id),
             zonename: zone.map(|(_, zone)| zone.name.clone()),
             islocalstorageactive: true,

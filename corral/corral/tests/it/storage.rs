@@ -1,10 +1,14 @@
 //! Tests of the API for volumes, snapshots and storage pools, with simulated VMs and storage.
 
 use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::cloud::Cloud;
+use crate::clients;
+use crate::cloud::{Cloud, corral};
 use crate::networks::{id, split};
 use crate::user::{User, text, until};
 
@@ -263,10 +267,18 @@ fn uploaded_volume_can_be_extracted_and_only_the_job_shows_the_url() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let admin = User::admin(&cloud);
-    let (zone, file) = (admin.zone(), data.path().join("image"));
-    let upload = format!("uploadVolume name=a/b format=RAW zoneid={zone} url=file://{}", file.display());
-    admin.create_account("ada").refused(&upload, 531, "only root administrators");
-    fs::write(&file, "anything").unwrap();
+    let (zone, server) = (admin.zone(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let upload = format!("uploadVolume name=a/b format=RAW zoneid={zone}");
+    let ada = admin.create_account("ada");
+    ada.refused(&format!("{upload} url=file://{}", data.path().display()), 531, "only root administrators");
+    let upload = format!("{upload} url=http://{}/image", server.local_addr().unwrap());
+    ada.fails(&upload, "no public address");
+    assert_eq!(ada.send("listVolumes")["volume"][0]["state"], "UploadError");
+    std::thread::spawn(move || {
+        let (mut client, _) = server.accept().unwrap();
+        BufReader::new(&client).lines().find(|line| line.as_ref().unwrap().is_empty());
+        client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nanything").unwrap();
+    });
     let volume = &admin.send(&upload)["volume"];
     assert_eq!(volume["state"], "Ready");
 
@@ -339,7 +351,7 @@ fn ceph_key_appears_in_no_response_or_log() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let stderr = File::create(log.path()).unwrap();
     let cloud =
-        Cloud::start_with(data.path(), |up| up.arg("--pretend").env("RUST_LOG", "debug").stderr(stderr));
+        Cloud::start_with(data.path(), |up| up.arg("--pretend").env("CORRAL_LOG", "debug").stderr(stderr));
     let admin = User::admin(&cloud);
     let (pool, zone) = (admin.create_pool("vms", ""), admin.zone());
     let volume = admin.create_volume(&format!("virtualmachineid={}", id(&admin.deploy(&[]))));
@@ -451,4 +463,87 @@ fn account_cannot_see_or_use_the_storage_of_another_account() {
     admin.refused(&delete, 536, "still has volumes");
     eve.send(&format!("deleteVolume id={eves_volume}"));
     admin.send(&delete);
+}
+
+#[test]
+fn cloud_of_an_earlier_release_refuses_storage_commands_until_they_are_turned_on() {
+    let data = tempfile::tempdir().unwrap();
+    let recorded = clients::root().join("testing/promises/data/e200f0f/corral/.");
+    assert!(Command::new("cp").arg("-r").arg(recorded).arg(data.path()).status().unwrap().success());
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let (root, zone) = (admin.send("listVolumes")["volume"][0].clone(), admin.zone());
+    let (volume, vm) = (id(&root), text(&root["virtualmachineid"]));
+    let deploy = admin.tiny_vm().map(|(name, id)| format!("{name}={id}")).join(" ");
+    for line in [
+        "createDiskOffering name=a disksize=1".into(),
+        "createServiceOffering name=a cpunumber=1 cpuspeed=1 memory=64 tags=ssd".into(),
+        "createVolume name=a".into(),
+        format!("createSnapshot volumeid={volume}"),
+        format!("createStoragePool name=a zoneid={zone} url=rbd://a:{CEPH_KEY}@127.0.0.1/a"),
+        format!("createTags resourcetype=Volume resourceids={volume} tags[0].a=b"),
+        format!("createTemplate name=a volumeid={volume}"),
+        format!("createVMSnapshot virtualmachineid={vm}"),
+        format!("deployVirtualMachine {deploy} boottype=UEFI"),
+        format!("migrateVirtualMachineWithVolume virtualmachineid={vm}"),
+        format!("resizeVolume id={volume} size=100"),
+        format!("updateVolume id={volume} name=a"),
+    ] {
+        admin.refused(&line, 431, "`corral set storage.volumes true`");
+    }
+    assert_eq!(admin.count("listDiskOfferings"), 0);
+
+    let switch = [("name", "storage.volumes"), ("value", "true")];
+    until("the host has reported its features", || admin.call("updateConfiguration", &switch).ok());
+    assert_eq!(admin.ok("updateConfiguration", &switch)["configuration"]["value"], "true");
+    assert_eq!(admin.count("listDiskOfferings"), 4);
+    admin.create_volume("");
+    admin.refused("updateConfiguration name=storage.volumes value=false", 431, "cannot be turned off");
+}
+
+#[test]
+fn vm_migrates_with_its_local_volumes_and_a_host_with_volumes_is_removed_only_by_force() {
+    let data = tempfile::tempdir().unwrap();
+    let key = data.path().join("corral.key");
+    fs::write(&key, corral(data.path()).arg("key").output().unwrap().stdout).unwrap();
+    let addresses = [(); 2].map(|()| format!("127.0.0.1:{}", zabra_testkit::free_ports(5).unwrap().start));
+    let start = |number: usize, roles| {
+        Cloud::start_with(&data.path().join(number.to_string()), |up| {
+            up.args([
+                "--pretend",
+                "--hosts",
+                &addresses[0],
+                "--address",
+                &addresses[number],
+                "--only",
+                roles,
+            ]);
+            up.arg("--key").arg(&key)
+        })
+    };
+    let first = start(0, "agent,api,controller");
+    let admin = User::admin(&first);
+    let vm = id(&admin.deploy(&[]));
+    let volume = admin.create_volume(&format!("virtualmachineid={vm}"));
+    let second = start(1, "agent");
+    let host = until("the second host is suitable", || {
+        let hosts = admin.send(&format!("findHostsForMigration virtualmachineid={vm}"));
+        Some(hosts["host"][0].clone()).filter(|host| host["suitableformigration"] == true)
+    });
+    assert_eq!(host["requiresStorageMotion"], true);
+    let host = id(&host);
+    let local = id(&admin.send(&format!("listStoragePools scope=HOST hostid={host}"))["storagepool"][0]);
+    let migrate =
+        format!("migrateVirtualMachineWithVolume virtualmachineid={vm} migrateto[0].volume={volume}");
+    admin.refused(&migrate, 431, "needs volume and pool");
+    assert_eq!(admin.send(&format!("{migrate} migrateto[0].pool={local}"))["virtualmachine"]["hostid"], host);
+    assert_eq!(admin.count(&format!("listVolumes storageid={local}")), 2);
+
+    admin.send(&format!("destroyVirtualMachine id={vm} expunge=true"));
+    assert!(second.end("TERM"));
+    until("the host is disconnected", || (admin.count("listHosts state=Disconnected") == 1).then_some(()));
+    admin.refused(&format!("deleteHost id={host}"), 530, "still stores volumes");
+    admin.send(&format!("deleteHost id={host} forced=true"));
+    until("the volume is marked as lost", || admin.volume(&volume)["status"].as_str().map(drop));
+    admin.send(&format!("deleteVolume id={volume}"));
 }

@@ -23,7 +23,7 @@ fn libcloud_manages_volumes_and_snapshots() {
 fn running_the_ansible_storage_playbook_a_second_time_changes_nothing() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
-    for (wanted, changes) in [("present", 7), ("present", 0), ("changed", 4), ("absent", 7)] {
+    for (wanted, changes) in [("present", 7), ("present", 0), ("changed", 5), ("absent", 6)] {
         let output = play(&cloud, data.path(), "storage.yml", &format!("wanted={wanted}"));
         assert!(
             output.contains(&format!("changed={changes} ")) && output.contains("failed=0"),

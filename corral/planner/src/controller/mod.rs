@@ -44,7 +44,7 @@ use corral_model::{Lease, Target, Transaction, World};
 
 pub use network::network_obstacle;
 use round::Round;
-pub use storage::{check_needs, check_volume_command, progress, volume_obstacle};
+pub use storage::{check_needs, check_volume_command, progress, volume_destinations, volume_obstacle};
 pub use vm::{check_migration_with_volumes, destinations, destinations_with_volumes, obstacle};
 
 pub use crate::health::{PoolState, pool_state};

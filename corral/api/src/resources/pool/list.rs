@@ -1,8 +1,8 @@
 //! Commands that list storage pools.
 
-use corral_model::{HostId, Role, VolumeCommand, VolumeLocation, World};
-use corral_planner::controller::check_volume_command;
-use corral_planner::{StorageUsage, storage_capacity_mib};
+use corral_model::{HostId, Role, VolumeLocation, World};
+use corral_planner::StorageUsage;
+use corral_planner::controller::volume_destinations;
 use serde::Serialize;
 
 use super::answer::{PROVIDER, PoolAnswer};
@@ -72,13 +72,10 @@ fn pools(request: &Request<'_>) -> Result<Answer, ApiError> {
 
 fn destinations(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, volume) = (request.world, request.volume("id")?.volume);
-    let usage = StorageUsage::of(world);
+    let (usage, suitable) = (StorageUsage::of(world), volume_destinations(world, volume.id));
     let others = locations(world).filter(|location| volume.location() != Some(*location));
     let mut rows = to_rows(others.filter_map(|to| {
-        let has_room = storage_capacity_mib(world, to)
-            .is_none_or(|capacity| usage.allocated_mib(to).saturating_add(volume.size_mib) <= capacity);
-        let command = VolumeCommand::Move { to, offering: None };
-        let suitableformigration = has_room && check_volume_command(world, volume.id, &command).is_ok();
+        let suitableformigration = suitable.contains(&to);
         Some(DestinationAnswer { pool: PoolAnswer::find(world, &usage, to)?, suitableformigration })
     }));
     search(&mut rows, request.parameters, &["name"])?;

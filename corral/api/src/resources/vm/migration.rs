@@ -1,7 +1,8 @@
 //! Live migration.
 
-use corral_model::{HostId, JobId, Role, Transaction, VmCommand, VmState, path};
-use corral_planner::controller::destinations;
+use corral_model::{HostId, JobId, Role, Transaction, VmCommand, VmState, VolumeId, path};
+use corral_planner::StorageUsage;
+use corral_planner::controller::{check_migration_with_volumes, destinations, destinations_with_volumes};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -14,6 +15,7 @@ use crate::error::ApiError;
 use crate::request::Request;
 use crate::resources::host::HostAnswer;
 use crate::rows::{Row, filtered, to_rows};
+use crate::volumes::{has_unfinished_job, has_volumes};
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("migrateVirtualMachine", "Live-migrates a VM to another host", migrate)
@@ -55,8 +57,8 @@ fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
 fn migrate_with_volumes(request: &Request<'_>) -> Result<Change, ApiError> {
     request.require_volumes("migrations with volumes")?;
     let ((vm, known), (zone, _)) = (request.vm("virtualmachineid")?, request.zone()?);
-    let mut job =
-        request.new_job(vm, &VmCommand::MigrateWithVolumes { host: destination(request)? }, now_ms());
+    let host = destination(request)?;
+    let mut job = request.new_job(vm, &VmCommand::MigrateWithVolumes { host }, now_ms());
     for row in request.parameters.rows("migrateto")? {
         let id = |field: &str| {
             let text = row
@@ -73,6 +75,10 @@ fn migrate_with_volumes(request: &Request<'_>) -> Result<Change, ApiError> {
                 known.name
             )));
         }
+    }
+    if !has_unfinished_job(request.world, VolumeId::root_of(vm), &[Some(vm)]) {
+        check_migration_with_volumes(request.world, vm, host, &job.placements)
+            .map_err(|failure| ApiError::from(&failure))?;
     }
     let id: JobId = Uuid::new_v4().into();
     let transaction =
@@ -93,11 +99,13 @@ pub(crate) fn other_hosts(request: &Request<'_>) -> Result<Vec<Row>, ApiError> {
     let place = place.ok_or_else(|| {
         ApiError::parameter(format_args!("the VM is {state}; only a running VM can migrate"))
     })?;
-    let suitable = destinations(world, vm);
+    let moves_disks = place.is_tied_to_host() && has_volumes(world);
+    let suitable = if moves_disks { destinations_with_volumes(world, vm) } else { destinations(world, vm) };
+    let usage = StorageUsage::of(world);
     let rows = world.hosts.keys().filter(|host| place.host != Some(**host)).filter_map(|host| {
         let is_suitable = suitable.contains(host);
         Some(DestinationAnswer {
-            host: HostAnswer::new(world, *host)?,
+            host: HostAnswer::new(world, &usage, *host)?,
             suitableformigration: is_suitable,
             hasenoughcapacity: is_suitable,
             requires_storage_motion: place.is_tied_to_host(),

@@ -58,7 +58,7 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
             && storage.is_none_or(|id| location.is_some_and(|it| describe_location(world, it).0 == id))
     };
     let mut views: Vec<_> = VolumeView::all(world).filter(fits).collect();
-    views.sort_unstable_by_key(|view| (view.created_ms(), !view.volume.is_root(), view.volume.id));
+    views.sort_unstable_by_key(|view| (view.spec().map(|spec| spec.created_ms), view.volume.id));
     let jobs = current_jobs(world);
     let explains = caller.role == Role::Admin && parameters.has("id");
     let mut rows = to_rows(views.iter().map(|view| {

@@ -1,13 +1,16 @@
-//! Tells users how far a storage job has come, and what a volume is waiting for.
+//! Tells users how far a storage job has come, what a volume is waiting for, and where it could move.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{JobId, Task, TaskReport, VolumeCommand, VolumeId, World};
+use corral_model::{JobId, Task, TaskReport, VolumeCommand, VolumeId, VolumeLocation, World};
 
+use super::checks::{check_location, check_needs};
 use crate::controller::vm::live_move_progress;
 use crate::controller::{job, task, volume};
 use crate::health;
+use crate::ledger::Ledger;
 
 /// Returns the progress of a job from 0 to 100. Only a job that copies data has values in between.
 pub fn progress(world: &World, id: JobId) -> u8 {
@@ -71,4 +74,24 @@ pub fn volume_obstacle(world: &World, id: VolumeId) -> Option<String> {
         },
         None => "A command for this volume waits for the VM's host or the storage pool to respond.".into(),
     })
+}
+
+/// Returns the hosts and pools to which a volume could move now.
+pub fn volume_destinations(world: &World, id: VolumeId) -> BTreeSet<VolumeLocation> {
+    let Some(volume) = world.volume(id).filter(|volume| volume.disk.is_some()) else {
+        return BTreeSet::new();
+    };
+    let vm = volume.attached.and_then(|(vm, _)| Some((vm, world.vms.status(vm)?)));
+    let needs = world.data_volumes.spec(id).map(|spec| &spec.storage);
+    let needs = needs.or_else(|| Some(&world.vms.spec(id.vm_if_root())?.storage));
+    let ledger = Ledger::new(world);
+    let is_suitable = |&to: &VolumeLocation| {
+        volume.location() != Some(to)
+            && health::outage(world, to).is_none()
+            && ledger.check_accepts_disks(to).and(ledger.check_room(to, volume.size_mib)).is_ok()
+            && needs.is_none_or(|needs| check_needs(world, to, needs).is_ok())
+            && vm.is_none_or(|(vm, allocation)| check_location(world, vm, allocation, id, to).is_ok())
+    };
+    let pools = world.pools.keys().copied().map(VolumeLocation::Pool);
+    pools.chain(world.hosts.keys().copied().map(VolumeLocation::Host)).filter(is_suitable).collect()
 }

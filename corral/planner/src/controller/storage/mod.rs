@@ -15,7 +15,7 @@ use corral_model::{
 };
 
 pub use self::checks::{check_needs, check_volume_command};
-pub use self::explain::{progress, volume_obstacle};
+pub use self::explain::{progress, volume_destinations, volume_obstacle};
 use self::operation::Operation;
 use super::queue::{self, Queue, VolumeJob};
 use super::round::Round;
