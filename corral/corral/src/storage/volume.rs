@@ -132,7 +132,8 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             let (volume, to) = (find_volume(client, &volume)?, pool::find_location(client, &to)?);
             let parameters =
                 [("volumeid", field(&volume, "id")), ("storageid", &to), ("livemigrate", "true")];
-            print(&client.wait("migrateVolume", &parameters)?);
+            let moved = &client.wait("migrateVolume", &parameters)?["volume"];
+            say!("{}  on {}", escape_value(field(moved, "name")), escape_value(field(moved, "storage")));
         }
         Command::Upload { name, source, checksum } => {
             check_name_is_free(client, &name)?;
@@ -247,10 +248,9 @@ fn list(client: &Client, of_all: bool, json: bool) -> Result<(), Failure> {
 /// Prints the volume in a command's result.
 pub(super) fn print(result: &Value) {
     let volume = &result["volume"];
-    let place = volume["storage"].as_str().map(|storage| format!("  on {}", escape_value(storage)));
     let vm = volume["vmname"].as_str().map_or("not attached".into(), |vm| format!("attached to {vm}"));
     let name = escape_value(field(volume, "name"));
-    say!("{name}  {}  {vm}{}", size::show(&volume["size"]), place.unwrap_or_default());
+    say!("{name}  {}  {vm}", size::show(&volume["size"]));
 }
 
 /// Finds a volume by name or ID. The name of a VM selects its root volume, unless a volume has that name.

@@ -19,6 +19,7 @@ mod parameters;
 mod released;
 mod storage;
 mod storage_clients;
+mod storage_commands;
 mod templates;
 mod tutorials;
 mod upgrade;

@@ -15,6 +15,12 @@ const NETWORKING: &str = concat!(
     include_str!("../../../../docs/corral/load-balancers.md"),
 );
 
+/// The storage tutorials. The second page uses the VM and the volume that the first page creates.
+const STORAGE: &str = concat!(
+    include_str!("../../../../docs/corral/volumes.md"),
+    include_str!("../../../../docs/corral/snapshots.md")
+);
+
 /// Returns the contents of the page's code blocks in `language`, in order.
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let fenced = page.split("```").skip(1).step_by(2);
@@ -32,6 +38,11 @@ fn commands_in_the_quick_start_guide_print_the_documented_output() {
 #[test]
 fn commands_in_the_networking_docs_print_the_documented_output() {
     check(&blocks(NETWORKING, "sh"), &blocks(NETWORKING, "text"));
+}
+
+#[test]
+fn commands_in_the_storage_docs_print_the_documented_output() {
+    check(&blocks(STORAGE, "sh"), &blocks(STORAGE, "text"));
 }
 
 /// Runs `commands` against a new cloud, and checks that their output contains `samples` in order.
