@@ -119,9 +119,9 @@ impl Fence {
         newer
     }
 
-    /// Returns the newest known instance (epoch and host) of each VM whose address records are outdated,
-    /// meaning that they were refused or have a lower epoch than that instance. The agent reports these VMs
-    /// to the controller, which starts them with higher epochs.
+    /// Finds the VMs whose address records are older than an instance that this host has seen, and returns
+    /// that instance's epoch and host. The agent reports them, so that the controller writes records with an
+    /// epoch that this host accepts.
     pub fn newer_vms(&self) -> BTreeMap<VmId, (Epoch, HostId)> {
         let mut newer = BTreeMap::new();
         for page in self.networks.values().flat_map(BTreeMap::values) {

@@ -284,8 +284,8 @@ impl Appender {
         Ok(())
     }
 
-    /// Compares the last archived transaction with this server's log, and updates the record of which archive
-    /// the server's data belongs to.
+    /// Checks that the archive and this server have the same history, by comparing the last archived
+    /// transaction with the server's log. If they do, marks the server's data as belonging to this archive.
     fn check(&mut self, applied: Zxid) -> Result<Comparison> {
         let Some(View { place, head: Some(head), is_checked, .. }) = &mut self.view else {
             return Ok(Comparison::Unknown);
