@@ -20,8 +20,8 @@ pub(crate) async fn requests_are_answered_in_order(server: &mut Server) {
 }
 
 pub(crate) async fn session_and_watches_survive_a_server_restart(server: &mut Server) {
-    let client = server.client().await;
-    let other = server.client().await;
+    // The session must outlast the start of a JVM on a busy machine.
+    let client = server.client_with(Client::builder().session_timeout(Duration::from_secs(40))).await;
     client.create("/n", b"1".as_slice()).await.unwrap();
     let (_, data) = client.get("/n").watch().await.unwrap();
     let (none, exists) = client.exists("/later").watch().await.unwrap();
@@ -35,6 +35,7 @@ pub(crate) async fn session_and_watches_survive_a_server_restart(server: &mut Se
     assert_eq!(client.session_id(), session);
     // The client restores its watches before any request, so they are set once this completes.
     client.sync("/").await.unwrap();
+    let other = server.client().await;
     other.create("/later", b"".as_slice()).await.unwrap();
     other.set("/n", b"2".as_slice()).await.unwrap();
     other.create("/n/c", b"".as_slice()).await.unwrap();
