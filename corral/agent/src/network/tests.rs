@@ -221,8 +221,9 @@ async fn kernel_follows_a_network_of_10000_nics() {
     (2..10_002).for_each(|number| place(&mut view, number, 2, &[GROUP]));
     assign(&mut view, 2);
     let devices = format!(
-        "link add corral0 up address 52:54:00:4d:00:01 type bridge\nlink add {} type veth peer name guest\n",
-        tap(2)
+        "link add corral0 up address 52:54:00:4d:00:01 type bridge\nlink add {} mtu {} type veth peer name guest\n",
+        tap(2),
+        NetworkSpec::MTU
     );
     program::ip(None, &devices).await.unwrap();
     let apply = async |plane: &mut DataPlane, view: &View, what: &str| {

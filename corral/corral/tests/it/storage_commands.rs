@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cloud::Cloud;
 
-const CEPH_KEY: &str = "AQBvaBFZAAAAABAA9VHg+/g3rWn8fMaX8KL01A==";
+const CEPH_KEY: &str = "AQAAAAAAAAAAABAA+/+/AAAAAAAAAAAAAAAAAA==";
 
 fn run(cloud: &Cloud, line: &str) -> String {
     cloud.run_ok(&line.split(' ').collect::<Vec<_>>())

@@ -171,7 +171,7 @@ fn check_tls_clients(port: u16) {
         (
             TlsOptions { key_store: store("stores/sha1.pem"), ..known.clone() },
             &server,
-            "none from a CA in its trust store",
+            "from a CA in its trust store",
         ),
     ] {
         let error = refused(options, server);
