@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use serde_json::Value;
@@ -16,6 +17,9 @@ use crate::terminal::escape_value;
 
 /// The maximum size of a key file in bytes.
 const KEY_FILE_MAX: u64 = 64 * 1024;
+
+/// How long `corral pool rm` waits for deleted disks to be erased.
+const ERASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -67,6 +71,9 @@ pub(crate) enum Command {
     Rm {
         /// The pool's name or ID
         pool: String,
+        /// Does not wait for deleted disks to be erased. Use it if the pool is permanently gone
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -97,8 +104,8 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             parameters.extend(changes.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
             print(&client.call("updateStoragePool", &parameters)?["storagepool"]);
         }
-        Command::Rm { pool } => {
-            remove(client, &find_pool(client, &pool)?)?;
+        Command::Rm { pool, force } => {
+            remove(client, &find_pool(client, &pool)?, force)?;
             say!("{pool}  gone");
         }
     }
@@ -121,7 +128,7 @@ fn await_probe(client: &Client, id: &str) -> Result<(), Failure> {
             .filter(|pool| pool["state"] != "Initialized" || pool["corralreason"].is_string()))
     })?;
     if let Some(reason) = probed["corralreason"].as_str() {
-        remove(client, id)?;
+        remove(client, id, false)?;
         return Err(Failure::Refused(format!("the pool was not added: {}", escape_value(reason))));
     }
     print(&probed);
@@ -129,12 +136,20 @@ fn await_probe(client: &Client, id: &str) -> Result<(), Failure> {
 }
 
 /// The API removes only pools that are in maintenance.
-fn remove(client: &Client, id: &str) -> Result<(), Failure> {
+fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
     let was_in_service = pool(client, id)?["state"] != "Maintenance";
     if was_in_service {
         client.wait("enableStorageMaintenance", &[("id", id)])?;
     }
-    let removed = client.call("deleteStoragePool", &[("id", id)]);
+    let (filters, began) = ([("storageid", id), ("listall", "true")], Instant::now());
+    let is_empty = all(client, "listVolumes", "volume", &filters)?.is_empty()
+        && all(client, "listSnapshots", "snapshot", &filters)?.is_empty();
+    // The disks of volumes that were just deleted or moved away are erased in the background.
+    let removed =
+        poll(|| match client.call("deleteStoragePool", &[("id", id), ("forced", &force.to_string())]) {
+            Err(Failure::Refused(_)) if is_empty && began.elapsed() < ERASE_TIMEOUT => Ok(None),
+            result => result.map(Some),
+        });
     if removed.is_err() && was_in_service {
         client.wait("cancelStorageMaintenance", &[("id", id)])?;
     }
