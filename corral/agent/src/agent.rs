@@ -212,7 +212,8 @@ impl Agent {
                 acted |= self.act(&plan, action).await?;
             }
             for (vm, action) in mirror_actions {
-                acted |= self.act_on_mirror(&plan, vm, action).await?;
+                self.act_on_mirror(&plan, vm, action).await?;
+                acted = true;
             }
             for vm in self.compute.outdated_nics(&plan) {
                 let nics = self.network.prepare_nics(&plan.network.nics[&vm], true).await;
@@ -331,14 +332,7 @@ impl Agent {
         }
     }
 
-    /// Performs one action on a VM's mirror. Returns whether it succeeded. A failure, such as a full file system,
-    /// does not stop the agent, and the action is repeated later.
-    async fn act_on_mirror(
-        &mut self,
-        plan: &HostPlan,
-        vm: VmId,
-        action: MirrorAction,
-    ) -> Result<bool, Error> {
+    async fn act_on_mirror(&mut self, plan: &HostPlan, vm: VmId, action: MirrorAction) -> Result<(), Error> {
         let target = match &action {
             MirrorAction::Work(saved) if saved.phase == MirrorPhase::Copying => {
                 let pool = saved.mirror.to.disk.location.pool().map(|pool| path::pool(self.setup.zone, pool));
@@ -346,10 +340,7 @@ impl Agent {
             }
             _ => None,
         };
-        let result = self.compute.change_mirror(plan, vm, action, target);
-        Ok(result
-            .inspect_err(|error| tracing::warn!(%vm, %error, "failed to save the phase of a disk move"))
-            .is_ok())
+        self.compute.change_mirror(plan, vm, action, target)
     }
 
     /// Saves on disk that this host is about to start or receive the VM with this `epoch` (start number),

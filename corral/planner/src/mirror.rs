@@ -65,6 +65,19 @@ pub fn next_phase(phase: &MirrorPhase, result: Result<DiskInUse, String>) -> Opt
     })
 }
 
+/// Returns the phase with which the agent continues if it cannot save `phase`, for example because the new disk
+/// has filled the host's file system.
+///
+/// A restarted agent must know of every copy, pause and pivot that may have begun. It reaches the other phases again
+/// by repeating the work of the last saved one.
+pub fn unsaved_phase(phase: MirrorPhase, reason: String) -> MirrorPhase {
+    match phase {
+        MirrorPhase::Copying | MirrorPhase::Pausing => MirrorPhase::Aborting { reason, is_paused: false },
+        MirrorPhase::Pivoting => MirrorPhase::Aborting { reason, is_paused: true },
+        phase => phase,
+    }
+}
+
 /// Returns the actions for the mirrors of a host, and amends `decision`: adds the mirrors to the report, and
 /// removes the actions that would disturb a mirror.
 pub fn decide(

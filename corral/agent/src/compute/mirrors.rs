@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::{MirrorPhase, SavedMirror, VmId};
-use corral_planner::mirror::{DiskInUse, ObservedMirror, next_phase};
+use corral_planner::mirror::{DiskInUse, ObservedMirror, next_phase, unsaved_phase};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -37,8 +37,32 @@ struct Volatile {
 
 #[derive(Debug)]
 struct State {
-    saved: Saved<BTreeMap<VmId, SavedMirror>>,
+    /// The current records. They are ahead of `file` while the file system is full.
+    records: BTreeMap<VmId, SavedMirror>,
+    file: Saved<BTreeMap<VmId, SavedMirror>>,
     volatile: BTreeMap<VmId, Volatile>,
+}
+
+impl State {
+    /// Replaces or deletes a VM's record, and forgets the work of the previous phase.
+    fn store(&mut self, vm: VmId, saved: Option<SavedMirror>) {
+        self.records.remove(&vm);
+        self.records.extend(saved.map(|saved| (vm, saved)));
+        if let Err(error) = self.file.change(|all| all.clone_from(&self.records)) {
+            tracing::warn!(%vm, %error, "failed to save the phase of a disk move");
+            self.records
+                .entry(vm)
+                .and_modify(|it| it.phase = unsaved_phase(it.phase.clone(), error.to_string()));
+        }
+        let handle = self.volatile.remove(&vm).and_then(|it| it.handle);
+        if self
+            .records
+            .get(&vm)
+            .is_some_and(|it| matches!(it.phase, MirrorPhase::Ready | MirrorPhase::Pausing))
+        {
+            self.volatile.insert(vm, Volatile { handle, ..Volatile::default() });
+        }
+    }
 }
 
 /// The mirrors of a host. They outlive an agent, so that a lost connection to the ensemble restarts no copy.
@@ -50,7 +74,8 @@ pub(super) struct Mirrors {
 
 impl Mirrors {
     pub(super) fn open(directory: &Path) -> Result<Self, Error> {
-        let state = State { saved: Saved::open(directory.join("mirrors.json"))?, volatile: BTreeMap::new() };
+        let file: Saved<BTreeMap<_, _>> = Saved::open(directory.join("mirrors.json"))?;
+        let state = State { records: file.clone(), file, volatile: BTreeMap::new() };
         Ok(Self { state: Arc::new(Mutex::new(state)), changed: Arc::default() })
     }
 
@@ -68,7 +93,7 @@ impl Mirrors {
                 },
             )
         };
-        state.saved.iter().map(observe).collect()
+        state.records.iter().map(observe).collect()
     }
 
     /// Waits until the phase or progress of a mirror has changed. This method is cancel safe.
@@ -77,17 +102,12 @@ impl Mirrors {
     }
 
     /// Cancels the work in progress, and replaces or deletes the VM's record.
-    pub(super) fn save(&self, vm: VmId, saved: Option<SavedMirror>) -> Result<(), Error> {
+    pub(super) fn save(&self, vm: VmId, saved: Option<SavedMirror>) {
         let mut state = self.state.lock();
-        let needs_handle = saved.as_ref().is_some_and(|saved| saved.phase == MirrorPhase::Pausing);
-        state.saved.change(|all| {
-            all.remove(&vm);
-            all.extend(saved.map(|saved| (vm, saved)));
-        })?;
-        let Volatile { work, handle, .. } = state.volatile.remove(&vm).unwrap_or_default();
-        work.inspect(AbortHandle::abort);
-        state.volatile.extend(needs_handle.then_some((vm, Volatile { handle, ..Volatile::default() })));
-        Ok(())
+        if let Some(work) = state.volatile.get(&vm).and_then(|it| it.work.as_ref()) {
+            work.abort();
+        }
+        state.store(vm, saved);
     }
 
     /// Starts the work of the phase in `saved`, unless the mirror has left that phase. `driver` is `None` for a
@@ -100,7 +120,7 @@ impl Mirrors {
         target: Result<GuestDisk, String>,
     ) {
         let mut state = self.state.lock();
-        if state.saved.get(&vm) != Some(&saved) {
+        if state.records.get(&vm) != Some(&saved) {
             return;
         }
         let this = self.clone();
@@ -116,7 +136,7 @@ impl Mirrors {
                     tracing::warn!(%vm, phase = ?saved.phase, error, "a step of a disk move failed");
                 }
                 if let Some(phase) = next_phase(&saved.phase, result) {
-                    return this.advance(vm, &saved, phase).await;
+                    return this.advance(vm, &saved, phase);
                 }
                 sleep(RETRY_DELAY).await;
             }
@@ -165,25 +185,12 @@ impl Mirrors {
     }
 
     /// Saves the phase that follows `before`, unless the agent has changed the record in the meantime.
-    async fn advance(&self, vm: VmId, before: &SavedMirror, phase: MirrorPhase) {
-        let after = SavedMirror { phase, ..before.clone() };
-        while let Err(error) = self.replace(vm, before, &after) {
-            tracing::warn!(%vm, %error, "failed to save the phase of a disk move");
-            sleep(RETRY_DELAY).await;
+    fn advance(&self, vm: VmId, before: &SavedMirror, phase: MirrorPhase) {
+        let mut state = self.state.lock();
+        if state.records.get(&vm) == Some(before) {
+            state.store(vm, Some(SavedMirror { phase, ..before.clone() }));
         }
         self.changed.notify_one();
-    }
-
-    fn replace(&self, vm: VmId, before: &SavedMirror, after: &SavedMirror) -> Result<(), Error> {
-        let mut state = self.state.lock();
-        if state.saved.get(&vm) == Some(before) {
-            state.saved.change(|all| all.extend([(vm, after.clone())]))?;
-            let handle = state.volatile.remove(&vm).and_then(|it| it.handle);
-            if after.phase == MirrorPhase::Ready {
-                state.volatile.insert(vm, Volatile { handle, ..Volatile::default() });
-            }
-        }
-        Ok(())
     }
 }
 

@@ -309,7 +309,7 @@ impl ComputeReconciler {
                         saved.mirror.to,
                     )?;
                 }
-                self.mirrors.save(vm, Some(saved))
+                self.mirrors.save(vm, Some(saved));
             }
             MirrorAction::Work(saved) => {
                 let target = target.unwrap_or_else(|| Err(Error::records_gone()));
@@ -319,10 +319,10 @@ impl ComputeReconciler {
                     self.mirror_driver.clone(),
                     target.map_err(|error| error.to_string()),
                 );
-                Ok(())
             }
             MirrorAction::Forget => self.mirrors.save(vm, None),
         }
+        Ok(())
     }
 
     pub(crate) fn sent_percent(&self) -> BTreeMap<VmId, u8> {

@@ -481,3 +481,36 @@ fn vms_migrate_and_fail_over_on_apache_zookeeper() {
     });
     zookeeper.kill().unwrap();
 }
+
+#[test]
+fn simulated_vm_migrates_with_local_disks_and_its_volumes_move_while_it_runs() {
+    let hosts = JoinedCloud::new();
+    let (cloud, _a) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
+    cloud.run_ok(&["run", "hello", "--name", "web"]);
+    let _others = [hosts.start("b", "agent"), hosts.start("s", "storage")];
+    let first = |words: &[&str], kind: &str, field: &str| {
+        cloud.api(words)[kind][0][field].as_str().unwrap().to_owned()
+    };
+    let run_job = |words: &[&str]| {
+        let job = format!("jobid={}", cloud.api(words)["jobid"].as_str().unwrap());
+        until("the job ends", || cloud.api(&["queryAsyncJobResult", &job])["jobstatus"] != 0);
+        let result = cloud.api(&["queryAsyncJobResult", &job]);
+        assert_eq!(result["jobstatus"], 1, "{result}");
+    };
+    let vm = format!("virtualmachineid={}", first(&["listVirtualMachines"], "virtualmachine", "id"));
+    let custom = first(&["listDiskOfferings", "name=custom"], "diskoffering", "id");
+    let offering = format!("diskofferingid={custom}");
+    let pool = first(&["listStoragePools"], "storagepool", "id");
+    run_job(&["createVolume", &offering, "size=1", &vm, &format!("storageid={}", hosts.id("a"))]);
+    let volume = |kind: &str, field| first(&["listVolumes", &format!("type={kind}")], "volume", field);
+    let locations = || ["ROOT", "DATADISK"].map(|kind| volume(kind, "storageid"));
+
+    run_job(&["migrateVirtualMachineWithVolume", &vm]);
+    assert_eq!(locations(), [hosts.id("b"), hosts.id("b")]);
+    let root = format!("volumeid={}", volume("ROOT", "id"));
+    run_job(&["migrateVolume", &root, &format!("storageid={pool}"), "livemigrate=true"]);
+    let data = format!("migrateto[0].volume={}", volume("DATADISK", "id"));
+    run_job(&["migrateVirtualMachineWithVolume", &vm, &data, &format!("migrateto[0].pool={pool}")]);
+    assert_eq!(locations(), [pool.clone(), pool]);
+    assert_eq!(first(&["listVirtualMachines", "state=Running"], "virtualmachine", "hostid"), hosts.id("a"));
+}
