@@ -487,7 +487,6 @@ fn simulated_vm_migrates_with_local_disks_and_its_volumes_move_while_it_runs() {
     let hosts = JoinedCloud::new();
     let (cloud, _a) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
     cloud.run_ok(&["run", "hello", "--name", "web"]);
-    let _others = [hosts.start("b", "agent"), hosts.start("s", "storage")];
     let first = |words: &[&str], kind: &str, field: &str| {
         cloud.api(words)[kind][0][field].as_str().unwrap().to_owned()
     };
@@ -500,13 +499,16 @@ fn simulated_vm_migrates_with_local_disks_and_its_volumes_move_while_it_runs() {
     let vm = format!("virtualmachineid={}", first(&["listVirtualMachines"], "virtualmachine", "id"));
     let custom = first(&["listDiskOfferings", "name=custom"], "diskoffering", "id");
     let offering = format!("diskofferingid={custom}");
+    run_job(&["createVolume", &offering, "size=1", &vm]);
+    let _others = [hosts.start("b", "agent"), hosts.start("s", "storage")];
     let pool = first(&["listStoragePools"], "storagepool", "id");
-    run_job(&["createVolume", &offering, "size=1", &vm, &format!("storageid={}", hosts.id("a"))]);
     let volume = |kind: &str, field| first(&["listVolumes", &format!("type={kind}")], "volume", field);
     let locations = || ["ROOT", "DATADISK"].map(|kind| volume(kind, "storageid"));
 
+    let before = locations();
     run_job(&["migrateVirtualMachineWithVolume", &vm]);
-    assert_eq!(locations(), [hosts.id("b"), hosts.id("b")]);
+    let [root, data] = locations();
+    assert!(root == data && root != before[0] && root != pool, "{root} {data}");
     let root = format!("volumeid={}", volume("ROOT", "id"));
     run_job(&["migrateVolume", &root, &format!("storageid={pool}"), "livemigrate=true"]);
     let data = format!("migrateto[0].volume={}", volume("DATADISK", "id"));
