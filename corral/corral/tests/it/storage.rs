@@ -511,7 +511,7 @@ fn vm_migrates_with_its_local_volumes_and_a_host_with_volumes_is_removed_only_by
         Cloud::start_with(&data.path().join(number.to_string()), |up| {
             up.args([
                 "--pretend",
-                "--hosts",
+                ["--hosts", "--join"][number],
                 &addresses[0],
                 "--address",
                 &addresses[number],
