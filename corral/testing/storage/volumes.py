@@ -5,6 +5,7 @@ import functools
 import hashlib
 import http.server
 import json
+import random
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -178,6 +179,19 @@ def deploy_movable(rig: Rig, **parameters: object) -> Vm:
     for volume in ("db", "data"):
         rig.corral("volume", "move", volume, "h1")
     return vm
+
+
+@scenario
+def upload_from_file(rig: Rig) -> None:
+    """Uploads a file on the API server's host to each kind of storage, and downloads the same data again."""
+    image, download = rig.work / "random.raw", rig.work / "random.qcow2"
+    image.write_bytes(bytes(512) + random.Random(1).randbytes(32 * MIB - 512))
+    for offering in (it for it in rig.api("listDiskOfferings") if it["name"] in KINDS):
+        source = {"url": f"file://{image}", "format": "RAW", "diskofferingid": offering["id"]}
+        rig.api("uploadVolume", name=offering["name"], zoneid=rig.zone, **source)
+        rig.corral("volume", "download", offering["name"], str(download))
+        run("qemu-img", "compare", str(image), str(download))
+        download.unlink()
 
 
 # From h1, this path takes each of the six steps between two kinds of storage once.
