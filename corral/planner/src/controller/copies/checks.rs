@@ -1,13 +1,13 @@
 //! The conditions under which snapshots and copies are allowed. The API checks them to refuse a command at
 //! once, and the controller checks them again when it runs the job.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    JobId, SnapshotAllocation, SnapshotCommand, SnapshotId, SnapshotState, TargetState, Versioned, VmId,
+    SnapshotAllocation, SnapshotCommand, SnapshotId, SnapshotState, TargetState, Versioned, VmId,
     VmSnapshotId, VmState, Volume, VolumeCommand, VolumeId, VolumeOrigin, World,
 };
 
@@ -61,7 +61,7 @@ pub fn check_snapshot_deletion(world: &World, snapshot: SnapshotId) -> Result<()
     if spec.vm_snapshot.is_some() {
         return Err("the snapshot is a part of a VM snapshot; delete the VM snapshot".into());
     }
-    if snapshots_in_use(world).any(|(_, used)| used == snapshot) {
+    if snapshots_in_use(world).contains_key(&snapshot) {
         return Err("the snapshot is being taken or copied; try again when that job has finished".into());
     }
     Ok(())
@@ -112,14 +112,16 @@ pub(super) fn ready_snapshot(
 /// Returns the root volume and the attached data volumes of a VM.
 pub(super) fn volumes_of(world: &World, vm: VmId) -> BTreeSet<VolumeId> {
     let listed = world.vms.status(vm).into_iter().flat_map(|allocation| &allocation.disks);
-    let attached =
-        world.data_volumes.statuses().filter(|(_, it)| it.attachment.is_some_and(|at| at.vm == vm));
-    listed.map(|disk| disk.volume).chain(attached.map(|(id, _)| id)).chain([VolumeId::root_of(vm)]).collect()
+    listed.map(|attached| attached.volume).chain([VolumeId::root_of(vm)]).collect()
 }
 
-/// Iterates over the unfinished jobs that take or read a snapshot, including those that have not begun.
-pub(super) fn snapshots_in_use(world: &World) -> impl Iterator<Item = (JobId, SnapshotId)> {
-    world.jobs.specs().filter(|(_, job)| job.outcome.is_none()).flat_map(move |(id, job)| {
+/// The snapshots that unfinished jobs take or read, each with the creation time of the oldest such job.
+pub(super) type SnapshotsInUse = BTreeMap<SnapshotId, i64>;
+
+/// Finds the snapshots that jobs need, including jobs that have not begun.
+pub(super) fn snapshots_in_use(world: &World) -> SnapshotsInUse {
+    let mut in_use = SnapshotsInUse::new();
+    for job in world.jobs.values().filter(|job| job.outcome.is_none()) {
         let used = match (job.decode::<VolumeCommand>(), job.decode::<SnapshotCommand>()) {
             (Some((_, VolumeCommand::Snapshot(snapshot) | VolumeCommand::Revert(snapshot))), _)
             | (_, Some((snapshot, SnapshotCommand::MakeTemplate(_)))) => Vec::from([snapshot]),
@@ -137,8 +139,12 @@ pub(super) fn snapshots_in_use(world: &World) -> impl Iterator<Item = (JobId, Sn
                 .collect(),
             _ => Vec::new(),
         };
-        used.into_iter().map(move |snapshot| (id, snapshot))
-    })
+        for snapshot in used {
+            let oldest_ms = in_use.entry(snapshot).or_insert(job.created_ms);
+            *oldest_ms = job.created_ms.min(*oldest_ms);
+        }
+    }
+    in_use
 }
 
 fn check_state(kind: &str, state: &SnapshotState) -> Result<(), String> {

@@ -94,7 +94,7 @@ pub(super) const fn host_of(agent: Agent) -> HostId {
     }
 }
 
-pub(super) fn is_ceph(world: &World, location: VolumeLocation) -> bool {
+fn is_ceph(world: &World, location: VolumeLocation) -> bool {
     location.pool().is_some_and(|pool| world.is_ceph(pool))
 }
 

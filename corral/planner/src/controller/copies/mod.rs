@@ -27,6 +27,7 @@ mod volume;
 
 use corral_model::{SnapshotCommand, SnapshotState, TemplateState, VolumeCommand};
 
+use self::checks::{SnapshotsInUse, snapshots_in_use};
 pub use self::checks::{
     check_offline_copy, check_revert, check_snapshot, check_snapshot_deletion, check_snapshot_ready,
     check_vm_revert, check_vm_snapshot,
@@ -44,14 +45,15 @@ use super::work::Work;
 pub(super) fn plan(round: &mut Round<'_>) {
     records::release_readers(round);
     fail_abandoned(round);
-    run_snapshot_jobs(round);
-    vm_snapshot::plan(round);
+    let in_use = snapshots_in_use(round.world);
+    run_snapshot_jobs(round, &in_use);
+    vm_snapshot::plan(round, &in_use);
     records::mark_lost(round);
-    policy::plan(round);
+    policy::plan(round, &in_use);
     extract::expire(round);
 }
 
-fn run_snapshot_jobs(round: &mut Round<'_>) {
+fn run_snapshot_jobs(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
     for (id, job) in current_jobs::<SnapshotCommand>(round.world) {
         if round.is_excluded(id) {
             continue;
@@ -62,7 +64,7 @@ fn run_snapshot_jobs(round: &mut Round<'_>) {
                 let step = template::template_from_snapshot(round, &mut work, job.id, id, template);
                 work.commit(round, &job, step);
             }
-            SnapshotCommand::Delete => snapshot::delete(round, &job),
+            SnapshotCommand::Delete => snapshot::delete(round, &job, in_use),
         }
         round.end_decision_about(id);
     }

@@ -1,6 +1,6 @@
 //! Snapshot policies, which request snapshots when they are due and delete the oldest ones.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -9,11 +9,11 @@ use corral_model::{
     SnapshotState, Transaction, Versioned, VolumeCommand, VolumeId, VolumeSpec, derive_id, path,
 };
 
-use super::checks::{check_snapshot, snapshots_in_use};
+use super::checks::{SnapshotsInUse, check_snapshot};
 use super::{calendar, records};
 use crate::controller::round::Round;
 
-pub(super) fn plan(round: &mut Round<'_>) {
+pub(super) fn plan(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
     let world = round.world;
     if world.snapshot_policies.is_empty() {
         return;
@@ -24,7 +24,6 @@ pub(super) fn plan(round: &mut Round<'_>) {
             taken.entry((snapshot.volume, interval)).or_default().push((snapshot.created_ms, id));
         }
     }
-    let in_use: BTreeSet<_> = snapshots_in_use(world).map(|(_, snapshot)| snapshot).collect();
     for (id, policy) in world.snapshot_policies.specs() {
         if round.is_excluded(id) {
             continue;
@@ -37,7 +36,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
         if world.volume(policy.volume).is_none() {
             remove(round, id, policy);
         } else if is_plausible && round.is_before(policy.next_ms) {
-            prune(round, id, policy, &newest_first, &in_use);
+            prune(round, id, policy, &newest_first, in_use);
         } else {
             let is_pending = |&id: &SnapshotId| {
                 world.snapshots.status(id).is_none_or(|it| it.state == SnapshotState::Creating)
@@ -87,7 +86,7 @@ fn prune(
     id: SnapshotPolicyId,
     policy: &Versioned<SnapshotPolicy>,
     newest_first: &[SnapshotId],
-    in_use: &BTreeSet<SnapshotId>,
+    in_use: &SnapshotsInUse,
 ) {
     let (world, zone) = (round.world, round.zone);
     let (mut kept, mut surplus, mut is_latest) = (Vec::new(), None, true);
@@ -99,7 +98,7 @@ fn prune(
                 kept.push((snapshot, allocation))
             }
             SnapshotState::Failed(_) if is_latest => {}
-            _ if in_use.contains(&snapshot) || !allocation.readers.is_empty() => {}
+            _ if in_use.contains_key(&snapshot) || !allocation.readers.is_empty() => {}
             SnapshotState::Ready | SnapshotState::Failed(_) => surplus = Some(snapshot),
         }
         is_latest = false;

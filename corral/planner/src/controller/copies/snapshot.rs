@@ -7,13 +7,13 @@ use corral_model::{
     SnapshotId, SnapshotState, StoredSnapshot, Task, Transaction,
 };
 
-use super::checks::{check_snapshot, snapshots_in_use};
-use super::copy::is_ceph;
+use super::checks::{SnapshotsInUse, check_snapshot};
 use super::records;
 use crate::controller::job::CurrentJob;
 use crate::controller::round::Round;
 use crate::controller::storage::operation::Operation;
-use crate::controller::work::{Halt, Step};
+use crate::controller::work::{Halt, Step, check_reachable};
+use crate::usage::snapshot_mib;
 
 /// A snapshot that a job is about to request.
 #[derive(Clone, Copy)]
@@ -32,13 +32,13 @@ impl Order {
         Ok(Self { snapshot, size_mib: op.volume.size_mib, agent: access.agent, guest: access.guest })
     }
 
-    /// Reserves the space for a full copy. A Ceph snapshot shares the data of its disk, and needs none.
+    /// Reserves the snapshot's space. Fails if its location is unreachable or full.
     pub(super) fn reserve(self, round: &mut Round<'_>) -> Step {
         let location = self.snapshot.disk.location;
-        if !is_ceph(round.world, location) {
-            round.ledger.check_room(location, self.size_mib).map_err(Halt::no_room)?;
-            round.ledger.reserve(location, self.size_mib);
-        }
+        check_reachable(round, location)?;
+        let size_mib = snapshot_mib(round.world, location, self.size_mib);
+        round.ledger.check_room(location, size_mib).map_err(Halt::no_room)?;
+        round.ledger.reserve(location, size_mib);
         Ok(())
     }
 
@@ -112,7 +112,7 @@ pub(super) fn complete(op: &mut Operation<'_, '_>, snapshots: &[SnapshotId]) -> 
 }
 
 /// Deletes a snapshot once the jobs that need it have ended. Its data is removed in the background.
-pub(super) fn delete(round: &mut Round<'_>, job: &CurrentJob<'_, SnapshotCommand>) {
+pub(super) fn delete(round: &mut Round<'_>, job: &CurrentJob<'_, SnapshotCommand>, in_use: &SnapshotsInUse) {
     let id = job.target;
     let Some(spec) = round.world.snapshots.spec(id) else {
         if records::claim(round, [id]) {
@@ -124,16 +124,18 @@ pub(super) fn delete(round: &mut Round<'_>, job: &CurrentJob<'_, SnapshotCommand
         let text = "the snapshot is a part of a VM snapshot; delete the VM snapshot".into();
         return job.finish(round, Transaction::default(), Some(Failure { kind: FailureKind::Refused, text }));
     }
-    if is_unused(round, id, job.record.created_ms) && records::claim(round, [id]) {
+    if is_unused(round, in_use, id, job.record.created_ms) && records::claim(round, [id]) {
         let removal = records::delete(round, Transaction::default(), id);
         job.finish(round, removal, None);
     }
 }
 
 /// Returns whether a snapshot has ended, has no readers, and is not needed by a job from before `since_ms`.
-pub(super) fn is_unused(round: &Round<'_>, id: SnapshotId, since_ms: i64) -> bool {
-    let world = round.world;
-    let is_older = |job| world.jobs.get(&job).is_some_and(|job| job.created_ms < since_ms);
-    world.snapshots.status(id).is_some_and(|it| it.state != SnapshotState::Creating && it.readers.is_empty())
-        && !snapshots_in_use(world).any(|(job, used)| used == id && is_older(job))
+pub(super) fn is_unused(round: &Round<'_>, in_use: &SnapshotsInUse, id: SnapshotId, since_ms: i64) -> bool {
+    round
+        .world
+        .snapshots
+        .status(id)
+        .is_some_and(|it| it.state != SnapshotState::Creating && it.readers.is_empty())
+        && in_use.get(&id).is_none_or(|&oldest_ms| oldest_ms >= since_ms)
 }

@@ -9,10 +9,11 @@ use corral_model::{
     VmSnapshotAllocation, VmSnapshotCommand, VmSnapshotId, VolumeId, derive_id, path,
 };
 
-use super::checks::{check_snapshot, check_vm_revert, check_vm_snapshot, volumes_of};
+use super::checks::{SnapshotsInUse, check_snapshot, check_vm_revert, check_vm_snapshot, volumes_of};
 use super::copy::copy;
 use super::records;
 use super::snapshot::{Order, await_task, complete, is_unused};
+use super::volume::quiesce_for_copy;
 use crate::controller::job::current_jobs;
 use crate::controller::round::Round;
 use crate::controller::storage::operation::Operation;
@@ -47,7 +48,7 @@ fn request_parts(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
             known,
             Order {
                 snapshot: StoredSnapshot { id: part, disk },
-                size_mib: known.size_mib,
+                size_mib: size_of(op, volume)?,
                 agent,
                 guest: None,
             },
@@ -79,7 +80,7 @@ fn await_parts(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
 
 /// Reverts all volumes of a stopped VM. One transaction switches them to their new disks.
 pub(in crate::controller) fn revert_vm(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
-    let world = op.round.world;
+    let (world, zone) = (op.round.world, op.round.zone);
     let allocation = world.vm_snapshots.status(id);
     if let Err(text) = check_vm_revert(world, id) {
         // The parts were written together with the VM snapshot, but may reach the cache later.
@@ -89,6 +90,10 @@ pub(in crate::controller) fn revert_vm(op: &mut Operation<'_, '_>, id: VmSnapsho
         if ready.is_some_and(|it| !it.parts.values().all(|&part| is_cached(part))) {
             return Err(Halt::Wait);
         }
+        op.work.guard(match world.vm_snapshots.spec(id) {
+            Some(_) => Transaction::default().check_same(VmSnapshot::status_path(zone, id), allocation),
+            None => Transaction::default().check_absent(VmSnapshot::path(zone, id)),
+        });
         return Err(Halt::refused(text));
     }
     let parts = &allocation.ok_or(Halt::Wait)?.parts;
@@ -97,14 +102,19 @@ pub(in crate::controller) fn revert_vm(op: &mut Operation<'_, '_>, id: VmSnapsho
     }
     let copies = all(parts.iter().zip(0..).map(|((&volume, &part), slot)| {
         let (snapshot, size_mib) = records::read(op.round, &mut op.work, op.job.id, part)?;
-        let location = op.quiesce_volume(volume)?.location;
-        let size_mib = size_mib.max(world.volume(volume).ok_or(Halt::Wait)?.size_mib);
+        let location = quiesce_for_copy(op, volume, slot)?.location;
+        let size_mib = size_mib.max(size_of(op, volume)?);
         Ok((volume, copy(op.round, &mut op.work, slot, Original::Snapshot(snapshot), size_mib, location)?))
     }))?;
     for (volume, new) in copies {
         op.switch_disk(volume, new.disk, new.size_mib, None);
     }
     Ok(())
+}
+
+/// Returns a volume's size from the records of its VM, whose versions every transaction of the job checks.
+fn size_of(op: &Operation<'_, '_>, volume: VolumeId) -> Step<u64> {
+    Ok(op.draft.as_ref().and_then(|draft| draft.disk(volume)).ok_or(Halt::Wait)?.size_mib)
 }
 
 /// Runs steps side by side. Stops at the first failure, and waits if any step waits.
@@ -138,7 +148,7 @@ pub(super) fn fail(round: &mut Round<'_>, id: VmSnapshotId, reason: &str) -> Tra
 }
 
 /// Runs the jobs that delete VM snapshots, and deletes the VM snapshots of expunged VMs.
-pub(super) fn plan(round: &mut Round<'_>) {
+pub(super) fn plan(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
     let (world, zone) = (round.world, round.zone);
     let jobs = current_jobs::<VmSnapshotCommand>(world);
     for (&id, job) in &jobs {
@@ -146,7 +156,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
             continue;
         }
         let removal = match world.vm_snapshots.spec(id) {
-            Some(_) => delete(round, id, job.record.created_ms),
+            Some(_) => delete(round, in_use, id, job.record.created_ms),
             None => Some(Transaction::default().check_absent(VmSnapshot::path(zone, id))),
         };
         if let Some(removal) = removal {
@@ -161,7 +171,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
         {
             continue;
         }
-        if let Some(removal) = delete(round, id, i64::MAX) {
+        if let Some(removal) = delete(round, in_use, id, i64::MAX) {
             round.push(removal.check_absent(path::vm(zone, spec.vm)));
             round.end_decision_about(id);
         }
@@ -170,10 +180,15 @@ pub(super) fn plan(round: &mut Round<'_>) {
 
 /// Returns a transaction that deletes a VM snapshot, or `None` while it is being taken, is being read, or is
 /// needed by a job from before `since_ms`.
-fn delete(round: &mut Round<'_>, id: VmSnapshotId, since_ms: i64) -> Option<Transaction> {
+fn delete(
+    round: &mut Round<'_>,
+    in_use: &SnapshotsInUse,
+    id: VmSnapshotId,
+    since_ms: i64,
+) -> Option<Transaction> {
     let allocation = round.world.vm_snapshots.status(id).filter(|it| it.state != SnapshotState::Creating)?;
     let parts: Vec<SnapshotId> = allocation.parts.values().copied().collect();
-    if !parts.iter().all(|&part| is_unused(round, part, since_ms))
+    if !parts.iter().all(|&part| is_unused(round, in_use, part, since_ms))
         || !records::claim(round, parts.iter().copied())
     {
         return None;

@@ -2,7 +2,8 @@
 //! moves. The volume keeps its old disk until the new one is complete, so a failed job changes nothing.
 
 use corral_model::{
-    DiskOfferingId, DiskSource, HostId, Original, PoolId, SnapshotId, Upload, VolumeLocation, World,
+    Disk, DiskOfferingId, DiskSource, HostId, Original, PoolId, SnapshotId, Upload, VolumeId, VolumeLocation,
+    World,
 };
 
 use super::checks::check_revert;
@@ -11,10 +12,24 @@ use super::records;
 use crate::controller::storage::operation::Operation;
 use crate::controller::work::{Halt, Step};
 
+/// Fences the writers of a volume's disk before the copy in `slot` begins, and returns that disk.
+///
+/// The fence is not checked again. After the cluster state was restored from a backup, the disk may have been
+/// replaced by this very copy, and a failure would then delete the replacement.
+pub(super) fn quiesce_for_copy(op: &mut Operation<'_, '_>, volume: VolumeId, slot: u8) -> Step<Disk> {
+    if op.work.agent(slot).is_none() || op.instance()?.is_some() {
+        return op.quiesce_volume(volume);
+    }
+    match op.draft.as_ref().and_then(|draft| draft.disk(volume)) {
+        Some(attached) => Ok(attached.disk),
+        None => op.disk(),
+    }
+}
+
 pub(in crate::controller) fn revert(op: &mut Operation<'_, '_>, snapshot: SnapshotId) -> Step {
     let (snapshot, size_mib) = records::read(op.round, &mut op.work, op.job.id, snapshot)?;
     check_revert(op.round.world, op.volume.id, snapshot.id).map_err(Halt::refused)?;
-    let location = op.quiesce()?.location;
+    let location = quiesce_for_copy(op, op.volume.id, 0)?.location;
     // A volume never shrinks.
     let size_mib = size_mib.max(op.volume.size_mib);
     let new = copy(op.round, &mut op.work, 0, Original::Snapshot(snapshot), size_mib, location)?;
@@ -74,7 +89,7 @@ pub(in crate::controller) fn move_offline(
         op.check_offering(to, offering)?;
     }
     if op.volume.location() != Some(to) {
-        let disk = op.quiesce()?;
+        let disk = quiesce_for_copy(op, op.volume.id, 0)?;
         let new = copy(op.round, &mut op.work, 0, Original::Disk(disk), op.volume.size_mib, to)?;
         op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
     }

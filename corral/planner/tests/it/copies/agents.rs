@@ -189,6 +189,12 @@ impl ModelAgent {
         self.tasks.retain(|_, running| !matches!(running.report, TaskReport::Running { .. }));
     }
 
+    /// Returns whether a task will finish in the next step.
+    pub(super) fn is_busy(&self) -> bool {
+        !self.is_slow
+            && self.tasks.values().any(|running| matches!(running.report, TaskReport::Running { .. }))
+    }
+
     fn run_tasks(&mut self, agent: Agent, planned: &Tasks, storage: &mut Storage) -> TaskReports {
         let home = match agent {
             Agent::Host(host) => VolumeLocation::Host(host),

@@ -238,7 +238,7 @@ impl Cloud {
         }
     }
 
-    /// Runs one step of every agent. Returns whether a report changed.
+    /// Runs one step of every agent. Returns whether any agent acted.
     pub(super) fn step_agents(&mut self) -> bool {
         let (world, mut reports) = (self.ensemble.snapshot(), Transaction::default());
         for (&agent, model) in &mut self.agents {
@@ -272,7 +272,7 @@ impl Cloud {
         drop(world);
         self.write();
         self.commit(&reports);
-        !reports.writes.is_empty()
+        !reports.writes.is_empty() || self.agents.values().any(ModelAgent::is_busy)
     }
 
     /// Lets every guest write to each disk that accepts its writes, whatever the cluster state says.
@@ -332,6 +332,14 @@ impl Cloud {
             }
         }
         panic!("the cloud did not converge: {:?}", controller::plan(self.world(), self.now_ms));
+    }
+
+    /// Restores a backup of the cluster state. The oracle forgets its expectations, because the records may
+    /// name disks that were replaced since.
+    pub(super) fn restore(&mut self, backup: &Ensemble) {
+        self.serial += 1;
+        self.ensemble.restore(backup, self.serial as i64);
+        self.history.clear();
     }
 
     /// Returns what a volume must contain.
@@ -483,9 +491,8 @@ impl Cloud {
         }
         self.settle();
         for &volume in world.data_volumes.keys() {
-            self.submit(volume, &VolumeCommand::Destroy { expunge: true });
+            self.run(volume, &VolumeCommand::Destroy { expunge: true });
         }
-        self.settle();
         for snapshot in self.world().snapshots.keys().copied().collect::<Vec<_>>() {
             self.submit(snapshot, &SnapshotCommand::Delete);
         }
@@ -493,7 +500,8 @@ impl Cloud {
         self.settle();
         self.assert_tidy();
         let (world, usage) = (self.world(), StorageUsage::of(self.world()));
-        assert!(world.vms.is_empty() && world.data_volumes.is_empty() && world.snapshots.is_empty());
+        let left = (&world.vms, &world.data_volumes, &world.snapshots);
+        assert!(left.0.is_empty() && left.1.is_empty() && left.2.is_empty(), "{left:?}");
         assert!(
             world.vm_snapshots.is_empty() && world.snapshot_policies.is_empty() && world.extracts.is_empty()
         );
