@@ -72,8 +72,6 @@ pub enum SnapshotState {
     Ready,
     /// The snapshot is unusable for the given reason.
     Failed(String),
-    /// The snapshot is being deleted.
-    Deleting,
 }
 
 impl Resource for Snapshot {

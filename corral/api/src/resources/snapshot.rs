@@ -218,7 +218,6 @@ impl SnapshotAnswer {
             None | Some(SnapshotState::Creating) => ("Creating", None),
             Some(SnapshotState::Ready) => ("BackedUp", None),
             Some(SnapshotState::Failed(reason)) => ("Error", Some(reason.as_str())),
-            Some(SnapshotState::Deleting) => ("Destroying", None),
         };
         let shown = allocation.filter(|_| caller.role == Role::Admin);
         let (datastoreid, datastorename) = shown.map(|it| describe_location(world, it.disk.location)).unzip();

@@ -199,7 +199,6 @@ impl VmSnapshotAnswer {
             None | Some(SnapshotState::Creating) => ("Creating", None),
             Some(SnapshotState::Ready) => ("Ready", None),
             Some(SnapshotState::Failed(reason)) => ("Error", Some(reason.clone())),
-            Some(SnapshotState::Deleting) => ("Expunging", None),
         };
         let zone = world.zone();
         Self {

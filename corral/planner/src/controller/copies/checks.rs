@@ -151,7 +151,6 @@ fn check_state(kind: &str, state: &SnapshotState) -> Result<(), String> {
     match state {
         SnapshotState::Ready => Ok(()),
         SnapshotState::Creating => Err(format!("the {kind} is not complete yet")),
-        SnapshotState::Deleting => Err(format!("the {kind} is being deleted")),
         SnapshotState::Failed(reason) => Err(format!("the {kind} is unusable: {reason}")),
     }
 }

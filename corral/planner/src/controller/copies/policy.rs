@@ -93,7 +93,7 @@ fn prune(
     for &snapshot in newest_first {
         let Some(allocation) = world.snapshots.status(snapshot) else { continue };
         match allocation.state {
-            SnapshotState::Creating | SnapshotState::Deleting => continue,
+            SnapshotState::Creating => continue,
             SnapshotState::Ready if kept.len() < policy.keep.max(1) as usize => {
                 kept.push((snapshot, allocation))
             }

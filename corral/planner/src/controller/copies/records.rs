@@ -130,7 +130,7 @@ pub(super) fn fail(round: &mut Round<'_>, id: SnapshotId, reason: &str) -> Trans
     match world.volume(spec.volume).and_then(|volume| Some((volume.disk?, volume.size_mib))) {
         Some((disk, size_mib)) => {
             let failed = SnapshotAllocation { disk, size_mib, state, taker: None, readers: BTreeSet::new() };
-            nothing.create(status_path, &failed)
+            nothing.check_exists(Snapshot::path(zone, id)).create(status_path, &failed)
         }
         None => nothing.check_absent(status_path).delete_unchanged(Snapshot::path(zone, id), spec),
     }

@@ -62,7 +62,7 @@ fn request_parts(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
         let described = records::describe(world, &volume, spec.created_ms);
         let part = Snapshot { name: spec.name.clone(), vm_snapshot: Some(id), ..described };
         op.work.push(Transaction::default().create(Snapshot::path(zone, order.snapshot.id), &part));
-        // `await_parts` learns of an agent that cannot take its part.
+        // This can only wait, because `reserve` has found the location reachable.
         let _ = order.place(op, step);
     }
     Err(Halt::Wait)
@@ -142,8 +142,11 @@ pub(super) fn fail(round: &mut Round<'_>, id: VmSnapshotId, reason: &str) -> Tra
         return Transaction::default();
     }
     let failed = VmSnapshotAllocation { parts: BTreeMap::new(), state: SnapshotState::Failed(reason.into()) };
-    let transaction =
-        Transaction::default().put(VmSnapshot::status_path(round.zone, id), allocation, &failed);
+    let transaction = Transaction::default().check_exists(VmSnapshot::path(round.zone, id)).put(
+        VmSnapshot::status_path(round.zone, id),
+        allocation,
+        &failed,
+    );
     parts.into_iter().fold(transaction, |transaction, part| records::delete(round, transaction, part))
 }
 

@@ -17,8 +17,15 @@ use crate::controller::work::{Halt, Step};
 /// The fence is not checked again. After the cluster state was restored from a backup, the disk may have been
 /// replaced by this very copy, and a failure would then delete the replacement.
 pub(super) fn quiesce_for_copy(op: &mut Operation<'_, '_>, volume: VolumeId, slot: u8) -> Step<Disk> {
-    if op.work.agent(slot).is_none() || op.instance()?.is_some() {
+    if op.work.agent(slot).is_none() {
         return op.quiesce_volume(volume);
+    }
+    if op.instance()?.is_some() {
+        // Only a restored backup lets a VM run during a copy. The VM may be using the new disks, so they stay.
+        op.work.state.disks.clear();
+        return Err(Halt::refused(
+            "the volume's VM was found running after the cluster state was restored from a backup",
+        ));
     }
     match op.draft.as_ref().and_then(|draft| draft.disk(volume)) {
         Some(attached) => Ok(attached.disk),
@@ -28,7 +35,9 @@ pub(super) fn quiesce_for_copy(op: &mut Operation<'_, '_>, volume: VolumeId, slo
 
 pub(in crate::controller) fn revert(op: &mut Operation<'_, '_>, snapshot: SnapshotId) -> Step {
     let (snapshot, size_mib) = records::read(op.round, &mut op.work, op.job.id, snapshot)?;
-    check_revert(op.round.world, op.volume.id, snapshot.id).map_err(Halt::refused)?;
+    if op.work.agent(0).is_none() {
+        check_revert(op.round.world, op.volume.id, snapshot.id).map_err(Halt::refused)?;
+    }
     let location = quiesce_for_copy(op, op.volume.id, 0)?.location;
     // A volume never shrinks.
     let size_mib = size_mib.max(op.volume.size_mib);

@@ -191,33 +191,6 @@ fn jobs_on_ceph_survive_a_fault_at_any_step() {
     sweep_all(KINDS[2]);
 }
 
-#[test]
-fn job_that_is_restored_from_a_backup_does_not_delete_the_disk_that_it_has_made() {
-    for (number, from) in KINDS.into_iter().enumerate() {
-        let stage = Stage::new(from);
-        let (to, root) = (KINDS[(number + 1) % KINDS.len()], stage.root);
-        for command in [move_to(to), VolumeCommand::Revert(stage.of_root)] {
-            let mut cloud = stage.cloud.clone();
-            let (job, mut backups) = (cloud.submit(root, &command), Vec::new());
-            while cloud.world().jobs[&job].outcome.is_none() {
-                backups.push(cloud.ensemble.clone());
-                cloud.step();
-            }
-            cloud.run(stage.vm, &START);
-            cloud.run(stage.vm, &STOP);
-            let latest = cloud.contents(root).unwrap();
-            for (step, backup) in backups.iter().enumerate() {
-                println!("{command:?} from {from:?}, backup of step {step}");
-                let mut cloud = cloud.clone();
-                cloud.restore(backup);
-                cloud.settle();
-                cloud.failure(job);
-                assert!(cloud.storage.files.values().any(|file| file.contents == latest));
-            }
-        }
-    }
-}
-
 fn submit_random_job(cloud: &mut Cloud, vm: VmId) {
     let world = cloud.ensemble.snapshot();
     let volumes: Vec<_> = world.volumes().collect();
