@@ -53,6 +53,12 @@ fn storage(world: &World, found: &mut Vec<Problem>) {
                     "Check the cluster with `ceph status`. Only VMs with volumes in this pool are affected.",
                 ));
             }
+            let reports =
+                world.hosts.values().filter(|host| host.alive).filter_map(|host| host.report.as_ref());
+            if let Some(warning) = reports.filter_map(|report| report.storage.warnings.get(id)).max() {
+                let what = format!("The Ceph pool {} needs attention.", pool.name);
+                found.push(problem(Severity::Warning, what, format!("{warning}.")));
+            }
             continue;
         }
         if entry.alive {

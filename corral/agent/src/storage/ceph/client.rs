@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::output::{self, Blocklist};
@@ -80,6 +80,8 @@ pub(super) struct Client {
     _configuration: File,
     /// The path under which programs of the same user can open the configuration.
     path: String,
+    /// Set once the pool's trash is known to exist.
+    pub(super) trash: OnceCell<()>,
     /// The latest copy of the blocklist, and the time at which it was requested.
     blocklist: Mutex<Option<(Instant, Arc<Blocklist>)>>,
 }
@@ -98,7 +100,7 @@ impl Client {
         };
         let (path, file) = create()
             .map_err(|error| Error::Storage(format!("cannot create the configuration for Ceph: {error}")))?;
-        Ok(Self { access, _configuration: file, path, blocklist: Mutex::default() })
+        Ok(Self { access, _configuration: file, path, trash: OnceCell::new(), blocklist: Mutex::default() })
     }
 
     /// Returns the name under which `rbd` finds an image or snapshot of this pool.

@@ -62,6 +62,14 @@ impl RbdImages {
         format!("{}{now:x}-{}", self.own_prefix(name), COUNT.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// Creates the object that lists the pool's trash. `rbd rm` needs it, and cannot create it in a full pool.
+    pub(super) async fn prepare_trash(&self) -> Result<(), Failure> {
+        let create = async || {
+            unless(Errno::EXIST, self.client.rados(&["create", "rbd_trash"], TIMEOUT).await).map(drop)
+        };
+        self.client.trash.get_or_try_init(create).await.map(drop)
+    }
+
     pub(super) async fn create_blank(&self, name: &str, size_mib: u64) -> Result<(), Failure> {
         self.client
             .rbd(&["create", "--size", &format!("{size_mib}M"), &self.client.spec(name)])
@@ -181,7 +189,11 @@ impl RbdImages {
                     sleep(Duration::from_secs(2)).await;
                 }
                 Err(failure) if failure.is(Errno::NOTEMPTY) => return Ok(false),
-                removed => return unless(Errno::NOENT, removed).map(|_| true),
+                // `rbd` also reports a missing image when it cannot write to the trash.
+                Err(failure) if failure.is(Errno::NOENT) => {
+                    return if self.find(name).await?.is_none() { Ok(true) } else { Err(failure) };
+                }
+                removed => return removed.map(|_| true),
             }
         }
     }

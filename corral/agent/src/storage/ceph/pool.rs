@@ -210,7 +210,8 @@ impl CephPool {
         filling: impl Future<Output = Result<u64, Error>>,
     ) -> Result<u64, Error> {
         let (register, name) = (self.register(disk), rbd_image(disk));
-        let (is_deleted, existing) = tokio::try_join!(register.is_deleted(), self.images.find(&name))?;
+        let (is_deleted, existing, ()) =
+            tokio::try_join!(register.is_deleted(), self.images.find(&name), self.images.prepare_trash())?;
         if is_deleted {
             return Err(register.explain(Refusal::Deleted));
         }
