@@ -544,6 +544,6 @@ fn vm_migrates_with_its_local_volumes_and_a_host_with_volumes_is_removed_only_by
     until("the host is disconnected", || (admin.count("listHosts state=Disconnected") == 1).then_some(()));
     admin.refused(&format!("deleteHost id={host}"), 530, "still stores volumes");
     admin.send(&format!("deleteHost id={host} forced=true"));
-    until("the volume is marked as lost", || admin.volume(&volume)["status"].as_str().map(drop));
+    assert!(text(&admin.volume(&volume)["corralreason"]).contains("was removed"));
     admin.send(&format!("deleteVolume id={volume}"));
 }
