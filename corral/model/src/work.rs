@@ -49,6 +49,9 @@ pub struct JobWork {
     /// Whether the job has begun to fence that instance, which then cannot get the disk back.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub is_fencing: bool,
+    /// The earliest time at which the job repeats a failed step, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_ms: Option<i64>,
     /// The error with which the job fails once it has undone its changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,

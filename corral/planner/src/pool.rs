@@ -229,9 +229,15 @@ impl ObservedVolume {
         {
             return Some(VolumeReport { promise: wanted.promise, state: VolumeState::Erased, beside: None });
         }
-        // A volume with no stored write grant is reported only if the requested grant is refused as too old.
+        // A volume with no stored write grant is reported only if the requested grant is refused as too old,
+        // or if its disk is missing.
         let is_refused = wanted.is_some_and(|wanted| !wanted.promise.supersedes(&self.forgotten));
-        let held = self.grant.or(is_refused.then_some(self.forgotten))?;
+        // Nothing can write to a missing disk, so it counts as closed. Otherwise its VM could never be fenced.
+        let is_void = |wanted: &&VolumePlan| {
+            !self.has_disk && wanted.template.is_none() && wanted.promise.host.is_none()
+        };
+        let void = wanted.filter(is_void).map(|wanted| wanted.promise);
+        let held = self.grant.or(is_refused.then_some(self.forgotten)).or(void)?;
         // While the export of an earlier grant is still open, report that grant.
         let earlier = self.open.iter().find(|open| **open != held && !self.is_standby(open));
         let promise = *earlier.unwrap_or(&held);

@@ -40,6 +40,12 @@ pub(crate) enum Fault {
     PartitionsHeal,
     /// The cluster state is restored from the last backup.
     BackupIsRestored,
+    /// The Ceph pool stops responding until the partitions heal.
+    CephHangs,
+    /// The next storage task of a host or storage host fails.
+    TaskFails,
+    /// A host cannot attach or detach disks until the partitions heal.
+    PlugFails,
 }
 
 pub(crate) struct Cloud {
@@ -48,6 +54,10 @@ pub(crate) struct Cloud {
     backup: Ensemble,
     /// Whether a backup was restored. Hosts may then run VMs that the cluster state does not contain.
     pub(crate) was_restored: bool,
+    /// Whether [`Fault::BackupIsRestored`] has an effect.
+    pub(crate) restores_backups: bool,
+    /// The last recorded size of each data volume's disk.
+    pub(crate) disk_sizes: BTreeMap<DiskId, u64>,
     pub(crate) hosts: BTreeMap<HostId, ModelHost>,
     pools: BTreeMap<PoolId, ModelPool>,
     pub(crate) oracle: Oracle,
@@ -78,6 +88,8 @@ impl Cloud {
             ensemble: Ensemble::new(),
             backup: Ensemble::new(),
             was_restored: false,
+            restores_backups: true,
+            disk_sizes: BTreeMap::new(),
             hosts: BTreeMap::new(),
             pools: BTreeMap::new(),
             oracle: Oracle::default(),
@@ -258,6 +270,13 @@ impl Cloud {
             Fault::PoolLosesPower => pool.into_iter().for_each(ModelPool::fail),
             Fault::SessionsExpire => self.expire_sessions(),
             Fault::PartitionsHeal => self.heal_partitions(),
+            Fault::CephHangs => self.oracle.storage.is_ceph_hung = true,
+            Fault::TaskFails => match pool.filter(|_| self.rng.bool()) {
+                Some(pool) => pool.tasks.next_fails = true,
+                None => host.tasks.next_fails = true,
+            },
+            Fault::PlugFails => host.refuses_plugging = true,
+            Fault::BackupIsRestored if !self.restores_backups => {}
             Fault::BackupIsRestored => {
                 self.session += 1;
                 self.ensemble.restore(&self.backup, self.session);
@@ -368,6 +387,8 @@ impl Cloud {
     }
 
     fn heal_partitions(&mut self) {
+        self.oracle.storage.is_ceph_hung = false;
+        self.hosts.values_mut().for_each(|host| host.refuses_plugging = false);
         let hosts =
             self.hosts.iter_mut().map(|(&id, host)| (path::alive(ZONE, id), &mut host.is_partitioned));
         let pools =
@@ -516,7 +537,7 @@ impl Cloud {
     pub(crate) fn settle(&mut self) {
         self.heal_partitions();
         for host in self.hosts.values_mut() {
-            host.next_start_fails = false;
+            (host.next_start_fails, host.tasks.is_paused) = (false, false);
         }
         let mut last = String::new();
         for _ in 0..300 {
@@ -541,8 +562,7 @@ impl Cloud {
             }
             last = format!("{transactions:?}, an agent acts: {acted}, a guest is stuck: {is_stuck}");
         }
-        let all = self.world().vms.keys().map(|vm| self.describe(*vm)).collect::<Vec<_>>().join("\n\n");
-        panic!("the cloud did not converge: {last}\n{all}");
+        panic!("the cloud did not converge: {last}\n{}", self.describe_all());
     }
 
     pub(crate) fn advance_time(&mut self, ms: i64) {
@@ -588,9 +608,10 @@ impl Cloud {
     /// Asserts the invariants that must hold after every step.
     pub(crate) fn check(&mut self) {
         assert_eq!(self.check_networks(), Ok(()));
+        assert_eq!(self.check_storage(), Ok(()));
         assert_eq!(self.oracle.corrupted, None, "a stale VM instance wrote to a disk after a newer one");
         let world = self.ensemble.world();
-        if self.pools.is_empty() {
+        if world.pools.is_empty() {
             assert_eq!(self.runs_twice(), None, "a VM runs on two hosts");
             let mut disks = BTreeSet::new();
             for (id, host) in &self.hosts {
@@ -631,13 +652,16 @@ impl Cloud {
         }
     }
 
+    pub(crate) fn describe_all(&self) -> String {
+        self.world().vms.keys().map(|vm| self.describe(*vm)).collect::<Vec<_>>().join("\n\n")
+    }
+
     /// Describes the complete state of a VM, for failure messages.
     pub(crate) fn describe(&self, vm: VmId) -> String {
         let world = self.world();
         let place = world.vms.status(vm);
         let plans = world.hosts.values().map(|host| host.plan.as_ref().unwrap().guests.get(&vm));
-        let volumes =
-            world.pools.values().map(|pool| pool.plan.as_ref().unwrap().volumes.get(&DiskId::root_of(vm)));
+        let volumes = world.pools.values().map(|pool| pool.plan.as_ref()?.volumes.get(&DiskId::root_of(vm)));
         let mut jobs: Vec<_> =
             world.jobs.values().filter(|job| job.target.id() == Some(vm)).map(|job| &job.record).collect();
         jobs.sort_by_key(|job| job.created_ms);

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use corral_model::{DiskId, HostId, JobId, PoolId, VmId, World, WriteGrant};
+use corral_model::{Disk, DiskId, HostId, JobId, PoolId, VmId, VolumeLocation, World, WriteGrant};
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
 
+use crate::storage::{ModelTasks, Storage};
+
 /// A number that identifies one run of a VM. Numbers are assigned in start order, and a migrated VM gets a
-/// new one when it resumes.
+/// new one when it resumes. A disk that is attached later gets a number of its own.
 pub(crate) type Boot = u64;
 
 /// The location of a disk.
@@ -18,9 +20,10 @@ pub(crate) enum DiskLocation {
 }
 
 /// The test oracle that detects disk corruption. It tracks the writes that reach each disk, without relying
-/// on Corral's epochs, write grants or cluster state.
+/// on Corral's epochs, write grants or cluster state. A disk is identified by its id, converted to a `VmId`.
 #[derive(Default)]
 pub(crate) struct Oracle {
+    pub(crate) storage: Storage,
     latest: BTreeMap<(DiskLocation, VmId), Boot>,
     /// The number of writes that each disk has accepted. Each guest keeps its own count, and a mismatch means
     /// that its memory is out of date with the disk.
@@ -82,6 +85,7 @@ impl Rules {
 pub(crate) struct ModelPool {
     rules: Rules,
     observed: ObservedPool,
+    pub(crate) tasks: ModelTasks,
     /// The write grants that survive a power failure.
     synced: BTreeMap<DiskId, WriteGrant>,
     /// Volume exports that the pool reports as closed but that still accept writes. Used only when a test
@@ -99,6 +103,7 @@ impl ModelPool {
         Self {
             rules,
             observed: ObservedPool::default(),
+            tasks: ModelTasks::default(),
             synced: BTreeMap::new(),
             leaks: BTreeSet::new(),
             in_flight: Vec::new(),
@@ -129,6 +134,13 @@ impl ModelPool {
         }
     }
 
+    /// Completes the in-flight writes to a disk, as QEMU does before it releases the disk.
+    pub(crate) fn drain(&mut self, id: PoolId, disk: DiskId, oracle: &mut Oracle) {
+        for (_, _, boot) in self.in_flight.extract_if(.., |(of, ..)| *of == disk) {
+            oracle.write(DiskLocation::Pool(id), disk.vm_if_root(), boot);
+        }
+    }
+
     /// Simulates a power failure and restart.
     pub(crate) fn fail(&mut self) {
         self.observed.open.clear();
@@ -149,8 +161,13 @@ impl ModelPool {
         is_fault_free: bool,
     ) -> (corral_model::PoolReport, bool) {
         let plan = self.view.pools[&id].plan.as_ref().expect("the plan was created during setup");
-        let decision = admit(plan, &self.observed);
-        let acted = !decision.actions.is_empty();
+        let is_slow = || !is_fault_free && rng.bool();
+        let has_worked = self.tasks.step(&plan.tasks, &mut oracle.storage, is_slow, |_, _| false);
+        let here = oracle.storage.images.keys().filter(|disk| disk.location == VolumeLocation::Pool(id));
+        self.observed.disks = here.map(|disk| disk.id).collect();
+        let mut decision = admit(plan, &self.observed);
+        decision.report.tasks.clone_from(&self.tasks.reports);
+        let acted = has_worked || !decision.actions.is_empty();
         let mut failed = BTreeSet::new();
         for (volume, act) in decision.actions {
             if !is_fault_free && rng.u8(0..20) == 0 {
@@ -176,8 +193,10 @@ impl ModelPool {
     }
 
     fn act(&mut self, id: PoolId, volume: DiskId, act: PoolAction, oracle: &mut Oracle) {
+        let disk = Disk { id: volume, location: VolumeLocation::Pool(id) };
         match act {
-            PoolAction::Create { .. } => {
+            PoolAction::Create { disk_mib, .. } => {
+                oracle.storage.clone_template(disk, disk_mib);
                 assert!(self.observed.disks.insert(volume), "the volume already has a disk")
             }
             PoolAction::Grant(promise) => {
@@ -211,10 +230,14 @@ impl ModelPool {
                     "the volume is still exported"
                 );
                 self.observed.disks.insert(volume);
+                oracle.storage.reset(disk, order.disk_mib);
                 self.observed.restored.insert(volume, order.result(None));
                 oracle.replace(DiskLocation::Pool(id), volume.vm_if_root(), order.job);
             }
-            PoolAction::Erase => assert!(self.observed.disks.remove(&volume), "the volume has no disk"),
+            PoolAction::Erase => {
+                oracle.storage.delete(disk);
+                assert!(self.observed.disks.remove(&volume), "the volume has no disk");
+            }
             PoolAction::Forget => {
                 let promise = self.observed.grants.remove(&volume).expect("the volume has a write grant");
                 self.observed.forgotten = self.observed.forgotten.max(promise.epoch);

@@ -4,22 +4,38 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corral_model::{
-    Departure, Destination, DiskId, Ending, Epoch, HostId, HostReport, PoolId, Restored, VmId, World,
-    WriteGrant,
+    AttachedDisk, Departure, Destination, Disk, DiskId, Ending, Epoch, HostId, HostPlan, HostReport,
+    Instance, MAX_DEVICE, PoolId, PoolProbe, ROOT_DEVICE, Restored, VmId, VolumeLocation, World, WriteGrant,
 };
-use corral_planner::host::{Guest, HostAction, ObservedHost, SHUTDOWN_TIMEOUT_MS, reconcile, update_access};
+use corral_planner::host::{
+    Guest, HostAction, ObservedHost, SHUTDOWN_TIMEOUT_MS, planned_disks, reconcile, update_access,
+};
 
 use crate::disks::{Boot, DiskLocation, ModelPool, Oracle};
 use crate::networks::agent::{Kernel, ModelNetworking};
+use crate::storage::{ModelTasks, is_ceph};
 use crate::transfer::{Transfer, TransferStep};
 
 /// A running VM.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ModelGuest {
     pub(crate) guest: Guest,
+    /// The open disks, by device number.
+    pub(crate) disks: [Option<GuestDisk>; MAX_DEVICE as usize + 1],
+}
+
+impl ModelGuest {
+    pub(crate) fn disks(&self) -> impl Iterator<Item = &GuestDisk> {
+        self.disks.iter().flatten()
+    }
+}
+
+/// A disk that a running VM has open.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GuestDisk {
+    pub(crate) attached: AttachedDisk,
     boot: Boot,
-    pool: Option<PoolId>,
-    /// The guest's own count of the writes that its disk has accepted, or `None` before its first write.
+    /// The guest's own count of the writes that the disk has accepted, or `None` before its first write.
     memory: Option<u64>,
 }
 
@@ -38,8 +54,12 @@ pub(crate) struct ModelHost {
     /// The VM starts and shutdowns that are hanging in the simulated hypervisor, each with the VM's state as
     /// the agent last observed it.
     pub(crate) hanging: BTreeMap<VmId, (HostAction, Guest)>,
-    /// The storage pool of each VM whose start hangs.
-    pools: BTreeMap<VmId, Option<PoolId>>,
+    /// The cluster state from which each hanging call was made.
+    hanging_views: BTreeMap<VmId, Arc<World>>,
+    pub(crate) tasks: ModelTasks,
+    /// Whether attaching and detaching disks fails.
+    pub(crate) refuses_plugging: bool,
+    plug_failures: BTreeMap<VmId, BTreeMap<DiskId, String>>,
     /// Whether all starts and shutdowns hang until the VM is powered off.
     pub(crate) hangs: bool,
     /// The agent's cached cluster state.
@@ -71,7 +91,9 @@ impl ModelHost {
         last_report: &HostReport,
         env: &mut HostEnvironment<'_>,
     ) -> (HostReport, bool) {
-        let plan = &self.view.hosts[&id].plan.as_ref().expect("the plan was created during setup").record;
+        let view = Arc::clone(&self.view);
+        let plan = plan_of(&view, id);
+        let has_worked = self.run_tasks(id, plan, env);
         let mut guests: BTreeMap<_, _> = self.running.iter().map(|(&vm, guest)| (vm, guest.guest)).collect();
         guests.extend(self.hanging.iter().map(|(&vm, &(_, guest))| (vm, guest)));
         let mut here = ObservedHost {
@@ -87,21 +109,40 @@ impl ModelHost {
             troubles: self.hanging.keys().map(|&vm| (vm, "It hangs.".into())).collect(),
             ..ObservedHost::default()
         };
+        let open =
+            |guest: &ModelGuest| guest.disks().map(|it| (it.attached.device, it.attached.into())).collect();
+        here.attached.open = self.running.iter().map(|(&vm, guest)| (vm, open(guest))).collect();
+        let on_ceph =
+            self.running.iter().filter(|(_, guest)| guest.disks().any(|it| is_ceph(it.attached.disk)));
+        here.attached.on_ceph = on_ceph.map(|(&vm, _)| vm).collect();
+        for (vm, failures) in &mut self.plug_failures {
+            let (open, listed) = (here.attached.open.get(vm), planned_disks(plan, id, *vm));
+            let is_open = |disk| open.is_some_and(|open| open.values().any(|it| it.disk == disk));
+            failures.retain(|&disk, _| is_open(disk) != listed.iter().any(|it| it.disk.id == disk));
+        }
+        here.attached.failures.clone_from(&self.plug_failures);
         update_access(&self.excerpts(id), id, plan, &mut here);
         let mut decision = reconcile(plan, &here, last_report);
         decision.report.session = Some(self.session);
         decision.report.network.clone_from(&last_report.network);
-        let of_pool: BTreeMap<_, _> = plan.guests.iter().map(|(&vm, guest)| (vm, guest.pool)).collect();
+        let probe = match env.oracle.storage.is_ceph_hung {
+            true => PoolProbe::Down("Ceph did not respond".into()),
+            false => PoolProbe::Up { capacity_mib: Some(50_000) },
+        };
+        let storage = &mut decision.report.storage;
+        storage.pools = plan.storage.probes.iter().map(|&pool| (pool, probe.clone())).collect();
+        (storage.tasks, storage.outranked) = (self.tasks.reports.clone(), self.tasks.outranked.clone());
         if self.is_partitioned && decision.report != *last_report {
             return (last_report.clone(), false);
         }
-        let acted = !decision.actions.is_empty() || !self.hanging.is_empty();
+        // A disk that is missing after a restore from a backup is retried forever.
+        let is_futile = |act: &HostAction| matches!(act, HostAction::Attach(_, it) if !env.oracle.storage.images.contains_key(&it.disk));
+        let acted = has_worked || !decision.actions.iter().all(is_futile) || !self.hanging.is_empty();
         for (vm, (act, _)) in self.hanging.clone() {
             if !self.hangs && (env.is_fault_free || env.rng.u8(0..4) == 0) {
                 self.hanging.remove(&vm);
-                let mut of_pool = of_pool.clone();
-                of_pool.extend(self.pools.get(&vm).map(|pool| (vm, *pool)));
-                self.act(id, act, &of_pool, env);
+                let view = self.hanging_views.remove(&vm).unwrap_or_else(|| Arc::clone(&view));
+                self.act(id, act, plan_of(&view, id), env);
             }
         }
         for act in decision.actions {
@@ -113,13 +154,13 @@ impl ModelHost {
             match act {
                 HostAction::PowerOff(vm) => {
                     self.hanging.remove(&vm);
-                    self.act(id, act, &of_pool, env);
+                    self.act(id, act, plan, env);
                 }
                 HostAction::ShutDown(vm) if here.busy.contains(&vm) => {}
                 HostAction::ShutDown(vm) if hangs => drop(self.hanging.insert(vm, (act, here.guests[&vm]))),
                 HostAction::Start { vm, epoch } if hangs => {
                     self.tried.insert(vm, epoch);
-                    self.pools.insert(vm, of_pool[&vm]);
+                    self.hanging_views.insert(vm, Arc::clone(&view));
                     let guest =
                         Guest { epoch, shutdown_elapsed_ms: None, is_stuck: false, is_arrival: false };
                     assert!(
@@ -127,10 +168,111 @@ impl ModelHost {
                         "the VM already has a pending call"
                     );
                 }
-                _ => self.act(id, act, &of_pool, env),
+                _ => self.act(id, act, plan, env),
             }
         }
         (decision.report, acted)
+    }
+
+    /// Advances the storage tasks, which go on while the agent is partitioned. Returns whether any was unfinished.
+    fn run_tasks(&mut self, id: HostId, plan: &HostPlan, env: &mut HostEnvironment<'_>) -> bool {
+        let has = |Instance { vm, epoch }, disk| {
+            let guest = self.running.get(&vm).filter(|guest| guest.guest.epoch == epoch);
+            guest.is_some_and(|guest| guest.disks().any(|it| it.attached.disk == disk))
+        };
+        let is_slow = || !env.is_fault_free && env.rng.bool();
+        let has_worked = self.tasks.step(&plan.storage.tasks, &mut env.oracle.storage, is_slow, has);
+        let here = env.oracle.storage.images.keys().filter(|disk| disk.location == VolumeLocation::Host(id));
+        self.disks = here.map(|disk| disk.id.vm_if_root()).collect();
+        has_worked
+    }
+
+    /// Opens a disk for a VM that starts, arrives or gets another volume.
+    pub(crate) fn open(
+        &mut self,
+        (id, vm): (HostId, VmId),
+        attached: AttachedDisk,
+        is_arrival: bool,
+        env: &mut HostEnvironment<'_>,
+    ) -> Result<GuestDisk, String> {
+        let (disk, grant) = (attached.disk, WriteGrant { epoch: attached.epoch, host: Some(id) });
+        if is_ceph(disk) {
+            if env.oracle.storage.is_ceph_hung {
+                return Err("Ceph did not respond".into());
+            }
+            if let Err(higher) = env.oracle.storage.claim(disk.id, grant, Some(vm), is_arrival) {
+                self.tasks.outranked.insert(disk.id, higher);
+                return Err("the disk has a later writer".into());
+            }
+            self.tasks.outranked.remove(&disk.id);
+        } else if disk
+            .location
+            .pool()
+            .is_some_and(|pool| !is_arrival && !env.pools[&pool].is_open(disk.id, grant))
+        {
+            return Err("the volume is not exported".into());
+        }
+        if !env.oracle.storage.images.contains_key(&disk) {
+            return Err("the disk is missing".into());
+        }
+        *env.boots += 1;
+        Ok(GuestDisk { attached, boot: *env.boots, memory: None })
+    }
+
+    fn start(
+        &mut self,
+        id: HostId,
+        vm: VmId,
+        epoch: Epoch,
+        plan: &HostPlan,
+        env: &mut HostEnvironment<'_>,
+    ) -> Result<(), String> {
+        let guest = Guest { epoch, shutdown_elapsed_ms: None, is_stuck: false, is_arrival: false };
+        let mut guest = ModelGuest { guest, disks: Default::default() };
+        let is_new = !plan.storage.disks.contains_key(&vm) || plan.storage.new_roots.contains(&vm);
+        for attached in planned_disks(plan, id, vm) {
+            let disk = attached.disk;
+            let is_missing = !env.oracle.storage.images.contains_key(&disk);
+            let clones = is_new
+                && is_missing
+                && attached.device == ROOT_DEVICE
+                && (is_ceph(disk) || disk.location.pool().is_none());
+            // A host clones a Ceph disk only after it has claimed the register.
+            let grant = WriteGrant { epoch: attached.epoch, host: Some(id) };
+            if clones && (!is_ceph(disk) || env.oracle.storage.claim(disk.id, grant, None, false).is_ok()) {
+                env.oracle.storage.clone_template(disk, attached.size_mib);
+            }
+            guest.disks[usize::from(attached.device)] = Some(self.open((id, vm), attached, false, env)?);
+        }
+        self.plug_failures.remove(&vm);
+        assert!(self.running.insert(vm, guest).is_none(), "the VM is already running");
+        Ok(())
+    }
+
+    /// Attaches `attached` to a running VM, or detaches `disk` if there is none.
+    fn plug(
+        &mut self,
+        (id, vm): (HostId, VmId),
+        disk: DiskId,
+        attached: Option<AttachedDisk>,
+        env: &mut HostEnvironment<'_>,
+    ) {
+        let opened = match attached {
+            _ if self.refuses_plugging => Err("injected failure".into()),
+            Some(attached) => self.open((id, vm), attached, false, env).map(Some),
+            None => Ok(None),
+        };
+        let (failures, guest) =
+            (self.plug_failures.entry(vm).or_default(), self.running.get_mut(&vm).unwrap());
+        failures.remove(&disk);
+        match opened {
+            Ok(Some(new)) => guest.disks[usize::from(new.attached.device)] = Some(new),
+            Ok(None) => {
+                env.pools.iter_mut().for_each(|(&id, pool)| pool.drain(id, disk, env.oracle));
+                guest.disks.iter_mut().for_each(|slot| _ = slot.take_if(|it| it.attached.disk.id == disk))
+            }
+            Err(reason) => drop(failures.insert(disk, reason)),
+        }
     }
 
     /// Returns a cluster state that holds only the parts of the storage pools' reports that concern this
@@ -143,13 +285,7 @@ impl ModelHost {
         World { pools, ..World::default() }
     }
 
-    fn act(
-        &mut self,
-        id: HostId,
-        act: HostAction,
-        of_pool: &BTreeMap<VmId, Option<PoolId>>,
-        env: &mut HostEnvironment<'_>,
-    ) {
+    fn act(&mut self, id: HostId, act: HostAction, plan: &HostPlan, env: &mut HostEnvironment<'_>) {
         if let HostAction::Start { vm, epoch } | HostAction::Receive { vm, epoch } = act {
             self.tried.insert(vm, epoch);
             if !env.is_fault_free && env.rng.u8(0..20) == 0 {
@@ -163,25 +299,19 @@ impl ModelHost {
                 self.failures.insert(vm, (epoch, "injected failure".into()));
             }
             HostAction::Start { vm, epoch } => {
-                let pool = of_pool[&vm];
-                let promise = WriteGrant { epoch, host: Some(id) };
-                if pool.is_some_and(|pool| !env.pools[&pool].is_open(DiskId::root_of(vm), promise)) {
-                    self.failures.insert(vm, (epoch, "the volume is not exported".into()));
-                    return;
+                if let Err(reason) = self.start(id, vm, epoch, plan, env) {
+                    self.failures.insert(vm, (epoch, reason));
                 }
-                if pool.is_none() {
-                    self.disks.insert(vm);
-                }
-                *env.boots += 1;
-                let guest = Guest { epoch, shutdown_elapsed_ms: None, is_stuck: false, is_arrival: false };
-                let before =
-                    self.running.insert(vm, ModelGuest { guest, boot: *env.boots, pool, memory: None });
-                assert!(before.is_none(), "the VM is already running");
             }
             HostAction::Send { vm, from, to } => {
                 self.transfers.insert(vm, Transfer { to, step: TransferStep::Sends(from) });
             }
             HostAction::Receive { vm, epoch } => {
+                let mut on_ceph = planned_disks(plan, id, vm).into_iter().filter(|it| is_ceph(it.disk));
+                if let Err(reason) = on_ceph.try_for_each(|it| self.open((id, vm), it, true, env).map(drop)) {
+                    self.failures.insert(vm, (epoch, reason));
+                    return;
+                }
                 self.transfers.insert(
                     vm,
                     Transfer { to: Destination { host: id, epoch }, step: TransferStep::Receives },
@@ -190,10 +320,22 @@ impl ModelHost {
             HostAction::AbortMigration(vm) => self.abort_transfer(vm),
             HostAction::Resume(vm) => {
                 let guest = self.running.get_mut(&vm).expect("the VM was just observed");
+                // A backup can name an instance whose Ceph client was blocklisted later. Such a guest stays paused
+                // until an operator powers it off, which happens once the faults are over.
+                let is_blocklisted = |it: &GuestDisk| {
+                    let grant = WriteGrant { epoch: it.attached.epoch, host: Some(id) };
+                    planned_disks(plan, id, vm).contains(&it.attached)
+                        && env.oracle.storage.blocklisted(it.attached.disk.id, grant, vm).is_some()
+                };
+                if env.is_fault_free && !self.is_partitioned && guest.disks().any(is_blocklisted) {
+                    env.oracle.storage.needed_operator = true;
+                    self.running.remove(&vm);
+                    return;
+                }
                 guest.guest.is_stuck = false;
                 if std::mem::take(&mut guest.guest.is_arrival) {
                     *env.boots += 1;
-                    guest.boot = *env.boots;
+                    guest.disks.iter_mut().flatten().for_each(|disk| disk.boot = *env.boots);
                     env.oracle.migrations += 1;
                 }
             }
@@ -207,13 +349,17 @@ impl ModelHost {
                 let failure =
                     std::mem::take(&mut self.next_start_fails).then(|| "injected failure".to_owned());
                 if failure.is_none() {
-                    self.disks.insert(vm);
+                    env.oracle.storage.reset(local_root(id, vm), order.disk_mib);
                     env.oracle.replace(DiskLocation::Host(id), vm, order.job);
                 }
                 self.restored.insert(vm, order.result(failure));
             }
-            HostAction::Attach(..) | HostAction::Detach(..) => panic!("no VM has a data disk: {act:?}"),
-            HostAction::Erase(vm) => assert!(!self.running.contains_key(&vm) && self.disks.remove(&vm)),
+            HostAction::Attach(vm, attached) => self.plug((id, vm), attached.disk.id, Some(attached), env),
+            HostAction::Detach(vm, disk) => self.plug((id, vm), disk, None, env),
+            HostAction::Erase(vm) => {
+                assert!(!self.running.contains_key(&vm) && self.disks.remove(&vm));
+                env.oracle.storage.delete(local_root(id, vm));
+            }
         }
     }
 
@@ -224,22 +370,33 @@ impl ModelHost {
             if guest.guest.is_stuck || guest.guest.is_arrival || env.rng.bool() {
                 continue;
             }
-            match guest.pool {
-                None => env.oracle.write(DiskLocation::Host(id), vm, guest.boot),
-                Some(pool) => {
-                    let promise = WriteGrant { epoch: guest.guest.epoch, host: Some(id) };
-                    let disk = (DiskLocation::Pool(pool), vm);
-                    let pool = env.pools.get_mut(&pool).expect("the pool exists");
-                    guest.guest.is_stuck = !pool.send(DiskId::root_of(vm), promise, guest.boot);
-                    if !guest.guest.is_stuck {
-                        let taken = env.oracle.write_counts.entry(disk).or_default();
-                        if guest.memory.is_some_and(|memory| memory != *taken) {
-                            env.oracle.corrupted = Some(disk);
-                        }
-                        *taken += 1;
-                        guest.memory = Some(*taken);
-                    }
+            for GuestDisk { attached, boot, memory } in guest.disks.iter_mut().flatten() {
+                let (disk, name) = (attached.disk, attached.disk.id.vm_if_root());
+                let grant = WriteGrant { epoch: attached.epoch, host: Some(id) };
+                let Some(pool) = disk.location.pool() else {
+                    env.oracle.write(DiskLocation::Host(id), name, *boot);
+                    env.oracle.storage.write(attached.volume, disk);
+                    continue;
+                };
+                let at = DiskLocation::Pool(pool);
+                guest.guest.is_stuck = match env.pools.get_mut(&pool) {
+                    Some(pool) => !pool.send(disk.id, grant, *boot),
+                    None if env.oracle.storage.is_ceph_hung => break,
+                    None => env.oracle.storage.blocklisted(disk.id, grant, vm).is_some(),
+                };
+                if guest.guest.is_stuck {
+                    break;
                 }
+                if is_ceph(disk) {
+                    env.oracle.write(at, name, *boot);
+                }
+                env.oracle.storage.write(attached.volume, disk);
+                let taken = env.oracle.write_counts.entry((at, name)).or_default();
+                if memory.is_some_and(|memory| memory != *taken) {
+                    env.oracle.corrupted = Some((at, name));
+                }
+                *taken += 1;
+                *memory = Some(*taken);
             }
         }
     }
@@ -255,9 +412,18 @@ impl ModelHost {
     pub(crate) fn restart_agent(&mut self) {
         self.networking.restart_agent();
         self.hanging.clear();
+        self.plug_failures.clear();
         self.endings.clear();
         self.failures.clear();
         self.restored.clear();
         self.transfers.clear();
     }
+}
+
+fn plan_of(view: &World, host: HostId) -> &HostPlan {
+    view.hosts[&host].plan.as_ref().expect("the plan was created during setup")
+}
+
+const fn local_root(host: HostId, vm: VmId) -> Disk {
+    Disk { id: DiskId::root_of(vm), location: VolumeLocation::Host(host) }
 }

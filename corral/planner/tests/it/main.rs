@@ -16,7 +16,9 @@ mod migrations;
 mod moves;
 mod networks;
 mod restorations;
+mod storage;
 mod transfer;
+mod volumes;
 
 use cloud::{Cloud, Fault};
 use corral_model::{Placement, TargetState, VmCommand, VmState};
@@ -145,7 +147,9 @@ fn simulate(cloud: &mut Cloud, seed: u64, step: fn(&mut Cloud)) {
         assert!(
             job.outcome.is_some(),
             "seed {seed}: a job did not finish: {}",
-            job.target.id().map_or_else(|| format!("{job:?}"), |vm| cloud.describe(vm))
+            job.target
+                .id()
+                .map_or_else(|| format!("{job:?}\n{}", cloud.describe_all()), |vm| cloud.describe(vm))
         );
     }
     for (&id, entry) in &cloud.world().vms {

@@ -67,6 +67,7 @@ pub(crate) fn advance(
             (TransferStep::Sends(from), Some(guest)) if is_awaited => {
                 let mut copy = *guest;
                 (copy.guest.epoch, copy.guest.is_arrival) = (to.epoch, rules.pauses);
+                copy.disks.iter_mut().flatten().for_each(|disk| disk.attached.epoch = to.epoch);
                 guest.guest.is_stuck = true;
                 host.transfers.insert(vm, Transfer { to, step: TransferStep::HasSent(from) });
                 let there = hosts.get_mut(&to.host).unwrap();

@@ -7,18 +7,21 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    AttachedDisk, Attachment, DiskSource, Failure, GuestDisks, GuestState, TargetState, VmId, VmState,
-    VolumeLocation, VolumeState,
+    AttachedDisk, Attachment, Disk, DiskSource, Epoch, Failure, GuestDisks, GuestState, TargetState, VmId,
+    VmState, VolumeLocation, VolumeState,
 };
 
 use super::checks;
-use super::operation::Operation;
+use super::operation::{CLOSE_STEPS, Operation};
 use crate::controller::work::{self, Halt, Step};
 use crate::controller::{host, volume};
 use crate::health;
 
 /// How long a host may take to plug a disk in or out, in milliseconds. This includes a restart of the VM.
 const PLUG_WAIT_MS: i64 = 120_000;
+
+/// The delay before another attempt to fence a disk, in milliseconds.
+const FENCE_RETRY_MS: i64 = 5_000;
 
 /// Runs a job that attaches a volume. `prepare` may give the volume its first disk, and otherwise the volume gets
 /// a blank one. A job that fails detaches the volume again.
@@ -143,48 +146,58 @@ fn await_plugged(op: &mut Operation<'_, '_>, attached: AttachedDisk) -> Step {
 
 /// Runs a job that detaches a volume. If the guest does not release the disk, the volume stays attached.
 pub(super) fn detach(op: &mut Operation<'_, '_>) -> Step {
-    let id = op.volume.id;
+    let (id, mut was_off) = (op.volume.id, false);
     if let Some(draft) = &mut op.draft
         && let Some(attached) = draft.disk(id)
     {
         let (highest, instance) = (draft.allocation.highest_epoch(), draft.allocation.epoch);
+        was_off = draft.allocation.host.is_some() && op.round.world.is_off(draft.id);
         draft.disks_mut().retain(|other| other.volume != id);
         (op.work.state.detaching, op.work.deadline_ms) = (Some((attached, instance)), None);
         op.edit(|record| record.epoch = record.epoch.max(highest));
     }
     if let Some((attached, instance)) = op.work.state.detaching {
-        match await_unplugged(op, attached, instance) {
+        match if was_off { Ok(true) } else { await_unplugged(op, attached, instance) } {
             Ok(true) => {
                 let epoch = op.record(id).map_or(attached.epoch, |record| record.epoch);
                 op.close(id, attached.disk, epoch);
             }
-            Ok(false) if health::exists(op.round.world, attached.disk.location) => {
-                op.fence(id, attached.disk)?
-            }
-            Ok(false) => {}
+            Ok(false) => await_fenced(op, attached.disk)?,
             Err(Halt::Wait) => return Err(Halt::Wait),
             Err(failure) => {
                 op.draft.iter_mut().for_each(|draft| draft.disks_mut().push(attached));
                 return Err(failure);
             }
         }
-    } else if let Some(disk) =
-        op.volume.disk.filter(|_| op.volume.attached.is_some() && op.work.state.failure.is_none())
-    {
-        // An earlier job took the disk from the VM, but could not fence it.
-        op.fence(id, disk)?;
     }
     op.edit(|record| record.attachment = None);
     Ok(())
 }
 
+/// Fences a disk that an unreachable instance may have open. This never fails, because a disk that is half fenced
+/// can be neither given back to the instance nor reported as detached.
+fn await_fenced(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
+    let world = op.round.world;
+    if disk.location.pool().is_none() || !health::exists(world, disk.location) {
+        return Ok(());
+    }
+    op.work.state.is_fencing = true;
+    let is_early = op.work.state.retry_ms.is_some_and(|retry_ms| op.round.is_before(retry_ms));
+    if is_early || health::outage(world, disk.location).is_some() {
+        return Err(Halt::Wait);
+    }
+    op.fence(op.volume.id, disk).map_err(|halt| {
+        if halt != Halt::Wait {
+            op.work.cancel(op.round, CLOSE_STEPS);
+            op.work.state.retry_ms = Some(op.round.now_ms + FENCE_RETRY_MS);
+        }
+        Halt::Wait
+    })
+}
+
 /// Waits until the VM instance with the epoch `instance` no longer has the disk. Returns whether its host has
 /// confirmed that. Otherwise the instance must be fenced. Fails only if the instance keeps the disk.
-fn await_unplugged(
-    op: &mut Operation<'_, '_>,
-    attached: AttachedDisk,
-    instance: corral_model::Epoch,
-) -> Step<bool> {
+fn await_unplugged(op: &mut Operation<'_, '_>, attached: AttachedDisk, instance: Epoch) -> Step<bool> {
     let (world, disk) = (op.round.world, attached.disk);
     let Some((vm, _, allocation)) = op.vm() else { return Ok(false) };
     let Some(host) = allocation.host.filter(|_| allocation.epoch == instance) else { return Ok(false) };
@@ -203,7 +216,6 @@ fn await_unplugged(
                 host::name(world, host)
             )));
         }
-        op.work.state.is_fencing = true;
         return Ok(false);
     }
     // The list was changed in this round, so no report can reflect it yet.

@@ -25,7 +25,7 @@ use crate::schedule::{self, PoolSearch};
 const ROOT_STEP: u8 = 199;
 
 /// The step that closes a Ceph disk is this number plus the device number, which is 0 for a detached volume.
-const CLOSE_STEPS: u8 = 200;
+pub(super) const CLOSE_STEPS: u8 = 200;
 
 /// The way in which a task reaches a volume's disk.
 #[derive(Clone, Copy, Debug)]

@@ -2,10 +2,11 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use corral_model::{
-    Assignment, DesiredState, DiskId, Epoch, EventKind, GuestState, History, HostId, PoolId, Resources,
-    Transaction, Versioned, Vm, VmAllocation, VmCommand, VmId, Volume, World, path,
+    Assignment, DesiredState, DiskId, Epoch, EventKind, GuestState, History, HostId, HostPlan, PoolId,
+    Resources, Transaction, Versioned, Vm, VmAllocation, VmCommand, VmId, Volume, World, path,
 };
 
 use crate::controller::job::CurrentJob;
@@ -314,10 +315,20 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         let wish = if pool.is_some() && erase { DesiredState::Leave } else { desired };
         let assignment =
             Assignment { epoch, wish, granted, template: spec.template, pool, duty: None, restoration: None };
-        let transaction = self.round.change_host(transaction, host, |plan| {
-            plan.guests.insert(id, assignment);
-            volume::list_disks(plan, id, allocation);
-        });
+        // Every round passes each stopped VM through here, and changing a plan takes time in proportion to its size.
+        let is_planned = |plan: &HostPlan| {
+            plan.guests.get(&id) == Some(&assignment)
+                && plan.storage.disks.get(&id).map_or(&[][..], Vec::as_slice) == allocation.disks
+        };
+        let transaction =
+            if transaction.writes.is_empty() && self.round.ledger.host_plan(host).is_some_and(is_planned) {
+                transaction
+            } else {
+                self.round.change_host(transaction, host, |plan| {
+                    plan.guests.insert(id, assignment);
+                    volume::list_disks(plan, id, allocation);
+                })
+            };
         let writer = match desired {
             DesiredState::Run { .. } => Some(host),
             // A guest needs its volume while it shuts down.

@@ -2,7 +2,8 @@
 //! a host was removed.
 
 use corral_model::{
-    DesiredState, DiskId, Epoch, EventKind, HostId, ROOT_DEVICE, TargetState, Transaction, VmAllocation, path,
+    DesiredState, DiskId, Epoch, EventKind, GuestState, HostId, ROOT_DEVICE, TargetState, Transaction,
+    VmAllocation, path,
 };
 
 use super::planner::{DeployedVm, Stray, VmPlanner};
@@ -28,9 +29,27 @@ impl VmPlanner<'_, '_> {
             {
                 self.adopt(vm, host, vm.allocation.epoch);
             }
+            // The disks of a newer instance may differ from the recorded ones, so no job may act before this.
+            (Some(host), _) if vm.allocation.destination().is_none() => {
+                match self.newer_epoch_with_disks(vm, host) {
+                    Some(epoch) => self.adopt(vm, host, epoch),
+                    None => return false,
+                }
+            }
             _ => return false,
         }
         true
+    }
+
+    /// Returns the epoch of an instance on the VM's host that is newer than the records, and whose disks the host
+    /// reports.
+    fn newer_epoch_with_disks(&self, vm: DeployedVm<'_>, host: HostId) -> Option<Epoch> {
+        let guest = self.world.hosts.status(host)?.storage.disks.get(&vm.id)?;
+        let runs = self
+            .world
+            .guest_report(vm.id)
+            .is_some_and(|it| it.epoch == guest.epoch && it.state == GuestState::Running);
+        (runs && guest.epoch > vm.allocation.epoch).then_some(guest.epoch)
     }
 
     /// Updates the VM's allocation record to match a VM instance that was found on `host` with the given
