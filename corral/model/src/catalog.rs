@@ -8,12 +8,12 @@ use core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use crate::capacity::Size;
-use crate::disk::StorageNeeds;
 use crate::id::{AccountId, GroupId, HostId, KeyPairId, OfferingId, TemplateId, ZoneId};
 use crate::notes::Notes;
 use crate::peer::ZoneNetworking;
 use crate::record::Versioned;
 use crate::resource::{Directory, NoStatus, Resource, plain_resource};
+use crate::storage_needs::StorageNeeds;
 
 plain_resource!(Zone, ZoneId, Directory::Catalog("zones"));
 plain_resource!(Offering, OfferingId, Directory::Catalog("offerings"));

@@ -4,7 +4,6 @@
 //! creates a disk with a new id, and one transaction switches the volume to it. A program that runs late
 //! therefore cannot overwrite newer data.
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
@@ -118,25 +117,4 @@ pub struct AttachedDisk {
     /// The fencing token with which the VM writes to this disk. A start or live migration gives all disks the
     /// VM's new epoch. A disk that is attached or moved while the VM runs can have a different one.
     pub epoch: Epoch,
-}
-
-/// The requirements from which the scheduler chooses a volume's location.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StorageNeeds {
-    /// Whether the volume must be on its VM's host. Otherwise it goes to a pool if the zone has one.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub is_local: bool,
-    /// The tags that the pool must have.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub tags: BTreeSet<String>,
-    /// The required pool, if the user chose one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pool: Option<PoolId>,
-}
-
-impl StorageNeeds {
-    /// Returns whether any storage will do.
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
 }

@@ -42,6 +42,7 @@ mod restoration;
 mod rule;
 mod snapshot;
 mod state;
+mod storage_needs;
 mod target;
 mod task;
 mod transaction;
@@ -59,8 +60,8 @@ pub use catalog::{
 pub use ceph::{CephAccess, CephKey, Monitor};
 pub use cidr::Cidr;
 pub use disk::{
-    AttachedDisk, Disk, DiskSource, MAX_DEVICE, ROOT_DEVICE, SharedExport, StorageNeeds, StoredSnapshot,
-    Upload, VolumeLocation,
+    AttachedDisk, Disk, DiskSource, MAX_DEVICE, ROOT_DEVICE, SharedExport, StoredSnapshot, Upload,
+    VolumeLocation,
 };
 pub use encryption::{EncryptionStage, Member, MemberEntry, TunnelPeer};
 pub use failure::{Failure, FailureKind};
@@ -103,6 +104,7 @@ pub use snapshot::{
     SnapshotState, VmSnapshot, VmSnapshotAllocation, VmSnapshotCommand,
 };
 pub use state::VmState;
+pub use storage_needs::StorageNeeds;
 pub use target::{JobCommand, Target};
 pub use task::{Instance, Original, Task, TaskReport, TaskReports, TaskResult, Tasks};
 pub use transaction::{Transaction, Write};

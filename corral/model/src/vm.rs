@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::capacity::Size;
-use crate::disk::{AttachedDisk, StorageNeeds};
+use crate::disk::AttachedDisk;
 use crate::fencing::Epoch;
 use crate::history::History;
 use crate::host_network::AllocatedNic;
@@ -20,6 +20,7 @@ use crate::migration::{Destination, Migration, MigrationState};
 use crate::network::Lease;
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource};
+use crate::storage_needs::StorageNeeds;
 use crate::target::JobCommand;
 use crate::work::Fencing;
 

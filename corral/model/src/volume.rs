@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::disk::{AttachedDisk, Disk, ROOT_DEVICE, StorageNeeds, Upload, VolumeLocation};
+use crate::disk::{AttachedDisk, Disk, ROOT_DEVICE, Upload, VolumeLocation};
 use crate::fencing::Epoch;
 use crate::id::{
     AccountId, DiskId, DiskOfferingId, JobId, PoolId, SnapshotId, TemplateId, VmId, VmSnapshotId, VolumeId,
@@ -15,6 +15,7 @@ use crate::id::{
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource, plain_resource};
 use crate::snapshot::DownloadToken;
+use crate::storage_needs::StorageNeeds;
 use crate::target::JobCommand;
 use crate::vm::{Vm, VmAllocation};
 
