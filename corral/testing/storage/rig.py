@@ -77,7 +77,7 @@ class Ceph:
 
     def await_osds(self) -> None:
         def are_up() -> bool:
-            return json.loads(self.admin("ceph", "osd", "stat", "--format=json"))["num_up_osds"] == 3
+            return bool(json.loads(self.admin("ceph", "osd", "stat", "--format=json"))["num_up_osds"] == 3)
 
         until(are_up, "all OSDs are up", 180, 1)
 
@@ -94,7 +94,7 @@ class Vm:
         self._logs: dict[Path, bytes] = {}
 
     def row(self) -> Json:
-        return self.rig.api("listVirtualMachines", id=self.id)[0]
+        return dict(self.rig.api("listVirtualMachines", id=self.id)[0])
 
     @property
     def host(self) -> Host:
@@ -274,7 +274,7 @@ class Rig:
         until(are_up, "the hosts are up", 180, 0.2)
 
     def pool(self, name: str) -> Json:
-        return next(pool for pool in self.api("listStoragePools") if pool["name"] == name)
+        return dict(next(pool for pool in self.api("listStoragePools") if pool["name"] == name))
 
     def templates(self) -> dict[str, str]:
         return {it["name"]: it["id"] for it in self.api("listTemplates", templatefilter="self")}
@@ -297,7 +297,7 @@ class Rig:
 
     def volume(self, name: str) -> Json:
         """Returns a data volume, or the root volume of the VM with this name."""
-        return next(it for it in self.api("listVolumes") if it["name"] in (name, f"ROOT-{name}"))
+        return dict(next(it for it in self.api("listVolumes") if it["name"] in (name, f"ROOT-{name}")))
 
     def disk(self, name: str) -> Path | str:
         """Returns the file or the RBD image of a volume."""

@@ -8,7 +8,7 @@ import json
 import random
 import signal
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import oracle
@@ -174,7 +174,7 @@ for_each_kind()
 
 def deploy_movable(rig: Rig, **parameters: object) -> Vm:
     """Starts `db` with the volume `data`, both on h1. Their offerings allow any storage."""
-    vm = rig.deploy("db", "any", rig.h1, **parameters)
+    vm = rig.deploy("db", "any", rig.h1, "guest", **parameters)
     rig.corral("volume", "create", "data", "1G", "--pool", "nbd", "--attach", "db")
     for volume in ("db", "data"):
         rig.corral("volume", "move", volume, "h1")
@@ -299,7 +299,11 @@ def interrupted_moves(rig: Rig) -> None:
             continue
         with vm.unharmed(), ThreadPoolExecutor() as threads:
             move = threads.submit(rig.corral, "volume", "move", "db", place)
-            until(lambda move=move: move.done() or vm.monitor("query-block-jobs"), "the copy begins", 120)
+
+            def has_begun(move: Future[str] = move) -> object:
+                return move.done() or vm.monitor("query-block-jobs")
+
+            until(has_begun, "the copy begins", 120)
             victim.kill_agent()
             victim.start_agent()
             with contextlib.suppress(RefusedError):
