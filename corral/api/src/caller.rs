@@ -11,6 +11,8 @@ pub(crate) struct Caller {
     pub(crate) account: AccountId,
     pub(crate) domain: DomainId,
     pub(crate) role: Role,
+    /// Whether the caller may only view what `role` can view, without secrets.
+    pub(crate) is_read_only: bool,
 }
 
 impl Caller {
@@ -21,7 +23,13 @@ impl Caller {
         let account =
             world.accounts.get(&user.account).filter(|account| account.standing == AccessState::Enabled);
         let account = account.ok_or_else(ApiError::unauthorized)?;
-        Ok(Self { user: id, account: user.account, domain: account.domain, role: account.role })
+        Ok(Self {
+            user: id,
+            account: user.account,
+            domain: account.domain,
+            role: account.role,
+            is_read_only: false,
+        })
     }
 
     /// Returns whether the caller may view and change the resources of an account.

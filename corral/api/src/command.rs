@@ -19,6 +19,10 @@ pub(crate) struct Command {
     pub(crate) action: Action,
     pub(crate) is_async: bool,
     pub(crate) is_serialized: bool,
+    /// Whether the command changes nothing.
+    pub(crate) is_reading: bool,
+    /// Whether the response holds a secret or a ticket.
+    pub(crate) is_granting: bool,
     /// The lowest role that may call the command.
     pub(crate) role: Role,
     pub(crate) parameters: &'static [Parameter],
@@ -56,6 +60,8 @@ impl Command {
             action,
             is_async: false,
             is_serialized: false,
+            is_reading: matches!(action, Action::Read(_) | Action::EmptyList),
+            is_granting: false,
             role: Role::User,
             parameters: &[],
             common: &[],
@@ -103,6 +109,24 @@ impl Command {
     pub(crate) const fn serialized(mut self) -> Self {
         self.is_serialized = true;
         self
+    }
+
+    /// Declares that an async handler changes nothing, so that read-only accounts may call the command.
+    pub(crate) const fn only_reads(mut self) -> Self {
+        self.is_reading = true;
+        self
+    }
+
+    /// Declares that the response holds a secret, user data or a ticket. Read-only accounts may not call the
+    /// command.
+    pub(crate) const fn grants_access(mut self) -> Self {
+        self.is_granting = true;
+        self
+    }
+
+    /// Returns whether the caller's role allows the command.
+    pub(crate) fn is_open_to(&self, caller: Caller) -> bool {
+        caller.role >= self.role && (!caller.is_read_only || self.is_reading && !self.is_granting)
     }
 
     pub(crate) const fn only_for(mut self, role: Role) -> Self {

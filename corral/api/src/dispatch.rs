@@ -18,10 +18,7 @@ const LIST_APIS: &[Command] =
 
 /// Returns the commands that the caller's role allows.
 pub(crate) fn available(caller: Caller) -> impl Iterator<Item = &'static Command> {
-    LIST_APIS
-        .iter()
-        .chain(TABLES.iter().copied().flatten())
-        .filter(move |command| caller.role >= command.role)
+    LIST_APIS.iter().chain(TABLES.iter().copied().flatten()).filter(move |command| command.is_open_to(caller))
 }
 
 /// Runs a command and returns its response.

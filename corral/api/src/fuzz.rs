@@ -118,7 +118,13 @@ pub fn fuzz_commands(bytes: &[u8]) {
 }
 
 fn caller(role: Role) -> Caller {
-    Caller { user: ID.into(), account: ID.into(), domain: corral_model::DomainId::ROOT, role }
+    Caller {
+        user: ID.into(),
+        account: ID.into(),
+        domain: corral_model::DomainId::ROOT,
+        role,
+        is_read_only: false,
+    }
 }
 
 fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterator<Item = &[u8]>) {

@@ -32,11 +32,9 @@ use crate::time::time;
 const JOB_WAIT: Duration = Duration::from_millis(300);
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::wait("queryAsyncJobResult", "Returns the status and result of a job", query).takes(&[
-        id("jobid").required(),
-        id("resourceid"),
-        text("resourcetype"),
-    ]),
+    Command::wait("queryAsyncJobResult", "Returns the status and result of a job", query)
+        .only_reads()
+        .takes(&[id("jobid").required(), id("resourceid"), text("resourcetype")]),
     Command::read("listAsyncJobs", "Lists the jobs of the last day", jobs)
         .takes(&[
             id("resourceid"),
@@ -363,8 +361,13 @@ mod tests {
         }
         let parameters = &Parameters::new(&[("listall".into(), "true".into())]);
         for (domain, sees_all) in [(branch.into(), false), (DomainId::ROOT, true)] {
-            let caller =
-                Caller { user: manager.into(), account: manager.into(), domain, role: Role::DomainAdmin };
+            let caller = Caller {
+                user: manager.into(),
+                account: manager.into(),
+                domain,
+                role: Role::DomainAdmin,
+                is_read_only: false,
+            };
             let request = Request { host: None, world: &world, caller, parameters };
             assert_eq!(check_readable(&request, user.into()), Ok(()));
             assert_eq!(check_readable(&request, root.into()).is_ok(), sees_all);

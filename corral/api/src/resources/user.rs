@@ -77,7 +77,9 @@ pub(super) const COMMANDS: &[Command] = &[
         register_keys,
     )
     .takes(&[id("id").required()]),
-    Command::read("getUserKeys", "Returns the API keys of a user", keys).takes(&[id("id").required()]),
+    Command::read("getUserKeys", "Returns the API keys of a user", keys)
+        .grants_access()
+        .takes(&[id("id").required()]),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -87,6 +87,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         .takes(&[id("id").required()])
         .asynchronous(),
     Command::read("getVirtualMachineUserData", "Returns the user data of a VM", user_data)
+        .grants_access()
         .takes(&[id("virtualmachineid").required()]),
 ];
 

@@ -20,6 +20,7 @@ use crate::request::Request;
 
 pub(crate) const COMMANDS: &[Command] =
     &[Command::wait("listVirtualMachinesMetrics", "Lists VMs with their resource usage", metrics)
+        .only_reads()
         .takes(list::FILTERS)
         .shares(&[OWNERS, PAGE])];
 
