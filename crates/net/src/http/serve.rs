@@ -133,7 +133,8 @@ async fn serve(
     let service = service(router, &socket, address);
     let connection =
         builder(limits.head_len_max, limits.idle_timeout).serve_connection(TokioIo::new(socket), service);
-    let mut connection = pin!(connection);
+    // An upgraded connection, such as a WebSocket, keeps its slot and its idle timeout until it is dropped.
+    let mut connection = pin!(connection.with_upgrades());
     // Errors affect only this client, which sees its connection close.
     tokio::select! {
         // Start a request that has already arrived before shutting the connection down.
