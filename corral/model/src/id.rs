@@ -96,6 +96,8 @@ define_ids! {
     PublicRangeId = "VlanIpRange",
     /// The id of a gateway rule, a health check or a security group rule.
     RuleId = "Rule",
+    /// The id under which the settings of the cloud, or of a part of it, are stored.
+    ScopeId = "Scope",
     /// The id of a security group.
     SecurityGroupId = "SecurityGroup",
     /// The id of a service offering.

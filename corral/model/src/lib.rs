@@ -41,6 +41,9 @@ mod record;
 mod resource;
 mod restoration;
 mod rule;
+mod scope;
+mod setting_records;
+pub mod settings;
 mod snapshot;
 mod state;
 mod storage_needs;
@@ -76,8 +79,9 @@ pub use host_network::{AllocatedNic, GatewayReport, HostNetworkPlan, HostNetwork
 pub use host_storage::{GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe, StorageFacts};
 pub use id::{
     AccountId, DiskId, DiskOfferingId, DomainId, GroupId, HostId, JobId, KeyPairId, NetworkId, NicId,
-    OfferingId, PeerPageId, PoolId, PublicAddressId, PublicRangeId, ResourceId, RuleId, SecurityGroupId,
-    SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VmSnapshotId, VolumeId, ZoneId,
+    OfferingId, PeerPageId, PoolId, PublicAddressId, PublicRangeId, ResourceId, RuleId, ScopeId,
+    SecurityGroupId, SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VmSnapshotId, VolumeId,
+    ZoneId,
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
@@ -101,6 +105,9 @@ pub use rule::{
     Algorithm, Balancer, BalancerProtocol, EgressRule, FirewallRule, ForwardRule, GroupRule, HealthCheck,
     Ports, Remote, Rule, RuleAction, SecurityGroup, Traffic, Transport,
 };
+pub use scope::{Scope, ScopeKind};
+pub use setting_records::{SettingChange, SettingHistory, SettingValues};
+pub use settings::Hundredths;
 pub use snapshot::{
     DownloadToken, Extract, Interval, Snapshot, SnapshotAllocation, SnapshotCommand, SnapshotPolicy,
     SnapshotState, VmSnapshot, VmSnapshotAllocation, VmSnapshotCommand,

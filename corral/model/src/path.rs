@@ -39,6 +39,8 @@
 //! /ZONE/public/ID/place                      PublicAllocation
 //! /ZONE/peers/ID                             PeerPage
 //! /ZONE/counters/ZONE                        NetworkCounters
+//! /ZONE/settings/ID                          SettingValues of a scope
+//! /ZONE/settinghistory/ID                    SettingHistory of a scope
 //! /ZONE/excerpts/HOST/POOL                   the part of a PoolReport that concerns one host
 //! /ZONE/mail/VM.EPOCH.HOST.STEP              ephemeral: a message between agents during a live migration
 //! /ZONE/mail/HOST/ID                         ephemeral: a usage query, then the Usage of each VM on the host
@@ -67,6 +69,8 @@ use crate::network::Lease;
 use crate::pool::Pool;
 use crate::public_address::PublicRange;
 use crate::resource::Resource;
+use crate::scope::Scope;
+use crate::setting_records::SettingValues;
 use crate::vm::Vm;
 use crate::world::World;
 
@@ -187,6 +191,11 @@ pub fn allocation(zone: ZoneId, vm: VmId) -> String {
 /// Returns the path of a [`Receipt`].
 pub fn receipt(zone: ZoneId, job: JobId) -> String {
     Receipt::path(zone, job)
+}
+
+/// Returns the path of the values that were set for a scope.
+pub fn settings(zone: ZoneId, scope: Scope) -> String {
+    SettingValues::path(zone, scope.id())
 }
 
 /// Returns the parent path of a zone's hosts.

@@ -15,6 +15,7 @@ use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
 use crate::public_address::{PublicAddress, PublicRange};
 use crate::record::{Versioned, Znode};
 use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_of};
+use crate::setting_records::{SettingHistory, SettingValues};
 use crate::snapshot::{Extract, Snapshot, SnapshotPolicy, VmSnapshot};
 use crate::transaction::{Transaction, Write};
 use crate::vm::{Vm, VmAllocation};
@@ -86,6 +87,10 @@ define_world! {
     jobs: Job,
     /// The stored results of commands that completed synchronously, for clients that poll for them like jobs.
     receipts: Receipt,
+    /// The values of settings.
+    settings: SettingValues,
+    /// The recent changes to settings.
+    setting_history: SettingHistory,
     /// Zones.
     zones: Zone,
     /// Service offerings.

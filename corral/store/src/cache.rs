@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corral_model::{HostId, PoolId, Resource as _, TunnelPeer, World, ZoneId, path};
+use corral_model::{HostId, PoolId, Resource as _, Scope, TunnelPeer, World, ZoneId, path};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use zabra_recipes::cache::{Cache, CacheEvent, CacheState, CachedNode};
@@ -50,20 +50,37 @@ impl StateCache {
         Self::of_subtrees(store, &[path::CLOUD, "/catalog"], false).await
     }
 
-    /// Caches one host's records, and the parts of the storage pools' reports that concern that host.
+    /// Caches one host's records and settings, and the parts of the storage pools' reports that concern that host.
     ///
     /// # Errors
     /// The ensemble cannot be reached.
     pub async fn of_host(store: &Store, zone: ZoneId, host: HostId) -> Result<Self, Error> {
-        Self::of_subtrees(store, &[&path::host(zone, host), &path::excerpts_for(zone, host)], true).await
+        let [cloud, own] = [Scope::Cloud, Scope::Host(host)].map(|scope| path::settings(zone, scope));
+        Self::of_subtrees(
+            store,
+            &[&path::host(zone, host), &path::excerpts_for(zone, host), &cloud, &own],
+            true,
+        )
+        .await
     }
 
-    /// Caches the records of one storage pool.
+    /// Caches the records and settings of one storage pool.
     ///
     /// # Errors
     /// The ensemble cannot be reached.
     pub async fn of_pool(store: &Store, zone: ZoneId, pool: PoolId) -> Result<Self, Error> {
-        Self::of_subtrees(store, &[&path::pool(zone, pool)], false).await
+        let [cloud, own] = [Scope::Cloud, Scope::Pool(pool)].map(|scope| path::settings(zone, scope));
+        Self::of_subtrees(store, &[&path::pool(zone, pool), &cloud, &own], false).await
+    }
+
+    /// Caches the settings of the cloud and of one host or storage pool.
+    ///
+    /// # Errors
+    /// The ensemble cannot be reached.
+    pub async fn of_settings(store: &Store, zone: ZoneId, scope: Scope) -> Result<Self, Error> {
+        let [cloud, own] = [Scope::Cloud, scope].map(|scope| path::settings(zone, scope));
+        let roots = [cloud.as_str(), own.as_str()];
+        Self::of_subtrees(store, &roots[..if scope == Scope::Cloud { 1 } else { 2 }], false).await
     }
 
     /// Caches the WireGuard identities of all hosts.

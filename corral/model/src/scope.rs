@@ -1,0 +1,83 @@
+//! The parts of a cloud for which a setting can have a value.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::id::{AccountId, DomainId, HostId, PoolId, ScopeId, derive};
+
+/// The part of a cloud to which a value applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// The whole cloud.
+    Cloud,
+    /// One host.
+    Host(HostId),
+    /// One storage pool.
+    Pool(PoolId),
+    /// A domain, with its subdomains and their accounts.
+    Domain(DomainId),
+    /// One account.
+    Account(AccountId),
+}
+
+/// The kind of a [`Scope`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScopeKind {
+    /// The whole cloud.
+    Cloud,
+    /// A host.
+    Host,
+    /// A storage pool.
+    Pool,
+    /// A domain.
+    Domain,
+    /// An account.
+    Account,
+}
+
+impl Scope {
+    /// Returns the kind of the scope.
+    pub const fn kind(self) -> ScopeKind {
+        match self {
+            Self::Cloud => ScopeKind::Cloud,
+            Self::Host(_) => ScopeKind::Host,
+            Self::Pool(_) => ScopeKind::Pool,
+            Self::Domain(_) => ScopeKind::Domain,
+            Self::Account(_) => ScopeKind::Account,
+        }
+    }
+
+    /// Returns the id of the resource that the scope stands for, or `None` for the cloud.
+    pub fn resource(self) -> Option<Uuid> {
+        match self {
+            Self::Cloud => None,
+            Self::Host(id) => Some(id.into()),
+            Self::Pool(id) => Some(id.into()),
+            Self::Domain(id) => Some(id.into()),
+            Self::Account(id) => Some(id.into()),
+        }
+    }
+
+    /// Returns the id under which the scope's values and history are stored.
+    pub fn id(self) -> ScopeId {
+        match self {
+            // A storage host and its pool have the same UUID.
+            Self::Pool(id) => derive(id.as_bytes(), 0x80).into(),
+            _ => self.resource().unwrap_or_default().into(),
+        }
+    }
+}
+
+impl ScopeKind {
+    /// Returns the name for use in messages.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Cloud => "cloud",
+            Self::Host => "host",
+            Self::Pool => "pool",
+            Self::Domain => "domain",
+            Self::Account => "account",
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The stored values of a scope, and the history of their changes.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::ScopeId;
+use crate::resource::{Directory, plain_resource};
+use crate::scope::Scope;
+
+plain_resource!(SettingValues, ScopeId, Directory::Zone("settings"));
+plain_resource!(SettingHistory, ScopeId, Directory::Zone("settinghistory"));
+
+/// The values that were set for one scope.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingValues {
+    /// The scope.
+    pub scope: Scope,
+    /// The values by setting name, including those of settings that only a later version knows.
+    pub values: BTreeMap<String, String>,
+}
+
+/// The recent changes to the settings of one scope. Agents do not read this record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingHistory {
+    /// The scope.
+    pub scope: Scope,
+    /// The changes, oldest first.
+    pub changes: Vec<SettingChange>,
+}
+
+/// One change to a setting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingChange {
+    /// The setting's name.
+    pub name: String,
+    /// The value that applied before. `None` for a secret.
+    pub old: Option<String>,
+    /// The value that applied afterwards. `None` for a secret.
+    pub new: Option<String>,
+    /// Whether the change was a reset.
+    pub is_reset: bool,
+    /// The name of the user who made the change.
+    pub user: String,
+    /// The name of that user's account.
+    pub account: String,
+    /// The time of the change, in milliseconds since 1970.
+    pub at_ms: i64,
+}
+
+impl SettingHistory {
+    /// The maximum number of changes that are kept for one scope.
+    pub const CHANGES_MAX: usize = 100;
+
+    /// How long a change is kept, in milliseconds: 365 days.
+    pub const KEPT_MS: i64 = 365 * 24 * 60 * 60 * 1000;
+
+    /// Drops the changes that exceed the limits on count and age.
+    pub fn prune(&mut self, now_ms: i64) {
+        self.changes.retain(|change| change.at_ms >= now_ms - Self::KEPT_MS);
+        self.changes.drain(..self.changes.len().saturating_sub(Self::CHANGES_MAX));
+    }
+}

@@ -1,0 +1,12 @@
+//! Settings: typed values that an operator changes while the cloud runs.
+//!
+//! The constants in this module declare all settings. [`World::setting`](crate::World::setting) reads one for a
+//! [`Scope`](crate::Scope). A scope without a value of its own inherits from the next wider scope, and finally from the default.
+
+mod definition;
+mod registry;
+mod values;
+
+pub use definition::{Definition, Hundredths, Kind, Setting, TEXT_MAX, Value};
+pub use registry::*;
+pub use values::store;

@@ -1,0 +1,145 @@
+//! The declarations of all settings. A doc comment is also the description that operators see.
+
+use alloc::string::{String, ToString as _};
+use core::time::Duration;
+
+use super::definition::{Definition, Hundredths, Setting};
+use crate::catalog::Strategy;
+use crate::scope::ScopeKind;
+
+macro_rules! declare {
+    ($($(#[doc = $doc:literal])+ $name:ident: $kind:ty = $setting:expr;)+) => {
+        $($(#[doc = $doc])+ pub const $name: Setting<$kind> = $setting.described(concat!($($doc),+));)+
+
+        /// All settings, in no particular order.
+        pub const ALL: &[Definition] = &[$($name.definition),+];
+    };
+}
+
+/// Looks up a setting by name.
+pub fn find(name: &str) -> Option<&'static Definition> {
+    ALL.iter().find(|definition| definition.name == name)
+}
+
+const HOSTS: &[ScopeKind] = &[ScopeKind::Host];
+const TENANTS: &[ScopeKind] = &[ScopeKind::Domain, ScopeKind::Account];
+
+declare! {
+    // Placement
+
+    /// The CPU that a host may allocate to VMs, as a multiple of its physical CPU.
+    CPU_OVERPROVISIONING_FACTOR: Hundredths = Setting::decimal("cpu.overprovisioning.factor", "4.0", 10, 10_000)
+        .per(HOSTS)
+        .needs_format_3()
+        .in_record(|world| Some(Hundredths(world.zone()?.1.placement.cpu_percent).to_string()));
+    /// The memory that a host may allocate to VMs, as a multiple of its physical memory.
+    MEM_OVERPROVISIONING_FACTOR: Hundredths = Setting::decimal("mem.overprovisioning.factor", "1.0", 10, 10_000)
+        .per(HOSTS)
+        .needs_format_3()
+        .in_record(|world| Some(Hundredths(world.zone()?.1.placement.memory_percent).to_string()));
+    /// The memory that a host keeps for itself, in MiB.
+    HOST_RESERVED_MEM_MB: u64 = Setting::integer("host.reserved.mem.mb", "256", 0, 1 << 24)
+        .per(HOSTS)
+        .needs_format_3();
+    /// Whether running VMs are live-migrated from busy hosts to idle ones.
+    DRS_AUTOMATIC_ENABLE: bool = Setting::boolean("drs.automatic.enable", "false")
+        .in_record(|world| Some(world.zone()?.1.placement.balance.to_string()));
+    /// Whether a VM is placed on the emptiest host (spread) or the fullest (pack).
+    PLACEMENT_STRATEGY: String = Setting::choice("placement.strategy", "spread", &["spread", "pack"])
+        .in_record(|world| match world.zone()?.1.placement.strategy {
+            Strategy::Spread => Some("spread".into()),
+            Strategy::Pack => Some("pack".into()),
+        });
+
+    // Networks
+
+    /// Whether all traffic between hosts is encrypted. It cannot be turned off once it is on.
+    NETWORK_ENCRYPTION: bool = Setting::boolean("network.encryption", "false")
+        .in_record(|world| Some(world.zone()?.1.networking.encrypted.to_string()));
+    /// The progress of the hosts in applying network.encryption.
+    NETWORK_ENCRYPTION_STATUS: String = Setting::read_only("network.encryption.status", "off");
+    /// Whether networks span hosts. Isolated networks and load balancers need this setting. It cannot be turned off
+    /// once it is on.
+    NETWORK_OVERLAY: bool = Setting::boolean("network.overlay", "false")
+        .in_record(|world| Some(world.zone()?.1.networking.overlay.to_string()));
+    /// The hosts' network interface for public addresses. If empty, public addresses come from the shared network.
+    NETWORK_UPLINK: String = Setting::text("network.uplink", "", "the name of a network interface", |_| true)
+        .in_record(|world| world.zone()?.1.networking.uplink.clone());
+    /// How long a VM that leaves a load balancer may finish its open connections.
+    LB_DRAIN_TIMEOUT: Duration = Setting::seconds("lb.drain.timeout", "30", 1, 600).per(TENANTS);
+
+    // Storage
+
+    /// The format version of the cluster state. Raise it after all hosts are upgraded. It cannot be lowered.
+    CLOUD_FORMAT_VERSION: u64 = Setting::integer("cloud.format.version", "3", 2, 3)
+        .in_record(|world| Some(world.cloud.as_ref()?.layout.to_string()));
+    /// Whether data volumes, snapshots, Ceph pools and UEFI are available. It cannot be turned off once it is on.
+    STORAGE_VOLUMES: bool = Setting::boolean("storage.volumes", "true")
+        .in_record(|world| Some(world.cloud.as_ref()?.has_volumes().to_string()));
+    /// The space that a storage pool may allocate to volumes and snapshots, as a multiple of its capacity.
+    STORAGE_OVERPROVISIONING_FACTOR: Hundredths =
+        Setting::decimal("storage.overprovisioning.factor", "1.0", 10, 10_000)
+            .per(&[ScopeKind::Pool])
+            .category("Storage")
+            .needs_format_3();
+    /// How long the download URL of a volume is valid.
+    EXTRACT_URL_EXPIRATION_INTERVAL: Duration =
+        Setting::seconds("extract.url.expiration.interval", "14400", 60, 604_800).per(TENANTS);
+
+    // Alerts, spare capacity and rebalancing
+
+    // VMs and hosts
+
+    /// How long the VMs of a host that has lost its session wait for it, before they are restarted on other hosts.
+    FAILOVER_DELAY: Duration = Setting::seconds("failover.delay", "0", 0, 86_400).per(HOSTS).needs_format_3();
+    /// How long the VMs of a host whose Corral process was stopped cleanly wait for it, before they are restarted on
+    /// other hosts.
+    FAILOVER_SHUTDOWN_DELAY: Duration =
+        Setting::seconds("failover.shutdown.delay", "300", 0, 86_400).per(HOSTS).needs_format_3();
+
+    // Power management and secrets
+
+    // Lifecycle
+
+    /// How long a guest may take to shut down before its VM is powered off.
+    VM_SHUTDOWN_TIMEOUT: Duration = Setting::seconds("vm.shutdown.timeout", "60", 1, 3600).per(HOSTS);
+    /// How many times in a row a VM is restarted after a crash or a failed start.
+    VM_RESTART_LIMIT: u64 = Setting::integer("vm.restart.limit", "3", 0, 100).per(TENANTS);
+
+    // Monitoring
+
+    // Logs and jobs
+
+    /// The least severe messages that Corral logs. The value default uses CORRAL_LOG, or else warn.
+    LOG_LEVEL: String =
+        Setting::choice("log.level", "default", &["default", "error", "warn", "info", "debug"]).per(HOSTS);
+    /// How many minutes the result of a finished job is kept.
+    JOB_EXPIRE_MINUTES: u64 = Setting::integer("job.expire.minutes", "1440", 10, 10_080);
+
+    // Quotas and events
+
+    // Logins
+
+    /// How long a login session lasts. A change applies to new sessions.
+    LOGIN_SESSION_TIMEOUT: Duration =
+        Setting::seconds("login.session.timeout", "28800", 60, 2_592_000).per(TENANTS).needs_format_3();
+    /// How many logins for one user name may fail within login.failure.window. 0 means no limit.
+    LOGIN_FAILURES_PER_USER: u64 = Setting::integer("login.failures.per.user", "10", 0, 10_000);
+    /// How many logins from one client address may fail within login.failure.window. 0 means no limit.
+    LOGIN_FAILURES_PER_ADDRESS: u64 = Setting::integer("login.failures.per.address", "30", 0, 10_000);
+    /// The time after which the full number of failed logins or signatures is allowed again.
+    LOGIN_FAILURE_WINDOW: Duration = Setting::seconds("login.failure.window", "300", 1, 3600);
+
+    // Consoles
+
+    // Outside readers
+
+    /// The password with which ZooKeeper clients can read the published settings. If empty, they have no access.
+    SETTINGS_READER_PASSWORD: String =
+        Setting::text("settings.reader.password", "", "a password of at least 16 characters", |text| {
+            text.chars().count() >= 16
+        })
+        .secret();
+
+    // Other commands
+}

@@ -1,0 +1,181 @@
+//! Reads and writes the values of settings, and guards the features that need a recent format version.
+
+use alloc::borrow::Cow;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+
+use super::definition::{Definition, Setting, Value};
+use crate::id::ZoneId;
+use crate::record::Versioned;
+use crate::resource::Resource as _;
+use crate::scope::Scope;
+use crate::setting_records::SettingValues;
+use crate::transaction::Transaction;
+use crate::world::World;
+
+impl World {
+    /// Returns the value of a setting that applies to `scope`.
+    pub fn setting<T: Value>(&self, setting: &Setting<T>, scope: Scope) -> T {
+        let definition = &setting.definition;
+        let (text, _) = self.setting_text(definition, scope);
+        T::from_text(&text).or_else(|| T::from_text(definition.default)).unwrap_or_default()
+    }
+
+    /// Returns the value that applies to `scope` as text, and the scope that has the value. That scope is `None`
+    /// if the default applies.
+    pub fn setting_text(&self, definition: &Definition, scope: Scope) -> (Cow<'_, str>, Option<Scope>) {
+        // The limit ends the search even if damaged records make the domains form a cycle.
+        let scopes = core::iter::successors(Some(scope), |&scope| self.wider_scope(scope));
+        let mut scopes = scopes.take(self.domains.len() + 3);
+        let found = scopes.find_map(|scope| Some((self.own_setting(definition, scope)?, Some(scope))));
+        found.unwrap_or((Cow::Borrowed(definition.default), None))
+    }
+
+    /// Returns the value that was set for exactly this scope.
+    pub fn own_setting(&self, definition: &Definition, scope: Scope) -> Option<Cow<'_, str>> {
+        match definition.in_record {
+            Some(read) if scope == Scope::Cloud => read(self).map(Cow::Owned),
+            _ if !definition.allows(scope.kind()) => None,
+            _ => self.settings.get(&scope.id())?.values.get(definition.name).map(|text| text.as_str().into()),
+        }
+    }
+
+    /// Returns the scope from which `scope` inherits.
+    pub fn wider_scope(&self, scope: Scope) -> Option<Scope> {
+        let domain = match scope {
+            Scope::Cloud => return None,
+            Scope::Host(_) | Scope::Pool(_) => None,
+            Scope::Domain(id) => self.domains.get(&id).and_then(|domain| domain.parent),
+            Scope::Account(id) => self.accounts.get(&id).map(|account| account.domain),
+        };
+        Some(domain.map_or(Scope::Cloud, Scope::Domain))
+    }
+
+    /// Changes a value in this copy of the cluster state only, without checking it. For tests and simulations.
+    pub fn override_setting<T>(&mut self, setting: &Setting<T>, scope: Scope, text: &str) {
+        let empty = || Versioned::new(SettingValues { scope, values: BTreeMap::new() }, 0);
+        let known = self.settings.entry(scope.id()).or_insert_with(empty);
+        known.record.values.insert(setting.definition.name.into(), text.into());
+    }
+
+    /// Returns whether the cluster state has format version 3 or later, so that no host runs an earlier release.
+    pub fn has_format_3(&self) -> bool {
+        self.cloud.as_ref().is_some_and(|cloud| cloud.layout >= 3)
+    }
+
+    /// Refuses a feature that hosts of an earlier release would ignore or could not decode.
+    ///
+    /// # Errors
+    /// The format version is 2. The message says how to raise it.
+    pub fn require_format_3(&self, feature: &str) -> Result<(), String> {
+        if self.has_format_3() {
+            return Ok(());
+        }
+        Err(format!(
+            "the cluster state has format version 2, which does not support {feature}; upgrade all hosts, then run \
+             `corral set cloud.format.version 3`"
+        ))
+    }
+}
+
+/// Returns the transaction that stores a value for `scope`, or removes the scope's value if `text` is `None`. Does
+/// not check the value.
+pub fn store(
+    world: &World,
+    zone: ZoneId,
+    definition: &Definition,
+    scope: Scope,
+    text: Option<&str>,
+) -> Transaction {
+    let (path, known) = (SettingValues::path(zone, scope.id()), world.settings.get(&scope.id()));
+    let mut values = known.map(|known| known.values.clone()).unwrap_or_default();
+    match text {
+        Some(text) => values.insert(definition.name.into(), text.into()),
+        None => values.remove(definition.name),
+    };
+    Transaction::default().put(path, known, &SettingValues { scope, values })
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+    use crate::settings::{ALL, FAILOVER_DELAY, Kind, LOGIN_SESSION_TIMEOUT, find};
+    use crate::{AccessState, Account, AccountId, Domain, DomainId, HostId, PoolId, Role};
+
+    #[test]
+    fn every_setting_has_a_unique_name_a_description_and_a_valid_default() {
+        for definition in ALL {
+            let name = definition.name;
+            assert_eq!(ALL.iter().filter(|other| other.name == name).count(), 1, "{name}");
+            assert!(
+                name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)),
+                "{name}"
+            );
+            assert!(!definition.description().is_empty(), "{name}");
+            assert!(!definition.is_secret || definition.default.is_empty(), "{name}");
+            if !matches!(definition.kind, Kind::ReadOnly) {
+                definition.normalize(definition.default).unwrap();
+            }
+        }
+    }
+
+    #[test]
+    fn values_are_normalized_or_refused() {
+        let normalize = |name, text| find(name).unwrap().normalize(text).ok();
+        for (name, text, normal) in [
+            ("cpu.overprovisioning.factor", "2", Some("2.0")),
+            ("cpu.overprovisioning.factor", "1.155e0", Some("1.16")),
+            ("cpu.overprovisioning.factor", "0.1", Some("0.1")),
+            ("cpu.overprovisioning.factor", "0.099", None),
+            ("cpu.overprovisioning.factor", "NaN", None),
+            ("drs.automatic.enable", "TRUE", Some("true")),
+            ("failover.delay", "+07", Some("7")),
+            ("failover.delay", "-1", None),
+            ("failover.delay", "99999999999999999999", None),
+            ("failover.delay", "", None),
+            ("log.level", "loud", None),
+            ("network.uplink", "", Some("")),
+            ("network.uplink", "a\nb", None),
+            ("network.encryption.status", "on", None),
+        ] {
+            assert_eq!(normalize(name, text).as_deref(), normal, "{name} {text}");
+        }
+        let refusal = find("settings.reader.password").unwrap().normalize("hunter2").unwrap_err();
+        assert!(!refusal.contains("hunter2"), "{refusal}");
+    }
+
+    #[test]
+    fn account_inherits_from_its_domains_then_the_cloud_then_the_default() {
+        let (domain, account) = (DomainId::from_bytes([2; 16]), AccountId::from_bytes([3; 16]));
+        let mut world = World::default();
+        for (id, parent) in [(DomainId::ROOT, None), (domain, Some(DomainId::ROOT))] {
+            world.domains.insert(id, Versioned::new(Domain { name: "d".into(), parent, created_ms: 0 }, 0));
+        }
+        let json = serde_json::json!({
+            "name": "a", "domain": domain, "role": Role::User, "standing": AccessState::Enabled, "created_ms": 0
+        });
+        world.accounts.insert(account, Versioned::new(serde_json::from_value::<Account>(json).unwrap(), 0));
+        let read = |world: &World| world.setting(&LOGIN_SESSION_TIMEOUT, Scope::Account(account)).as_secs();
+        assert_eq!(read(&world), 28_800);
+        let scopes =
+            [Scope::Cloud, Scope::Domain(DomainId::ROOT), Scope::Domain(domain), Scope::Account(account)];
+        for (scope, seconds) in scopes.into_iter().zip(100..) {
+            world.override_setting(&LOGIN_SESSION_TIMEOUT, scope, &format!("{seconds}"));
+            assert_eq!(read(&world), seconds);
+            assert_eq!(world.setting(&LOGIN_SESSION_TIMEOUT, Scope::Cloud).as_secs(), 100);
+        }
+    }
+
+    #[test]
+    fn host_and_its_pool_have_separate_values_and_an_unreadable_value_means_the_default() {
+        let (host, pool) =
+            (Scope::Host(HostId::from_bytes([1; 16])), Scope::Pool(PoolId::from_bytes([1; 16])));
+        assert_ne!(host.id(), pool.id());
+        let mut world = World::default();
+        world.override_setting(&FAILOVER_DELAY, host, "soon");
+        assert_eq!(world.setting(&FAILOVER_DELAY, host), Duration::ZERO);
+    }
+}
