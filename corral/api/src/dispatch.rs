@@ -35,12 +35,19 @@ pub(crate) async fn run(
     }
     limits::check(name, parameters)?;
     let mut answer = match command.action {
-        Action::Read(read) => {
-            read(&Request { host: api.host, world: &api.cache.world(), caller, parameters })
-        }
+        Action::Read(read) => read(&Request {
+            host: api.host,
+            sealer: api.store.sealer(),
+            world: &api.cache.world(),
+            caller,
+            parameters,
+        }),
         Action::Change(plan) => {
             let _turn = if command.is_serialized { Some(api.wait_for_turn().await?) } else { None };
-            api.change(|world| plan(&Request { host: api.host, world, caller, parameters })).await
+            api.change(|world| {
+                plan(&Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters })
+            })
+            .await
         }
         Action::Wait(wait) => wait(api, caller, parameters).await,
         Action::EmptyList => Ok(Answer::default()),

@@ -103,6 +103,12 @@ impl From<corral_store::Error> for ApiError {
     }
 }
 
+impl From<corral_store::OpenError> for ApiError {
+    fn from(error: corral_store::OpenError) -> Self {
+        Self::internal(error)
+    }
+}
+
 impl From<&Failure> for ApiError {
     fn from(failure: &Failure) -> Self {
         let code = match failure.kind {

@@ -146,7 +146,8 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
     // Drop password parameters, because password hashing is deliberately slow and would stall the fuzzer.
     pairs.retain(|(name, _)| !name.to_lowercase().contains("password"));
     let parameters = Parameters::new(&pairs);
-    let request = Request { host: None, world, caller: caller(role), parameters: &parameters };
+    let sealer = &corral_store::Sealer::new("key");
+    let request = Request { host: None, sealer, world, caller: caller(role), parameters: &parameters };
     let mut transaction = Transaction::default();
     let answer = limits::check(command.name, &parameters).and_then(|()| match command.action {
         Action::Read(read) => read(&request),

@@ -4,6 +4,7 @@ use corral_model::{
     Account, AccountId, DomainId, HostId, Job, JobCommand, JobId, Transaction, Versioned, Vm, VmId, World,
     Zone, ZoneId, path,
 };
+use corral_store::Sealer;
 use uuid::Uuid;
 
 use crate::caller::{Caller, is_within};
@@ -15,6 +16,7 @@ use crate::parameters::Parameters;
 pub(crate) struct Request<'a> {
     /// The host that the API runs on.
     pub(crate) host: Option<HostId>,
+    pub(crate) sealer: &'a Sealer,
     pub(crate) world: &'a World,
     pub(crate) caller: Caller,
     pub(crate) parameters: &'a Parameters,

@@ -42,6 +42,7 @@ mod resource;
 mod restoration;
 mod rule;
 mod scope;
+mod secret;
 mod setting_records;
 pub mod settings;
 mod snapshot;
@@ -106,6 +107,7 @@ pub use rule::{
     Ports, Remote, Rule, RuleAction, SecurityGroup, Traffic, Transport,
 };
 pub use scope::{Scope, ScopeKind};
+pub use secret::{Purpose, Secret};
 pub use setting_records::{SettingChange, SettingHistory, SettingValues};
 pub use settings::Hundredths;
 pub use snapshot::{

@@ -12,10 +12,12 @@ mod messages;
 mod network_reader;
 mod networks;
 mod queries;
+mod sealer;
 mod stall;
 mod store;
 mod time_zones;
 
 pub use cache::StateCache;
 pub use control::control;
+pub use sealer::{OpenError, Sealer};
 pub use store::{Error, Store};

@@ -7,6 +7,8 @@ use corral_model::{PageChanges, Transaction, World, Write, ZoneId, path};
 use zabra_client::{Acl, Client, ClientBuilder, CreateMode, Outcome, Perms, RetryPolicy};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
+use crate::sealer::Sealer;
+
 /// The maximum number of transactions that [`Store::commit_in_order`] has in flight.
 const COMMITS_MAX: usize = 16;
 
@@ -43,6 +45,7 @@ impl Error {
 #[derive(Clone, Debug)]
 pub struct Store {
     client: Client,
+    sealer: Sealer,
 }
 
 impl Store {
@@ -83,7 +86,12 @@ impl Store {
         let client = client.chroot(root)?;
         // Detect a wrong secret now rather than at the first command.
         client.children("/").await?;
-        Ok(Self { client })
+        Ok(Self { client, sealer: Sealer::new(secret) })
+    }
+
+    /// Returns the sealer for the secrets in the cluster state.
+    pub const fn sealer(&self) -> &Sealer {
+        &self.sealer
     }
 
     /// Returns the client, chrooted to the root of the cluster state.

@@ -107,8 +107,13 @@ fn chosen_role(request: &Request<'_>) -> Result<Role, ApiError> {
 fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let password = password::hash(parameters.required("password")?).await;
-        api.change(|world| plan_create(&Request { host: api.host, world, caller, parameters }, &password))
-            .await
+        api.change(|world| {
+            plan_create(
+                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
+                &password,
+            )
+        })
+        .await
     })
 }
 

@@ -59,7 +59,7 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
         };
         let _ = timeout(JOB_WAIT, api.cache.until(|world| !is_going_on(world))).await;
         let world = &api.cache.world();
-        let request = Request { host: api.host, world, caller, parameters };
+        let request = Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters };
         if !resource_filter(world, parameters)?(id) {
             return Err(ApiError::parameter(format_args!(
                 "there is no job {id} with this resourceid and resourcetype"
@@ -368,7 +368,8 @@ mod tests {
                 role: Role::DomainAdmin,
                 is_read_only: false,
             };
-            let request = Request { host: None, world: &world, caller, parameters };
+            let sealer = &corral_store::Sealer::new("key");
+            let request = Request { host: None, sealer, world: &world, caller, parameters };
             assert_eq!(check_readable(&request, user.into()), Ok(()));
             assert_eq!(check_readable(&request, root.into()).is_ok(), sees_all);
             assert_eq!(*jobs(&request).unwrap().field("count"), if sees_all { 2 } else { 1 });

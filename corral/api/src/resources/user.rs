@@ -146,8 +146,13 @@ fn check_name(request: &Request<'_>, domain: DomainId, name: &str) -> Result<(),
 fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let password = password::hash(parameters.required("password")?).await;
-        api.change(|world| plan_create(&Request { host: api.host, world, caller, parameters }, &password))
-            .await
+        api.change(|world| {
+            plan_create(
+                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
+                &password,
+            )
+        })
+        .await
     })
 }
 
@@ -201,7 +206,13 @@ fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
     Box::pin(async move {
         let known = {
             let world = api.cache.world();
-            let (id, user) = target_user(&Request { host: api.host, world: &world, caller, parameters })?;
+            let (id, user) = target_user(&Request {
+                host: api.host,
+                sealer: api.store.sealer(),
+                world: &world,
+                caller,
+                parameters,
+            })?;
             (id, user.password.clone())
         };
         let password = match parameters.text("password")? {
@@ -219,7 +230,10 @@ fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
             None => None,
         };
         api.change(|world| {
-            plan_update(&Request { host: api.host, world, caller, parameters }, password.as_ref())
+            plan_update(
+                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
+                password.as_ref(),
+            )
         })
         .await
     })

@@ -72,7 +72,12 @@ fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
     Box::pin(async move {
         let id: PoolId = Uuid::new_v4().into();
         let stored = api
-            .change(|world| plan_create(&Request { host: api.host, world, caller, parameters }, id))
+            .change(|world| {
+                plan_create(
+                    &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
+                    id,
+                )
+            })
             .await?;
         let is_probed = |world: &World| !matches!(pool_state(world, id), PoolState::Unprobed);
         let _ = timeout(PROBE_WAIT, api.cache.until(is_probed)).await;

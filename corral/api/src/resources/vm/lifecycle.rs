@@ -186,8 +186,12 @@ fn expunge(request: &Request<'_>) -> Result<Change, ApiError> {
 /// instead of a job ID.
 fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let plan =
-            |world: &World| job(&Request { host: api.host, world, caller, parameters }, VmCommand::Recover);
+        let plan = |world: &World| {
+            job(
+                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
+                VmCommand::Recover,
+            )
+        };
         let begun = api.change(plan).await?;
         let id: Option<JobId> = begun.field("jobid").as_str().and_then(|id| id.parse().ok());
         let id = id.expect("the response should contain a job ID");

@@ -31,7 +31,8 @@ fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
     Box::pin(async move {
         let (count, vms, zone, homes) = {
             let world = api.cache.world();
-            let request = Request { host: api.host, world: &world, caller, parameters };
+            let request =
+                Request { host: api.host, sealer: api.store.sealer(), world: &world, caller, parameters };
             let (count, vms) = list::page(&request)?;
             let homes = vms.iter().filter_map(|vm| Some((vm.id, measuring_host(&world, vm.id)?))).collect();
             (count, vms, request.zone()?.0, homes)

@@ -181,7 +181,11 @@ fn destroy(request: &Request<'_>, command: &'static str, expunge: bool) -> Resul
 fn delete<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         api.run_job(|world| {
-            destroy(&Request { host: api.host, world, caller, parameters }, "deleteVolume", true)
+            destroy(
+                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
+                "deleteVolume",
+                true,
+            )
         })
         .await?;
         Ok(Answer::success())
@@ -191,14 +195,15 @@ fn delete<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
 fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let plan = |world: &World| {
-            let request = &Request { host: api.host, world, caller, parameters };
+            let request = &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters };
             let view = request.volume("id")?;
             let operation = operation(&view, "recoverVolume", "VOLUME.RECOVER", "recovering");
             queue(request, &view, operation, &VolumeCommand::Recover)
         };
         api.run_job(plan).await?;
         let world = &api.cache.world();
-        let view = Request { host: api.host, world, caller, parameters }.volume("id")?;
+        let view =
+            Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters }.volume("id")?;
         Ok(Answer::named("volume", &VolumeAnswer::new(world, caller, &view, None)))
     })
 }

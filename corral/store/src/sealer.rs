@@ -1,0 +1,139 @@
+//! Encrypts and decrypts the secrets in the cluster state.
+//!
+//! A ciphertext is the base64 of a random salt, the encrypted text and the tag. The cipher is ChaCha20-Poly1305. HKDF derives
+//! a key for each secret from the cloud's key, the salt and the purpose, so no key is used twice.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use corral_model::{Purpose, Secret};
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hkdf::{HKDF_SHA256, Prk, Salt};
+use ring::rand::SystemRandom;
+
+const SALT_LEN: usize = 24;
+
+/// A sealed secret cannot be opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the stored {} cannot be decrypted, because it is damaged or was sealed with another cloud's key; set it again",
+    .0.name()
+)]
+pub struct OpenError(Purpose);
+
+/// Seals and opens [`Secret`]s with keys that are derived from the cloud's key.
+#[derive(Clone)]
+pub struct Sealer(Prk);
+
+impl Sealer {
+    /// Creates the sealer of the cloud that has this key.
+    pub fn new(cloud_key: &str) -> Self {
+        Self(Salt::new(HKDF_SHA256, b"corral secrets").extract(cloud_key.as_bytes()))
+    }
+
+    /// Seals `text`. Each call returns a different value.
+    pub fn seal(&self, purpose: Purpose, text: &str) -> Secret {
+        let salt = ring::rand::generate(&SystemRandom::new());
+        let salt: [u8; SALT_LEN] = salt.expect("the system should provide random numbers").expose();
+        let (key, nonce) = self.cipher(purpose, &salt);
+        let mut data = text.as_bytes().to_vec();
+        key.seal_in_place_append_tag(nonce, Aad::empty(), &mut data)
+            .expect("a secret should be shorter than the cipher's limit of 256 GiB");
+        Secret::from_ciphertext(&STANDARD_NO_PAD.encode([&salt[..], &data].concat()))
+    }
+
+    /// Returns the text of a secret, whether it is stored sealed or in plain text.
+    ///
+    /// # Errors
+    /// The secret is damaged, or was sealed with another key or for another purpose.
+    pub fn open(&self, purpose: Purpose, secret: &Secret) -> Result<String, OpenError> {
+        let Some(ciphertext) = secret.ciphertext() else { return Ok(secret.as_stored().into()) };
+        self.decrypt(purpose, ciphertext).ok_or(OpenError(purpose))
+    }
+
+    /// Derives a key that is the same on all hosts of the cloud, and independent of the keys for other labels.
+    pub fn derive_key(&self, label: &str) -> [u8; 32] {
+        self.expand(&[b"key ", label.as_bytes()])
+    }
+
+    fn decrypt(&self, purpose: Purpose, ciphertext: &str) -> Option<String> {
+        let mut bytes = STANDARD_NO_PAD.decode(ciphertext).ok()?;
+        let (salt, data) = bytes.split_at_mut_checked(SALT_LEN)?;
+        let (key, nonce) = self.cipher(purpose, salt);
+        String::from_utf8(key.open_in_place(nonce, Aad::empty(), data).ok()?.to_vec()).ok()
+    }
+
+    /// Returns the key and nonce for one secret. The nonce can be constant because each salt gives a new key.
+    fn cipher(&self, purpose: Purpose, salt: &[u8]) -> (LessSafeKey, Nonce) {
+        let key = self.expand(&[b"seal ", salt, purpose.name().as_bytes()]);
+        let key = UnboundKey::new(&CHACHA20_POLY1305, &key).expect("the key should have 32 bytes");
+        (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; NONCE_LEN]))
+    }
+
+    fn expand(&self, info: &[&[u8]]) -> [u8; 32] {
+        let mut key = [0; 32];
+        let filled = self.0.expand(info, HKDF_SHA256).and_then(|output| output.fill(&mut key));
+        filled.expect("SHA-256 should yield 32 bytes");
+        key
+    }
+}
+
+impl fmt::Debug for Sealer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sealer(..)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PASSWORD: Purpose = Purpose::new("password");
+
+    #[test]
+    fn sealed_secret_opens_only_with_the_same_key_and_purpose() {
+        let sealer = Sealer::new("key");
+        for text in ["", "hunter2", "sealed:1:AAAA", "pässword"] {
+            let secret = sealer.seal(PASSWORD, text);
+            assert!(secret.is_sealed() && secret != sealer.seal(PASSWORD, text));
+            assert_eq!(sealer.open(PASSWORD, &secret).as_deref(), Ok(text));
+            assert!(sealer.open(Purpose::new("user data"), &secret).is_err());
+            assert!(Sealer::new("other").open(PASSWORD, &secret).is_err());
+        }
+    }
+
+    #[test]
+    fn plain_secret_opens_as_itself() {
+        let secret = Secret::from_stored("hunter2".into());
+        assert_eq!(Sealer::new("key").open(PASSWORD, &secret).as_deref(), Ok("hunter2"));
+    }
+
+    #[test]
+    fn every_truncation_and_changed_character_is_detected() {
+        let sealer = Sealer::new("key");
+        let secret = sealer.seal(PASSWORD, "hunter2");
+        let ciphertext = secret.ciphertext().unwrap();
+        for index in 0..ciphertext.len() {
+            let (start, end) = ciphertext.split_at(index);
+            let other = if end.starts_with('A') { 'B' } else { 'A' };
+            for damaged in [start.into(), format!("{start}{other}{}", &end[1..]), format!("{start}é")] {
+                assert!(sealer.open(PASSWORD, &Secret::from_ciphertext(&damaged)).is_err(), "{damaged}");
+            }
+        }
+    }
+
+    /// The expected values come from Python's `cryptography` package.
+    #[test]
+    fn stored_format_and_derived_keys_match_recorded_values() {
+        let sealer = Sealer::new("key");
+        let secret = Secret::from_stored(
+            "sealed:1:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXPTjnY554sI+csX3Gf154aJFkqO1LPJk".into(),
+        );
+        assert_eq!(sealer.open(PASSWORD, &secret).as_deref(), Ok("hunter2"));
+        assert_eq!(
+            STANDARD_NO_PAD.encode(sealer.derive_key("tickets")),
+            "AFx9NqWtZPn71cHxEQRThEuKNdw6VBnr9z/x4dy9dLs"
+        );
+    }
+}
