@@ -6,6 +6,8 @@ use corral_model::HostId;
 use corral_store::{StateCache, Store};
 use tokio::sync::Mutex;
 
+use crate::throttle::Throttle;
+
 /// The CloudStack API, backed by the cluster state. All clones serve the same state.
 #[derive(Clone, Debug)]
 pub struct Api {
@@ -16,12 +18,13 @@ pub struct Api {
     pub(crate) host: Option<HostId>,
     /// The lock that ensures [serialized](crate::command::Command::serialized) commands run one at a time.
     pub(crate) serial: Arc<Mutex<()>>,
+    pub(crate) throttle: Arc<Throttle>,
 }
 
 impl Api {
     /// Creates an API that writes to `store` and reads from the state cache.
     pub fn new(store: Store, cache: StateCache) -> Self {
-        Self { store, cache, host: None, serial: Arc::default() }
+        Self { store, cache, host: None, serial: Arc::default(), throttle: Arc::default() }
     }
 
     /// Sets the host that downloads images registered through this API. If it is not set, every host attempts

@@ -1,7 +1,8 @@
 //! Corral's CloudStack-compatible API: authentication, commands and responses.
 //!
 //! [`Api::router`] serves the API. Start reading at `resources/mod.rs`: its tables list every command, and
-//! any other command is rejected. This crate keeps no state of its own. Every response is built from the
+//! any other command is rejected. Apart from the counters of failed logins, this crate keeps no state. Every
+//! response is built from the
 //! cluster state in the ensemble, so any process can serve any request.
 //!
 //! This crate never talks to hypervisors and never decides VM placement.
@@ -35,6 +36,7 @@ mod server;
 mod session;
 mod signature;
 mod stored;
+mod throttle;
 mod time;
 mod user_data;
 mod view;
@@ -52,3 +54,4 @@ pub use rbd_url::fuzz_rbd_url;
 pub use resources::with_default_disk_offerings;
 pub use server::{BODY_MAX, Https, STALE, refusal};
 pub use signature::sign;
+pub use throttle::set_client_address;

@@ -21,6 +21,7 @@ use crate::parameters::{PARAMETERS_MAX, Parameters};
 use crate::response::{ResponseFormat, respond};
 use crate::session::Cookies;
 use crate::signature;
+use crate::throttle::Source;
 use crate::time::parse_timestamp;
 use crate::view;
 
@@ -51,7 +52,12 @@ impl Api {
     }
 
     /// Verifies the request's signature and returns the user who signed it.
-    fn signer(&self, pairs: &[(String, String)], parameters: &Parameters) -> Result<Caller, ApiError> {
+    fn signer(
+        &self,
+        pairs: &[(String, String)],
+        parameters: &Parameters,
+        source: Source,
+    ) -> Result<Caller, ApiError> {
         let (Some(key), Some(signature)) = (parameters.text("apikey")?, parameters.text("signature")?) else {
             return Err(ApiError::unauthorized());
         };
@@ -67,11 +73,9 @@ impl Api {
         let found = world.users.iter().find(|(_, user)| is_it(user));
         let (&id, user) = found.ok_or_else(ApiError::unauthorized)?;
         let secret = user.keys.as_ref().map(|keys| &keys.secret_key);
-        if secret.is_some_and(|secret| signature::is_valid(pairs, signature, secret)) {
-            Caller::new(&world, id)
-        } else {
-            Err(ApiError::unauthorized())
-        }
+        let is_valid = || secret.is_some_and(|secret| signature::is_valid(pairs, signature, secret));
+        self.throttle.check_key(&world, key, source, is_valid)?;
+        Caller::new(&world, id)
     }
 
     async fn run(
@@ -80,12 +84,13 @@ impl Api {
         pairs: &[(String, String)],
         parameters: &Parameters,
         cookies: &Cookies,
+        source: Source,
     ) -> Result<Answer, ApiError> {
         if command.is_empty() {
             return Err(ApiError::unknown_command(command));
         }
         let session = cookies.caller(&self.cache.world(), parameters)?;
-        let caller = session.map_or_else(|| self.signer(pairs, parameters), Ok)?;
+        let caller = session.map_or_else(|| self.signer(pairs, parameters, source), Ok)?;
         dispatch::run(self, caller, command, parameters).await
     }
 }
@@ -114,16 +119,18 @@ async fn answer(
     let parameters = Parameters::new(&pairs).with_origin(origin(https.is_some(), &uri, &headers));
     let form = ResponseFormat::from_parameters(&parameters);
     let command = parameters.text("command").ok().flatten().unwrap_or_default().to_owned();
-    let cookies = Cookies::new(&headers);
+    let (cookies, source) = (Cookies::new(&headers), Source::of(&headers));
     match command.as_str() {
         // URLs end up in logs, so a password must not be sent in one.
         "login" if method != Method::POST => respond(form, &command, Err(ApiError::only_by_post())),
-        "login" => match api.log_in(&parameters).await {
+        "login" => match api.log_in(&parameters, source).await {
             Ok((session, answer)) => {
                 let mut response = respond(form, &command, Ok(answer));
                 Cookies::set(Some(&session), response.headers_mut());
                 response
             }
+            // Throttled logins are cheap to send, so they must not fill the log.
+            Err(error) if error.code == 429 => respond(form, &command, Err(error)),
             Err(error) => {
                 let user = parameters.text("username").ok().flatten().unwrap_or_default();
                 warn!(user, why = error.text, "a login was refused");
@@ -137,7 +144,7 @@ async fn answer(
         }
         _ => {
             let mut response =
-                respond(form, &command, api.run(&command, &pairs, &parameters, &cookies).await);
+                respond(form, &command, api.run(&command, &pairs, &parameters, &cookies, source).await);
             if api.cache.is_disconnected() && response.status().is_success() {
                 response.headers_mut().insert(STALE, HeaderValue::from_static(ENSEMBLE_UNREACHABLE));
             }

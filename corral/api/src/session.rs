@@ -1,10 +1,16 @@
 //! Password login and cookie sessions, as used by browsers.
 
+use std::time::Instant;
+
 use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderValue};
-use corral_model::{DomainId, Session, Transaction, User, UserId, Versioned, World, path};
+use corral_model::settings::LOGIN_SESSION_TIMEOUT;
+use corral_model::{
+    DomainId, PasswordHash, Scope, Session, Transaction, User, UserId, Versioned, World, path,
+};
 use serde::Serialize;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
+use tracing::warn;
 
 use crate::answer::Answer;
 use crate::api::Api;
@@ -15,9 +21,7 @@ use crate::fields::domain_path;
 use crate::parameters::Parameters;
 use crate::password;
 use crate::resources::role_number;
-
-/// The session lifetime in seconds (eight hours).
-const SESSION_SECONDS: i64 = 8 * 60 * 60;
+use crate::throttle::{Limits, Source};
 
 /// The maximum number of sessions per user. A new login evicts the oldest.
 const SESSIONS_MAX: usize = 20;
@@ -26,6 +30,10 @@ const SESSIONS_MAX: usize = 20;
 /// logins could occupy all of the server's connections.
 const LOGINS_MAX: usize = 32;
 static LOGINS: Semaphore = Semaphore::const_new(LOGINS_MAX);
+
+/// The lock under which a login is counted and its password is verified. Without it, concurrent logins with the right
+/// password would count as failures against each other.
+static VERIFYING: Mutex<()> = Mutex::const_new(());
 
 /// The values of the `JSESSIONID` and `sessionkey` cookies, which together identify a login session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,7 +57,7 @@ impl Cookies {
     /// Adds `Set-Cookie` headers that store the session, or clear it if `session` is `None`.
     pub(crate) fn set(session: Option<&Session>, headers: &mut HeaderMap) {
         let (id, key) = session.map_or(("", ""), |session| (&session.id, &session.key));
-        let age = if session.is_some() { SESSION_SECONDS } else { 0 };
+        let age = session.map_or(0, seconds_left);
         for (name, value) in [("JSESSIONID", id), ("sessionkey", key)] {
             // `SameSite=Strict` prevents cross-site request forgery.
             let text = format!("{name}={value}; Path=/client; Max-Age={age}; HttpOnly; SameSite=Strict");
@@ -76,20 +84,39 @@ fn find<'a>(world: &'a World, id: &str) -> Option<(UserId, &'a Session)> {
     world.users.iter().find_map(|(user, record)| Some((*user, record.sessions.iter().find(is_it)?)))
 }
 
+fn seconds_left(session: &Session) -> i64 {
+    (session.expires_ms - now_ms() + 999).max(0) / 1000
+}
+
+/// Returns how long a new session of a user lasts.
+fn lifetime_seconds(world: &World, user: UserId) -> i64 {
+    let scope = world.users.get(&user).map_or(Scope::Cloud, |user| Scope::Account(user.account));
+    world.setting(&LOGIN_SESSION_TIMEOUT, scope).as_secs() as i64
+}
+
+/// Returns the path of the domain of a login, which is given by ID or by path. For an unknown ID, returns the ID.
+fn login_domain(world: &World, parameters: &Parameters) -> Result<String, ApiError> {
+    let path = parameters.text("domain")?.unwrap_or("/").trim_matches('/');
+    // Some clients start the path with the root domain's name, and others do not.
+    let path = if path.eq_ignore_ascii_case("root") { "" } else { path };
+    let path = path.strip_prefix("ROOT/").unwrap_or(path);
+    Ok(match parameters.id::<DomainId>("domainid")? {
+        Some(id) if world.domains.contains_key(&id) => domain_path(world, id),
+        Some(id) => id.to_string(),
+        None if path.is_empty() => "ROOT".to_owned(),
+        None => format!("ROOT/{path}"),
+    })
+}
+
 /// Finds the user given by `username` in a domain, which is given by ID or by path.
 fn user<'a>(
     world: &'a World,
     parameters: &Parameters,
 ) -> Result<Option<(UserId, &'a Versioned<User>)>, ApiError> {
-    let name = parameters.required("username")?;
-    let path = parameters.text("domain")?.unwrap_or("/").trim_matches('/');
-    // Some clients start the path with the root domain's name, and others do not.
-    let path = if path.eq_ignore_ascii_case("root") { "" } else { path };
-    let path = path.strip_prefix("ROOT/").unwrap_or(path);
-    let full = if path.is_empty() { "ROOT".to_owned() } else { format!("ROOT/{path}") };
+    let (name, path) = (parameters.required("username")?, login_domain(world, parameters)?);
     let id: Option<DomainId> = parameters.id("domainid")?;
     let is_meant =
-        |domain: DomainId| id.map_or_else(|| domain_path(world, domain) == full, |id| id == domain);
+        |domain: DomainId| id.map_or_else(|| domain_path(world, domain) == path, |id| id == domain);
     let is_it = |user: &User| {
         let account = world.accounts.get(&user.account);
         user.name == name && account.is_some_and(|account| is_meant(account.domain))
@@ -99,28 +126,53 @@ fn user<'a>(
 
 impl Api {
     /// Verifies a user's password and opens a session.
-    pub(crate) async fn log_in(&self, parameters: &Parameters) -> Result<(Session, Answer), ApiError> {
+    pub(crate) async fn log_in(
+        &self,
+        parameters: &Parameters,
+        source: Source,
+    ) -> Result<(Session, Answer), ApiError> {
+        let (name, password) = (parameters.required("username")?, parameters.required("password")?);
+        let attempt = {
+            let world = self.cache.world();
+            let user = format!("{:?}", (login_domain(&world, parameters)?, name));
+            self.throttle.login(&user, source, Limits::of(&world), Instant::now())
+        };
+        // A throttled client must not take a place in the queue.
+        attempt.check(Instant::now())?;
         let _place = LOGINS.try_acquire().map_err(|_| ApiError {
             code: 429,
             text: format!("{LOGINS_MAX} other logins are waiting; try again in a few seconds"),
         })?;
+        let turn = VERIFYING.lock().await;
+        attempt.begin(Instant::now())?;
+        let Some((id, hash)) = self.verify_password(parameters, password).await? else {
+            if attempt.check(Instant::now()).is_err() {
+                warn!(user = name, address = ?source.0, "too many logins have failed, so further ones are refused");
+            }
+            return Err(refusal());
+        };
+        attempt.succeed(Instant::now());
+        drop(turn);
+        self.open_session(id, |user| user.password.as_ref() == Some(&hash)).await
+    }
+
+    /// Returns the user of a login and the hash of the password, if the password is right and the user may log in.
+    async fn verify_password(
+        &self,
+        parameters: &Parameters,
+        password: &str,
+    ) -> Result<Option<(UserId, PasswordHash)>, ApiError> {
         let known = {
             let world = self.cache.world();
-            user(&world, parameters)?.map(|(id, user)| (id, user.password.clone()))
+            let enabled = user(&world, parameters)?.filter(|(id, _)| Caller::new(&world, *id).is_ok());
+            enabled.and_then(|(id, user)| Some((id, user.password.clone()?)))
         };
-        let password = parameters.required("password")?;
-        let (id, hash) = match known {
-            Some((id, Some(hash))) => (id, hash),
-            _ => {
-                // Hash anyway, so that timing does not reveal whether the user exists.
-                password::hash(password).await;
-                return Err(refusal());
-            }
+        let Some((id, hash)) = known else {
+            // Hash anyway, so that timing does not reveal whether the user exists.
+            password::hash(password).await;
+            return Ok(None);
         };
-        if !password::verify(password, &hash).await {
-            return Err(refusal());
-        }
-        self.open_session(id, |user| user.password.as_ref() == Some(&hash)).await
+        Ok(password::verify(password, &hash).await.then_some((id, hash)))
     }
 
     /// Opens a login session for an authenticated user. `is_right` checks the user's record again when the
@@ -130,7 +182,7 @@ impl Api {
         id: UserId,
         is_right: impl Fn(&User) -> bool,
     ) -> Result<(Session, Answer), ApiError> {
-        let expires_ms = now_ms() + SESSION_SECONDS * 1000;
+        let expires_ms = now_ms() + lifetime_seconds(&self.cache.world(), id) * 1000;
         let session = Session { id: password::secret(), key: password::secret(), expires_ms };
         let plan = |world: &World| {
             let known = world.users.get(&id).filter(|user| is_right(user));
@@ -199,7 +251,7 @@ impl LoginAnswer {
             kind: role_number(caller.role).to_string(),
             registered: "false",
             sessionkey: session.key.clone(),
-            timeout: SESSION_SECONDS,
+            timeout: lifetime_seconds(world, caller.user),
         }
     }
 }

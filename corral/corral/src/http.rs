@@ -91,7 +91,7 @@ async fn limit(
     request: Request,
     next: Next,
 ) -> Response {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
     let uri = head.uri.clone();
     let body = match read_body(&head, body).await {
         Ok(body) => body,
@@ -103,6 +103,7 @@ async fn limit(
             format!("the URL and the headers are longer than {} KiB; shorten the request", HEAD_MAX / KIB);
         return refuse(&uri, &body, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text);
     }
+    corral_api::set_client_address(&mut head.headers, peer.address().ip());
     // Mark the connection as busy only now, because waiting for the body counts as idle time.
     let _working = peer.working();
     let len = body.len() + head_len;

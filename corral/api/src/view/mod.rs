@@ -34,6 +34,7 @@ use crate::error::ApiError;
 use crate::parameters::{PARAMETERS_MAX, Parameters};
 use crate::session::Cookies;
 use crate::signature;
+use crate::throttle::Source;
 use journal::Journal;
 use tickets::Tickets;
 use types::{Command, CommandAnswer, Ticket};
@@ -174,13 +175,14 @@ impl Api {
         let is_right = |user: &corral_model::User| {
             user.keys.as_ref().is_some_and(|keys| signature::constant_time_eq(secret, &keys.secret_key))
         };
-        match world.users.iter().find(|(_, user)| keys(user)) {
-            Some((&id, user)) if is_right(user) => Caller::new(&world, id),
-            _ => {
-                warn!("a login to the console was refused: the API key or secret is invalid");
-                Err(ApiError::unauthorized())
-            }
+        let checked = world.users.iter().find(|(_, user)| keys(user)).ok_or_else(ApiError::unauthorized);
+        let checked = checked.and_then(|(&id, user)| {
+            self.throttle.check_key(&world, key, Source::of(headers), || is_right(user)).map(|()| id)
+        });
+        if checked.as_ref().is_err_and(|error| error.code == 401) {
+            warn!("a login to the console was refused: the API key or secret is invalid");
         }
+        Caller::new(&world, checked?)
     }
 }
 
