@@ -8,9 +8,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use corral_model::settings::VM_SHUTDOWN_TIMEOUT;
 use corral_model::{
     AttachedDisk, Destination, DiskId, Epoch, Facts, Host, HostId, HostPlan, HostReport, MigrationRole,
-    MirrorPhase, NetworkFacts, NetworkId, Nic, ROOT_DEVICE, StorageFacts, Transaction, Versioned, Vm,
+    MirrorPhase, NetworkFacts, NetworkId, Nic, ROOT_DEVICE, Scope, StorageFacts, Transaction, Versioned, Vm,
     VmAllocation, VmId, VolumeLocation, World, ZoneId, path,
 };
 use corral_planner::host::{Decision, HostAction, ObservedHost, planned_disks, reconcile, update_access};
@@ -246,6 +247,8 @@ impl Agent {
     async fn observe(&mut self, plan: &HostPlan) -> Result<ObservedHost, Error> {
         let mut observed = self.compute.observe(plan, &self.reported, || self.storage.is_full()).await?;
         self.storage.observe(plan, &mut observed);
+        let timeout = self.cache.world().setting(&VM_SHUTDOWN_TIMEOUT, Scope::Host(self.setup.id));
+        observed.shutdown_timeout_ms = Some(timeout.as_millis() as u64);
         update_access(&self.cache.world(), self.setup.id, plan, &mut observed);
         Ok(observed)
     }

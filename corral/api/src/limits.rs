@@ -187,9 +187,11 @@ const LIMITS: &[Limit] = &[
             "url",
         ],
     },
+    Limit { commands: &["listConfigurations", "updateConfiguration"], parameters: &["imagestoreuuid"] },
+    Limit { commands: &["resetConfiguration"], parameters: &["imagestoreid"] },
     Limit {
-        commands: &["listConfigurations", "updateConfiguration"],
-        parameters: &["accountid", "clusterid", "domainid", "imagestoreuuid", "storageid"],
+        commands: &["listConfigurations", "resetConfiguration", "updateConfiguration"],
+        parameters: &["managementserverid"],
     },
     Limit { commands: &["listTemplates"], parameters: &["storageid", "showremoved=false"] },
     Limit {

@@ -9,6 +9,7 @@ use crate::guest_range::Network;
 use crate::listen::ListenOptions;
 use crate::mirror;
 use crate::network::{address, balancer, group, net, rule};
+use crate::set;
 use crate::size;
 use crate::storage::{pool, snapshot, volume};
 
@@ -126,12 +127,8 @@ pub(crate) enum Command {
     /// Drains hosts, returns them to service, or removes them
     #[command(subcommand)]
     Host(Host),
-    /// Changes a cloud setting, or lists all settings if no name is given
-    Set {
-        #[arg(requires = "value")]
-        name: Option<String>,
-        value: Option<String>,
-    },
+    /// Changes a setting, or lists all settings if no name is given
+    Set(set::Arguments),
     /// Manages the disk images that VMs are created from
     #[command(subcommand)]
     Image(Image),

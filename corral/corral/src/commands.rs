@@ -1,4 +1,4 @@
-//! The commands for VMs, hosts, images and settings.
+//! The commands for VMs, hosts and images.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -79,18 +79,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             let moved = &client.wait(command, &chosen)?["virtualmachine"];
             say!("{machine}  on {}", moved["hostname"].as_str().unwrap_or("-"));
         }
-        Command::Set { name: Some(name), value: Some(value) } => {
-            let set = client.call("updateConfiguration", &[("name", &name), ("value", &value)])?;
-            say!("{name}  {}", set["configuration"]["value"].as_str().unwrap_or("-"));
-            if name == encryption_status::SETTING && set["configuration"]["value"] == "true" {
-                encryption_status::await_switch(client)?;
-            }
-        }
-        Command::Set { .. } => print_table(
-            &all(client, "listConfigurations", "configuration", &[])?,
-            false,
-            &["name", "value", "description"],
-        ),
+        Command::Set(arguments) => crate::set::run(client, &arguments)?,
         Command::Rm { machine } => {
             let id = find_machine(client, &machine)?;
             let snapshots = all(

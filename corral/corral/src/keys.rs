@@ -85,6 +85,14 @@ impl CloudKey {
         self.issue("ensemble", host)
     }
 
+    /// Issues a certificate for outside clients that read the settings. Its CA is trusted only on the ensemble's
+    /// client port, so its holder cannot pose as a server. Its subject differs from a host's, which ACLs contain.
+    pub(crate) fn reader_credentials(&self) -> Result<Credentials, Failure> {
+        let mut reader = CertificateParams::default();
+        reader.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        self.issue("settings reader", reader)
+    }
+
     /// Issues a server certificate for the API under these host names and IP addresses.
     pub(crate) fn api_credentials(&self, names: &[String], now: SystemTime) -> Result<Credentials, Failure> {
         let mut server = CertificateParams::new(names).map_err(Failure::local)?;

@@ -124,9 +124,11 @@ impl Server {
         set(port, &self.address().port());
         set(&format!("{port}Address"), &self.address().ip());
         set("client.portUnification", &accepts_plaintext);
-        for prefix in ["ssl", "ssl.quorum"] {
+        for (prefix, trusted) in
+            [("ssl", &self.files.client_authorities), ("ssl.quorum", &self.files.authority)]
+        {
             set(&format!("{prefix}.keyStore.location"), &escaped(&self.files.identity));
-            set(&format!("{prefix}.trustStore.location"), &escaped(&self.files.authority));
+            set(&format!("{prefix}.trustStore.location"), &escaped(trusted));
             set(&format!("{prefix}.clientAuth"), &"need");
             set(&format!("{prefix}.hostnameVerification"), &false);
         }

@@ -31,6 +31,8 @@ pub(crate) fn pem_store(file: &Path) -> StoreOptions {
 pub(crate) struct EnsembleFiles {
     pub(crate) identity: PathBuf,
     pub(crate) authority: PathBuf,
+    /// The CAs of the client port: the ensemble's, and that of outside clients that read the settings.
+    pub(crate) client_authorities: PathBuf,
 }
 
 impl EnsembleFiles {
@@ -38,10 +40,16 @@ impl EnsembleFiles {
     pub(crate) fn write(data: &Path, key: &CloudKey) -> Result<Self, Failure> {
         let (directory, credentials) = (data.join("tls"), key.ensemble_credentials()?);
         make_private(&directory)?;
-        let files =
-            Self { identity: directory.join("ensemble.pem"), authority: directory.join("ensemble-ca.pem") };
+        let files = Self {
+            identity: directory.join("ensemble.pem"),
+            authority: directory.join("ensemble-ca.pem"),
+            client_authorities: directory.join("client-cas.pem"),
+        };
         write_private(&files.identity, &credentials.identity)?;
         write_private(&files.authority, &credentials.authority)?;
+        let reader = key.reader_credentials()?;
+        write_private(&directory.join("settings-reader.pem"), &reader.identity)?;
+        write_private(&files.client_authorities, &(credentials.authority + &reader.authority))?;
         Ok(files)
     }
 }

@@ -1,7 +1,7 @@
 //! `corral up`: runs all components of a cloud in one process.
 
 use std::fs::File;
-use std::io::{ErrorKind, IsTerminal as _};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use corral_agent::{
 };
 use corral_api::Api;
 use corral_model::{EncryptionStage, HostId, PoolId, Zone, ZoneId, path};
-use corral_store::{StateCache, Store, control};
+use corral_store::{StateCache, Store, control, publish_settings};
 use rustix::fs::{FlockOperation, Mode, flock};
 use rustix::process::{geteuid, umask};
 use tokio::net::TcpListener;
@@ -33,6 +33,7 @@ use crate::hello::{self, FirstImage};
 use crate::hypervisor::{HypervisorChoice, choose};
 use crate::keys::CloudKey;
 use crate::listen::Listening;
+use crate::logging::Log;
 use crate::output::print_notice;
 
 /// How long to wait before restarting a component that failed.
@@ -60,17 +61,12 @@ const NO_API: &str = r#"{"errorresponse":{"errorcode":404,"errortext":"this host
 
 /// Runs the cloud until SIGINT or SIGTERM.
 pub(crate) fn run(data: &Path, options: &Up) -> Result<(), Failure> {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("CORRAL_LOG").unwrap_or_else(|_| "warn".into());
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr)
-        .init();
+    let log = Log::start();
     let runtime = tokio::runtime::Runtime::new().map_err(Failure::local)?;
-    runtime.block_on(serve(data, options))
+    runtime.block_on(serve(data, options, &log))
 }
 
-async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
+async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     std::fs::create_dir_all(data).map_err(Failure::file("create", data))?;
     // Set the umask only after creating the data directory, which the hypervisor must be able to access. The
     // umask makes new files private, including those that qemu-img writes.
@@ -193,6 +189,8 @@ async fn serve(data: &Path, options: &Up) -> Result<(), Failure> {
     tokio::select! {
         () = crate::http::serve(listener, security, router, options.max_connections_per_host, ending.clone().wait()) => {}
         () = controller => {}
+        () = host.publish_settings() => {}
+        () = log.follow_setting(&store, host.zone_id, host.id) => {}
         () = client::follow_keys(data, &access, &cache) => {}
         () = listening.keep_certificate_current() => {}
         () = encryption.run(is_for(HostRole::Api) || is_for(HostRole::Controller)) => {}
@@ -390,6 +388,21 @@ impl<'a> ThisHost<'a> {
             sleep(BLOCK_INTERVAL).await;
             if let Err(error) = block_guest_access(first..=last).await {
                 tracing::debug!(%error, "failed to restore the firewall rules that block VMs from reaching the cluster ports");
+            }
+        }
+    }
+
+    /// Takes turns with the other hosts that cache the whole cluster state to publish the settings. Never returns.
+    async fn publish_settings(&self) {
+        if !self.parts.has_role(HostRole::Api) && !self.parts.has_role(HostRole::Controller) {
+            return std::future::pending().await;
+        }
+        loop {
+            if let Err(error) =
+                publish_settings(&self.store, self.cache.clone(), self.parts.ensemble.is_none()).await
+            {
+                tracing::warn!(%error, "failed to publish the settings for ZooKeeper clients; retrying");
+                sleep(RESTART_DELAY).await;
             }
         }
     }

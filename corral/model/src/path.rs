@@ -8,6 +8,7 @@
 //! /catalog/KIND/ID                           Zone, Offering, Template, KeyPair, Group, Domain, Account, User
 //! /catalog/KIND/ID.removed                   Tombstone of an offering or template
 //! /catalog/names/KIND:OWNER:NAME             reserves a name; holds the id
+//! /settings/…                                a copy of the settings as plain text, for other programs
 //! /ZONE/leader/…                             the controllers' election
 //! /ZONE/names/ACCOUNT/NAME                   reserves a name; holds the VM's id
 //! /ZONE/leases/ADDRESS                       reserves an address; holds the VM's id
@@ -76,6 +77,9 @@ use crate::world::World;
 
 /// The path of the cloud's root record.
 pub const CLOUD: &str = Cloud::PATH;
+
+/// The root of the znodes in which outside ZooKeeper clients read settings.
+pub const PUBLISHED_SETTINGS: &str = "/settings";
 
 /// Returns the path of a resource in the catalog, which all zones share.
 fn in_catalog<R: Resource>(id: R::Id) -> String {
@@ -191,6 +195,17 @@ pub fn allocation(zone: ZoneId, vm: VmId) -> String {
 /// Returns the path of a [`Receipt`].
 pub fn receipt(zone: ZoneId, job: JobId) -> String {
     Receipt::path(zone, job)
+}
+
+/// Returns the path of the record of the resource that a scope stands for.
+pub fn of_scope(zone: ZoneId, scope: Scope) -> String {
+    match scope {
+        Scope::Cloud => CLOUD.into(),
+        Scope::Host(id) => host(zone, id),
+        Scope::Pool(id) => pool(zone, id),
+        Scope::Domain(id) => domain(id),
+        Scope::Account(id) => account(id),
+    }
 }
 
 /// Returns the path of the values that were set for a scope.

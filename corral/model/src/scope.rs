@@ -70,7 +70,10 @@ impl Scope {
 }
 
 impl ScopeKind {
-    /// Returns the name for use in messages.
+    /// All kinds.
+    pub const ALL: [Self; 5] = [Self::Cloud, Self::Host, Self::Pool, Self::Domain, Self::Account];
+
+    /// Returns the name, which appears in messages and in the paths of published settings.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Cloud => "cloud",

@@ -15,7 +15,7 @@ use corral_model::{
 use self::disks::DiskChange;
 pub use self::disks::{ObservedDisks, OpenDisk, OpenDisks, VolumeAccess, planned_disks};
 
-/// How long a guest may take to shut down before its VM is powered off, in milliseconds.
+/// The default of `vm.shutdown.timeout`, in milliseconds.
 pub const SHUTDOWN_TIMEOUT_MS: u64 = 60_000;
 
 /// The state that an agent observes on its host.
@@ -49,6 +49,8 @@ pub struct ObservedHost {
     pub busy: BTreeSet<VmId>,
     /// For each VM that makes no progress on this host, a message that explains why.
     pub troubles: BTreeMap<VmId, String>,
+    /// How long a guest may take to shut down, in milliseconds. `None` means [`SHUTDOWN_TIMEOUT_MS`].
+    pub shutdown_timeout_ms: Option<u64>,
 }
 
 /// Updates `observed` with each VM's access to its disks, according to the storage hosts' reports in `world`.
@@ -153,7 +155,9 @@ pub fn reconcile(plan: &HostPlan, observed: &ObservedHost, last_report: &HostRep
             (Some(&to), _, _) => (transfer(vm, assignment, to), before.cloned()),
             (_, Some(guest), _) if guest.is_arrival => (arrival(vm, assignment, guest, observed), None),
             (_, _, DesiredState::Run { .. }) => run(vm, plan, assignment, guest, before, observed),
-            (_, _, DesiredState::ShutDown | DesiredState::PowerOff) => stop(vm, assignment, guest, before),
+            (_, _, DesiredState::ShutDown | DesiredState::PowerOff) => {
+                stop(vm, assignment, guest, before, observed)
+            }
             (_, _, DesiredState::Erase | DesiredState::Leave) => erase(vm, assignment, guest, observed),
         };
         let is_ready = guest.is_some_and(|guest| guest.epoch == assignment.epoch && !guest.is_arrival);
@@ -269,7 +273,7 @@ fn run(
             let mut disks = plan.storage.disks.get(&vm).into_iter().flatten();
             let is_pooled = wanted.pool.is_some() || disks.any(|it| it.disk.location.pool().is_some());
             let abrupt = wanted.wish == (DesiredState::Run { abrupt: true }) || is_pooled;
-            (Some(end(vm, guest, abrupt)), None)
+            (Some(end(vm, guest, abrupt, here)), None)
         }
         Some(guest)
             if guest.epoch == epoch && matches!(volume, VolumeAccess::Open | VolumeAccess::Fenced) =>
@@ -318,6 +322,7 @@ fn stop(
     wanted: &Assignment,
     guest: Option<Guest>,
     before: Option<&GuestReport>,
+    here: &ObservedHost,
 ) -> ActionAndReport {
     let Some(guest) = guest else {
         let state = match before.map(|report| &report.state) {
@@ -327,7 +332,7 @@ fn stop(
         return (None, Some(GuestReport { epoch: wanted.epoch, state }));
     };
     let report = GuestReport { epoch: guest.epoch, state: GuestState::Running };
-    (Some(end(vm, guest, wanted.wish == DesiredState::PowerOff)), Some(report))
+    (Some(end(vm, guest, wanted.wish == DesiredState::PowerOff, here)), Some(report))
 }
 
 fn erase(vm: VmId, wanted: &Assignment, guest: Option<Guest>, here: &ObservedHost) -> ActionAndReport {
@@ -342,7 +347,8 @@ fn erase(vm: VmId, wanted: &Assignment, guest: Option<Guest>, here: &ObservedHos
 }
 
 /// Asks the guest to shut down, or powers the VM off if `abrupt` is set or the shutdown has timed out.
-fn end(vm: VmId, guest: Guest, abrupt: bool) -> HostAction {
-    let timed_out = guest.shutdown_elapsed_ms.is_some_and(|asked| asked >= SHUTDOWN_TIMEOUT_MS);
+fn end(vm: VmId, guest: Guest, abrupt: bool, here: &ObservedHost) -> HostAction {
+    let timeout_ms = here.shutdown_timeout_ms.unwrap_or(SHUTDOWN_TIMEOUT_MS);
+    let timed_out = guest.shutdown_elapsed_ms.is_some_and(|asked| asked >= timeout_ms);
     if abrupt || timed_out { HostAction::PowerOff(vm) } else { HostAction::ShutDown(vm) }
 }

@@ -9,8 +9,8 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    DiskId, Facts, HostId, HostPlan, Placement, PoolId, PoolPlan, Resources, Versioned, VolumeLocation,
-    VolumePlan, World,
+    DiskId, Facts, HostId, HostPlan, Hundredths, PoolId, PoolPlan, Resources, Scope, Versioned,
+    VolumeLocation, VolumePlan, World, settings,
 };
 
 use crate::health;
@@ -21,16 +21,36 @@ use crate::usage::{StorageUsage, storage_capacity_mib};
 /// znode each, and a znode is limited to 1 MB.
 pub(crate) const VOLUMES_MAX: usize = 1500;
 
-/// The memory that a host keeps for itself, in MiB.
-pub(crate) const MEMORY_RESERVE_MIB: u64 = 256;
+/// Returns the capacity that a host can give to VMs, including overcommitment. It is zero until the host has
+/// described its hardware.
+pub fn capacity(world: &World, host: HostId) -> Resources {
+    let facts = world.hosts.get(&host).and_then(|entry| entry.facts.as_deref());
+    facts.map(|facts| Allowance::of(world, Scope::Host(host)).capacity(facts)).unwrap_or_default()
+}
 
-/// Returns the capacity that a host can give to VMs, including overcommitment.
-pub fn capacity(facts: &Facts, placement: Placement) -> Resources {
-    let percent = |whole: u64, percent: u32| whole.saturating_mul(u64::from(percent)) / 100;
-    Resources {
-        mhz: percent(u64::from(facts.cpus) * u64::from(facts.mhz), placement.cpu_percent),
-        memory_mib: percent(facts.memory_mib.saturating_sub(MEMORY_RESERVE_MIB), placement.memory_percent),
-        disk_mib: facts.disk_mib,
+/// The settings that turn a host's hardware into capacity.
+#[derive(Clone, Copy)]
+struct Allowance {
+    cpu: Hundredths,
+    memory: Hundredths,
+    reserved_mib: u64,
+}
+
+impl Allowance {
+    fn of(world: &World, scope: Scope) -> Self {
+        Self {
+            cpu: world.setting(&settings::CPU_OVERPROVISIONING_FACTOR, scope),
+            memory: world.setting(&settings::MEM_OVERPROVISIONING_FACTOR, scope),
+            reserved_mib: world.setting(&settings::HOST_RESERVED_MEM_MB, scope),
+        }
+    }
+
+    fn capacity(self, facts: &Facts) -> Resources {
+        Resources {
+            mhz: self.cpu.times(u64::from(facts.cpus) * u64::from(facts.mhz)),
+            memory_mib: self.memory.times(facts.memory_mib.saturating_sub(self.reserved_mib)),
+            disk_mib: facts.disk_mib,
+        }
     }
 }
 
@@ -51,9 +71,14 @@ impl<'a> Ledger<'a> {
 
     /// Like [`new`](Self::new), for a caller that has already computed the usage of `world`.
     pub(crate) fn with_usage(world: &'a World, usage: StorageUsage) -> Self {
+        let usual = Allowance::of(world, Scope::Cloud);
         let hosts = world.hosts.iter().filter_map(|(&id, host)| {
+            let scope = Scope::Host(id);
+            let allowance =
+                if world.inherits_everything(scope) { usual } else { Allowance::of(world, scope) };
+            let capacity = host.facts.as_deref().map(|facts| allowance.capacity(facts)).unwrap_or_default();
             let stored_mib = usage.stored_mib(VolumeLocation::Host(id));
-            Some((id, PlannedHost { stored_mib, ..PlannedHost::new(host.plan.clone()?) }))
+            Some((id, PlannedHost { stored_mib, ..PlannedHost::new(host.plan.clone()?, capacity) }))
         });
         let pools =
             world.pools.iter().filter_map(|(&id, pool)| Some((id, PlannedPool { plan: pool.plan.clone()? })));
@@ -133,6 +158,8 @@ impl<'a> Ledger<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedHost {
     pub(crate) plan: Versioned<HostPlan>,
+    /// The resources that the host can give to VMs.
+    pub(crate) capacity: Resources,
     /// The total resources allocated to the VMs in `plan`. The total is cached because each VM placement
     /// needs it for every host.
     granted: Resources,
@@ -141,9 +168,9 @@ pub(crate) struct PlannedHost {
 }
 
 impl PlannedHost {
-    pub(crate) fn new(plan: Versioned<HostPlan>) -> Self {
+    pub(crate) fn new(plan: Versioned<HostPlan>, capacity: Resources) -> Self {
         let granted = plan.granted();
-        Self { plan, granted, stored_mib: 0 }
+        Self { plan, capacity, granted, stored_mib: 0 }
     }
 
     pub(crate) const fn granted(&self) -> Resources {
@@ -160,8 +187,8 @@ impl PlannedHost {
 
     /// Returns the host's load after adding the resources in `more`. The load is the allocated fraction of
     /// CPU or memory, whichever is higher, in thousandths.
-    pub(crate) fn load(&self, more: Resources, facts: &Facts, placement: Placement) -> u64 {
-        let (granted, total) = (self.granted + more, capacity(facts, placement));
+    pub(crate) fn load(&self, more: Resources) -> u64 {
+        let (granted, total) = (self.granted + more, self.capacity);
         (granted.mhz * 1000 / total.mhz.max(1)).max(granted.memory_mib * 1000 / total.memory_mib.max(1))
     }
 }

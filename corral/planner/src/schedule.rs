@@ -11,7 +11,7 @@ use corral_model::{
 };
 
 use crate::health::{self, PoolState};
-use crate::ledger::{Ledger, PlannedHost, VOLUMES_MAX, capacity};
+use crate::ledger::{Ledger, PlannedHost, VOLUMES_MAX};
 use crate::settings::overlay_problem;
 use crate::usage::storage_capacity_mib;
 
@@ -265,7 +265,7 @@ impl HostSearch<'_> {
         if neighbours.iter().any(|group| group.is_strict && !group.allow(id)) {
             return Err(Refusal::Groups);
         }
-        let fullness = self.utilization(planned, facts, placement)?;
+        let fullness = self.utilization(planned, facts)?;
         let disliked = neighbours.iter().filter(|group| !group.allow(id)).count() as u64;
         let disliked = disliked + u64::from(self.avoid == Some(id));
         let cost = match placement.strategy {
@@ -274,7 +274,7 @@ impl HostSearch<'_> {
         };
         let is_too_small = neighbours.iter().any(|group| {
             let all = group.followers + needs(self.vm.size, facts.hypervisor, self.has_pool);
-            group.is_strict && planned.load(all, facts, placement) > 1000
+            group.is_strict && planned.load(all) > 1000
         });
         Ok(cost + disliked * SOFT_PENALTY + u64::from(is_too_small) * LAST_RESORT)
     }
@@ -295,16 +295,11 @@ impl HostSearch<'_> {
 
     /// Returns the host's utilization if the VM were placed on it: the used fraction of the host's scarcest
     /// resource, in thousandths.
-    fn utilization(
-        &self,
-        planned: &PlannedHost,
-        facts: &Facts,
-        placement: Placement,
-    ) -> Result<u64, Refusal> {
+    fn utilization(&self, planned: &PlannedHost, facts: &Facts) -> Result<u64, Refusal> {
         // Resources that the VM already holds on this host are not counted twice.
         let own = planned.plan.guests.get(&self.id).map(|guest| guest.granted).unwrap_or_default();
         let needs = needs(self.vm.size, facts.hypervisor, self.has_pool);
-        let (granted, has) = (planned.granted(), capacity(facts, placement));
+        let (granted, has) = (planned.granted(), planned.capacity);
         let share = |granted: u64, own: u64, needs: u64, has: u64, refusal| {
             let after = (granted - own).saturating_add(needs);
             if after > has && needs > own {

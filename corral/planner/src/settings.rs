@@ -54,16 +54,20 @@ pub fn change(world: &World, setting: NetworkSetting) -> Result<Transaction, Str
 /// # Errors
 /// A host may run an earlier version of Corral. The message says which.
 pub fn enable_volumes(world: &World) -> Result<Transaction, String> {
+    raise_format(world, "volumes")
+}
+
+/// Like [`enable_volumes`], with the name of the feature that an error message mentions.
+///
+/// # Errors
+/// A host may run an earlier version of Corral. The message says which.
+pub fn raise_format(world: &World, feature: &str) -> Result<Transaction, String> {
     let cloud = world.cloud.as_ref().ok_or("the cluster state has not been loaded yet; try again")?;
     if cloud.has_volumes() {
         return Ok(Transaction::default().check(path::CLOUD.into(), cloud));
     }
-    let checked = check_hosts(
-        world,
-        cloud.zone,
-        |facts| facts.storage.is_none().then_some(EARLIER_VERSION),
-        "volumes",
-    )?;
+    let checked =
+        check_hosts(world, cloud.zone, |facts| facts.storage.is_none().then_some(EARLIER_VERSION), feature)?;
     Ok(checked.set(path::CLOUD.into(), cloud, &Cloud { layout: Cloud::LAYOUT, ..cloud.record.clone() }))
 }
 

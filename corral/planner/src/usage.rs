@@ -6,7 +6,8 @@
 use alloc::collections::BTreeMap;
 
 use corral_model::{
-    Disk, DiskId, PoolId, PoolProbe, ROOT_DEVICE, SnapshotState, VolumeId, VolumeLocation, World,
+    Disk, DiskId, PoolId, PoolProbe, ROOT_DEVICE, Scope, SnapshotState, VolumeId, VolumeLocation, World,
+    settings,
 };
 
 use crate::health;
@@ -14,6 +15,13 @@ use crate::health;
 /// Returns the space that the scheduler may allocate on a host or in a pool, in MiB. Returns `None` if there is no
 /// known limit.
 pub fn storage_capacity_mib(world: &World, location: VolumeLocation) -> Option<u64> {
+    let size_mib = storage_size_mib(world, location)?;
+    let factor = |pool| world.setting(&settings::STORAGE_OVERPROVISIONING_FACTOR, Scope::Pool(pool));
+    Some(location.pool().map_or(size_mib, |pool| factor(pool).times(size_mib)))
+}
+
+/// Like [`storage_capacity_mib`], but without overprovisioning.
+pub fn storage_size_mib(world: &World, location: VolumeLocation) -> Option<u64> {
     match location {
         VolumeLocation::Host(host) => Some(world.hosts.get(&host)?.facts.as_ref()?.disk_mib),
         VolumeLocation::Pool(id) => {

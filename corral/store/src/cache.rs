@@ -99,6 +99,7 @@ impl StateCache {
         // Skip the subtrees that hold no cached records. All other znodes are watched, because even an empty
         // one may be the parent of a record.
         let is_needed = move |path: &str| match path.split('/').nth(2) {
+            _ if path == path::PUBLISHED_SETTINGS || path.starts_with("/settings/") => false,
             Some("excerpts") => with_excerpts,
             table => !matches!(table, Some("mail" | "names" | "leases")),
         };

@@ -45,6 +45,7 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
         let controller::Plan { transactions, wake_ms } = {
             let world = cache.world_and_mark_seen();
             drop_assigned(&mut stall.exclusions.addresses, &world);
+            stall.exclusions.note_absent_hosts(&world, now_ms());
             stall.expire(Instant::now());
             controller::plan_in_time_zones(&world, now_ms(), &stall.exclusions, utc_offset)
         };

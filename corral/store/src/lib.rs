@@ -11,6 +11,7 @@ mod control;
 mod messages;
 mod network_reader;
 mod networks;
+mod publisher;
 mod queries;
 mod sealer;
 mod stall;
@@ -19,5 +20,6 @@ mod time_zones;
 
 pub use cache::StateCache;
 pub use control::control;
+pub use publisher::publish_settings;
 pub use sealer::{OpenError, Sealer};
 pub use store::{Error, Store};

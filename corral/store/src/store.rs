@@ -46,6 +46,8 @@ impl Error {
 pub struct Store {
     client: Client,
     sealer: Sealer,
+    /// The same session, without the chroot.
+    top: Client,
 }
 
 impl Store {
@@ -83,10 +85,10 @@ impl Store {
         // Only the identity that creates a znode has access to it.
         let client = client.with_acl([Acl::new(Perms::ALL, "auth", "")]);
         ignore_node_exists(client.create(root, []).await)?;
-        let client = client.chroot(root)?;
+        let (client, top) = (client.chroot(root)?, client);
         // Detect a wrong secret now rather than at the first command.
         client.children("/").await?;
-        Ok(Self { client, sealer: Sealer::new(secret) })
+        Ok(Self { top, client, sealer: Sealer::new(secret) })
     }
 
     /// Returns the sealer for the secrets in the cluster state.
@@ -97,6 +99,17 @@ impl Store {
     /// Returns the client, chrooted to the root of the cluster state.
     pub const fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Makes the znodes that every ensemble starts with read-only for other identities, so that an outside client
+    /// can write nowhere. Call it only for an ensemble that no other application uses.
+    pub(crate) async fn forbid_outside_writes(&self) -> Result<(), Error> {
+        for path in ["/", "/zookeeper", "/zookeeper/quota"] {
+            if self.top.acl(path).await?.0.contains(&Acl::world(Perms::ALL)) {
+                self.top.set_acl(path, [Acl::new(Perms::ALL, "auth", ""), Acl::world(Perms::READ)]).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the session id, or `None` while there is no session.
@@ -279,7 +292,7 @@ impl Store {
 }
 
 /// Appends `transaction` to `start` and sends it at once. The future only waits for the result.
-fn send(
+pub(crate) fn send(
     start: zabra_client::Transaction,
     transaction: &Transaction,
 ) -> impl Future<Output = Result<(), Error>> + use<> {

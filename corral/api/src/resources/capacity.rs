@@ -1,5 +1,6 @@
 //! The capacity of the zone's hosts and storage.
 
+use corral_model::settings::{CPU_OVERPROVISIONING_FACTOR, Hundredths, MEM_OVERPROVISIONING_FACTOR};
 use corral_model::{Role, VolumeLocation, World, ZoneId};
 use corral_planner::{StorageUsage, storage_capacity_mib};
 use serde::Serialize;
@@ -64,7 +65,7 @@ fn of_storage(world: &World) -> Vec<Capacity> {
             .into_iter()
             .filter_map(|it| Some((storage_capacity_mib(world, it)?, usage.allocated_mib(it))));
         let (total, used) = known.reduce(|a, b| (a.0.saturating_add(b.0), a.1.saturating_add(b.1)))?;
-        Some(Capacity::new(kind, name, total.saturating_mul(1 << 20), 100, used.saturating_mul(1 << 20)))
+        Some(Capacity::new(kind, name, total.saturating_mul(1 << 20), used.saturating_mul(1 << 20)))
     };
     let pools = sum(3, "STORAGE_ALLOCATED", world.pools.keys().copied().map(VolumeLocation::Pool).collect());
     let local = sum(9, "LOCAL_STORAGE", world.hosts.keys().copied().map(VolumeLocation::Host).collect());
@@ -82,10 +83,7 @@ pub(super) struct Capacity {
 }
 
 impl Capacity {
-    /// Creates a capacity entry whose total is the `physical` amount scaled by the overprovisioning factor
-    /// `percent`.
-    fn new(kind: u8, name: &'static str, physical: u64, percent: u32, used: u64) -> Self {
-        let total = u64::try_from(u128::from(physical) * u128::from(percent) / 100).unwrap_or(u64::MAX);
+    fn new(kind: u8, name: &'static str, total: u64, used: u64) -> Self {
         let mut capacity =
             Self { kind, name, capacitytotal: total, capacityused: used, percentused: String::new() };
         capacity.percentused = format!("{:.2}", capacity.percent());
@@ -99,20 +97,16 @@ impl Capacity {
 
 /// Returns the zone's total allocatable memory and CPU capacity, and how much of each is allocated.
 pub(super) fn of_hosts(world: &World) -> Vec<Capacity> {
-    let placement = world.zone().map(|(_, zone)| zone.placement).unwrap_or_default();
-    let facts = || world.hosts.values().filter_map(|entry| entry.facts.as_deref());
     let granted = || world.hosts.values().filter_map(|entry| Some(entry.plan.as_ref()?.granted()));
-
-    let memory = facts().map(|facts| facts.memory_mib << 20).sum();
-    let mhz = facts().map(|facts| u64::from(facts.cpus) * u64::from(facts.mhz)).sum();
+    let (mut memory, mut mhz) = (0_u64, 0_u64);
+    for (id, facts) in world.hosts.iter().filter_map(|(&id, entry)| Some((id, entry.facts.as_deref()?))) {
+        let factor = |setting| world.setting::<Hundredths>(setting, corral_model::Scope::Host(id));
+        memory = memory.saturating_add(factor(&MEM_OVERPROVISIONING_FACTOR).times(facts.memory_mib << 20));
+        let physical_mhz = u64::from(facts.cpus) * u64::from(facts.mhz);
+        mhz = mhz.saturating_add(factor(&CPU_OVERPROVISIONING_FACTOR).times(physical_mhz));
+    }
     vec![
-        Capacity::new(
-            0,
-            "MEMORY",
-            memory,
-            placement.memory_percent,
-            granted().map(|all| all.memory_mib << 20).sum(),
-        ),
-        Capacity::new(1, "CPU", mhz, placement.cpu_percent, granted().map(|all| all.mhz).sum()),
+        Capacity::new(0, "MEMORY", memory, granted().map(|all| all.memory_mib << 20).sum()),
+        Capacity::new(1, "CPU", mhz, granted().map(|all| all.mhz).sum()),
     ]
 }

@@ -119,7 +119,7 @@ fn host_down(world: &World, id: HostId, entry: &HostEntry) -> Problem {
         return problem(
             Severity::Notice,
             format!("Corral was stopped on {name}, leaving {machines} running."),
-            "Restart Corral on that host within five minutes. Otherwise, its VMs whose disks are in a storage pool restart on other hosts.",
+            "Restart Corral on that host before failover.shutdown.delay (five minutes by default) has passed. Otherwise, its VMs whose disks are in a storage pool restart on other hosts.",
         );
     }
     let mut advice = "Check that the host is running, and restart Corral on it.".to_owned();

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use corral_model::settings::{CPU_OVERPROVISIONING_FACTOR, Hundredths, MEM_OVERPROVISIONING_FACTOR};
 use corral_model::{
     AccountId, DesiredState, GuestState, HostEntry, HostId, Hypervisor, Job as JobRecord, JobId, PoolEntry,
     Resources, TargetState, Versioned, Vm, VmAllocation, VmCommand, VmId, VmState, World,
@@ -153,7 +154,7 @@ fn host(world: &World, id: HostId, entry: &HostEntry) -> Option<Host> {
         .map(|(vm, _)| *vm)
         .collect();
     let sizes = runs.iter().filter_map(|vm| Some(world.vms.get(vm)?.spec.as_ref()?.size.running()));
-    let placement = world.zone().map(|(_, zone)| zone.placement).unwrap_or_default();
+    let factor = |setting| world.setting::<Hundredths>(setting, corral_model::Scope::Host(id));
     Some(Host {
         id: id.to_string(),
         name: host_name(world, id),
@@ -171,8 +172,8 @@ fn host(world: &World, id: HostId, entry: &HostEntry) -> Option<Host> {
         labels: host.labels.iter().cloned().collect(),
         machines: runs.len(),
         room: facts.map(|facts| Amount {
-            mhz: u64::from(facts.cpus) * u64::from(facts.mhz) * u64::from(placement.cpu_percent) / 100,
-            memory_mib: facts.memory_mib * u64::from(placement.memory_percent) / 100,
+            mhz: factor(&CPU_OVERPROVISIONING_FACTOR).times(u64::from(facts.cpus) * u64::from(facts.mhz)),
+            memory_mib: factor(&MEM_OVERPROVISIONING_FACTOR).times(facts.memory_mib),
             disk_mib: facts.disk_mib,
         }),
         asked: sizes.fold(Resources::default(), |sum, size| sum + size).into(),

@@ -19,6 +19,7 @@ mod network_commands;
 mod networks;
 mod parameters;
 mod released;
+mod settings;
 mod storage;
 mod storage_clients;
 mod storage_commands;

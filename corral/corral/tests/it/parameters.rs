@@ -110,7 +110,9 @@ fn list_apis_parameter_names_and_types_match_cloudstack() {
     for (command, parameters) in reference() {
         for parameter in declared(&admin, command) {
             let (name, kind) = (text(&parameter["name"]), text(&parameter["type"]));
-            if parameters.get(name) != Some(&kind) {
+            // CloudStack has no settings for single hosts.
+            let is_extension = name == "hostid" && command.contains("Configuration");
+            if parameters.get(name) != Some(&kind) && !is_extension {
                 wrong.push(format!("{command} {name}: {kind} instead of {:?}", parameters.get(name)));
             }
         }

@@ -4,6 +4,8 @@
 //! [`Scope`](crate::Scope). A scope without a value of its own inherits from the next wider scope, and finally from the default.
 
 mod definition;
+#[cfg(test)]
+mod reference;
 mod registry;
 mod values;
 

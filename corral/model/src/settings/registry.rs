@@ -65,7 +65,7 @@ declare! {
     /// The hosts' network interface for public addresses. If empty, public addresses come from the shared network.
     NETWORK_UPLINK: String = Setting::text("network.uplink", "", "the name of a network interface", |_| true)
         .in_record(|world| world.zone()?.1.networking.uplink.clone());
-    /// How long a VM that leaves a load balancer may finish its open connections.
+    /// How long a VM behind a load balancer may finish its connections before the VM is stopped or moved.
     LB_DRAIN_TIMEOUT: Duration = Setting::seconds("lb.drain.timeout", "30", 1, 600).per(TENANTS);
 
     // Storage
@@ -125,7 +125,8 @@ declare! {
         Setting::seconds("login.session.timeout", "28800", 60, 2_592_000).per(TENANTS).needs_format_3();
     /// How many logins for one user name may fail within login.failure.window. 0 means no limit.
     LOGIN_FAILURES_PER_USER: u64 = Setting::integer("login.failures.per.user", "10", 0, 10_000);
-    /// How many logins from one client address may fail within login.failure.window. 0 means no limit.
+    /// How many logins from one client address may fail within login.failure.window. The same limit applies to wrong
+    /// signatures for one API key from one address. 0 means no limit.
     LOGIN_FAILURES_PER_ADDRESS: u64 = Setting::integer("login.failures.per.address", "30", 0, 10_000);
     /// The time after which the full number of failed logins or signatures is allowed again.
     LOGIN_FAILURE_WINDOW: Duration = Setting::seconds("login.failure.window", "300", 1, 3600);

@@ -52,6 +52,24 @@ impl World {
         Some(domain.map_or(Scope::Cloud, Scope::Domain))
     }
 
+    /// Returns whether all values of `scope` are those of the cloud. This is faster than reading several settings.
+    pub fn inherits_everything(&self, scope: Scope) -> bool {
+        let scopes = core::iter::successors(Some(scope), |&scope| self.wider_scope(scope));
+        let mut scopes = scopes.take(self.domains.len() + 3);
+        scopes.all(|scope| scope == Scope::Cloud || !self.settings.contains_key(&scope.id()))
+    }
+
+    /// Returns the name of the resource that a scope stands for, or `None` if the resource does not exist.
+    pub fn scope_name(&self, scope: Scope) -> Option<&str> {
+        Some(match scope {
+            Scope::Cloud => &self.zone()?.1.name,
+            Scope::Host(id) => &self.hosts.spec(id)?.name,
+            Scope::Pool(id) => &self.pools.spec(id)?.name,
+            Scope::Domain(id) => &self.domains.get(&id)?.name,
+            Scope::Account(id) => &self.accounts.get(&id)?.name,
+        })
+    }
+
     /// Changes a value in this copy of the cluster state only, without checking it. For tests and simulations.
     pub fn override_setting<T>(&mut self, setting: &Setting<T>, scope: Scope, text: &str) {
         let empty = || Versioned::new(SettingValues { scope, values: BTreeMap::new() }, 0);

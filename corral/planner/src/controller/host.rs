@@ -1,20 +1,17 @@
 //! The host planner: decides when a host counts as lost, and cleans up VM instances left on hosts where they
 //! no longer belong.
 
+use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use corral_model::{
-    Assignment, DesiredState, DiskId, GuestState, HostId, Resources, TemplateId, Transaction, VmId, World,
-    path,
+    Assignment, DesiredState, DiskId, GuestState, HostId, Resources, Scope, TemplateId, Transaction, VmId,
+    World, path, settings,
 };
 
 use super::round::Round;
 use super::volume;
-
-/// How long the controller leaves VMs assigned to a host whose agent has shut down cleanly, in milliseconds
-/// (five minutes). The VMs keep running, and the agent is expected to restart.
-const AWAY_GRACE_MS: i64 = 5 * 60 * 1000;
 
 pub(super) fn plan(round: &mut Round<'_>) {
     remove_departed_guests(round);
@@ -26,12 +23,32 @@ pub(super) fn is_alive(world: &World, host: HostId) -> bool {
     world.hosts.get(&host).is_some_and(|entry| entry.alive)
 }
 
-/// Whether a host counts as lost: its agent has no session, and did not shut down gracefully within the grace
-/// period. The host's VMs may still be running.
+/// Whether a host counts as lost: its agent has no session, and the delays of failover have passed.
+/// The host's VMs may still be running.
 pub(super) fn is_lost(round: &Round<'_>, host: HostId) -> bool {
     let Some(entry) = round.world.hosts.get(&host) else { return true };
-    let away_ms = entry.report.as_ref().and_then(|report| report.away_ms);
-    !entry.alive && away_ms.is_none_or(|since| round.now_ms - since > AWAY_GRACE_MS)
+    !entry.alive
+        && !round.awaited.contains(&host)
+        && shutdown_deadline_ms(round.world, host).is_none_or(|deadline_ms| round.now_ms >= deadline_ms)
+}
+
+/// If a host's agent has shut down cleanly, returns the time from which the host may count as lost.
+fn shutdown_deadline_ms(world: &World, host: HostId) -> Option<i64> {
+    let away_ms = world.hosts.status(host)?.away_ms?;
+    let delay = world.setting(&settings::FAILOVER_SHUTDOWN_DELAY, Scope::Host(host));
+    Some(away_ms.saturating_add(delay.as_millis() as i64 + 1))
+}
+
+/// Marks the hosts whose `failover.delay` has not passed, and schedules a round for the end of each delay.
+pub(super) fn await_absent(round: &mut Round<'_>, absent_since_ms: &BTreeMap<HostId, i64>) {
+    for (&host, &since_ms) in absent_since_ms {
+        let delay = round.world.setting(&settings::FAILOVER_DELAY, Scope::Host(host));
+        if !delay.is_zero() && round.is_before(since_ms + delay.as_millis() as i64)
+            || shutdown_deadline_ms(round.world, host).is_some_and(|deadline_ms| round.is_before(deadline_ms))
+        {
+            round.awaited.insert(host);
+        }
+    }
 }
 
 pub(super) fn is_in_maintenance(world: &World, host: HostId) -> bool {

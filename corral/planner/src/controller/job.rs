@@ -3,15 +3,13 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use corral_model::settings::JOB_EXPIRE_MINUTES;
 use corral_model::{
-    Epoch, Failure, Job, JobCommand, JobId, JobOutcome, JobWork, Transaction, Versioned, World, path,
+    Epoch, Failure, Job, JobCommand, JobId, JobOutcome, JobWork, Scope, Transaction, Versioned, World, path,
 };
 
 use super::garbage;
 use super::round::Round;
-
-/// How long the result of a job is kept, in milliseconds: one day.
-const RESULT_KEPT_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// How long a job waits for hosts to apply a change to a network, in milliseconds. This is long enough for a
 /// gateway to fail over.
@@ -121,9 +119,10 @@ pub(super) fn check_gone(round: &Round<'_>, id: JobId) -> Option<Transaction> {
     (!round.world.jobs.contains_key(&id)).then(checks)
 }
 
-/// Deletes finished jobs and stored command results that are more than a day old.
+/// Deletes finished jobs and stored command results that are older than `job.expire.minutes`.
 pub(super) fn plan(round: &mut Round<'_>) {
-    let (world, zone, cutoff_ms) = (round.world, round.zone, round.now_ms - RESULT_KEPT_MS);
+    let kept_ms = round.world.setting(&JOB_EXPIRE_MINUTES, Scope::Cloud) as i64 * 60_000;
+    let (world, zone, cutoff_ms) = (round.world, round.zone, round.now_ms - kept_ms);
     let is_expired = |job: &Job| job.outcome.as_ref().is_some_and(|outcome| outcome.at_ms < cutoff_ms);
     let jobs = world.jobs.specs().filter(|(_, job)| is_expired(job)).map(|(id, job)| job.znode(zone, id));
     let receipts = world.receipts.specs().filter(|(_, receipt)| receipt.at_ms < cutoff_ms);

@@ -17,6 +17,7 @@
 //! | `peer` | the list of hosts that exchange guest traffic, and their addresses in the shared network |
 //! | `host` | when a host counts as lost, and which leftover guests it must stop |
 //! | `job` | the order of jobs, and their expiry |
+//! | `settings` | the deletion of unused settings and old history |
 //!
 //! A root volume's write grant and a NIC's address must change atomically with their VM. The `vm` planner therefore calls
 //! `volume` and `nic` to extend its transactions.
@@ -31,16 +32,17 @@ mod nic;
 mod peer;
 mod queue;
 mod round;
+mod settings;
 mod storage;
 mod task;
 mod vm;
 mod volume;
 mod work;
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use corral_model::{Lease, Target, Transaction, World};
+use corral_model::{HostId, Lease, Target, Transaction, World};
 
 pub use network::network_obstacle;
 use round::Round;
@@ -63,16 +65,30 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     peer::plan,
     nic::plan,
     job::plan,
+    settings::plan,
     vm::balance,
 ];
 
-/// Resources and addresses that the controller must skip when planning, because their znodes are corrupt.
+/// What the controller must leave alone when planning: resources and addresses whose znodes are corrupt, and hosts
+/// that may still return.
 #[derive(Clone, Debug, Default)]
 pub struct Exclusions {
     /// The resources to skip. Their jobs are not run and their failures are not handled.
     pub resources: BTreeSet<Target>,
     /// The IP addresses that the controller must not allocate to VMs.
     pub addresses: BTreeSet<Lease>,
+    /// When this controller first saw each host without a session. The cluster state has no such time, because
+    /// writing one would delay every failover. A new controller therefore waits for `failover.delay` again.
+    pub absent_since_ms: BTreeMap<HostId, i64>,
+}
+
+impl Exclusions {
+    /// Updates [`absent_since_ms`](Self::absent_since_ms). Call it before each planning round.
+    pub fn note_absent_hosts(&mut self, world: &World, now_ms: i64) {
+        let absent = world.hosts.iter().filter(|(_, entry)| !entry.alive);
+        let since_ms = |id| self.absent_since_ms.get(id).copied().unwrap_or(now_ms);
+        self.absent_since_ms = absent.map(|(id, _)| (*id, since_ms(id))).collect();
+    }
 }
 
 /// The result of a planning round.
@@ -131,6 +147,7 @@ fn run<'a>(
     round.excluded.clone_from(&exclusions.resources);
     round.addresses.blocked.clone_from(&exclusions.addresses);
     round.utc_offset = utc_offset;
+    host::await_absent(&mut round, &exclusions.absent_since_ms);
     round.traced_path = traced_path;
     if !network::create_shared(&mut round) {
         PASSES.iter().for_each(|pass| pass(&mut round));

@@ -60,6 +60,8 @@ pub(super) struct Round<'a> {
     /// The earliest time at which a timeout expires, so that another planning round is needed even if the
     /// cluster state has not changed.
     pub(super) wake_ms: Option<i64>,
+    /// The hosts without a session that do not count as lost yet.
+    pub(super) awaited: BTreeSet<HostId>,
     /// The resources that planners must skip.
     pub(super) excluded: BTreeSet<Target>,
     /// A znode path to trace. Resources whose planned changes write or check it are collected in
@@ -133,6 +135,7 @@ impl<'a> Round<'a> {
             uses_traced_page: false,
             now_ms,
             ledger: Ledger::new(world),
+            awaited: BTreeSet::new(),
             excluded: BTreeSet::new(),
             traced_path: None,
             users_of_traced_path: Vec::new(),

@@ -9,7 +9,10 @@ use corral_model::{
 };
 
 use super::*;
-use crate::ledger::MEMORY_RESERVE_MIB;
+use crate::ledger::capacity;
+
+/// The default of `host.reserved.mem.mb`.
+const MEMORY_RESERVE_MIB: u64 = 256;
 
 const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
 
@@ -53,7 +56,7 @@ impl TestZone {
             let host = Some(read(Host::default()));
             let (alive, facts) = (true, Some(read(facts)));
             world.hosts.insert(id, HostEntry { host, alive, facts, ..HostEntry::default() });
-            plans.insert(id, PlannedHost::new(read(HostPlan::default())));
+            plans.insert(id, PlannedHost::new(read(HostPlan::default()), capacity(&world, id)));
         }
         Self { world, plans }
     }
@@ -104,7 +107,7 @@ impl TestZone {
             id,
             Assignment { epoch, wish, granted, template, pool: None, duty: None, restoration: None },
         );
-        self.plans.insert(host, PlannedHost::new(plan));
+        self.plans.insert(host, PlannedHost::new(plan, capacity(&self.world, host)));
         self.world.vms.insert(id, VmEntry { spec: Some(read(vm)), status: None });
         Ok(usize::from(host.as_bytes()[0]))
     }

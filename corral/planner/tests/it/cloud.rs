@@ -624,9 +624,8 @@ impl Cloud {
                 }
             }
         }
-        for host in world.hosts.values().filter(|_| !self.was_restored) {
-            let (plan, facts) = (host.plan.as_ref().unwrap(), host.facts.as_ref().unwrap());
-            let (granted, has) = (plan.granted(), capacity(facts, Placement::default()));
+        for (&id, host) in world.hosts.iter().filter(|_| !self.was_restored) {
+            let (granted, has) = (host.plan.as_ref().unwrap().granted(), capacity(world, id));
             assert!(granted.memory_mib <= has.memory_mib && granted.mhz <= has.mhz, "{granted:?} of {has:?}");
         }
         for (vm, entry) in &world.vms {

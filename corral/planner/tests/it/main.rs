@@ -16,6 +16,7 @@ mod migrations;
 mod moves;
 mod networks;
 mod restorations;
+mod settings;
 mod storage;
 mod transfer;
 mod volumes;

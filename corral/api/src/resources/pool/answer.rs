@@ -1,8 +1,9 @@
 //! The representation of a storage pool in API responses. It never contains a Ceph key.
 
-use corral_model::{CephAccess, HostId, Pool, PoolId, VolumeLocation, World, ZoneId};
+use corral_model::settings::STORAGE_OVERPROVISIONING_FACTOR;
+use corral_model::{CephAccess, HostId, Pool, PoolId, Scope, VolumeLocation, World, ZoneId};
 use corral_planner::controller::{PoolState, pool_state};
-use corral_planner::{StorageUsage, storage_capacity_mib};
+use corral_planner::{StorageUsage, storage_size_mib};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -26,6 +27,7 @@ pub(super) struct PoolAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     disksizetotal: Option<u64>,
     disksizeallocated: u64,
+    overprovisionfactor: String,
     zoneid: ZoneId,
     zonename: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,7 +79,7 @@ impl PoolAnswer {
         // The cluster state may still have a limit that `pool` removes.
         let had_limit = world.pools.spec(id).is_some_and(|stored| stored.settings.capacity_mib.is_some());
         let detected = || match pool.ceph {
-            Some(_) => storage_capacity_mib(world, location).filter(|_| !had_limit),
+            Some(_) => storage_size_mib(world, location).filter(|_| !had_limit),
             None => Some(pool.disk_mib),
         };
         let capacity = pool.settings.capacity_mib.or_else(detected).map(to_bytes);
@@ -91,6 +93,7 @@ impl PoolAnswer {
             ipaddress,
             disksizetotal: capacity,
             disksizeallocated: to_bytes(usage.allocated_mib(location)),
+            overprovisionfactor: world.setting(&STORAGE_OVERPROVISIONING_FACTOR, Scope::Pool(id)).to_string(),
             zoneid,
             zonename: zone.name.clone(),
             capacitybytes: capacity,
@@ -106,7 +109,7 @@ impl PoolAnswer {
     fn of_host(world: &World, usage: &StorageUsage, id: HostId) -> Option<Self> {
         let (entry, location, (zoneid, zone)) =
             (world.hosts.get(&id)?, VolumeLocation::Host(id), world.zone()?);
-        let (host, capacity) = (entry.host.as_ref()?, storage_capacity_mib(world, location).map(to_bytes));
+        let (host, capacity) = (entry.host.as_ref()?, storage_size_mib(world, location).map(to_bytes));
         let state = match (entry.alive, host.maintenance) {
             (false, _) => "Disabled",
             (true, true) => "Maintenance",
@@ -122,6 +125,7 @@ impl PoolAnswer {
             ipaddress: entry.facts.as_ref()?.address.clone(),
             disksizetotal: capacity,
             disksizeallocated: to_bytes(usage.allocated_mib(location)),
+            overprovisionfactor: "1.0".into(),
             zoneid,
             zonename: zone.name.clone(),
             capacitybytes: capacity,

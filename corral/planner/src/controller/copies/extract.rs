@@ -2,7 +2,10 @@
 
 use alloc::collections::BTreeMap;
 
-use corral_model::{Agent, DownloadToken, Extract, Original, PoolId, Resource as _, Task, Transaction};
+use corral_model::settings::EXTRACT_URL_EXPIRATION_INTERVAL;
+use corral_model::{
+    Agent, DownloadToken, Extract, Original, PoolId, Resource as _, Scope, Task, Transaction,
+};
 
 use super::checks::check_offline_copy;
 use super::copy::{FILE_STEP, copy_to_file, host_of};
@@ -12,9 +15,6 @@ use crate::controller::storage::operation::Operation;
 use crate::controller::task;
 use crate::controller::work::{Halt, Step};
 
-/// How long a copy can be downloaded, in milliseconds: four hours.
-const LIFETIME_MS: i64 = 4 * 60 * 60 * 1000;
-
 pub(in crate::controller) fn extract(op: &mut Operation<'_, '_>, token: &DownloadToken) -> Step {
     let (world, volume, now_ms) = (op.round.world, op.volume, op.round.now_ms);
     check_offline_copy(world, volume.id).map_err(Halt::refused)?;
@@ -22,6 +22,7 @@ pub(in crate::controller) fn extract(op: &mut Operation<'_, '_>, token: &Downloa
     let (_, result) =
         copy_to_file(op.round, &mut op.work, original, volume.size_mib, Task::Extract(original))?;
     let (agent, task) = op.work.hand_over(FILE_STEP).ok_or(Halt::Wait)?;
+    let lifetime = world.setting(&EXTRACT_URL_EXPIRATION_INTERVAL, Scope::Account(volume.account));
     let extract = Extract {
         account: volume.account,
         volume: volume.id,
@@ -31,7 +32,7 @@ pub(in crate::controller) fn extract(op: &mut Operation<'_, '_>, token: &Downloa
         task,
         export: result.export,
         file_bytes: result.file_bytes,
-        expires_ms: now_ms + LIFETIME_MS,
+        expires_ms: now_ms + lifetime.as_millis() as i64,
     };
     op.work.push(Transaction::default().create(Extract::path(op.round.zone, op.job.id), &extract));
     Ok(())

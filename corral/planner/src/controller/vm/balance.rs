@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use corral_model::{HostId, Placement, Resources, Strategy};
+use corral_model::{HostId, Resources, Strategy};
 
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::nic;
@@ -28,20 +28,18 @@ const SEARCHES_MAX: usize = 200;
 pub(in crate::controller) fn balance(round: &mut Round<'_>) {
     let Some((_, zone)) = round.world.zone() else { return };
     if zone.placement.balance && zone.placement.strategy == Strategy::Spread && round.is_idle() {
-        VmPlanner::new(round).balance(zone.placement);
+        VmPlanner::new(round).balance();
     }
 }
 
 impl VmPlanner<'_, '_> {
-    fn balance(&mut self, placement: Placement) {
+    fn balance(&mut self) {
         let world = self.world;
         if world.hosts.keys().any(|host| self.is_in_migration(*host) || self.has_draining_vm(*host)) {
             return;
         }
-        let loads = world
-            .hosts
-            .keys()
-            .filter_map(|&host| Some((self.load(host, Resources::default(), placement)?, host)));
+        let loads =
+            world.hosts.keys().filter_map(|&host| Some((self.load(host, Resources::default())?, host)));
         let mut loads: Vec<_> = loads.collect();
         loads.sort_unstable();
         let Some(&(lowest, _)) = loads.first() else { return };
@@ -67,8 +65,7 @@ impl VmPlanner<'_, '_> {
                     return;
                 }
                 let Ok(to) = self.find_destination(vm, None) else { continue };
-                let gains =
-                    self.load(to, guest.granted, placement).is_some_and(|after| after + GAIN_MIN <= load);
+                let gains = self.load(to, guest.granted).is_some_and(|after| after + GAIN_MIN <= load);
                 if gains && self.migrate_unasked(vm, to) {
                     nic::follow(self.round, id);
                     return self.round.end_decision();
@@ -79,9 +76,9 @@ impl VmPlanner<'_, '_> {
 
     /// Returns the load that `host` would have with the resources `more` added, in thousandths of its
     /// capacity. Returns `None` if the host accepts no VMs.
-    fn load(&self, host: HostId, more: Resources, placement: Placement) -> Option<u64> {
-        let entry = self.world.hosts.get(&host).filter(|entry| entry.alive)?;
+    fn load(&self, host: HostId, more: Resources) -> Option<u64> {
+        let entry = self.world.hosts.get(&host).filter(|entry| entry.alive && entry.facts.is_some())?;
         entry.host.as_ref().filter(|host| !host.maintenance)?;
-        Some(self.round.ledger.hosts.get(&host)?.load(more, entry.facts.as_ref()?, placement))
+        Some(self.round.ledger.hosts.get(&host)?.load(more))
     }
 }

@@ -1,18 +1,16 @@
 //! Takes a VM out of its load balancers before a planned stop or migration.
 //!
-//! A drain lasts until every gateway reports that the VM has no connections left, or for [`DRAIN_MAX_MS`]. The VM
+//! A drain lasts until every gateway reports that the VM has no connections left, or for `lb.drain.timeout`. The VM
 //! stays out of the balancers until the command that needed the drain has ended.
 
+use corral_model::settings::LB_DRAIN_TIMEOUT;
 use corral_model::{
-    Balancer, Drain, EndpointOwner, HostId, NetworkId, RuleAction, TargetState, VmAllocation, VmCommand,
-    VmId, VmState, World,
+    Balancer, Drain, EndpointOwner, HostId, NetworkId, RuleAction, Scope, TargetState, VmAllocation,
+    VmCommand, VmId, VmState, World,
 };
 
 use super::planner::{DeployedVm, VmJob, VmPlanner, has_ended};
 use crate::controller::{host, network};
-
-/// How long a VM waits for its load balancer connections to end, in milliseconds.
-const DRAIN_MAX_MS: i64 = 30_000;
 
 /// Iterates over the load balancers that a VM is a member of.
 fn balancers(world: &World, vm: VmId) -> impl Iterator<Item = (NetworkId, &Balancer)> {
@@ -82,8 +80,9 @@ impl VmPlanner<'_, '_> {
         let is_reported = |network| {
             network::gateway_report(world, network).is_some_and(|it| it.drained.get(&vm.id) == Some(&epoch))
         };
+        let timeout = world.setting(&LB_DRAIN_TIMEOUT, Scope::Account(vm.spec.account));
         (drain.is_repeated || !networks.all(is_reported))
-            && self.round.is_before(drain.since_ms + DRAIN_MAX_MS)
+            && self.round.is_before(drain.since_ms + timeout.as_millis() as i64)
     }
 
     /// Starts a migration that the controller initiated itself. If the VM's load balancer connections must be

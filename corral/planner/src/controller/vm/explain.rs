@@ -4,7 +4,10 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{HostId, MigrationState, PoolProbe, TargetState, VmId, VmState, VolumeLocation, World};
+use corral_model::settings::{FAILOVER_DELAY, FAILOVER_SHUTDOWN_DELAY};
+use corral_model::{
+    HostId, MigrationState, PoolProbe, Scope, TargetState, VmId, VmState, VolumeLocation, World,
+};
 
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
@@ -100,8 +103,15 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
         ));
     }
     if !entry.alive && !host::is_lost(planner.round, host) {
+        let seconds = world.setting(&FAILOVER_SHUTDOWN_DELAY, Scope::Host(host)).as_secs();
         return Some(format!(
-            "Corral was stopped on host {name}. If it is not restarted within five minutes, the host is treated as failed."
+            "Corral was stopped on host {name}. If it is not restarted within {seconds} seconds, the host is treated as failed."
+        ));
+    }
+    let seconds = world.setting(&FAILOVER_DELAY, Scope::Host(host)).as_secs();
+    if !entry.alive && seconds > 0 && planner.find_host(deployed, None, None).is_ok() {
+        return Some(format!(
+            "Host {name} is unreachable. If it does not return within {seconds} seconds (failover.delay), the host is treated as failed."
         ));
     }
     if !entry.alive || !runs {

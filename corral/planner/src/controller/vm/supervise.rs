@@ -3,12 +3,10 @@
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{DesiredState, Ending, EventKind, GuestState, HostId, TargetState, VmAllocation};
+use corral_model::settings::VM_RESTART_LIMIT;
+use corral_model::{DesiredState, Ending, EventKind, GuestState, HostId, Scope, TargetState, VmAllocation};
 
 use super::planner::{DeployedVm, VmPlanner};
-
-/// How many times in a row a VM is restarted after a crash or a failed start.
-const RESTARTS_MAX: u32 = 3;
 
 /// The time without a failure after which the count of failures is reset, in milliseconds: one hour.
 const FAILURES_RESET_MS: i64 = 60 * 60 * 1000;
@@ -56,7 +54,7 @@ impl VmPlanner<'_, '_> {
     pub(super) fn retry_start(&mut self, vm: DeployedVm<'_>, reason: &str) {
         let since_last_ms = self.round.now_ms - vm.allocation.failed_ms;
         let failures = if since_last_ms > FAILURES_RESET_MS { 1 } else { vm.allocation.failures + 1 };
-        if failures > RESTARTS_MAX {
+        if u64::from(failures) > self.world.setting(&VM_RESTART_LIMIT, Scope::Account(vm.spec.account)) {
             return self.give_up(vm, format!("{failures} starts in a row failed; last error: {reason}"));
         }
         let Some(host) = self.host_for_retry(vm) else { return };

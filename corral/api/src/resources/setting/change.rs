@@ -1,0 +1,183 @@
+//! Changes and resets settings, and records each change in the history.
+
+use corral_model::settings::{
+    self, CLOUD_FORMAT_VERSION, CPU_OVERPROVISIONING_FACTOR, DRS_AUTOMATIC_ENABLE, Definition, Hundredths,
+    MEM_OVERPROVISIONING_FACTOR, NETWORK_ENCRYPTION, NETWORK_OVERLAY, NETWORK_UPLINK, PLACEMENT_STRATEGY,
+    STORAGE_VOLUMES, TEXT_MAX, Value as _,
+};
+use corral_model::{
+    Cloud, Placement, Purpose, Resource as _, Scope, SettingChange, SettingHistory, Strategy, Transaction,
+    World, Write, Zone, ZoneId, path,
+};
+use corral_planner::encryption;
+use corral_planner::settings::{NetworkSetting, change as change_network, enable_volumes, raise_format};
+
+use super::answer::SettingAnswer;
+use super::scope;
+use crate::answer::Answer;
+use crate::change::{Change, now_ms};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::resources::disk_offering::with_default_disk_offerings;
+
+// The names of the settings whose value for the cloud is part of the zone's or the cloud's record.
+const CPU_FACTOR: &str = CPU_OVERPROVISIONING_FACTOR.definition.name;
+const MEMORY_FACTOR: &str = MEM_OVERPROVISIONING_FACTOR.definition.name;
+const BALANCE: &str = DRS_AUTOMATIC_ENABLE.definition.name;
+const STRATEGY: &str = PLACEMENT_STRATEGY.definition.name;
+const ENCRYPTION: &str = NETWORK_ENCRYPTION.definition.name;
+const OVERLAY: &str = NETWORK_OVERLAY.definition.name;
+const UPLINK: &str = NETWORK_UPLINK.definition.name;
+const VOLUMES: &str = STORAGE_VOLUMES.definition.name;
+const FORMAT: &str = CLOUD_FORMAT_VERSION.definition.name;
+
+pub(super) fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    // An empty value clears a setting, but a missing one is a mistake.
+    if !request.parameters.has("value") {
+        request.parameters.require("value")?;
+    }
+    let (setting, scope) = target(request)?;
+    let text = request.parameters.long_text("value", TEXT_MAX)?.unwrap_or_default();
+    let mut text = setting.normalize(text).map_err(ApiError::parameter)?;
+    if setting.is_secret && !text.is_empty() {
+        text = request.sealer.seal(Purpose::new(setting.name), &text).as_stored().into();
+    }
+    let (transaction, answer) = apply(request, setting, scope, Some(&text))?;
+    Ok(Change { transaction, answer: Answer::named("configuration", &answer) })
+}
+
+pub(super) fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (setting, scope) = target(request)?;
+    // This refuses a read-only setting.
+    setting.normalize(setting.default).map_err(ApiError::parameter)?;
+    if [VOLUMES, FORMAT].contains(&setting.name) {
+        let name = setting.name;
+        return Err(ApiError::parameter(format_args!(
+            "{name} cannot be reset, because a change is permanent"
+        )));
+    }
+    let (transaction, mut answer) = apply(request, setting, scope, None)?;
+    answer.scope = scope::cloudstack_name(scope.kind()).into();
+    Ok(Change { transaction, answer: Answer::named("configuration", &answer) })
+}
+
+/// Returns the setting and the scope that a request names.
+fn target(request: &Request<'_>) -> Result<(&'static Definition, Scope), ApiError> {
+    let name = request.parameters.required("name")?;
+    let setting = settings::find(name).ok_or_else(|| {
+        let mut names: Vec<_> = settings::ALL.iter().map(|setting| setting.name).collect();
+        names.sort_unstable();
+        ApiError::parameter(format_args!(
+            "there is no setting {name}; available settings: {}",
+            names.join(", ")
+        ))
+    })?;
+    let scope = scope::requested(request)?.unwrap_or(Scope::Cloud);
+    if !setting.allows(scope.kind()) {
+        let others: String = setting.scopes.iter().flat_map(|kind| [" or one ", kind.name()]).collect();
+        let kind = scope.kind().name();
+        return Err(ApiError::parameter(format_args!(
+            "{name} cannot be set for one {kind}; set it for the whole cloud{others}"
+        )));
+    }
+    Ok((setting, scope))
+}
+
+/// Stores the checked value `text`, or resets the setting if there is none.
+fn apply(
+    request: &Request<'_>,
+    setting: &Definition,
+    scope: Scope,
+    text: Option<&str>,
+) -> Result<(Transaction, SettingAnswer), ApiError> {
+    let (world, (zone, _), now_ms) = (request.world, request.zone()?, now_ms());
+    let (old, _) = world.setting_text(setting, scope);
+    let (new, source) = match (text, world.wider_scope(scope)) {
+        (Some(text), _) => (text.into(), Some(scope)),
+        (None, Some(wider)) => world.setting_text(setting, wider),
+        (None, None) => (setting.default.into(), None),
+    };
+    let in_record = if scope == Scope::Cloud { change_record(world, zone, setting.name, &new) } else { None };
+    let (mut transaction, is_change) = match in_record {
+        Some(result) => (result.map_err(ApiError::parameter)?, old != new),
+        None if world.own_setting(setting, scope).as_deref() == text => {
+            let known = world.settings.get(&scope.id());
+            (Transaction::default().check_same(path::settings(zone, scope), known), false)
+        }
+        None => {
+            if setting.needs_format_3 && text.is_some() {
+                let feature = format!("a value of {} for a {}", setting.name, scope.kind().name());
+                world.require_format_3(&feature).map_err(ApiError::parameter)?;
+            }
+            let store = settings::store(world, zone, setting, scope, text);
+            (store.check_exists(path::of_scope(zone, scope)), true)
+        }
+    };
+
+    let shown = |text: &str| (!setting.is_secret).then(|| text.to_owned());
+    let change = SettingChange {
+        name: setting.name.into(),
+        old: shown(&old),
+        new: shown(&new),
+        is_reset: text.is_none(),
+        user: request.user_name().unwrap_or_default(),
+        account: world.scope_name(Scope::Account(request.caller.account)).unwrap_or_default().into(),
+        at_ms: now_ms,
+    };
+    let mut changes = Vec::new();
+    // Network settings can raise the format version too, which also turns the storage features on.
+    if transaction.writes.iter().any(|write| matches!(write, Write::Set { path, .. } if path == path::CLOUD))
+    {
+        if world.disk_offerings.is_empty() {
+            transaction = with_default_disk_offerings(transaction, zone, now_ms);
+        }
+        let old = Some(world.setting(&CLOUD_FORMAT_VERSION, scope).to_string());
+        let raised = SettingChange {
+            name: FORMAT.into(),
+            old,
+            new: Some(Cloud::LAYOUT.to_string()),
+            ..change.clone()
+        };
+        changes.extend((setting.name != FORMAT).then_some(raised));
+    }
+    changes.extend(is_change.then_some(change));
+    if !changes.is_empty() {
+        let known = world.setting_history.get(&scope.id());
+        let earlier = known.into_iter().flat_map(|known| known.changes.iter().cloned());
+        let mut history = SettingHistory { scope, changes: earlier.chain(changes).collect() };
+        history.prune(now_ms);
+        transaction = transaction.put(SettingHistory::path(zone, scope.id()), known, &history);
+    }
+    Ok((transaction, SettingAnswer::new(setting, scope, &new, source)))
+}
+
+/// Changes a setting that earlier releases read from the zone's or the cloud's record. Returns `None` for any other
+/// setting.
+fn change_record(world: &World, zone: ZoneId, name: &str, text: &str) -> Option<Result<Transaction, String>> {
+    let (known, is_on) = (world.zones.get(&zone)?, text == "true");
+    let (placement, percent) = (known.placement, Hundredths::from_text(text).unwrap_or_default().0);
+    let place = |placement| {
+        Ok(Transaction::default().set(path::zone(zone), known, &Zone { placement, ..known.record.clone() }))
+    };
+    Some(match name {
+        CPU_FACTOR => place(Placement { cpu_percent: percent, ..placement }),
+        MEMORY_FACTOR => place(Placement { memory_percent: percent, ..placement }),
+        BALANCE => place(Placement { balance: is_on, ..placement }),
+        STRATEGY if text == "pack" => place(Placement { strategy: Strategy::Pack, ..placement }),
+        STRATEGY => place(Placement { strategy: Strategy::Spread, ..placement }),
+        ENCRYPTION => encryption::set(world, is_on),
+        OVERLAY => change_network(world, NetworkSetting::Overlay(is_on)),
+        UPLINK => change_network(world, NetworkSetting::Uplink(Some(text.into()))),
+        VOLUMES if is_on => enable_volumes(world),
+        FORMAT if text.parse() == Ok(Cloud::LAYOUT) => raise_format(world, "format version 3"),
+        VOLUMES | FORMAT if !world.has_format_3() => {
+            Ok(Transaction::default().check(path::zone(zone), known))
+        }
+        VOLUMES => Err("storage.volumes cannot be turned off, because VMs depend on their volumes".into()),
+        FORMAT => {
+            Err("cloud.format.version cannot be lowered, because earlier releases cannot read the records"
+                .into())
+        }
+        _ => return None,
+    })
+}

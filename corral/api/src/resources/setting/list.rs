@@ -1,0 +1,57 @@
+//! Lists settings and their history.
+
+use std::cmp::Reverse;
+
+use corral_model::settings::{self, Definition, NETWORK_ENCRYPTION, NETWORK_ENCRYPTION_STATUS};
+use corral_model::{Scope, SettingHistory, World};
+use corral_planner::encryption;
+
+use super::answer::{ChangeAnswer, SettingAnswer};
+use super::scope;
+use crate::answer::Answer;
+use crate::change::now_ms;
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::rows::Page;
+
+pub(super) fn settings(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (scope, parameters) = (scope::requested(request)?.unwrap_or(Scope::Cloud), request.parameters);
+    let parts = [parameters.text("name")?, parameters.text("keyword")?].map(|it| it.map(str::to_lowercase));
+    let matches = |setting: &&Definition| {
+        setting.allows(scope.kind())
+            && parameters.allows("category", setting.category)
+            && parts.iter().flatten().all(|part| setting.name.to_lowercase().contains(part))
+    };
+    let mut found: Vec<_> = settings::ALL.iter().filter(matches).collect();
+    found.sort_by_key(|setting| setting.name);
+    let page = Page::from_parameters(parameters)?;
+    Ok(page.render("configuration", found, |setting| describe(request.world, setting, scope)))
+}
+
+fn describe(world: &World, setting: &Definition, scope: Scope) -> SettingAnswer {
+    if setting.name == NETWORK_ENCRYPTION_STATUS.definition.name && world.setting(&NETWORK_ENCRYPTION, scope)
+    {
+        return SettingAnswer::new(setting, scope, &encryption::status(world), Some(scope));
+    }
+    let (text, source) = world.setting_text(setting, scope);
+    SettingAnswer::new(setting, scope, &text, source)
+}
+
+/// Lists the changes for one scope, or for all of them.
+pub(super) fn history(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, only) = (request.world, scope::requested(request)?);
+    let (name, keyword) = (request.parameters.text("name")?, request.parameters.text("keyword")?);
+    let cutoff_ms = now_ms() - SettingHistory::KEPT_MS;
+    let histories = world.setting_history.values().filter(|it| only.is_none_or(|only| only == it.scope));
+    let mut found: Vec<_> = histories
+        .flat_map(|history| history.changes.iter().rev().map(|change| (history.scope, change)))
+        .filter(|(_, change)| {
+            change.at_ms >= cutoff_ms
+                && name.is_none_or(|name| change.name == name)
+                && keyword.is_none_or(|keyword| change.name.contains(keyword))
+        })
+        .collect();
+    found.sort_by_key(|(_, change)| Reverse(change.at_ms));
+    let page = Page::from_parameters(request.parameters)?;
+    Ok(page.render("configurationchange", found, |(scope, change)| ChangeAnswer::new(world, scope, change)))
+}

@@ -1,0 +1,49 @@
+//! The commands that list, change and reset settings.
+
+mod answer;
+mod change;
+mod list;
+mod scope;
+
+use corral_model::Role;
+
+use crate::command::{Command, PAGE, Parameter, id, text};
+
+/// The parameters that select a scope. CloudStack has no `hostid`.
+const SCOPE: &[Parameter] =
+    &[id("zoneid"), id("clusterid"), id("hostid"), id("storageid"), id("domainid"), id("accountid")];
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listConfigurations", "Lists settings", list::settings)
+        .takes(&[
+            text("name"),
+            text("category"),
+            text("group").always(answer::GROUP),
+            text("subgroup").always(answer::SUBGROUP),
+            text("parent").never(),
+        ])
+        .shares(&[SCOPE, PAGE])
+        .only_for(Role::Admin),
+    Command::read(
+        "listConfigurationHistory",
+        "Lists recent changes to settings, newest first",
+        list::history,
+    )
+    .takes(&[text("name")])
+    .shares(&[SCOPE, PAGE])
+    .only_for(Role::Admin),
+    Command::change("updateConfiguration", "Changes a setting", change::update)
+        .takes(&[text("name").required(), text("value")])
+        .shares(&[SCOPE])
+        .serialized()
+        .only_for(Role::Admin),
+    Command::change(
+        "resetConfiguration",
+        "Returns a setting to its inherited or default value",
+        change::reset,
+    )
+    .takes(&[text("name").required()])
+    .shares(&[SCOPE])
+    .serialized()
+    .only_for(Role::Admin),
+];

@@ -1,0 +1,39 @@
+//! Reads the scope of a command from its parameters.
+
+use corral_model::{Scope, ScopeKind};
+use uuid::Uuid;
+
+use crate::error::ApiError;
+use crate::request::Request;
+
+/// Returns the scope that the request names, if any. The only zone stands for the cloud.
+pub(super) fn requested(request: &Request<'_>) -> Result<Option<Scope>, ApiError> {
+    let (mut found, (zone, _)) = (None, request.zone()?);
+    for name in ["zoneid", "clusterid", "hostid", "storageid", "domainid", "accountid"] {
+        let Some(id) = request.parameters.id::<Uuid>(name)? else { continue };
+        let scope = match name {
+            "zoneid" => (zone == id.into()).then_some(Scope::Cloud),
+            "clusterid" => None,
+            "hostid" => Some(Scope::Host(id.into())),
+            "storageid" => Some(Scope::Pool(id.into())),
+            "domainid" => Some(Scope::Domain(id.into())),
+            _ => Some(Scope::Account(id.into())),
+        };
+        let scope = scope.filter(|&scope| request.world.scope_name(scope).is_some());
+        if let Some((other, _)) = found.replace((name, scope.ok_or_else(|| ApiError::no_such(name, id))?)) {
+            return Err(ApiError::parameter(format_args!("a setting has one scope; pass {other} or {name}")));
+        }
+    }
+    Ok(found.map(|(_, scope)| scope))
+}
+
+/// Returns CloudStack's name for a kind of scope. Only `resetConfiguration` answers with the capital letters.
+pub(super) const fn cloudstack_name(kind: ScopeKind) -> &'static str {
+    match kind {
+        ScopeKind::Cloud => "Zone",
+        ScopeKind::Host => "Host",
+        ScopeKind::Pool => "StoragePool",
+        ScopeKind::Domain => "Domain",
+        ScopeKind::Account => "Account",
+    }
+}

@@ -1,0 +1,146 @@
+//! `corral set`: lists, changes and resets settings, and shows their history.
+
+use std::io::Read as _;
+
+use clap::{ArgGroup, Args};
+use corral_model::settings::TEXT_MAX;
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::encryption_status;
+use crate::failure::Failure;
+use crate::lookup::{all, field, find};
+use crate::output::print_table;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("action"), group = ArgGroup::new("scope"))]
+pub(crate) struct Arguments {
+    /// The setting
+    #[arg(requires = "action")]
+    name: Option<String>,
+    /// The new value
+    #[arg(group = "action", allow_negative_numbers = true)]
+    value: Option<String>,
+    /// Reads the new value from standard input, which keeps a secret out of the process list
+    #[arg(long, group = "action", requires = "name")]
+    stdin: bool,
+    /// Returns the setting to its inherited or default value
+    #[arg(long, group = "action", requires = "name")]
+    reset: bool,
+    /// Prints only the setting's current value
+    #[arg(long, group = "action", requires = "name")]
+    show: bool,
+    /// Lists recent changes, newest first
+    #[arg(long, group = "action")]
+    history: bool,
+    /// Applies to one host instead of the whole cloud
+    #[arg(long, group = "scope", value_name = "NAME")]
+    host: Option<String>,
+    /// Applies to one storage pool
+    #[arg(long, group = "scope", value_name = "NAME")]
+    pool: Option<String>,
+    /// Applies to a domain, its subdomains and their accounts
+    #[arg(long, group = "scope", value_name = "NAME")]
+    domain: Option<String>,
+    /// Applies to one account
+    #[arg(long, group = "scope", value_name = "NAME")]
+    account: Option<String>,
+    /// Prints JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+impl Arguments {
+    /// Returns the API parameter that selects the scope, and its value.
+    fn scope(&self, client: &Client) -> Result<Option<(&'static str, String)>, Failure> {
+        let everyone = [("listall", "true")];
+        let options: [(_, _, _, _, &[_]); 4] = [
+            (&self.host, "hostid", "listHosts", "host", &[]),
+            (&self.pool, "storageid", "listStoragePools", "storagepool", &[("scope", "ZONE")]),
+            (&self.domain, "domainid", "listDomains", "domain", &everyone),
+            (&self.account, "accountid", "listAccounts", "account", &everyone),
+        ];
+        for (name, parameter, command, key, filters) in options {
+            if let Some(name) = name {
+                return Ok(Some((parameter, find(client, command, key, name, filters)?)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
+    let (scope, json) = (arguments.scope(client)?, arguments.json);
+    let mut parameters: Vec<_> = scope.iter().map(|(name, id)| (*name, id.as_str())).collect();
+    parameters.extend(arguments.name.as_deref().map(|name| ("name", name)));
+    if arguments.history {
+        print_history(all(client, "listConfigurationHistory", "configurationchange", &parameters)?, json);
+        return Ok(());
+    }
+    let Some(name) = &arguments.name else {
+        print_list(all(client, "listConfigurations", "configuration", &parameters)?, scope.is_some(), json);
+        return Ok(());
+    };
+    if arguments.show {
+        let rows = all(client, "listConfigurations", "configuration", &parameters)?;
+        let missing =
+            || Failure::Refused(format!("this scope has no setting {name}; `corral set` lists all"));
+        let row = rows.iter().find(|row| row["name"] == **name).ok_or_else(missing)?;
+        if json {
+            say!("{row:#}");
+        } else {
+            say!("{}", shown_value(row));
+        }
+        return Ok(());
+    }
+    let value = if arguments.stdin { Some(read_value()?) } else { arguments.value.clone() };
+    parameters.extend(value.as_deref().map(|value| ("value", value)));
+    let command = if arguments.reset { "resetConfiguration" } else { "updateConfiguration" };
+    let row = &client.call(command, &parameters)?["configuration"];
+    if json {
+        say!("{row:#}");
+        return Ok(());
+    }
+    say!("{name}  {}", shown_value(row));
+    if name == encryption_status::SETTING && row["value"] == "true" {
+        encryption_status::await_switch(client)?;
+    }
+    Ok(())
+}
+
+/// Reads a value from stdin, without its final line break.
+fn read_value() -> Result<String, Failure> {
+    let mut text = String::new();
+    // The API refuses a value that is too long, so it is enough to read a little more than the limit.
+    let read = std::io::stdin().take(2 * TEXT_MAX as u64).read_to_string(&mut text);
+    read.map_err(|error| Failure::Local(format!("cannot read the value from standard input: {error}")))?;
+    Ok(text.trim_end_matches(['\r', '\n']).into())
+}
+
+fn shown_value(row: &Value) -> &str {
+    let hidden = if row["corralsource"] == "default" { "" } else { "(hidden)" };
+    row["value"].as_str().unwrap_or(hidden)
+}
+
+fn print_list(mut rows: Vec<Value>, is_scoped: bool, json: bool) {
+    for row in rows.iter_mut().filter(|_| !json) {
+        row["value"] = shown_value(row).into();
+        row["from"] = row["corralsource"].clone();
+    }
+    let columns: &[_] =
+        if is_scoped { &["name", "value", "from", "description"] } else { &["name", "value", "description"] };
+    print_table(&rows, json, columns);
+}
+
+fn print_history(mut rows: Vec<Value>, json: bool) {
+    for row in rows.iter_mut().filter(|_| !json) {
+        let text = |name: &str| row[name].as_str().unwrap_or("(hidden)").to_owned();
+        let (old, new) =
+            (text("oldvalue"), text("value") + if row["isreset"] == true { " (reset)" } else { "" });
+        let scope = row["scopename"].as_str().map(|name| format!("{} {name}", field(row, "scope")));
+        row["for"] = scope.unwrap_or_else(|| "cloud".into()).into();
+        row["old"] = old.into();
+        row["new"] = new.into();
+    }
+    print_table(&rows, json, &["created", "username", "name", "for", "old", "new"]);
+}

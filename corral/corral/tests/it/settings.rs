@@ -1,0 +1,130 @@
+//! Settings from the command line to an outside ZooKeeper client, and throttled logins.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use serde_json::{Value, json};
+use zabra_client::{Acl, Client, Perms, Tls, TlsOptions};
+
+use crate::cloud::Cloud;
+use crate::encryption::pem;
+use crate::user::{User, text, until};
+
+const PASSWORD: &str = "a-password-for-readers";
+
+#[test]
+fn settings_are_scoped_recorded_obeyed_and_published() {
+    let (folder, server) = (tempfile::tempdir().unwrap(), zabra_testkit::free_ports(7).unwrap().start);
+    let (data, log, server) =
+        (folder.path().join("data"), folder.path().join("log"), format!("127.0.0.1:{server}"));
+    let cloud = Cloud::start_with(&data, |up| {
+        up.args(["--pretend", "--hosts", &server])
+            .env_remove("CORRAL_LOG")
+            .stderr(File::create(&log).unwrap())
+    });
+    let admin = User::admin(&cloud);
+    let host = text(&admin.send("listHosts")["host"][0]["id"]).to_owned();
+
+    scopes_inherit_and_reset(&cloud, &admin, &host);
+    cloud.line_ok(&format!("set log.level info --host {host}"));
+    until("the host logs more", || fs::read_to_string(&log).unwrap().contains("is now info").then_some(()));
+    outside_client_can_only_read(&admin, &data, &server, &host);
+    logins_are_throttled(&admin);
+    for line in ["set", "set --json", "set --history", "set --history --json", "api listEvents listall=true"]
+    {
+        assert!(!cloud.line_ok(line).contains(PASSWORD), "{line}");
+    }
+}
+
+fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
+    let ann = admin.create_account("ann");
+    assert_eq!(ann.call("listConfigurationHistory", &[]).unwrap_err().0, 432);
+    assert_eq!(cloud.line_ok("set vm.restart.limit 5 --domain ROOT"), "vm.restart.limit  5\n");
+    for _ in 0..2 {
+        cloud.line_ok("set vm.restart.limit 7 --account ann");
+    }
+    assert_eq!(cloud.line_ok("set vm.restart.limit --show --account admin"), "5\n");
+    assert_eq!(cloud.line_ok("set vm.restart.limit --reset --account ann"), "vm.restart.limit  5\n");
+    let history: Value = serde_json::from_str(&cloud.line_ok("set --history --account ann --json")).unwrap();
+    let summary = |row: &Value| json!([row["username"], row["oldvalue"], row["value"], row["isreset"]]);
+    let history: Value = history.as_array().unwrap().iter().map(summary).collect();
+    assert_eq!(history, json!([["admin", "7", "5", true], ["admin", "5", "7", false]]));
+
+    let cpu = || admin.send("listCapacity type=1")["capacity"][0]["capacitytotal"].as_u64().unwrap();
+    let (usual, factor) = (cpu(), "name=cpu.overprovisioning.factor");
+    admin.send(&format!("updateConfiguration {factor} value=2"));
+    admin.send(&format!("updateConfiguration {factor} value=8 hostid={host}"));
+    assert_eq!(cpu(), 2 * usual);
+    admin.send(&format!("resetConfiguration {factor} hostid={host}"));
+    assert_eq!(cpu(), usual / 2);
+    assert_eq!(admin.send(&format!("resetConfiguration {factor}"))["configuration"]["value"], "4.0");
+
+    let zone = text(&admin.send("listZones")["zone"][0]["id"]).to_owned();
+    for (line, said) in [
+        (format!("updateConfiguration name=placement.strategy value=pack hostid={host}"), "whole cloud"),
+        (format!("listConfigurations zoneid={zone} hostid={host}"), "one scope"),
+        (format!("listConfigurations accountid={host}"), "does not exist"),
+        ("updateConfiguration name=failover.delay value=-1".into(), "from 0 to"),
+        ("updateConfiguration name=cloud.format.version value=2".into(), "cannot be lowered"),
+        ("resetConfiguration name=storage.volumes".into(), "cannot be reset"),
+        ("resetConfiguration name=network.encryption.status".into(), "read-only"),
+    ] {
+        admin.refused(&line, 431, said);
+    }
+}
+
+fn outside_client_can_only_read(admin: &User, data: &Path, server: &str, host: &str) {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let connect = |password: &str| {
+        let options = TlsOptions {
+            key_store: pem(data.join("tls/settings-reader.pem")),
+            trust_store: pem(data.join("tls/ensemble-ca.pem")),
+            hostname_verification: false,
+            ..TlsOptions::client()
+        };
+        let client = Client::builder().dial(Tls::new(options).unwrap());
+        runtime.block_on(client.auth("digest", format!("settings:{password}")).connect(server)).unwrap()
+    };
+    let get = |client: &Client, path: &str| runtime.block_on(async { client.get(path).await }).map(|it| it.0);
+    let (reader, strategy) = (connect(PASSWORD), "/corral/settings/cloud/placement.strategy");
+    assert!(get(&reader, strategy).unwrap_err().is_no_auth());
+    admin.send(&format!("updateConfiguration name=settings.reader.password value={PASSWORD}"));
+    assert_eq!(until("the reader has access", || get(&reader, strategy).ok()), "spread");
+    admin.send("updateConfiguration name=placement.strategy value=pack");
+    until("the change is published", || get(&reader, strategy).ok().filter(|value| value == "pack"));
+    assert_eq!(get(&reader, &format!("/corral/settings/host/{host}/log.level")).unwrap(), "info");
+
+    assert!(get(&reader, "/corral/settings/cloud/settings.reader.password").unwrap_err().is_no_node());
+    assert!(get(&connect("another"), strategy).unwrap_err().is_no_auth());
+    runtime.block_on(async {
+        for path in ["/corral", "/corral/catalog/users", "/corral/cloud"] {
+            assert!(reader.children(path).await.unwrap_err().is_no_auth(), "{path}");
+        }
+        for path in ["/a", "/zookeeper/a", "/zookeeper/quota/a", "/corral/settings/a"] {
+            assert!(reader.create(path, []).await.unwrap_err().is_no_auth(), "{path}");
+        }
+        assert!(reader.set(strategy, "spread").await.unwrap_err().is_no_auth());
+        assert!(reader.delete(strategy).await.unwrap_err().is_no_auth());
+        assert!(reader.set_acl(strategy, [Acl::world(Perms::ALL)]).await.unwrap_err().is_no_auth());
+    });
+    admin.send("resetConfiguration name=settings.reader.password");
+    until("the access ends", || get(&reader, strategy).err().filter(zabra_client::Error::is_no_auth));
+}
+
+fn logins_are_throttled(admin: &User) {
+    admin.send("updateConfiguration name=login.failures.per.user value=2");
+    admin.send("updateConfiguration name=login.session.timeout value=600");
+    let login = |name, password| admin.call("login", &[("username", name), ("password", password)]);
+    // An unknown user gets the same answers as one who exists.
+    for name in ["ann", "nobody"] {
+        assert_eq!([(); 3].map(|()| login(name, "wrong").unwrap_err().0), [531, 531, 429], "{name}");
+    }
+    assert_eq!(login("ann", "ann").unwrap_err().0, 429);
+    admin.send("updateConfiguration name=login.failures.per.user value=0");
+    assert_eq!(login("ann", "ann").unwrap()["timeout"], 600);
+
+    admin.send("updateConfiguration name=login.failures.per.address value=1");
+    let mut ben = admin.create_account("ben");
+    ben.secret.push('x');
+    assert_eq!([(); 2].map(|()| ben.call("listZones", &[]).unwrap_err().0), [401, 429]);
+}
