@@ -72,6 +72,8 @@ pub struct Agent {
     network: NetworkReconciler,
     probes: Probes,
     worker: Arc<Worker>,
+    /// The value of [`Host::reconnects`] when this agent started.
+    reconnects: u32,
 }
 
 impl Agent {
@@ -139,6 +141,7 @@ impl Agent {
             Some(kept) => kept.check().map(|()| kept)?,
             None => Presence::acquire(&store, &path::alive(zone, id), &setup.name, &setup.directory).await?,
         };
+        let reconnects = cache.world().hosts.spec(id).map_or(0, |host| host.reconnects);
         publish_facts(&setup, &store, &cache, &facts).await?;
         let disk_port = setup.address.map(|address| address.port());
         let task = NetworkSetup { backend, store: store.clone(), zone, host: id, disk_port };
@@ -146,7 +149,19 @@ impl Agent {
         let reported = cache.world().hosts.status(id).cloned();
         let reported = reported.unwrap_or_else(|| Versioned::new(HostReport::default(), 0));
         storage.resume_from(&reported);
-        Ok(Self { setup, store, cache, presence, reported, compute, storage, network, worker, probes })
+        Ok(Self {
+            setup,
+            store,
+            cache,
+            presence,
+            reported,
+            compute,
+            storage,
+            network,
+            worker,
+            probes,
+            reconnects,
+        })
     }
 
     /// Returns a handle that keeps the host's ephemeral znode alive. Pass it to the agent that replaces this
@@ -155,7 +170,8 @@ impl Agent {
         self.presence.clone()
     }
 
-    /// Keeps this host's VMs in the state that the controller has assigned, until an error occurs.
+    /// Keeps this host's VMs in the state that the controller has assigned, until an error occurs. Returns `Ok`
+    /// if an operator has asked for a restart; start a new agent then.
     ///
     /// # Errors
     /// The ensemble or the hypervisor cannot be reached, or a file operation failed. VMs keep running; start
@@ -222,6 +238,10 @@ impl Agent {
                 acted = true;
             }
             if !acted {
+                // A new agent would not know of the libvirt calls that are still running.
+                if !has_actions && observed.busy.is_empty() && self.is_asked_to_restart() {
+                    return Ok(());
+                }
                 let is_idle = !has_actions && observed.busy.is_empty() && observed.troubles.is_empty();
                 self.wait(observed, if is_idle { POLL_INTERVAL } else { CALL_RETRY_DELAY }).await?;
             }
@@ -459,10 +479,14 @@ impl Agent {
             let has_actions = !decision.actions.is_empty()
                 || !mirror_actions.is_empty()
                 || !self.compute.outdated_nics(&plan).is_empty();
-            if has_actions || decision.report != self.reported.record {
+            if has_actions || decision.report != self.reported.record || self.is_asked_to_restart() {
                 return Ok(());
             }
         }
+    }
+
+    fn is_asked_to_restart(&self) -> bool {
+        self.cache.world().hosts.spec(self.setup.id).is_some_and(|host| host.reconnects != self.reconnects)
     }
 }
 

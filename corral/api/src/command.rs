@@ -180,6 +180,10 @@ impl Parameter {
         self
     }
 
+    pub(crate) const fn matches_nothing(&self) -> bool {
+        matches!(self.rows, Rows::NoneHas)
+    }
+
     pub(crate) fn excludes_all_rows(&self, parameters: &Parameters) -> bool {
         match self.rows {
             Rows::Vary => false,

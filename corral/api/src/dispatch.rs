@@ -1,13 +1,11 @@
 //! Finds a command by its name, checks its parameters and runs it.
 
-use serde::Serialize;
-
 use crate::answer::Answer;
 use crate::api::Api;
 use crate::caller::Caller;
-use crate::command::{Action, COUNT_ONLY, Command, Parameter, text};
+use crate::command::{Action, COUNT_ONLY, Command, text};
+use crate::discovery::CommandAnswer;
 use crate::error::ApiError;
-use crate::fields::EmptyList;
 use crate::limits;
 use crate::parameters::Parameters;
 use crate::request::Request;
@@ -68,52 +66,7 @@ pub(crate) async fn run(
 fn apis(request: &Request<'_>) -> Result<Answer, ApiError> {
     let name = request.parameters.text("name")?;
     let found = available(request.caller).filter(|command| name.is_none_or(|name| name == command.name));
-    let rows: Vec<_> = found.map(CommandAnswer::new).collect();
+    let names: Vec<_> = available(request.caller).map(|command| command.name).collect();
+    let rows: Vec<_> = found.map(|command| CommandAnswer::new(command, &names)).collect();
     Ok(Answer::list("api", rows.len(), &rows))
-}
-
-/// The description of one command in the response to `listApis`.
-#[derive(Serialize)]
-struct CommandAnswer {
-    name: &'static str,
-    description: &'static str,
-    isasync: bool,
-    related: &'static str,
-    params: Vec<ParameterAnswer>,
-    response: EmptyList,
-}
-
-impl CommandAnswer {
-    fn new(command: &Command) -> Self {
-        Self {
-            name: command.name,
-            description: command.description,
-            isasync: command.is_async,
-            related: "",
-            params: command.all_parameters().map(ParameterAnswer::new).collect(),
-            response: [],
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct ParameterAnswer {
-    name: &'static str,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    required: bool,
-    description: &'static str,
-    length: u8,
-}
-
-impl ParameterAnswer {
-    fn new(parameter: &Parameter) -> Self {
-        Self {
-            name: parameter.name,
-            kind: parameter.kind,
-            required: parameter.is_required,
-            description: parameter.name,
-            length: 255,
-        }
-    }
 }

@@ -15,6 +15,7 @@ mod caller;
 mod change;
 mod checksum;
 mod command;
+mod discovery;
 mod dispatch;
 mod error;
 mod fields;

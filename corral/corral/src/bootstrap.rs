@@ -99,8 +99,14 @@ pub(crate) async fn bootstrap(
     store.create_missing_znodes(path::parents(zone)).await?;
     store.create_missing_znodes(std::iter::once(path::names(zone, account))).await?;
     let Network { first, prefix } = network.unwrap_or(Network { first: [10, 77, 0, 0].into(), prefix: 24 });
-    let here =
-        Zone { name: "here".into(), network: first, prefix, placement: Placement::default(), networking };
+    let here = Zone {
+        name: "here".into(),
+        network: first,
+        prefix,
+        placement: Placement::default(),
+        networking,
+        is_disabled: false,
+    };
     let records = Transaction::default().create(path::zone(zone), &here);
     let records = with_admin(records, account, created_ms);
     let records = OFFERINGS.iter().fold(records, |records, (name, cpus, memory_mib)| {

@@ -127,6 +127,12 @@ pub(crate) enum Command {
     /// Drains hosts, returns them to service, or removes them
     #[command(subcommand)]
     Host(Host),
+    /// Manages clusters, which are groups of hosts
+    #[command(subcommand)]
+    Cluster(crate::topology::ClusterCommand),
+    /// Manages pods, which are groups of clusters
+    #[command(subcommand)]
+    Pod(crate::topology::PodCommand),
     /// Changes a setting, or lists all settings if no name is given
     Set(set::Arguments),
     /// Manages the disk images that VMs are created from
@@ -179,6 +185,10 @@ pub(crate) enum Host {
     Drain { host: String },
     /// Returns a drained host to service
     Return { host: String },
+    /// Stops placing new VMs on a host. VMs that run there stay
+    Disable { host: String },
+    /// Places new VMs on a disabled host again
+    Enable { host: String },
     /// Removes a host that is permanently gone
     Rm {
         host: String,

@@ -127,6 +127,10 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             change_maintenance(client, "prepareHostForMaintenance", &host)?
         }
         Command::Host(Host::Return { host }) => change_maintenance(client, "cancelHostMaintenance", &host)?,
+        Command::Host(Host::Disable { host }) => crate::topology::set_host_state(client, &host, "Disable")?,
+        Command::Host(Host::Enable { host }) => crate::topology::set_host_state(client, &host, "Enable")?,
+        Command::Cluster(command) => crate::topology::run_cluster(client, command)?,
+        Command::Pod(command) => crate::topology::run_pod(client, command)?,
         Command::Host(Host::Rm { host, force }) => {
             let id = find(client, "listHosts", "host", &host, &[])?;
             client.call("deleteHost", &[("id", &id), ("forced", text(force))])?;

@@ -38,6 +38,7 @@ mod set;
 mod size;
 mod storage;
 mod terminal;
+mod topology;
 mod transport;
 mod up;
 

@@ -496,6 +496,10 @@ impl<'a> ThisHost<'a> {
                 Ok(None) => return,
                 Err(error) => Err(error),
             };
+            if ended.is_ok() {
+                tracing::info!("restarting the agent, as an operator requested. VMs keep running");
+                troubled = None;
+            }
             // If the agent ran for a while before failing, start a new grace period.
             troubled = troubled
                 .filter(|_| began.elapsed() < AGENT_FAILURE_GRACE / 4)

@@ -108,6 +108,9 @@ pub struct Zone {
     /// The zone's settings for multi-host networking and encryption.
     #[serde(default, skip_serializing_if = "ZoneNetworking::is_empty")]
     pub networking: ZoneNetworking,
+    /// Whether only root administrators may deploy and start VMs.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_disabled: bool,
 }
 
 /// A zone's policy for placing VMs on hosts.

@@ -9,7 +9,7 @@ use crate::capacity::Resources;
 use crate::fencing::Epoch;
 use crate::host_network::{HostNetworkPlan, HostNetworkReport};
 use crate::host_storage::{HostStoragePlan, HostStorageReport, StorageFacts};
-use crate::id::{HostId, PoolId, TemplateId, VmId};
+use crate::id::{ClusterId, HostId, PoolId, TemplateId, VmId};
 use crate::migration::{Departure, MigrationRole};
 use crate::peer::NetworkFacts;
 use crate::record::{Versioned, Znode};
@@ -28,6 +28,19 @@ pub struct Host {
     /// The host's labels, which VMs can require.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub labels: BTreeSet<String>,
+    /// The host's cluster, or `None` for the default cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterId>,
+    /// Whether the host gets no new VMs. Unlike in maintenance mode, its VMs stay.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_disabled: bool,
+    /// The number of times that an operator has asked the host's agent to restart.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reconnects: u32,
+}
+
+const fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 /// The hardware and hypervisor that an agent detected at startup.

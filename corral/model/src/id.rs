@@ -69,6 +69,8 @@ pub(crate) use define_ids;
 define_ids! {
     /// The id of an account.
     AccountId = "Account",
+    /// The id of a cluster of hosts.
+    ClusterId = "Cluster",
     /// The id of a disk. It identifies the disk in storage pool plans and write grants, and in the names of
     /// files, NBD exports and RBD images.
     DiskId = "Disk",
@@ -90,6 +92,8 @@ define_ids! {
     NicId = "Nic",
     /// The id of a znode that stores one page of the list of host addresses.
     PeerPageId = "PeerPage",
+    /// The id of a pod.
+    PodId = "Pod",
     /// The id of a public address.
     PublicAddressId = "PublicIpAddress",
     /// The id of a range of public addresses.

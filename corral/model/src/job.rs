@@ -15,6 +15,7 @@ use crate::id::{AccountId, JobId, VmId, VolumeId, ZoneId};
 use crate::record::Versioned;
 use crate::resource::{Directory, NoStatus, Resource, plain_resource};
 use crate::target::{JobCommand, Target};
+use crate::topology::Area;
 use crate::vm::{Vm, VmAllocation};
 use crate::work::JobWork;
 
@@ -36,6 +37,9 @@ pub struct Job {
     /// chose for the VM's volumes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub placements: BTreeMap<VolumeId, VolumeLocation>,
+    /// For a job that deploys or starts a VM, the pod and the cluster that the user chose.
+    #[serde(default, skip_serializing_if = "Area::is_whole_zone")]
+    pub area: Area,
     /// The account of the user who created the job.
     pub account: AccountId,
     /// The name of the user who created the job.
@@ -73,6 +77,7 @@ impl Job {
             target,
             command,
             placements: BTreeMap::new(),
+            area: Area::default(),
             account,
             user,
             created_ms,

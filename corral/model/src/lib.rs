@@ -50,6 +50,7 @@ mod state;
 mod storage_needs;
 mod target;
 mod task;
+mod topology;
 mod transaction;
 mod usage;
 mod vm;
@@ -79,10 +80,10 @@ pub use host::{
 pub use host_network::{AllocatedNic, GatewayReport, HostNetworkPlan, HostNetworkReport};
 pub use host_storage::{GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe, StorageFacts};
 pub use id::{
-    AccountId, DiskId, DiskOfferingId, DomainId, GroupId, HostId, JobId, KeyPairId, NetworkId, NicId,
-    OfferingId, PeerPageId, PoolId, PublicAddressId, PublicRangeId, ResourceId, RuleId, ScopeId,
-    SecurityGroupId, SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VmSnapshotId, VolumeId,
-    ZoneId,
+    AccountId, ClusterId, DiskId, DiskOfferingId, DomainId, GroupId, HostId, JobId, KeyPairId, NetworkId,
+    NicId, OfferingId, PeerPageId, PodId, PoolId, PublicAddressId, PublicRangeId, ResourceId, RuleId,
+    ScopeId, SecurityGroupId, SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VmSnapshotId,
+    VolumeId, ZoneId,
 };
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
@@ -118,6 +119,7 @@ pub use state::VmState;
 pub use storage_needs::StorageNeeds;
 pub use target::{JobCommand, Target};
 pub use task::{Instance, Original, Task, TaskReport, TaskReports, TaskResult, Tasks};
+pub use topology::{Area, Cluster, Pod};
 pub use transaction::{Transaction, Write};
 pub use usage::Usage;
 pub use vm::{

@@ -17,6 +17,8 @@
 //! /ZONE/hosts/ID                             Host
 //! /ZONE/hosts/ID/alive                       ephemeral: the agent is connected
 //! /ZONE/hosts/ID/facts|plan|report           Facts, HostPlan, HostReport
+//! /ZONE/pods/ID                              Pod
+//! /ZONE/clusters/ID                          Cluster
 //! /ZONE/members/ID                           Member
 //! /ZONE/members/ID/alive                     ephemeral: the process is connected
 //! /ZONE/tunnels/ID                           TunnelPeer

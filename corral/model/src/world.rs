@@ -17,6 +17,7 @@ use crate::record::{Versioned, Znode};
 use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_of};
 use crate::setting_records::{SettingHistory, SettingValues};
 use crate::snapshot::{Extract, Snapshot, SnapshotPolicy, VmSnapshot};
+use crate::topology::{Cluster, Pod};
 use crate::transaction::{Transaction, Write};
 use crate::vm::{Vm, VmAllocation};
 use crate::volume::{DiskOffering, Volume, VolumeSpec};
@@ -53,6 +54,10 @@ define_world! {
     vms: Vm,
     /// Hosts.
     hosts: Host,
+    /// The stored pods. [`World::all_pods`] also has the default pod.
+    pods: Pod,
+    /// The stored clusters. [`World::all_clusters`] also has the default cluster.
+    clusters: Cluster,
     /// The encryption state of all `corral up` processes.
     members: Member,
     /// The WireGuard identities of hosts.

@@ -6,8 +6,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Affinity, DesiredState, Facts, HostEntry, HostId, Hypervisor, Placement, PoolId, PoolProbe, Resources,
-    Size, StorageNeeds, Strategy, TargetState, Versioned, Vm, VmId, VolumeLocation, World,
+    Affinity, Area, DesiredState, Facts, HostEntry, HostId, Hypervisor, Placement, PoolId, PoolProbe,
+    Resources, Size, StorageNeeds, Strategy, TargetState, Versioned, Vm, VmId, VolumeLocation, World,
 };
 
 use crate::health::{self, PoolState};
@@ -39,6 +39,8 @@ enum Refusal {
     Unreachable,
     Maintenance,
     NotRequested,
+    OutsideArea,
+    Disabled,
     Network,
     Volumes,
     Uefi,
@@ -59,6 +61,13 @@ impl Refusal {
             Self::Unreachable => ("is unreachable", "are unreachable"),
             Self::Maintenance => ("is in maintenance", "are in maintenance"),
             Self::NotRequested => ("is not the requested host", "are not the requested host"),
+            Self::OutsideArea => {
+                ("is outside the requested pod or cluster", "are outside the requested pod or cluster")
+            }
+            Self::Disabled => (
+                "is disabled, or in a disabled pod or cluster",
+                "are disabled, or in a disabled pod or cluster",
+            ),
             Self::Network => ("lacks overlay network support", "lack overlay network support"),
             Self::Volumes => ("runs an earlier version of Corral", "run an earlier version of Corral"),
             Self::Uefi => ("lacks UEFI firmware", "lack UEFI firmware"),
@@ -104,6 +113,8 @@ pub(crate) struct HostSearch<'a> {
     pub(crate) has_pool: bool,
     /// The required host, if there is one.
     pub(crate) only: Option<HostId>,
+    /// The required pod and cluster.
+    pub(crate) area: Area,
     /// The host on which the last start failed. It is chosen only if the others are much more loaded.
     pub(crate) avoid: Option<HostId>,
     /// The source host, if the VM is being migrated.
@@ -115,7 +126,10 @@ pub(crate) struct HostSearch<'a> {
 }
 
 /// The settings of the zone and the disks of the VM that affect placement.
-struct Policy {
+struct Policy<'a> {
+    world: &'a World,
+    /// The host that runs the VM or holds its disk. That host accepts the VM even while it is disabled.
+    home: Option<HostId>,
     placement: Placement,
     has_overlay: bool,
     /// Whether the host must support more than a VM's original root disk.
@@ -124,12 +138,15 @@ struct Policy {
     ceph: BTreeSet<PoolId>,
 }
 
-impl Policy {
-    fn of(world: &World, search: &HostSearch<'_>) -> Self {
+impl<'a> Policy<'a> {
+    fn of(world: &'a World, search: &HostSearch<'_>) -> Self {
         let (zone, allocation) = (world.zone().map(|(_, zone)| zone), world.vms.status(search.id));
         let pools = allocation.into_iter().flat_map(|allocation| allocation.pools()).chain(search.new_pool);
         let ceph: BTreeSet<_> = pools.filter(|&pool| world.is_ceph(pool)).collect();
+        let home = allocation.filter(|it| it.wanted == TargetState::Running || it.is_tied_to_host());
         Self {
+            world,
+            home: home.and_then(|allocation| allocation.host),
             placement: zone.map(|zone| zone.placement).unwrap_or_default(),
             has_overlay: zone.is_some_and(|zone| zone.networking.overlay),
             has_volumes: !ceph.is_empty()
@@ -235,7 +252,7 @@ impl HostSearch<'_> {
         id: HostId,
         host: &HostEntry,
         planned: Option<&PlannedHost>,
-        policy: &Policy,
+        policy: &Policy<'_>,
         neighbours: &[Neighbours],
     ) -> Result<u64, Refusal> {
         if self.migration_source == Some(id) {
@@ -251,6 +268,12 @@ impl HostSearch<'_> {
         }
         if self.only.is_some_and(|only| only != id) {
             return Err(Refusal::NotRequested);
+        }
+        if !self.area.has_host(policy.world, Some(id)) {
+            return Err(Refusal::OutsideArea);
+        }
+        if policy.home != Some(id) && policy.world.is_disabled(admitted) {
+            return Err(Refusal::Disabled);
         }
         let placement = policy.placement;
         if policy.has_overlay && overlay_problem(facts).is_some() {
@@ -279,7 +302,7 @@ impl HostSearch<'_> {
         Ok(cost + disliked * SOFT_PENALTY + u64::from(is_too_small) * LAST_RESORT)
     }
 
-    fn check_storage(&self, host: &HostEntry, facts: &Facts, policy: &Policy) -> Result<(), Refusal> {
+    fn check_storage(&self, host: &HostEntry, facts: &Facts, policy: &Policy<'_>) -> Result<(), Refusal> {
         let Some(storage) = &facts.storage else {
             return if policy.has_volumes || self.vm.uefi { Err(Refusal::Volumes) } else { Ok(()) };
         };
@@ -440,7 +463,10 @@ pub(crate) fn find_disk_host(
     tags: &BTreeSet<String>,
 ) -> Result<HostId, String> {
     let free_mib = |(&id, entry): (&HostId, &HostEntry)| {
-        let host = entry.host.as_ref().filter(|host| entry.alive && !host.maintenance)?;
+        let host = entry
+            .host
+            .as_ref()
+            .filter(|host| entry.alive && !host.maintenance && !world.is_disabled(host))?;
         let free_mib = ledger.free_disk_mib(VolumeLocation::Host(id))?;
         let is_current = entry.facts.as_ref()?.storage.is_some();
         (is_current && tags.is_subset(&host.labels) && free_mib >= size_mib).then_some((free_mib, id))

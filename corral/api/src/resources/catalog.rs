@@ -16,6 +16,9 @@ use crate::volumes::{SIZE_MAX_GIB, has_volumes};
 pub(super) const OS_TYPE: &str = "00000000-0000-4000-8000-000000000002";
 pub(super) const OS_NAME: &str = "Other Linux (64-bit)";
 
+/// The id of the only physical network, which connects the hosts.
+pub(super) const PHYSICAL_NETWORK: &str = "00000000-0000-4000-8000-000000000004";
+
 /// The CloudStack release that this API is compatible with.
 pub(super) const RELEASE: &str = "4.22.0.0";
 
@@ -34,7 +37,6 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[PAGE]),
     Command::empty_list("listAutoScaleVmGroups"),
-    Command::empty_list("listClusters"),
     Command::empty_list("listIpForwardingRules"),
     Command::empty_list("listIsos"),
     Command::empty_list("listLBStickinessPolicies"),
@@ -42,11 +44,8 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::empty_list("listNetworkACLLists"),
     // CloudStack's Kubernetes provider calls this in every network when a service loses a port.
     Command::empty_list("listNetworkACLs"),
-    Command::empty_list("listPhysicalNetworks"),
-    Command::empty_list("listPods"),
     Command::empty_list("listProjects"),
     Command::empty_list("listResourceLimits"),
-    Command::empty_list("listRouters"),
     Command::empty_list("listUserData"),
     Command::empty_list("listVPCOfferings"),
     Command::empty_list("listVPCs"),

@@ -7,6 +7,7 @@ use corral_model::{
 use corral_planner::StorageUsage;
 use serde::Serialize;
 
+use super::topology::{Location, is_disabled};
 use super::vm::migration;
 use crate::answer::Answer;
 use crate::change::Change;
@@ -30,10 +31,10 @@ pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", 
         flag("hahost").always("false"),
         text("hypervisor").always("KVM"),
         flag("outofbandmanagementenabled").always("false"),
-        id("clusterid").never(),
+        id("clusterid"),
         id("managementserverid").never(),
         text("outofbandmanagementpowerstate").never(),
-        id("podid").never(),
+        id("podid"),
         text("storageaccessgroup").never(),
         text("version").never(),
     ])
@@ -41,8 +42,8 @@ pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", 
     .only_for(Role::Admin)];
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::change("updateHost", "Updates the tags of a host", update)
-        .takes(&[id("id").required(), list("hosttags")])
+    Command::change("updateHost", "Changes the tags of a host, or enables or disables the host", update)
+        .takes(&[id("id").required(), list("hosttags"), text("allocationstate")])
         .only_for(Role::Admin),
     Command::change(
         "prepareHostForMaintenance",
@@ -74,10 +75,10 @@ fn replace(request: &Request<'_>, change: impl FnOnce(&mut Host)) -> Result<(Tra
     let mut host = known.record.clone();
     change(&mut host);
     let (zone, _) = request.zone()?;
-    let mut described = HostAnswer::new(request.world, &StorageUsage::of(request.world), id)
+    let mut described = HostAnswer::of_record(request.world, &StorageUsage::of(request.world), id, &host)
         .ok_or_else(|| ApiError::no_such("id", id))?;
-    if host.maintenance != known.maintenance {
-        described.resourcestate = if host.maintenance { "PrepareForMaintenance" } else { "Enabled" };
+    if host.maintenance && !known.maintenance {
+        described.resourcestate = "PrepareForMaintenance";
     }
     let updated = UpdatedHost { host: described, hosttags: comma_list(&host.labels).unwrap_or_default() };
     Ok((Transaction::default().set(path::host(zone, id), known, &host), Answer::named("host", &updated)))
@@ -85,7 +86,12 @@ fn replace(request: &Request<'_>, change: impl FnOnce(&mut Host)) -> Result<(Tra
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let labels = request.parameters.has("hosttags").then_some(labels(request.parameters.text("hosttags")?));
+    let is_disabled = is_disabled(request.parameters)?;
+    if is_disabled == Some(true) {
+        request.world.require_format_3("disabled hosts").map_err(ApiError::parameter)?;
+    }
     let (transaction, answer) = replace(request, |host| {
+        host.is_disabled = is_disabled.unwrap_or(host.is_disabled);
         if let Some(labels) = labels {
             host.labels = labels;
         }
@@ -165,7 +171,7 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
         let ids = world.hosts.keys().copied().filter(|&id| has_id(id.into()));
         to_rows(ids.filter_map(|id| HostAnswer::new(world, &usage, id)))
     };
-    keep(&mut rows, request.parameters, &["state", "resourcestate", "type", "zoneid"])?;
+    keep(&mut rows, request.parameters, &["state", "resourcestate", "type", "zoneid", "podid", "clusterid"])?;
     filtered("host", rows, request.parameters)
 }
 
@@ -204,16 +210,30 @@ pub(super) struct HostAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     zonename: Option<String>,
     islocalstorageactive: bool,
+    #[serde(flatten)]
+    location: Option<Location>,
+    clustertype: &'static str,
 }
 
 impl HostAnswer {
     pub(super) fn new(world: &World, usage: &StorageUsage, id: HostId) -> Option<Self> {
+        Self::of_record(world, usage, id, world.hosts.spec(id)?)
+    }
+
+    /// Replaces the pod and the cluster, which do not have to be in the cluster state yet.
+    pub(super) fn at(self, location: Location) -> Self {
+        Self { location: Some(location), ..self }
+    }
+
+    /// Describes the host `id` with the record `host`, which does not have to be in the cluster state yet.
+    pub(super) fn of_record(world: &World, usage: &StorageUsage, id: HostId, host: &Host) -> Option<Self> {
         let entry = world.hosts.get(&id)?;
-        let (host, facts, zone) = (entry.host.as_ref()?, entry.facts.as_deref(), world.zone());
+        let (facts, zone) = (entry.facts.as_deref(), world.zone());
         let granted = entry.plan.as_ref().map(|plan| plan.granted()).unwrap_or_default();
         let runs = |guest: &Assignment| matches!(guest.wish, DesiredState::Run { .. });
         let is_empty = entry.plan.as_ref().is_none_or(|plan| !plan.guests.values().any(runs));
         let resource_state = match (host.maintenance, is_empty) {
+            (false, _) if host.is_disabled => "Disabled",
             (false, _) => "Enabled",
             (true, false) => "PrepareForMaintenance",
             (true, true) => "Maintenance",
@@ -245,6 +265,8 @@ impl HostAnswer {
             zoneid: zone.map(|(id, _)| id),
             zonename: zone.map(|(_, zone)| zone.name.clone()),
             islocalstorageactive: true,
+            location: Location::of_record(world, host),
+            clustertype: "CloudManaged",
         })
     }
 }

@@ -103,8 +103,11 @@ fn store_public_key(request: &Request<'_>, key: &str, private_key: Option<&str>)
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (name, account) = (request.parameters.required("name")?, request.owner()?);
     let found = request.world.key_pairs.iter().find(|(_, pair)| pair.account == account && pair.name == name);
-    let (id, _) =
-        found.ok_or_else(|| ApiError::parameter(format_args!("there is no key pair named {name}")))?;
+    // Terraform recognizes a key pair that is already gone by this text.
+    let (id, _) = found.ok_or_else(|| {
+        let owner = request.world.accounts.get(&account).map_or("", |account| account.name.as_str());
+        ApiError::parameter(format_args!("A key pair with name '{name}' does not exist for account {owner}"))
+    })?;
     let transaction =
         Transaction::default().delete(unique_name_path(account, name)).delete(path::key_pair(*id));
     Ok(Change { transaction, answer: Answer::success() })

@@ -24,8 +24,10 @@ mod pool;
 mod port_forward;
 mod public_address;
 mod public_range;
+mod reconnect;
 mod recorded;
 mod role;
+mod router;
 mod rule;
 mod security_group;
 mod setting;
@@ -35,6 +37,7 @@ mod storage_job;
 mod tag;
 mod template;
 mod tombstone;
+pub(crate) mod topology;
 mod user;
 mod vm;
 mod vm_snapshot;
@@ -55,6 +58,11 @@ pub(crate) const TABLES: &[&[Command]] = &[
     pool::list::COMMANDS,
     catalog::COMMANDS,
     host::COMMANDS,
+    topology::membership::COMMANDS,
+    reconnect::COMMANDS,
+    topology::pod::COMMANDS,
+    topology::cluster::COMMANDS,
+    router::COMMANDS,
     offering::COMMANDS,
     template::COMMANDS,
     vm::lifecycle::COMMANDS,

@@ -10,6 +10,7 @@ use corral_planner::controller::network_obstacle;
 use serde::Serialize;
 use uuid::Uuid;
 
+use super::catalog::PHYSICAL_NETWORK;
 use super::network_offering::{NetworkOffering, Service};
 use super::public_address;
 use super::tag::{TagAnswer, TagFilter};
@@ -53,7 +54,7 @@ pub(super) const COMMANDS: &[Command] = &[
             flag("restartrequired").always("false"),
             flag("specifyipranges").always("false"),
             id("associatednetworkid").never(),
-            id("physicalnetworkid").never(),
+            id("physicalnetworkid").always(PHYSICAL_NETWORK),
             text("vlan").never(),
             id("vpcid").never(),
         ])

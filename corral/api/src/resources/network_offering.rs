@@ -11,6 +11,7 @@ use crate::networks::{NetworkView, has_overlay};
 use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
+use crate::time::time;
 
 pub(super) const COMMANDS: &[Command] =
     &[Command::read("listNetworkOfferings", "Lists network offerings", offerings)
@@ -172,6 +173,8 @@ struct NetworkOfferingAnswer {
     specifyvlan: bool,
     ispersistent: bool,
     conservemode: bool,
+    /// The offerings are built in and have no creation time, but Terraform fails without this field.
+    created: String,
 }
 
 impl NetworkOfferingAnswer {
@@ -193,6 +196,7 @@ impl NetworkOfferingAnswer {
             specifyvlan: false,
             ispersistent: true,
             conservemode: true,
+            created: time(0),
         }
     }
 }

@@ -4,6 +4,7 @@ use corral_model::{
     Notes, Offering, OfferingId, Role, Size, TemplateId, Tombstone, Transaction, World, path,
 };
 use serde::Serialize;
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::disk_offering::storage_needs;
@@ -54,6 +55,22 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[RECORDED])
         .only_for(Role::Admin),
     Command::change(
+        "updateServiceOffering",
+        "Changes the name, tags or state of a service offering; VMs that use it are not changed",
+        update,
+    )
+    .takes(&[
+        id("id").required(),
+        text("name"),
+        text("displaytext"),
+        text("hosttags"),
+        text("storagetags"),
+        text("state"),
+        text("zoneid"),
+    ])
+    .shares(&[RECORDED_ON_UPDATE])
+    .only_for(Role::Admin),
+    Command::change(
         "deleteServiceOffering",
         "Deletes a service offering; VMs that use it keep their size",
         delete,
@@ -78,6 +95,34 @@ const RECORDED: &[Parameter] = &[
     parameter("zoneid", "list"),
 ];
 
+const RECORDED_ON_UPDATE: &[Parameter] = &[flag("purgeresources"), number("sortkey")];
+
+fn is_active(offering: &Offering) -> bool {
+    !offering.notes.settings.contains_key("state")
+}
+
+/// Looks up the offering for a new or resized VM.
+pub(super) fn usable(world: &World, id: OfferingId) -> Result<&Offering, ApiError> {
+    let offering = world.offerings.get(&id).ok_or_else(|| ApiError::no_such("serviceofferingid", id))?;
+    if !is_active(offering) {
+        return Err(ApiError::parameter(format_args!(
+            "the service offering {} is inactive; choose another one",
+            offering.name
+        )));
+    }
+    Ok(&offering.record)
+}
+
+/// Makes the response field `field` repeat a list of tags in the order in which the client sent it. Terraform and
+/// Ansible compare such lists as text.
+fn keep_spelling(notes: &mut Notes, field: &str, text: Option<&str>) {
+    notes.settings.remove(field);
+    if let Some(text) = text.filter(|&text| comma_list(&labels(Some(text))).is_some_and(|list| list != text))
+    {
+        notes.settings.insert(field.into(), text.into());
+    }
+}
+
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     // Every offering is available to all accounts and templates, so the owner, zone and template parameters
@@ -98,9 +143,13 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         size.cpus >= cpus
             && size.mhz >= mhz
             && size.memory_mib >= memory_mib
+            && (is_active(offering) || parameters.is_set("state") || parameters.is_set("id"))
             && vm.is_none_or(|(_, vm)| vm.offering != **id)
     });
-    offerings.sort_by_key(|(id, offering)| (offering.size.memory_mib, offering.created_ms, **id));
+    offerings.sort_by_key(|(id, offering)| {
+        let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
+        (key.unwrap_or(0), offering.size.memory_mib, offering.created_ms, **id)
+    });
     let mut rows =
         to_rows(offerings.into_iter().map(|(&id, offering)| OfferingAnswer::new(world, id, offering)));
     keep(&mut rows, parameters, &["storagetype"])?;
@@ -123,6 +172,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let mut notes = Notes::default();
     recorded::store(&mut notes, RECORDED, parameters)?;
+    keep_spelling(&mut notes, "hosttags", parameters.text("hosttags")?);
+    keep_spelling(&mut notes, "storagetags", parameters.text("tags")?);
     let mut storage = storage_needs(parameters)?;
     if !storage.tags.is_empty() {
         request.require_volumes("storage tags")?;
@@ -144,9 +195,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         created_ms: now_ms(),
         notes,
     };
-    if request.world.offerings.values().any(|other| other.name == offering.name) {
-        return Err(ApiError::parameter(format_args!("an offering named {} already exists", offering.name)));
-    }
+    check_name(request.world, &offering.name)?;
     let id: OfferingId = Uuid::new_v4().into();
     let transaction = Transaction::default()
         .create(path::catalog_name("offerings", "all", &offering.name), &id)
@@ -154,6 +203,62 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     Ok(Change {
         transaction,
         answer: Answer::named("serviceoffering", &OfferingAnswer::new(request.world, id, &offering)),
+    })
+}
+
+fn check_name(world: &World, name: &str) -> Result<(), ApiError> {
+    if world.offerings.values().any(|other| other.name == name) {
+        return Err(ApiError::parameter(format_args!("an offering named {name} already exists")));
+    }
+    Ok(())
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let id: OfferingId = parameters.required_id("id")?;
+    let known = world.offerings.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
+    let (mut offering, mut transaction) = (known.record.clone(), Transaction::default());
+    if let Some(name) = parameters.text("name")?.filter(|name| *name != known.name) {
+        check_name(world, name)?;
+        offering.name = name.into();
+        transaction = transaction
+            .create(path::catalog_name("offerings", "all", name), &id)
+            .delete(path::catalog_name("offerings", "all", &known.name));
+    }
+    offering.display_text = parameters.text("displaytext")?.map(Into::into).or(offering.display_text);
+    // An empty value removes all tags.
+    if parameters.has("hosttags") {
+        offering.labels = labels(parameters.text("hosttags")?);
+        keep_spelling(&mut offering.notes, "hosttags", parameters.text("hosttags")?);
+    }
+    if parameters.has("storagetags") {
+        offering.storage.tags = labels(parameters.text("storagetags")?);
+        keep_spelling(&mut offering.notes, "storagetags", parameters.text("storagetags")?);
+        if !offering.storage.tags.is_empty() {
+            request.require_volumes("storage tags")?;
+        }
+    }
+    match parameters.text("state")?.map(str::to_lowercase).as_deref() {
+        None => {}
+        Some("active") => drop(offering.notes.settings.remove("state")),
+        Some("inactive") => {
+            world.require_format_3("inactive service offerings").map_err(ApiError::parameter)?;
+            offering.notes.settings.insert("state".into(), "Inactive".into());
+        }
+        Some(_) => return Err(ApiError::parameter("state must be Active or Inactive")),
+    }
+    match parameters.text("zoneid")? {
+        None => {}
+        Some(zone) if zone.eq_ignore_ascii_case("all") => drop(offering.notes.settings.remove("zoneid")),
+        Some(zone) => {
+            request.check_zone()?;
+            offering.notes.settings.insert("zoneid".into(), zone.into());
+        }
+    }
+    recorded::store(&mut offering.notes, RECORDED_ON_UPDATE, parameters)?;
+    Ok(Change {
+        transaction: transaction.set(path::offering(id), known, &offering),
+        answer: Answer::named("serviceoffering", &OfferingAnswer::new(world, id, &offering)),
     })
 }
 

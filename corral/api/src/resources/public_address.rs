@@ -10,6 +10,7 @@ use corral_model::{
 use serde::Serialize;
 use uuid::Uuid;
 
+use super::catalog::PHYSICAL_NETWORK;
 use super::rule::{Address, public_ports};
 use super::tag::{TagAnswer, TagFilter};
 use crate::addressing;
@@ -55,7 +56,7 @@ pub(super) const COMMANDS: &[Command] = &[
             flag("forprovider").always("false"),
             flag("forsystemvms").always("false"),
             flag("forvirtualnetwork"),
-            id("physicalnetworkid").never(),
+            id("physicalnetworkid").always(PHYSICAL_NETWORK),
             id("vpcid").never(),
         ])
         .shares(&[OWNERS, PAGE]),

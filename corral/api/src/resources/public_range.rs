@@ -6,6 +6,7 @@ use corral_model::{Cidr, PublicRange, PublicRangeId, Resource as _, Role, Transa
 use serde::Serialize;
 use uuid::Uuid;
 
+use super::catalog::PHYSICAL_NETWORK;
 use crate::addressing;
 use crate::answer::Answer;
 use crate::change::Change;
@@ -30,7 +31,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("account").never(),
             id("domainid").never(),
             id("networkid").never(),
-            id("physicalnetworkid").never(),
+            id("physicalnetworkid").always(PHYSICAL_NETWORK),
             id("podid").never(),
             id("projectid").never(),
         ])
@@ -38,6 +39,10 @@ pub(super) const COMMANDS: &[Command] = &[
         .only_for(Role::Admin),
     Command::change("createVlanIpRange", "Adds a range of public addresses on the hosts' uplink", create)
         .takes(&[text("gateway"), text("netmask"), text("startip"), text("endip"), id("zoneid")])
+        .only_for(Role::Admin)
+        .serialized(),
+    Command::change("updateVlanIpRange", "Changes a range of public addresses", update)
+        .takes(&[id("id").required(), text("gateway"), text("netmask"), text("startip"), text("endip")])
         .only_for(Role::Admin)
         .serialized(),
     Command::change(
@@ -63,9 +68,9 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     request.require_overlay("public addresses")?;
     request.check_zone()?;
-    let (range, (zone, _)) = (requested_range(request)?, request.zone()?);
-    check_conflicts(request, &range)?;
+    let (range, (zone, _)) = (requested_range(request, None)?, request.zone()?);
     let id: PublicRangeId = Uuid::new_v4().into();
+    check_conflicts(request, id, &range)?;
     let transaction = Transaction::default().create(PublicRange::path(zone, id), &range);
     let answer = Answer::named("vlan", &RangeAnswer::new(zone, id, &range));
     operation(request, id, &range, "createVlanIpRange", "VLAN.IP.RANGE.CREATE", "adding").respond(
@@ -75,12 +80,39 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     )
 }
 
-fn requested_range(request: &Request<'_>) -> Result<PublicRange, ApiError> {
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (id, world, (zone, _)) =
+        (request.parameters.required_id::<PublicRangeId>("id")?, request.world, request.zone()?);
+    let known = world.public_ranges.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
+    let range = requested_range(request, Some(&known.record))?;
+    check_conflicts(request, id, &range)?;
+    for (_, used) in world.public_addresses.statuses().filter(|(_, used)| used.range == Some(id)) {
+        if (used.subnet, used.router) != (range.subnet, range.router)
+            || !(range.first..=range.last).contains(&used.address)
+        {
+            return Err(ApiError::in_use(format_args!(
+                "the address {} of this range is allocated; keep that address, the gateway and the netmask, or \
+                 release the address first",
+                used.address
+            )));
+        }
+    }
+    let transaction = Transaction::default().set(PublicRange::path(zone, id), known, &range);
+    let answer = Answer::named("vlan", &RangeAnswer::new(zone, id, &range));
+    operation(request, id, &range, "updateVlanIpRange", "VLAN.IP.RANGE.UPDATE", "changing a range to")
+        .respond(request, transaction, answer)
+}
+
+/// Reads a range from the request. The parts that the request omits are taken from `before`.
+fn requested_range(request: &Request<'_>, before: Option<&PublicRange>) -> Result<PublicRange, ApiError> {
     let parameters = request.parameters;
     let missing = || ApiError::parameter("gateway, netmask and startip are required");
-    let (subnet, router) = addressing::subnet(parameters, 16..=30)?.ok_or_else(missing)?;
-    let first = addressing::address(parameters, "startip")?.ok_or_else(missing)?;
-    let last = addressing::address(parameters, "endip")?.unwrap_or(first);
+    let (subnet, router) = addressing::subnet(parameters, 16..=30)?
+        .or(before.map(|it| (it.subnet, it.router)))
+        .ok_or_else(missing)?;
+    let first =
+        addressing::address(parameters, "startip")?.or(before.map(|it| it.first)).ok_or_else(missing)?;
+    let last = addressing::address(parameters, "endip")?.or(before.map(|it| it.last)).unwrap_or(first);
     if matches!(router.octets()[0], 0 | 127 | 224..) || router.is_link_local() {
         return Err(ApiError::parameter(format_args!(
             "{subnet} is reserved and cannot be used for public addresses"
@@ -97,12 +129,13 @@ fn requested_range(request: &Request<'_>) -> Result<PublicRange, ApiError> {
     Ok(PublicRange { subnet, router, first, last })
 }
 
-fn check_conflicts(request: &Request<'_>, range: &PublicRange) -> Result<(), ApiError> {
+fn check_conflicts(request: &Request<'_>, id: PublicRangeId, range: &PublicRange) -> Result<(), ApiError> {
     let world = request.world;
-    if world.public_ranges.len() >= RANGES_MAX {
+    let others = || world.public_ranges.specs().filter(|(other, _)| *other != id).map(|(_, range)| range);
+    if others().count() >= RANGES_MAX {
         return Err(ApiError::limit(format_args!("a zone can have at most {RANGES_MAX} public ranges")));
     }
-    for other in world.public_ranges.values().filter(|other| other.subnet.overlaps(range.subnet)) {
+    for other in others().filter(|other| other.subnet.overlaps(range.subnet)) {
         if (other.subnet, other.router) != (range.subnet, range.router) {
             return Err(ApiError::parameter(format_args!(
                 "{} overlaps the public subnet {}; use the same netmask and the gateway {}",

@@ -167,7 +167,9 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
         row
     });
     let mut rows: Vec<_> = rows.collect();
-    rows.retain(|row| *row.field("isready") == true || !filter.ends_with("executable"));
+    // Terraform polls a new template by its ID with this filter, and takes an empty list for a deletion.
+    let is_polled = filter == "executable" && parameters.is_set("id");
+    rows.retain(|row| *row.field("isready") == true || !filter.ends_with("executable") || is_polled);
     keep(&mut rows, parameters, &["isready", "forcks"])?;
     if parameters.text("zoneid")? != Some(ALL_ZONES) {
         keep(&mut rows, parameters, &["zoneid"])?;

@@ -2,30 +2,111 @@
 
 use std::net::Ipv4Addr;
 
-use corral_model::{Network, Role, Versioned, Zone, ZoneId};
+use corral_model::{Area, Network, Role, Transaction, Versioned, Zone, ZoneId, path};
 use serde::Serialize;
 
-use super::capacity::{Capacity, of_hosts};
+use super::capacity::{Capacity, of_area};
+use super::topology::{allocation_state, is_disabled};
 use crate::answer::Answer;
-use crate::command::{Command, PAGE, flag, id, list, map, text};
+use crate::change::Change;
+use crate::command::{Command, PAGE, Parameter, flag, id, list, map, text};
 use crate::error::ApiError;
 use crate::fields::EmptyList;
 use crate::request::Request;
 use crate::rows::{filtered, to_rows};
 
-pub(super) const COMMANDS: &[Command] = &[Command::read("listZones", "Lists zones", zones)
-    .takes(&[
-        id("id"),
-        list("ids"),
-        text("name"),
-        flag("available"),
-        id("domainid"),
-        flag("showcapacities"),
-        text("networktype").always("Advanced"),
-        text("storageaccessgroup").never(),
-        map("tags").never(),
-    ])
-    .shares(&[PAGE])];
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listZones", "Lists zones", zones)
+        .takes(&[
+            id("id"),
+            list("ids"),
+            text("name"),
+            flag("available"),
+            id("domainid"),
+            flag("showcapacities"),
+            text("networktype").always("Advanced"),
+            text("storageaccessgroup").never(),
+            map("tags").never(),
+        ])
+        .shares(&[PAGE]),
+    Command::change("createZone", "Always fails, because a Corral cloud has exactly one zone", create)
+        .takes(&[text("name")])
+        .only_for(Role::Admin),
+    Command::change("updateZone", "Renames, enables or disables the zone", update)
+        .takes(&[id("id").required(), text("name"), text("allocationstate")])
+        .shares(&[FIXED])
+        .only_for(Role::Admin),
+    Command::change("deleteZone", "Always fails, because a Corral cloud has exactly one zone", delete)
+        .takes(&[id("id").required()])
+        .only_for(Role::Admin),
+];
+
+/// The parameters of `updateZone` that may only repeat the zone's value, as Terraform and Ansible do.
+const FIXED: &[Parameter] = &[
+    text("dns1"),
+    text("internaldns1"),
+    text("guestcidraddress"),
+    text("dhcpprovider"),
+    flag("localstorageenabled"),
+];
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (id, zone) = request.zone()?;
+    Err(ApiError::parameter(format_args!(
+        "a Corral cloud has exactly one zone, {} ({id}); use or import that zone and rename it with updateZone, \
+         divide it with createPod and addCluster, or start another cloud with `corral up`",
+        zone.name
+    )))
+}
+
+fn requested<'a>(request: &Request<'a>) -> Result<(ZoneId, &'a Versioned<Zone>), ApiError> {
+    let id = request.parameters.required_id("id")?;
+    Ok((id, request.world.zones.get(&id).ok_or_else(|| ApiError::no_such("id", id))?))
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((id, known), parameters) = (requested(request)?, request.parameters);
+    let zone = Zone {
+        name: parameters.text("name")?.unwrap_or(&known.name).into(),
+        is_disabled: is_disabled(parameters)?.unwrap_or(known.is_disabled),
+        ..known.record.clone()
+    };
+    if zone.is_disabled {
+        request.world.require_format_3("a disabled zone").map_err(ApiError::parameter)?;
+    }
+    let answer = Answer::new(&ZoneAnswer::new(id, &zone, None));
+    for Parameter { name, .. } in FIXED {
+        let value = answer.field(name);
+        let value = value.as_str().map_or_else(|| value.to_string(), Into::into);
+        if !parameters.allows(name, &value) {
+            return Err(ApiError::parameter(format_args!(
+                "the zone's {name} cannot be changed; omit it or pass {name}={value}"
+            )));
+        }
+    }
+    let transaction = Transaction::default().set(path::zone(id), known, &zone);
+    Ok(Change { transaction, answer: Answer::named("zone", &answer) })
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    Err(ApiError::internal(format_args!(
+        "{} is the cloud's only zone and cannot be deleted; disable it with updateZone, or stop the whole \
+         cloud with `corral down` on each host",
+        requested(request)?.1.name
+    )))
+}
+
+/// Fails if the zone is disabled, unless the caller is a root administrator.
+pub(super) fn check_enabled(request: &Request<'_>) -> Result<(), ApiError> {
+    let (_, zone) = request.zone()?;
+    if zone.is_disabled && request.caller.role != Role::Admin {
+        return Err(ApiError::denied(format_args!(
+            "the zone {} is disabled, so only root administrators can deploy and start VMs",
+            zone.name
+        )));
+    }
+    Ok(())
+}
 
 fn zones(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
@@ -33,7 +114,7 @@ fn zones(request: &Request<'_>) -> Result<Answer, ApiError> {
     request.owners()?;
     let shows_capacity = parameters.flag("showcapacities", false) && request.caller.role == Role::Admin;
     let describe = |(&id, zone): (_, &Versioned<Zone>)| {
-        ZoneAnswer::new(id, zone, shows_capacity.then(|| of_hosts(world)))
+        ZoneAnswer::new(id, zone, shows_capacity.then(|| of_area(world, Area::default())))
     };
     let mut rows = to_rows(world.zones.iter().map(describe));
     let mut vms = world.vms.values().filter_map(|entry| entry.spec.as_ref());
@@ -68,7 +149,7 @@ impl ZoneAnswer {
             id,
             name: zone.name.clone(),
             networktype: "Advanced",
-            allocationstate: "Enabled",
+            allocationstate: allocation_state(zone.is_disabled),
             dns1: network.gateway(),
             internaldns1: network.gateway(),
             guestcidraddress: format!("{}/{}", network.address, network.prefix),

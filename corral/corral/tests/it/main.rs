@@ -24,6 +24,8 @@ mod storage;
 mod storage_clients;
 mod storage_commands;
 mod templates;
+mod terraform;
+mod topology;
 mod tutorials;
 mod upgrade;
 mod user;

@@ -51,6 +51,9 @@ const WITHOUT_EFFECT: &[&str] = &[
     "keyboard",
     "nicmultiqueuenumber",
     "nicpackedvirtqueuesenabled",
+    // Corral never logs in to a host.
+    "addHost.password",
+    "addHost.username",
     // A gateway is always rebuilt from the records, and no failure has to be overridden.
     "deleteNetwork.forced",
     "restartNetwork.cleanup",

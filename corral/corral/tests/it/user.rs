@@ -116,7 +116,8 @@ impl User {
         let url = format!("file://{}", file.display());
         let required = [("name", name), ("url", url.as_str()), ("format", "RAW"), ("hypervisor", "KVM")];
         let made = self.ok("registerTemplate", &[&required[..], more].concat());
-        let filters = [("templatefilter", "executable"), ("id", text(&made["template"][0]["id"]))];
+        let filters =
+            [("templatefilter", "executable"), ("isready", "true"), ("id", text(&made["template"][0]["id"]))];
         until("the template is ready", || self.ok("listTemplates", &filters)["template"].get(0).cloned())
     }
 

@@ -6,7 +6,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use corral_model::{HostId, VmCommand, VmId, VolumeCommand, VolumeId, World};
+use corral_model::{Area, HostId, VmCommand, VmId, VolumeCommand, VolumeId, World};
 
 use super::job::{self, CurrentJob};
 
@@ -21,8 +21,9 @@ pub(super) struct Queue<'w> {
     pub(super) blocked: BTreeSet<VmId>,
     /// The VMs whose current job delays a volume job.
     pub(super) awaited: BTreeSet<VmId>,
-    /// The VMs whose first start waits until a volume is attached, each with the host that the user chose.
-    pub(super) deploying: BTreeMap<VmId, Option<HostId>>,
+    /// The VMs whose first start waits until a volume is attached, each with the host, pod and cluster that the
+    /// user chose.
+    pub(super) deploying: BTreeMap<VmId, (Option<HostId>, Area)>,
 }
 
 impl<'w> Queue<'w> {
@@ -45,10 +46,10 @@ impl<'w> Queue<'w> {
                 None => true,
                 Some(other) if other.record.begun.is_some() => false,
                 // cloud-init sets up only the disks that the guest has at its first boot.
-                Some(CurrentJob { command: VmCommand::Deploy { start: true, host }, .. })
+                Some(CurrentJob { command: VmCommand::Deploy { start: true, host }, record, .. })
                     if attach_target(&job.command) == Some(vm) =>
                 {
-                    queue.deploying.insert(vm, *host);
+                    queue.deploying.insert(vm, (*host, record.area));
                     true
                 }
                 Some(other) => (job.record.created_ms, job.id) < (other.record.created_ms, other.id),

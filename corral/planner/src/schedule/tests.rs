@@ -24,12 +24,15 @@ fn read<T>(record: T) -> Versioned<T> {
 struct TestZone {
     world: World,
     plans: BTreeMap<HostId, PlannedHost>,
+    /// The pod and cluster in which VMs are placed.
+    area: Area,
 }
 
 impl TestZone {
     fn new(strategy: Strategy, memory_mib: &[u64]) -> Self {
         let placement = Placement { strategy, ..Placement::default() };
         let zone = Zone {
+            is_disabled: false,
             name: "z".into(),
             network: [10, 0, 0, 0].into(),
             prefix: 24,
@@ -58,7 +61,7 @@ impl TestZone {
             world.hosts.insert(id, HostEntry { host, alive, facts, ..HostEntry::default() });
             plans.insert(id, PlannedHost::new(read(HostPlan::default()), capacity(&world, id)));
         }
-        Self { world, plans }
+        Self { world, plans, area: Area::default() }
     }
 
     /// Places a VM on the best host and returns that host's index.
@@ -94,6 +97,7 @@ impl TestZone {
             vm: &vm,
             has_pool: false,
             only: None,
+            area: self.area,
             avoid: None,
             migration_source: None,
             new_pool: None,
@@ -210,4 +214,36 @@ fn placement_in_small_zones_is_nearly_optimal() {
         fullest_sum * 100 <= optimum_sum * 115,
         "the fullest hosts use {fullest_sum} MiB in total, but the optimum is {optimum_sum}"
     );
+}
+
+#[test]
+fn placement_obeys_the_requested_pod_or_cluster_and_skips_disabled_ones() {
+    use corral_model::{Cluster, ClusterId, Pod, PodId};
+
+    let mut zone = TestZone::new(Strategy::Spread, &[9000, 1000, 2000]);
+    let (pod, clusters) = (PodId::from_bytes([7; 16]), [8, 9].map(|it| ClusterId::from_bytes([it; 16])));
+    zone.world.pods.insert(pod, read(Pod { name: "rack".into(), is_disabled: false, range: None }));
+    for (number, id) in (1..).zip(clusters) {
+        zone.world.clusters.insert(id, read(Cluster { name: format!("c{number}"), pod, is_disabled: false }));
+        zone.change_host(number, |host| host.host.as_mut().unwrap().record.cluster = Some(id));
+    }
+    zone.area = Area { pod: None, cluster: Some(clusters[0]) };
+    assert_eq!(zone.place(1, 1, 100, |_| {}), Ok(1));
+    zone.area = Area { pod: Some(PodId::default_of(ZONE)), cluster: None };
+    assert_eq!(zone.place(2, 1, 100, |_| {}), Ok(0));
+    zone.area = Area { pod: Some(pod), cluster: None };
+    assert_eq!(zone.place(3, 1, 100, |_| {}), Ok(2));
+
+    zone.world.clusters.get_mut(&clusters[1]).unwrap().record.is_disabled = true;
+    assert_eq!(zone.place(4, 1, 100, |_| {}), Ok(1));
+    zone.world.pods.get_mut(&pod).unwrap().record.is_disabled = true;
+    assert_eq!(
+        zone.place(5, 1, 100, |_| {}).unwrap_err(),
+        "no host can accept the VM: 1 host is outside the requested pod or cluster, \
+        2 hosts are disabled, or in a disabled pod or cluster"
+    );
+    zone.area = Area::default();
+    assert_eq!(zone.place(6, 1, 100, |_| {}), Ok(0));
+    zone.change_host(0, |host| host.host.as_mut().unwrap().record.is_disabled = true);
+    assert!(zone.place(7, 1, 100, |_| {}).unwrap_err().contains("3 hosts are disabled"));
 }

@@ -105,6 +105,7 @@ impl Cloud {
         };
         let network = Ipv4Addr::new(10, 77, 0, 0);
         let zone = Zone {
+            is_disabled: false,
             name: "zone".into(),
             network,
             prefix: 24,

@@ -10,6 +10,7 @@ use crate::answer::Answer;
 use crate::command::{Command, PAGE, id, text};
 use crate::error::ApiError;
 use crate::request::Request;
+use crate::resources::topology::chosen_area;
 use crate::rows::{Page, filtered, keep, search, to_rows};
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -26,9 +27,9 @@ pub(crate) const COMMANDS: &[Command] = &[
         text("ipaddress"),
         text("status"),
         text("scope"),
-        id("clusterid").never(),
+        id("clusterid"),
         text("path"),
-        id("podid").never(),
+        id("podid"),
         text("storageaccessgroup").never(),
     ])
     .shares(&[PAGE])
@@ -58,11 +59,14 @@ fn pools(request: &Request<'_>) -> Result<Answer, ApiError> {
     if let Some(host) = host.filter(|host| !world.hosts.contains_key(host)) {
         return Err(ApiError::no_such("hostid", host));
     }
+    let area = chosen_area(request)?;
     let shows_local = parameters.is_set("scope") || parameters.is_set("id");
     let shown = locations(world).filter(|location| match location {
         // Every host can reach every shared pool.
         VolumeLocation::Pool(_) => true,
-        VolumeLocation::Host(id) => shows_local && host.is_none_or(|host| host == *id),
+        VolumeLocation::Host(id) => {
+            shows_local && host.is_none_or(|host| host == *id) && area.has_host(world, Some(*id))
+        }
     });
     let mut rows = to_rows(PoolAnswer::all(world, &StorageUsage::of(world), &shown.collect::<Vec<_>>()));
     rows.retain(|row| parameters.allows("status", row.field("state").as_str().unwrap_or_default()));

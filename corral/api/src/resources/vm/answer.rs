@@ -4,8 +4,10 @@ use std::net::Ipv4Addr;
 
 use corral_model::{HostId, OfferingId, Role, TemplateId, Vm, VmAllocation, VmId, VmState, World, ZoneId};
 use serde::Serialize;
+use uuid::Uuid;
 
 use crate::caller::Caller;
+use crate::change::derived_id;
 use crate::fields::{Owner, Settings};
 use crate::resources::catalog::{OS_NAME, OS_TYPE};
 use crate::resources::group::GroupAnswer;
@@ -13,6 +15,11 @@ use crate::resources::nic::NicAnswer;
 use crate::resources::security_group::GroupSummary;
 use crate::resources::tag::TagAnswer;
 use crate::time::time;
+
+/// Returns the ID of the VM's `group`, which is the same for the account's VMs with that group name.
+pub(super) fn group_id(vm: &Vm) -> Option<Uuid> {
+    Some(derived_id(&format!("group {} of {}", vm.notes.group.as_ref()?, vm.account)))
+}
 
 /// The API representation of a VM. Only administrators see its host and its libvirt name.
 #[derive(Serialize)]
@@ -59,6 +66,8 @@ pub(crate) struct VmAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    groupid: Option<Uuid>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     keypair: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     keypairs: Option<String>,
@@ -69,7 +78,10 @@ pub(crate) struct VmAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     details: Option<Details>,
     boottype: &'static str,
-    bootmode: &'static str,
+    /// Omitted for UEFI, which has only one mode. Terraform would otherwise replace a VM whose configuration
+    /// does not spell `boot_mode` exactly as the response does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bootmode: Option<&'static str>,
     deleteprotection: bool,
     #[serde(flatten)]
     owner: Option<Owner>,
@@ -143,6 +155,7 @@ impl VmAnswer {
             isdynamicallyscalable: false,
             displayvm: true,
             group: vm.notes.group.clone(),
+            groupid: group_id(vm),
             keypair: keys.first().map(|&name| name.into()),
             keypairs: (!keys.is_empty()).then(|| keys.join(",")),
             nic: nics.unwrap_or_default(),
@@ -151,7 +164,7 @@ impl VmAnswer {
             tags: TagAnswer::all(world, vm.account, "UserVm", &id.to_string(), &vm.notes),
             details: remark.map(|why| Details { why: Some(why), waits: None }),
             boottype: if vm.uefi { "Uefi" } else { "Bios" },
-            bootmode: "legacy",
+            bootmode: (!vm.uefi).then_some("legacy"),
             deleteprotection: false,
             owner: Owner::new(world, vm.account),
             settings: vm.notes.settings.clone(),

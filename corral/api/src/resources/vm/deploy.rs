@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use corral_model::{
-    AccountId, GroupId, HostId, JobId, Notes, Offering, OfferingId, Role, Seed, Size, SshKey, StorageNeeds,
-    TemplateId, TemplateState, Vm, VmCommand, VmId, World, ZoneId, path,
+    AccountId, DiskOfferingId, GroupId, HostId, JobId, Notes, Offering, OfferingId, Role, Seed, Size, SshKey,
+    StorageNeeds, TemplateId, TemplateState, Transaction, Vm, VmCommand, VmId, World, ZoneId, path,
 };
 use corral_planner::Mib;
 use serde::Serialize;
@@ -15,9 +15,10 @@ use super::volumes::add_data_volume;
 use crate::answer::Answer;
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
+use crate::fields::Settings;
 use crate::parameters::Parameters;
 use crate::request::Request;
-use crate::resources::{nic, security_group, template};
+use crate::resources::{nic, security_group, template, topology, zone};
 use crate::user_data;
 
 /// The validated template, offering and size for a new VM. Host placement happens later.
@@ -63,7 +64,7 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
         notes: Notes {
             group: parameters.text("group")?.map(Into::into),
             tags: tags.unwrap_or_default(),
-            settings: [("userid".into(), request.caller.user.to_string().into())].into(),
+            settings: recorded_fields(request)?,
             ..Notes::default()
         },
         nics,
@@ -72,9 +73,46 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     security_group::check_applicable(zone, id, &vm)?;
     let command = VmCommand::Deploy { start: parameters.flag("startvm", true), host: chosen_host(request)? };
     let created = checks.create(guard, &id).create(path::vm(zone, id), &vm);
-    let (job_id, transaction) = request.add_job(created, id, &command, created_ms)?;
+    let (job_id, transaction) = add_start_job(request, created, id, command, created_ms)?;
     let transaction = add_data_volume(request, job_id, (id, &vm), transaction)?;
     Ok(Change { transaction, answer: Answer::new(&DeployAnswer { id, jobid: job_id }) })
+}
+
+/// Extends `transaction` with a job that deploys or starts a VM in the requested pod or cluster.
+pub(super) fn add_start_job(
+    request: &Request<'_>,
+    transaction: Transaction,
+    vm: VmId,
+    command: VmCommand,
+    created_ms: i64,
+) -> Result<(JobId, Transaction), ApiError> {
+    zone::check_enabled(request)?;
+    let (area, host) = (topology::chosen_area(request)?, chosen_host(request)?);
+    if host.is_some() && !area.has_host(request.world, host) {
+        return Err(ApiError::parameter("the host in hostid is not in the requested pod or cluster"));
+    }
+    if !area.is_whole_zone() && matches!(command, VmCommand::Deploy { start: false, .. }) {
+        return Err(ApiError::parameter(
+            "podid and clusterid apply to one start of a VM; with startvm=false, pass them to startVirtualMachine",
+        ));
+    }
+    // Earlier versions ignore `area`. In a cloud that they can join, the only pod and cluster hold all hosts.
+    let (id, mut job) = (Uuid::new_v4().into(), request.new_job(vm, &command, created_ms));
+    job.area = area;
+    Ok((id, transaction.create(job.znode(request.zone()?.0, id), &job)))
+}
+
+/// Returns the fields that a VM's responses repeat from its deployment.
+fn recorded_fields(request: &Request<'_>) -> Result<Settings, ApiError> {
+    let mut fields = Settings::from([("userid".into(), request.caller.user.to_string().into())]);
+    // Terraform replaces a VM whose response lacks the disk offering that it was deployed with.
+    if let Some(id) = request.parameters.id::<DiskOfferingId>("diskofferingid")?
+        && let Some(offering) = request.world.disk_offerings.get(&id)
+    {
+        fields.insert("diskofferingid".into(), id.to_string().into());
+        fields.insert("diskofferingname".into(), offering.name.clone().into());
+    }
+    Ok(fields)
 }
 
 /// Reads `boottype`. The default depends on the template.
@@ -111,8 +149,7 @@ fn choose(request: &Request<'_>) -> Result<DeployOptions, ApiError> {
     if !world.zones.contains_key(&zone) {
         return Err(ApiError::no_such("zoneid", zone));
     }
-    let offered =
-        world.offerings.get(&offering).ok_or_else(|| ApiError::no_such("serviceofferingid", offering))?;
+    let offered = crate::resources::offering::usable(world, offering)?;
     let disk_mib = disk_mib(request, template, root_disk_gib(parameters)?, offered.size.disk_mib)?;
     let size = Size { disk_mib, ..offered.size };
     let (restart, labels) = (offered.restart, host_tags(world, offered, template));

@@ -40,6 +40,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             map("details"),
             flag("copyimagetags"),
             id("hostid"),
+            id("podid"),
+            id("clusterid"),
             list("networkids"),
             text("ipaddress"),
             map("iptonetworklist"),
@@ -49,7 +51,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         .shares(&[OWNER])
         .asynchronous(),
     Command::change("startVirtualMachine", "Starts a VM", start)
-        .takes(&[id("id").required(), id("hostid")])
+        .takes(&[id("id").required(), id("hostid"), id("podid"), id("clusterid")])
         .asynchronous(),
     Command::change("stopVirtualMachine", "Stops a VM", stop)
         .takes(&[id("id").required(), flag("forced")])
@@ -106,7 +108,11 @@ pub(super) fn job(request: &Request<'_>, command: VmCommand) -> Result<Change, A
 }
 
 fn start(request: &Request<'_>) -> Result<Change, ApiError> {
-    job(request, VmCommand::Start { host: deploy::chosen_host(request)? })
+    let command = VmCommand::Start { host: deploy::chosen_host(request)? };
+    let ((vm, known), (zone, _)) = (request.vm("id")?, request.zone()?);
+    let exists = Transaction::default().check(path::vm(zone, vm), known);
+    let (id, transaction) = deploy::add_start_job(request, exists, vm, command, now_ms())?;
+    Ok(Change { transaction, answer: Answer::named("jobid", &id) })
 }
 
 fn stop(request: &Request<'_>) -> Result<Change, ApiError> {

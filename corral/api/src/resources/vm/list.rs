@@ -1,6 +1,8 @@
 //! Lists of VMs, and their filters.
 
-use corral_model::{GroupId, HostId, OfferingId, PoolId, Role, TemplateId, Vm, VmId, VmState, World, ZoneId};
+use corral_model::{
+    Area, GroupId, HostId, NetworkId, OfferingId, PoolId, Role, TemplateId, Vm, VmId, VmState, World, ZoneId,
+};
 use corral_planner::controller::obstacle;
 
 use super::VmAnswer;
@@ -11,6 +13,7 @@ use crate::error::ApiError;
 use crate::networks::is_attached;
 use crate::parameters::Parameters;
 use crate::request::Request;
+use crate::resources::topology::area_filter;
 use crate::rows::Page;
 
 /// The filter parameters accepted by the commands that list VMs.
@@ -35,18 +38,18 @@ pub(super) const FILTERS: &[Parameter] = &[
     COUNT_ONLY,
     text("arch").always("x86_64"),
     flag("displayvm").always("true"),
-    flag("forvirtualnetwork").always("false"),
+    flag("forvirtualnetwork"),
     flag("gpuenabled").always("false"),
     text("hypervisor").always("KVM"),
     flag("isvnf").always("false"),
     flag("leased").always("false"),
     id("autoscalevmgroupid").never(),
     id("backupofferingid").never(),
-    id("clusterid").never(),
+    id("clusterid"),
     id("extensionid").never(),
-    id("groupid").never(),
+    id("groupid"),
     id("isoid").never(),
-    id("podid").never(),
+    id("podid"),
     id("userdataid").never(),
     id("vpcid").never(),
 ];
@@ -54,21 +57,27 @@ pub(super) const FILTERS: &[Parameter] = &[
 pub(crate) const COMMANDS: &[Command] =
     &[Command::read("listVirtualMachines", "Lists VMs", list_vms).takes(FILTERS).shares(&[OWNERS, PAGE])];
 
-/// The `hostid` and `storageid` filters, which select VMs by host and by storage pool.
+/// The filters that select VMs by host, pod, cluster and storage pool.
 struct Location {
     host: Option<HostId>,
     pool: Option<PoolId>,
+    area: Area,
 }
 
 impl Location {
     fn new(parameters: &Parameters) -> Result<Self, ApiError> {
-        Ok(Self { host: parameters.id("hostid")?, pool: parameters.id("storageid")? })
+        Ok(Self {
+            host: parameters.id("hostid")?,
+            pool: parameters.id("storageid")?,
+            area: area_filter(parameters)?,
+        })
     }
 
     fn fits(&self, world: &World, id: VmId) -> bool {
         let place = || world.vms.status(id);
         self.host.is_none_or(|host| place().is_some_and(|place| place.host == Some(host)))
             && self.pool.is_none_or(|pool| place().is_some_and(|place| place.pool == Some(pool)))
+            && (self.area.is_whole_zone() || self.area.has_host(world, place().and_then(|place| place.host)))
     }
 }
 
@@ -90,6 +99,9 @@ struct Filter<'a> {
     restart: Option<bool>,
     network: Option<&'a str>,
     security_group: Option<&'a str>,
+    instance_group: Option<uuid::Uuid>,
+    /// Whether the VM's default NIC is in an isolated network.
+    is_isolated: Option<bool>,
 }
 
 impl<'a> Filter<'a> {
@@ -100,6 +112,8 @@ impl<'a> Filter<'a> {
         Ok(Self {
             restart: parameters.maybe_flag("haenable"),
             network: parameters.text("networkid")?,
+            instance_group: parameters.id("groupid")?,
+            is_isolated: parameters.maybe_flag("forvirtualnetwork"),
             security_group: parameters.text("securitygroupid")?,
             ids: ids.collect::<Result<_, _>>()?,
             name: parameters.text("name")?,
@@ -135,6 +149,11 @@ impl<'a> Filter<'a> {
             && self
                 .security_group
                 .is_none_or(|group| group.parse().is_ok_and(|group| vm.security_groups.contains(&group)))
+            && self.instance_group.is_none_or(|group| super::answer::group_id(vm) == Some(group))
+            && self.is_isolated.is_none_or(|wanted| {
+                let shared = world.zone().map(|(zone, _)| NetworkId::default_of(zone));
+                wanted == vm.nics.first().is_some_and(|nic| Some(nic.network) != shared)
+            })
             && self.name.is_none_or(|name| name == vm.name)
             && self.keyword.as_ref().is_none_or(mentions)
             && self.state.is_none_or(state)

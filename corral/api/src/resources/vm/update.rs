@@ -117,8 +117,7 @@ fn regroup(request: &Request<'_>) -> Result<Change, ApiError> {
 fn resized(request: &Request<'_>) -> Result<Vm, ApiError> {
     let (_, known) = request.vm("id")?;
     let id: OfferingId = request.parameters.required_id("serviceofferingid")?;
-    let offering =
-        request.world.offerings.get(&id).ok_or_else(|| ApiError::no_such("serviceofferingid", id))?;
+    let offering = crate::resources::offering::usable(request.world, id)?;
     let size = Size { disk_mib: known.size.disk_mib, ..offering.size };
     let (restart, labels) = (offering.restart, deploy::host_tags(request.world, offering, known.template));
     let mut vm = Vm { offering: id, size, restart, labels, ..known.record.clone() };

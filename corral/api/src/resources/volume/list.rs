@@ -10,6 +10,7 @@ use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, lis
 use crate::error::ApiError;
 use crate::request::Request;
 use crate::resources::tag::TagFilter;
+use crate::resources::topology::area_filter;
 use crate::rows::{CommonFilter, Page, field_filter};
 use crate::volumes::{VolumeRecord, VolumeView, describe_location};
 
@@ -27,9 +28,9 @@ const FILTERS: &[Parameter] = &[
     COUNT_ONLY,
     flag("displayvolume").always("true"),
     flag("isencrypted").always("false"),
-    id("clusterid").never(),
+    id("clusterid"),
     id("diskofferingid"),
-    id("podid").never(),
+    id("podid"),
     map("tags"),
 ];
 
@@ -53,6 +54,7 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
     let vm: Option<VmId> = parameters.id("virtualmachineid")?;
     let host: Option<HostId> = parameters.id("hostid")?;
     let storage: Option<Uuid> = parameters.id("storageid")?;
+    let area = area_filter(parameters)?;
     let fits = |view: &VolumeView<'_>| {
         let location = view.volume.location();
         let vm_host = || world.vms.status(view.vm()?)?.host;
@@ -60,7 +62,12 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
             VolumeRecord::Root(vm) => (Some(vm.offering), None),
             VolumeRecord::Data(spec, _) => (None, spec.offering),
         };
+        let disk_host = || match location {
+            Some(VolumeLocation::Host(host)) => Some(host),
+            _ => vm_host(),
+        };
         in_zone
+            && (area.is_whole_zone() || area.has_host(world, disk_host()))
             && owners.include(view.volume.account)
             && common.matches(view.volume.api_id, || {
                 (view.name(), state(world, view, job(view).map(|(_, job)| job)))

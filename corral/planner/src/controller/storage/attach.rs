@@ -108,7 +108,7 @@ fn place_vm(op: &mut Operation<'_, '_>) -> Step {
         _ => (op.required_host, 0),
     };
     if let Some(draft) = &mut op.draft {
-        draft.place(op.round, only, local_mib).map_err(Halt::no_room)?;
+        draft.place(op.round, (only, op.required_area), local_mib).map_err(Halt::no_room)?;
     }
     Err(Halt::Wait)
 }

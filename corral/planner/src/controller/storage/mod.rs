@@ -34,7 +34,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
             finish_without_volume(round, job);
         } else if let Some(mut operation) = Operation::open(round, job) {
             let deploying = queue::attach_target(&job.command).and_then(|vm| queue.deploying.get(&vm));
-            operation.required_host = deploying.copied().flatten();
+            (operation.required_host, operation.required_area) = deploying.copied().unwrap_or_default();
             let outcome = dispatch(&mut operation);
             operation.commit(outcome);
         }

@@ -8,7 +8,7 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Agent, DesiredState, Disk, DiskOfferingId, DiskSource, Epoch, HostId, Instance, Resource as _,
+    Agent, Area, DesiredState, Disk, DiskOfferingId, DiskSource, Epoch, HostId, Instance, Resource as _,
     StorageNeeds, TargetState, Task, Transaction, Vm, VmAllocation, VmId, VmState, Volume, VolumeAllocation,
     VolumeId, VolumeLocation, VolumeSpec, VolumeState, WriteGrant, path,
 };
@@ -48,6 +48,8 @@ pub(in crate::controller) struct Operation<'r, 'w> {
     pub(in crate::controller) draft: Option<VmDraft<'w>>,
     /// The host that the user chose for a VM that is still being deployed.
     pub(super) required_host: Option<HostId>,
+    /// The pod and cluster that the user chose for that VM.
+    pub(super) required_area: Area,
     /// The spec of the job's volume, unless that is a root volume.
     pub(super) spec: Option<VolumeSpec>,
     /// The records of the data volumes that the job has read for editing.
@@ -102,7 +104,18 @@ impl<'r, 'w> Operation<'r, 'w> {
             return None;
         }
         let records = BTreeMap::new();
-        Some(Self { round, job, work, volume, draft, required_host: None, spec, records, is_expunged: false })
+        Some(Self {
+            round,
+            job,
+            work,
+            volume,
+            draft,
+            required_host: None,
+            required_area: Area::default(),
+            spec,
+            records,
+            is_expunged: false,
+        })
     }
 
     /// Returns the volume's VM.

@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    AttachedDisk, DesiredState, Disk, Epoch, Fencing, HostId, ROOT_DEVICE, Transaction, Versioned, Vm,
+    Area, AttachedDisk, DesiredState, Disk, Epoch, Fencing, HostId, ROOT_DEVICE, Transaction, Versioned, Vm,
     VmAllocation, VmId, VmState, VolumeId, VolumeLocation, World, path,
 };
 
@@ -106,11 +106,11 @@ impl<'w> VmDraft<'w> {
     pub(in crate::controller) fn place(
         &mut self,
         round: &mut Round<'_>,
-        only: Option<HostId>,
+        wanted: (Option<HostId>, Area),
         local_mib: u64,
     ) -> Result<(), String> {
         let mut planner = VmPlanner::new(round);
-        let Location { host, pool } = planner.find_location(self.id, &self.spec, only, local_mib)?;
+        let Location { host, pool } = planner.find_location(self.id, &self.spec, wanted, local_mib)?;
         self.allocation.epoch = planner.next_epoch(self.id, NEVER_STARTED, pool);
         (self.allocation.host, self.allocation.pool) = (Some(host), pool);
         planner.add_root(self.id, &self.spec, &mut self.allocation);

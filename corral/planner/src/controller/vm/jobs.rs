@@ -60,7 +60,7 @@ impl VmPlanner<'_, '_> {
         if !start {
             return job.finish(self.round, guard.create(allocation_path, &stopped), None);
         }
-        match self.find_location(id, spec, host, 0) {
+        match self.find_location(id, spec, (host, job.record.area), 0) {
             // The job goes on in `begin_job` once the volumes are attached.
             Ok(_) if self.queue.deploying.contains_key(&id) => {
                 let created = job.check(self.round, guard.create(allocation_path, &stopped));
@@ -246,9 +246,11 @@ impl VmPlanner<'_, '_> {
                 let text = "the host that held the VM's disk was removed; deploy a new VM";
                 return self.fail(job, vm, FailureKind::Refused, text.into());
             }
-            (None, None) => self.find_location(vm.id, vm.spec, only, 0),
+            (None, None) => self.find_location(vm.id, vm.spec, (only, job.record.area), 0),
             (_, pool) => self.check_volume(vm).and_then(|()| {
-                let host = self.find_host(vm, only, None).map_err(|refusals| refusals.explain())?;
+                let host = self
+                    .find_host_in(vm, (only, job.record.area), None)
+                    .map_err(|refusals| refusals.explain())?;
                 Ok(Location { host, pool })
             }),
         };

@@ -9,8 +9,8 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Assignment, AttachedDisk, DesiredState, Destination, Drain, EventKind, GuestState, HostId, Migration,
-    MigrationRole, MigrationState, MoveStage, Transaction, VmAllocation, VmCommand, VmId, VmState,
+    Area, Assignment, AttachedDisk, DesiredState, Destination, Drain, EventKind, GuestState, HostId,
+    Migration, MigrationRole, MigrationState, MoveStage, Transaction, VmAllocation, VmCommand, VmId, VmState,
     VolumeState, WriteGrant,
 };
 
@@ -32,6 +32,7 @@ impl<'a> DeployedVm<'a> {
             vm: self.spec,
             has_pool: true,
             only,
+            area: Area::default(),
             avoid: None,
             migration_source: self.allocation.host,
             new_pool: None,

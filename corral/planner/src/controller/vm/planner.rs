@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Assignment, DesiredState, DiskId, Epoch, EventKind, GuestState, History, HostId, HostPlan, PoolId,
+    Area, Assignment, DesiredState, DiskId, Epoch, EventKind, GuestState, History, HostId, HostPlan, PoolId,
     Resources, Transaction, Versioned, Vm, VmAllocation, VmCommand, VmId, Volume, World, path,
 };
 
@@ -138,7 +138,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         &self,
         id: VmId,
         spec: &Vm,
-        only: Option<HostId>,
+        (only, area): (Option<HostId>, Area),
         local_mib: u64,
     ) -> Result<Location, String> {
         let of_stray = self
@@ -162,6 +162,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
             vm: spec,
             has_pool: pool.is_some(),
             only: stray.or(only),
+            area: if stray.is_some() { Area::default() } else { area },
             avoid: None,
             migration_source: None,
             new_pool: pool,
@@ -179,6 +180,16 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         only: Option<HostId>,
         avoid: Option<HostId>,
     ) -> Result<HostId, Refusals> {
+        self.find_host_in(vm, (only, Area::default()), avoid)
+    }
+
+    /// Like [`find_host`](Self::find_host), and also restricts the choice to a pod or cluster.
+    pub(super) fn find_host_in(
+        &self,
+        vm: DeployedVm<'_>,
+        (only, area): (Option<HostId>, Area),
+        avoid: Option<HostId>,
+    ) -> Result<HostId, Refusals> {
         let has_pool = vm.allocation.pool.is_some();
         let only = if vm.allocation.is_tied_to_host() { vm.allocation.host } else { only };
         HostSearch {
@@ -186,6 +197,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
             vm: vm.spec,
             has_pool,
             only,
+            area,
             avoid,
             migration_source: None,
             new_pool: None,

@@ -1,0 +1,74 @@
+//! `reconnectHost`, which restarts a host's agent.
+
+use std::time::Duration;
+
+use corral_model::{Host, HostId, Role, Transaction, World, path};
+use corral_planner::StorageUsage;
+use tokio::time::timeout;
+
+use super::host::HostAnswer;
+use crate::answer::Answer;
+use crate::api::Api;
+use crate::caller::Caller;
+use crate::change::Change;
+use crate::command::{Command, HandlerFuture, id};
+use crate::error::ApiError;
+use crate::parameters::Parameters;
+use crate::request::Request;
+
+/// How long the command waits for the restarted agent.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) const COMMANDS: &[Command] = &[Command::wait(
+    "reconnectHost",
+    "Makes a host's agent reconnect to libvirt and detect the host's hardware again; VMs keep running",
+    reconnect,
+)
+.takes(&[id("id").required()])
+.asynchronous()
+.only_for(Role::Admin)];
+
+fn reconnect<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
+    Box::pin(async move {
+        let id: HostId = parameters.required_id("id")?;
+        // An agent publishes the host's facts whenever it starts.
+        let published = |world: &World| Some(world.hosts.get(&id)?.facts.as_ref()?.version);
+        let before = published(&api.cache.world());
+        let answer = api
+            .change(|world| {
+                plan(&Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters }, id)
+            })
+            .await?;
+        timeout(RESTART_TIMEOUT, api.cache.until(|world| published(world) != before)).await.map_err(|_| {
+            ApiError::internal(format_args!(
+                "the host's agent has not restarted within {} seconds, and restarts when its current libvirt \
+                 calls return; see the log of `corral up` on that host",
+                RESTART_TIMEOUT.as_secs()
+            ))
+        })??;
+        Ok(answer)
+    })
+}
+
+fn plan(request: &Request<'_>, id: HostId) -> Result<Change, ApiError> {
+    let (world, (zone, _)) = (request.world, request.zone()?);
+    let known = world.hosts.spec(id).ok_or_else(|| ApiError::no_such("id", id))?;
+    world.require_format_3("requests to reconnect a host").map_err(ApiError::parameter)?;
+    let entry = &world.hosts[&id];
+    if !entry.alive {
+        return Err(ApiError::internal(format_args!(
+            "the host {} is disconnected, and reconnects by itself as soon as it can; check its network, and \
+             that `corral up` is running there",
+            known.name
+        )));
+    }
+    if entry.plan.iter().flat_map(|plan| plan.guests.values()).any(|guest| guest.duty.is_some()) {
+        return Err(ApiError::internal(
+            "a live migration involving this host is still in progress; try again later",
+        ));
+    }
+    let host = Host { reconnects: known.reconnects.wrapping_add(1), ..known.record.clone() };
+    let transaction = Transaction::default().set(path::host(zone, id), known, &host);
+    let result = Answer::named("host", &HostAnswer::new(world, &StorageUsage::of(world), id));
+    Change::with_receipt(request, "reconnectHost", transaction, result)
+}

@@ -1,0 +1,182 @@
+//! Clusters, which group hosts.
+
+use corral_model::settings::{CPU_OVERPROVISIONING_FACTOR, Hundredths, MEM_OVERPROVISIONING_FACTOR};
+use corral_model::{Area, Cluster, ClusterId, Pod, PodId, Resource as _, Role, Scope, Transaction, ZoneId};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::{allocation_state, check_count, is_disabled, name_path, require_format, reserve_name};
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, PAGE, flag, id, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::resources::capacity::{Capacity, of_area};
+use crate::rows::{filtered, id_filter, keep, to_rows};
+
+const KIND: &str = "clusters";
+
+pub(crate) const COMMANDS: &[Command] = &[
+    Command::read("listClusters", "Lists clusters of hosts; only root administrators see them", list)
+        .takes(&[
+            id("id"),
+            text("name"),
+            id("podid"),
+            id("zoneid"),
+            text("allocationstate"),
+            flag("showcapacities"),
+            text("arch").always("x86_64"),
+            text("clustertype").always("CloudManaged"),
+            text("hypervisor").always("KVM"),
+            text("managedstate").always("Managed"),
+            text("storageaccessgroup").never(),
+        ])
+        .shares(&[PAGE]),
+    Command::change("addCluster", "Creates a cluster, which is a group of hosts in a pod", add)
+        .takes(&[
+            text("clustername").required(),
+            id("podid").required(),
+            id("zoneid").required(),
+            text("allocationstate"),
+            text("clustertype"),
+            text("hypervisor"),
+        ])
+        .only_for(Role::Admin),
+    Command::change("updateCluster", "Renames, enables or disables a cluster", update)
+        .takes(&[id("id").required(), text("clustername"), text("allocationstate")])
+        .only_for(Role::Admin),
+    Command::change("deleteCluster", "Deletes a cluster that has no hosts", delete)
+        .takes(&[id("id").required()])
+        .only_for(Role::Admin),
+];
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters, has_id) = (request.world, request.parameters, id_filter(request.parameters)?);
+    let mut answers = Vec::new();
+    for (id, cluster) in
+        world.all_clusters().filter(|&(id, _)| request.caller.role == Role::Admin && has_id(id.into()))
+    {
+        let area = Area { pod: None, cluster: Some(id) };
+        let capacity = parameters.flag("showcapacities", false).then(|| of_area(world, area));
+        answers.push(ClusterAnswer { capacity, ..ClusterAnswer::new(request, id, &cluster)? });
+    }
+    let mut rows = to_rows(answers);
+    keep(&mut rows, parameters, &["podid", "zoneid", "allocationstate"])?;
+    filtered("cluster", rows, parameters)
+}
+
+fn add(request: &Request<'_>) -> Result<Change, ApiError> {
+    let parameters = request.parameters;
+    request.check_zone()?;
+    let cluster = Cluster {
+        name: parameters.required("clustername")?.into(),
+        pod: parameters.required_id("podid")?,
+        is_disabled: is_disabled(parameters)?.unwrap_or(false),
+    };
+    let (id, transaction) = create(request, &cluster)?;
+    Ok(Change {
+        transaction,
+        answer: Answer::list("cluster", 1, &[ClusterAnswer::new(request, id, &cluster)?]),
+    })
+}
+
+/// Returns the id of a new cluster, and the transaction that creates it.
+pub(super) fn create(request: &Request<'_>, cluster: &Cluster) -> Result<(ClusterId, Transaction), ApiError> {
+    let (world, id) = (request.world, Uuid::new_v4().into());
+    require_format(request)?;
+    check_count(KIND, world.clusters.len())?;
+    world.pod(cluster.pod).ok_or_else(|| ApiError::no_such("podid", cluster.pod))?;
+    let created = store(request, id, cluster)?;
+    // Rewriting the pod's record makes a concurrent `deletePod` start over, and find the cluster.
+    Ok(match world.pods.get(&cluster.pod) {
+        Some(pod) => (id, created.set(Pod::path(request.zone()?.0, cluster.pod), pod, &pod.record)),
+        None => (id, created),
+    })
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    require_format(request)?;
+    let (id, parameters) = (request.parameters.required_id("id")?, request.parameters);
+    let before = request.world.cluster(id).ok_or_else(|| ApiError::no_such("id", id))?;
+    let cluster = Cluster {
+        name: parameters.text("clustername")?.unwrap_or(&before.name).into(),
+        pod: before.pod,
+        is_disabled: is_disabled(parameters)?.unwrap_or(before.is_disabled),
+    };
+    let answer = Answer::named("cluster", &ClusterAnswer::new(request, id, &cluster)?);
+    Ok(Change { transaction: store(request, id, &cluster)?, answer })
+}
+
+fn store(request: &Request<'_>, id: ClusterId, cluster: &Cluster) -> Result<Transaction, ApiError> {
+    if request.world.all_clusters().any(|(other, known)| other != id && known.name == cluster.name) {
+        return Err(ApiError::parameter(format_args!("a cluster named {} already exists", cluster.name)));
+    }
+    let stored = request.world.clusters.get(&id);
+    let transaction = reserve_name(KIND, &id, stored.map(|stored| stored.name.as_str()), &cluster.name);
+    Ok(transaction.put(Cluster::path(request.zone()?.0, id), stored, cluster))
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (id, world, (zone, _)) =
+        (request.parameters.required_id::<ClusterId>("id")?, request.world, request.zone()?);
+    if id == ClusterId::default_of(zone) {
+        return Err(ApiError::parameter("the default cluster cannot be deleted, because new hosts join it"));
+    }
+    let cluster = world.clusters.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
+    if let Some((_, host)) = world.hosts.specs().find(|(_, host)| host.cluster == Some(id)) {
+        return Err(ApiError::internal(format_args!(
+            "the cluster {} still has the host {}; move its hosts to another cluster first, with addHost \
+             (`corral cluster assign`)",
+            cluster.name, host.name
+        )));
+    }
+    let transaction = Transaction::default()
+        .delete_unchanged(Cluster::path(zone, id), cluster)
+        .delete(name_path(KIND, &cluster.name));
+    Ok(Change { transaction, answer: Answer::success() })
+}
+
+#[derive(Serialize)]
+struct ClusterAnswer {
+    id: ClusterId,
+    name: String,
+    podid: PodId,
+    podname: String,
+    zoneid: ZoneId,
+    zonename: String,
+    allocationstate: &'static str,
+    clustertype: &'static str,
+    hypervisortype: &'static str,
+    managedstate: &'static str,
+    arch: &'static str,
+    cpuovercommitratio: String,
+    memoryovercommitratio: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    capacity: Option<Vec<Capacity>>,
+}
+
+impl ClusterAnswer {
+    fn new(request: &Request<'_>, id: ClusterId, cluster: &Cluster) -> Result<Self, ApiError> {
+        let (zoneid, zone) = request.zone()?;
+        let ratio = |setting| {
+            let factor = request.world.setting::<Hundredths>(setting, Scope::Cloud);
+            format!("{:?}", f64::from(factor.0) / 100.0)
+        };
+        Ok(Self {
+            id,
+            name: cluster.name.clone(),
+            podid: cluster.pod,
+            podname: request.world.pod(cluster.pod).map(|pod| pod.name.clone()).unwrap_or_default(),
+            zoneid,
+            zonename: zone.name.clone(),
+            allocationstate: allocation_state(cluster.is_disabled),
+            clustertype: "CloudManaged",
+            hypervisortype: "KVM",
+            managedstate: "Managed",
+            arch: "x86_64",
+            cpuovercommitratio: ratio(&CPU_OVERPROVISIONING_FACTOR),
+            memoryovercommitratio: ratio(&MEM_OVERPROVISIONING_FACTOR),
+            capacity: None,
+        })
+    }
+}

@@ -1,0 +1,140 @@
+//! `addHost`, which puts a host into a cluster. A machine becomes a host only by running `corral up`.
+
+use corral_model::{Cluster, ClusterId, Host, HostId, PodId, Resource as _, Role, Transaction, World, path};
+use corral_planner::StorageUsage;
+
+use super::{Location, chosen_area, cluster, is_disabled, require_format};
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, id, list, text};
+use crate::error::ApiError;
+use crate::fields::labels;
+use crate::request::Request;
+use crate::resources::host::HostAnswer;
+
+pub(crate) const COMMANDS: &[Command] =
+    &[Command::change("addHost", "Puts a host that has joined with `corral up` into a cluster", add)
+        .takes(&[
+            text("url").required(),
+            id("podid").required(),
+            id("zoneid").required(),
+            id("clusterid"),
+            text("clustername"),
+            text("hypervisor"),
+            list("hosttags"),
+            text("allocationstate"),
+        ])
+        .only_for(Role::Admin)];
+
+fn add(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    request.check_zone()?;
+    let id = find_host(world, parameters.required("url")?)?;
+    let known = world.hosts.spec(id).ok_or_else(|| ApiError::no_such("url", id))?;
+    let (location, checks) = destination(request, id)?;
+    let mut host = Host {
+        cluster: Some(location.clusterid).filter(|&cluster| cluster != ClusterId::default_of(zone)),
+        is_disabled: is_disabled(parameters)?.unwrap_or(known.is_disabled),
+        ..known.record.clone()
+    };
+    if host != known.record {
+        require_format(request)?;
+    }
+    if parameters.has("hosttags") {
+        host.labels = labels(parameters.text("hosttags")?);
+    }
+    let answer = HostAnswer::of_record(world, &StorageUsage::of(world), id, &host);
+    let rows: Vec<_> = answer.map(|answer| answer.at(location)).into_iter().collect();
+    // The host comes first, so that a server that sees the cluster's new version also sees the host in it.
+    let mut transaction = Transaction::default().set(path::host(zone, id), known, &host);
+    transaction.writes.extend(checks.writes);
+    Ok(Change { transaction, answer: Answer::list("host", rows.len(), &rows) })
+}
+
+/// Returns the host part of a URL such as `http://user@10.0.0.5:22/`.
+fn host_of(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
+    match rest.strip_prefix('[') {
+        Some(bracketed) => bracketed.split(']').next(),
+        None => rest.split([':', '/']).next(),
+    }
+    .unwrap_or_default()
+}
+
+/// Finds the host whose address, name or id is in `url`. Errors omit the URL, which can hold a password.
+fn find_host(world: &World, url: &str) -> Result<HostId, ApiError> {
+    let wanted = host_of(url);
+    let by_id = wanted.parse::<HostId>().ok();
+    let mut found = world.hosts.specs().filter(|&(id, host)| {
+        by_id == Some(id)
+            || host.name.eq_ignore_ascii_case(wanted)
+            || world.hosts[&id].facts.as_ref().is_some_and(|facts| facts.address == wanted)
+    });
+    match (found.next(), found.next()) {
+        (Some((id, _)), None) => Ok(id),
+        (Some(_), Some(_)) => {
+            Err(ApiError::parameter("several hosts have the name or address in url; pass url=http://HOST-ID"))
+        }
+        (None, _) => Err(ApiError::internal(
+            "no host has the name or address in url, and Corral does not log in to machines to install itself; \
+             join the machine to the cloud by running `corral up` on it, and call addHost again",
+        )),
+    }
+}
+
+/// Returns the cluster that the request selects, and the writes that create it or keep it from being deleted.
+fn destination(request: &Request<'_>, host: HostId) -> Result<(Location, Transaction), ApiError> {
+    let (world, area) = (request.world, chosen_area(request)?);
+    let podid: PodId = request.parameters.required_id("podid")?;
+    let podname = world.pod(podid).ok_or_else(|| ApiError::no_such("podid", podid))?.name.clone();
+    let mut candidates: Vec<_> = world.all_clusters().filter(|(_, cluster)| cluster.pod == podid).collect();
+    match (area.cluster, request.parameters.text("clustername")?) {
+        (Some(_), Some(_)) => {
+            return Err(ApiError::parameter("clusterid and clustername are mutually exclusive"));
+        }
+        (Some(wanted), None) => candidates.retain(|(id, _)| *id == wanted),
+        (None, Some(name)) => {
+            candidates.retain(|(_, cluster)| cluster.name == name);
+            if candidates.is_empty() {
+                let new = Cluster { name: name.into(), pod: podid, is_disabled: false };
+                let (clusterid, created) = cluster::create(request, &new)?;
+                return Ok((Location { podid, podname, clusterid, clustername: new.name }, created));
+            }
+        }
+        (None, None) if world.pod_of(host) == Some(podid) => {
+            candidates.retain(|(id, _)| world.cluster_of(host) == Some(*id));
+        }
+        (None, None) => {}
+    }
+    let [(clusterid, cluster)] = &candidates[..] else {
+        return Err(ApiError::parameter(format_args!(
+            "the pod {podname} has {} clusters; pass clusterid or clustername",
+            candidates.len()
+        )));
+    };
+    // Rewriting the cluster's record makes a concurrent `deleteCluster` start over, and find the host.
+    let mut transaction = Transaction::default();
+    if let Some(stored) = world.clusters.get(clusterid) {
+        transaction = transaction.set(Cluster::path(request.zone()?.0, *clusterid), stored, &stored.record);
+    }
+    Ok((Location { podid, podname, clusterid: *clusterid, clustername: cluster.name.clone() }, transaction))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::host_of;
+
+    #[test]
+    fn host_is_taken_from_a_url_with_or_without_scheme_user_and_port() {
+        for (url, host) in [
+            ("http://10.0.0.5", "10.0.0.5"),
+            ("h1", "h1"),
+            ("http://root:p@s/s@h1.example.org:22/agent", "h1.example.org"),
+            ("http://[fd00::5]:22", "fd00::5"),
+            ("http://", ""),
+        ] {
+            assert_eq!(host_of(url), host, "{url}");
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Pods, which group clusters.
+
+use std::net::Ipv4Addr;
+
+use corral_model::{Area, Pod, PodId, PublicRange, Resource as _, Role, Transaction, ZoneId};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::{allocation_state, check_count, is_disabled, name_path, require_format, reserve_name};
+use crate::addressing;
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, PAGE, Parameter, flag, id, text};
+use crate::error::ApiError;
+use crate::parameters::Parameters;
+use crate::request::Request;
+use crate::resources::capacity::{Capacity, of_area};
+use crate::rows::{filtered, id_filter, keep, to_rows};
+
+const KIND: &str = "pods";
+
+const RANGE: &[Parameter] = &[text("gateway"), text("netmask"), text("startip"), text("endip")];
+
+pub(crate) const COMMANDS: &[Command] = &[
+    Command::read("listPods", "Lists pods; only root administrators see them", list)
+        .takes(&[
+            id("id"),
+            text("name"),
+            id("zoneid"),
+            text("allocationstate"),
+            flag("showcapacities"),
+            text("storageaccessgroup").never(),
+        ])
+        .shares(&[PAGE]),
+    Command::change("createPod", "Creates a pod, which is a group of clusters", create)
+        .takes(&[text("name").required(), id("zoneid").required(), text("allocationstate")])
+        .shares(&[RANGE])
+        .only_for(Role::Admin),
+    Command::change("updatePod", "Renames, enables or disables a pod", update)
+        .takes(&[id("id").required(), text("name"), text("allocationstate")])
+        .shares(&[RANGE])
+        .only_for(Role::Admin),
+    Command::change("deletePod", "Deletes a pod that has no clusters", delete)
+        .takes(&[id("id").required()])
+        .only_for(Role::Admin),
+];
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters, has_id) = (request.world, request.parameters, id_filter(request.parameters)?);
+    let mut answers = Vec::new();
+    for (id, pod) in
+        world.all_pods().filter(|&(id, _)| request.caller.role == Role::Admin && has_id(id.into()))
+    {
+        let area = Area { pod: Some(id), cluster: None };
+        let capacity = parameters.flag("showcapacities", false).then(|| of_area(world, area));
+        answers.push(PodAnswer { capacity, ..PodAnswer::new(request, id, &pod)? });
+    }
+    let mut rows = to_rows(answers);
+    keep(&mut rows, parameters, &["zoneid", "allocationstate"])?;
+    filtered("pod", rows, parameters)
+}
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    require_format(request)?;
+    request.check_zone()?;
+    check_count(KIND, request.world.pods.len())?;
+    store(request, Uuid::new_v4().into(), Pod { name: String::new(), is_disabled: false, range: None })
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    require_format(request)?;
+    let id = request.parameters.required_id("id")?;
+    store(request, id, request.world.pod(id).ok_or_else(|| ApiError::no_such("id", id))?.into_owned())
+}
+
+/// Applies the request's parameters to `before`, and stores the result.
+fn store(request: &Request<'_>, id: PodId, before: Pod) -> Result<Change, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let pod = Pod {
+        name: parameters.text("name")?.map_or(before.name, Into::into),
+        is_disabled: is_disabled(parameters)?.unwrap_or(before.is_disabled),
+        range: range(parameters, before.range)?,
+    };
+    if world.all_pods().any(|(other, known)| other != id && known.name == pod.name) {
+        return Err(ApiError::parameter(format_args!("a pod named {} already exists", pod.name)));
+    }
+    let stored = world.pods.get(&id);
+    let transaction = reserve_name(KIND, &id, stored.map(|stored| stored.name.as_str()), &pod.name);
+    Ok(Change {
+        transaction: transaction.put(Pod::path(request.zone()?.0, id), stored, &pod),
+        answer: Answer::named("pod", &PodAnswer::new(request, id, &pod)?),
+    })
+}
+
+/// Reads the pod's address range. The parts that the request omits are taken from `before`.
+fn range(parameters: &Parameters, before: Option<PublicRange>) -> Result<Option<PublicRange>, ApiError> {
+    if !RANGE.iter().any(|parameter| parameters.is_set(parameter.name)) {
+        return Ok(before);
+    }
+    let missing = || ApiError::parameter("gateway, netmask and startip must be passed together");
+    let (subnet, router) = addressing::subnet(parameters, 8..=30)?
+        .or(before.as_ref().map(|before| (before.subnet, before.router)))
+        .ok_or_else(missing)?;
+    let first = addressing::address(parameters, "startip")?;
+    let first = first.or(before.as_ref().map(|before| before.first)).ok_or_else(missing)?;
+    let highest = Ipv4Addr::from_bits((subnet.address() | !subnet.netmask()).to_bits() - 1);
+    let last =
+        addressing::address(parameters, "endip")?.or(before.map(|before| before.last)).unwrap_or(highest);
+    if first > last || ![first, last].iter().all(|&end| addressing::is_host_address(subnet, end)) {
+        return Err(ApiError::parameter(format_args!(
+            "startip={first} and endip={last} must be host addresses of {subnet}, in ascending order"
+        )));
+    }
+    Ok(Some(PublicRange { subnet, router, first, last }))
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (id, world, (zone, _)) =
+        (request.parameters.required_id::<PodId>("id")?, request.world, request.zone()?);
+    if id == PodId::default_of(zone) {
+        return Err(ApiError::parameter("the default pod cannot be deleted, because new hosts join it"));
+    }
+    let pod = world.pods.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
+    if let Some(cluster) = world.clusters.values().find(|cluster| cluster.pod == id) {
+        return Err(ApiError::internal(format_args!(
+            "the pod {} still has the cluster {}; delete its clusters first",
+            pod.name, cluster.name
+        )));
+    }
+    let transaction =
+        Transaction::default().delete_unchanged(Pod::path(zone, id), pod).delete(name_path(KIND, &pod.name));
+    Ok(Change { transaction, answer: Answer::success() })
+}
+
+/// A pod in an API response. Terraform and Ansible read the first item of the lists without checking their
+/// length, so a pod without a range has one empty string in each.
+#[derive(Serialize)]
+struct PodAnswer {
+    id: PodId,
+    name: String,
+    zoneid: ZoneId,
+    zonename: String,
+    allocationstate: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gateway: Option<Ipv4Addr>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    netmask: Option<Ipv4Addr>,
+    startip: [String; 1],
+    endip: [String; 1],
+    vlanid: [&'static str; 1],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    capacity: Option<Vec<Capacity>>,
+}
+
+impl PodAnswer {
+    fn new(request: &Request<'_>, id: PodId, pod: &Pod) -> Result<Self, ApiError> {
+        let ((zoneid, zone), range) = (request.zone()?, pod.range.as_ref());
+        Ok(Self {
+            id,
+            name: pod.name.clone(),
+            zoneid,
+            zonename: zone.name.clone(),
+            allocationstate: allocation_state(pod.is_disabled),
+            gateway: range.map(|range| range.router),
+            netmask: range.map(|range| range.subnet.netmask()),
+            startip: [range.map(|range| range.first.to_string()).unwrap_or_default()],
+            endip: [range.map(|range| range.last.to_string()).unwrap_or_default()],
+            vlanid: [if range.is_some() { "vlan://untagged" } else { "" }],
+            capacity: None,
+        })
+    }
+}
