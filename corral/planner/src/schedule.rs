@@ -6,8 +6,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Affinity, Area, DesiredState, Facts, HostEntry, HostId, Hypervisor, Placement, PoolId, PoolProbe,
-    Resources, Size, StorageNeeds, Strategy, TargetState, Versioned, Vm, VmId, VolumeLocation, World,
+    Affinity, Area, ClusterId, DesiredState, Facts, HostEntry, HostId, Hypervisor, Placement, PoolId,
+    PoolProbe, Resources, Size, StorageNeeds, Strategy, TargetState, Versioned, Vm, VmId, VolumeLocation,
+    World,
 };
 
 use crate::health::{self, PoolState};
@@ -18,6 +19,10 @@ use crate::usage::storage_capacity_mib;
 /// The placement cost added to a host that violates a non-strict affinity group, or on which the VM's last
 /// start failed. The unit is thousandths of the host's capacity.
 const SOFT_PENALTY: u64 = 100;
+
+/// The placement cost added to a host outside the cluster in which the VM last ran. It exceeds any difference in
+/// load, so a VM leaves its cluster only if no host there can accept it.
+const CLUSTER_PENALTY: u64 = 10_000;
 
 /// The placement penalty for a host that has room for a VM, but not for the other VMs that must move with it
 /// because they share an affinity group. This penalty exceeds all other placement costs.
@@ -130,6 +135,8 @@ struct Policy<'a> {
     world: &'a World,
     /// The host that runs the VM or holds its disk. That host accepts the VM even while it is disabled.
     home: Option<HostId>,
+    /// The cluster in which the VM last ran.
+    cluster: Option<ClusterId>,
     placement: Placement,
     has_overlay: bool,
     /// Whether the host must support more than a VM's original root disk.
@@ -146,6 +153,7 @@ impl<'a> Policy<'a> {
         let home = allocation.filter(|it| it.wanted == TargetState::Running || it.is_tied_to_host());
         Self {
             world,
+            cluster: allocation.and_then(|allocation| world.cluster_of(allocation.host?)),
             home: home.and_then(|allocation| allocation.host),
             placement: zone.map(|zone| zone.placement).unwrap_or_default(),
             has_overlay: zone.is_some_and(|zone| zone.networking.overlay),
@@ -299,7 +307,13 @@ impl HostSearch<'_> {
             let all = group.followers + needs(self.vm.size, facts.hypervisor, self.has_pool);
             group.is_strict && planned.load(all) > 1000
         });
-        Ok(cost + disliked * SOFT_PENALTY + u64::from(is_too_small) * LAST_RESORT)
+        let leaves_cluster = policy
+            .cluster
+            .is_some_and(|last| policy.world.position(admitted).is_some_and(|(_, cluster)| cluster != last));
+        Ok(cost
+            + u64::from(leaves_cluster) * CLUSTER_PENALTY
+            + disliked * SOFT_PENALTY
+            + u64::from(is_too_small) * LAST_RESORT)
     }
 
     fn check_storage(&self, host: &HostEntry, facts: &Facts, policy: &Policy<'_>) -> Result<(), Refusal> {

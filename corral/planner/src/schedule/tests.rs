@@ -247,3 +247,26 @@ fn placement_obeys_the_requested_pod_or_cluster_and_skips_disabled_ones() {
     zone.change_host(0, |host| host.host.as_mut().unwrap().record.is_disabled = true);
     assert!(zone.place(7, 1, 100, |_| {}).unwrap_err().contains("3 hosts are disabled"));
 }
+
+#[test]
+fn restarted_vm_leaves_its_cluster_only_if_no_host_there_can_accept_it() {
+    use corral_model::{Cluster, PodId};
+
+    let host_after_restart = |is_disabled: [bool; 2]| {
+        let mut zone = TestZone::new(Strategy::Spread, &[9000, 1000, 2000]);
+        let (cluster, pod) = (ClusterId::from_bytes([8; 16]), PodId::default_of(ZONE));
+        zone.world.clusters.insert(cluster, read(Cluster { name: "c".into(), pod, is_disabled: false }));
+        for (number, is_disabled) in (1..).zip(is_disabled) {
+            let record = Host { cluster: Some(cluster), is_disabled, ..Host::default() };
+            zone.change_host(number, |host| host.host = Some(read(record)));
+        }
+        let allocation = serde_json::json!({
+            "wanted": "stopped", "host": HostId::from_bytes([1; 16]), "pool": PoolId::from_bytes([1; 16]),
+            "epoch": 1, "lease": "10.0.0.2",
+        });
+        let status = Some(read(serde_json::from_value(allocation).unwrap()));
+        zone.world.vms.insert(VmId::from_bytes([1; 16]), VmEntry { spec: None, status });
+        zone.place(1, 1, 100, |_| {}).unwrap()
+    };
+    assert_eq!([[false, false], [false, true], [true, true]].map(host_after_restart), [2, 1, 0]);
+}
