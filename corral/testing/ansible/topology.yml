@@ -13,7 +13,7 @@
   tasks:
     - ngine_io.cloudstack.cs_zone:
         name: here
-        network_type: advanced
+        network_type: Advanced
         state: "{{ allocation }}"
     - ngine_io.cloudstack.cs_host:
         name: 127.0.0.1
