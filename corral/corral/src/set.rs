@@ -33,7 +33,10 @@ pub(crate) struct Arguments {
     /// Lists recent changes, newest first
     #[arg(long, group = "action")]
     history: bool,
-    /// Applies to one host instead of the whole cloud
+    /// Applies to the hosts of one cluster instead of the whole cloud
+    #[arg(long, group = "scope", value_name = "NAME")]
+    cluster: Option<String>,
+    /// Applies to one host
     #[arg(long, group = "scope", value_name = "NAME")]
     host: Option<String>,
     /// Applies to one storage pool
@@ -54,7 +57,8 @@ impl Arguments {
     /// Returns the API parameter that selects the scope, and its value.
     fn scope(&self, client: &Client) -> Result<Option<(&'static str, String)>, Failure> {
         let everyone = [("listall", "true")];
-        let options: [(_, _, _, _, &[_]); 4] = [
+        let options: [(_, _, _, _, &[_]); 5] = [
+            (&self.cluster, "clusterid", "listClusters", "cluster", &[]),
             (&self.host, "hostid", "listHosts", "host", &[]),
             (&self.pool, "storageid", "listStoragePools", "storagepool", &[("scope", "ZONE")]),
             (&self.domain, "domainid", "listDomains", "domain", &everyone),

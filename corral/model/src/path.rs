@@ -62,8 +62,8 @@ use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
 use crate::encryption::Member;
 use crate::host::Host;
 use crate::id::{
-    AccountId, DomainId, GroupId, HostId, JobId, KeyPairId, OfferingId, PoolId, TemplateId, UserId, VmId,
-    ZoneId,
+    AccountId, ClusterId, DomainId, GroupId, HostId, JobId, KeyPairId, OfferingId, PoolId, TemplateId,
+    UserId, VmId, ZoneId,
 };
 use crate::identity::{Account, Domain, User};
 use crate::job::Receipt;
@@ -74,6 +74,7 @@ use crate::public_address::PublicRange;
 use crate::resource::Resource;
 use crate::scope::Scope;
 use crate::setting_records::SettingValues;
+use crate::topology::Cluster;
 use crate::vm::Vm;
 use crate::world::World;
 
@@ -203,6 +204,9 @@ pub fn receipt(zone: ZoneId, job: JobId) -> String {
 pub fn of_scope(zone: ZoneId, scope: Scope) -> String {
     match scope {
         Scope::Cloud => CLOUD.into(),
+        // The default cluster always exists, but may have no record.
+        Scope::Cluster(id) if id == ClusterId::default_of(zone) => CLOUD.into(),
+        Scope::Cluster(id) => Cluster::path(zone, id),
         Scope::Host(id) => host(zone, id),
         Scope::Pool(id) => pool(zone, id),
         Scope::Domain(id) => domain(id),

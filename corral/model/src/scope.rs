@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::id::{AccountId, DomainId, HostId, PoolId, ScopeId, derive};
+use crate::id::{AccountId, ClusterId, DomainId, HostId, PoolId, ScopeId, derive};
 
 /// The part of a cloud to which a value applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -11,6 +11,8 @@ use crate::id::{AccountId, DomainId, HostId, PoolId, ScopeId, derive};
 pub enum Scope {
     /// The whole cloud.
     Cloud,
+    /// The hosts of one cluster.
+    Cluster(ClusterId),
     /// One host.
     Host(HostId),
     /// One storage pool.
@@ -26,6 +28,8 @@ pub enum Scope {
 pub enum ScopeKind {
     /// The whole cloud.
     Cloud,
+    /// A cluster. Agents do not read a cluster's values, so this is for the settings of the controller and the API.
+    Cluster,
     /// A host.
     Host,
     /// A storage pool.
@@ -41,6 +45,7 @@ impl Scope {
     pub const fn kind(self) -> ScopeKind {
         match self {
             Self::Cloud => ScopeKind::Cloud,
+            Self::Cluster(_) => ScopeKind::Cluster,
             Self::Host(_) => ScopeKind::Host,
             Self::Pool(_) => ScopeKind::Pool,
             Self::Domain(_) => ScopeKind::Domain,
@@ -52,6 +57,7 @@ impl Scope {
     pub fn resource(self) -> Option<Uuid> {
         match self {
             Self::Cloud => None,
+            Self::Cluster(id) => Some(id.into()),
             Self::Host(id) => Some(id.into()),
             Self::Pool(id) => Some(id.into()),
             Self::Domain(id) => Some(id.into()),
@@ -71,12 +77,14 @@ impl Scope {
 
 impl ScopeKind {
     /// All kinds.
-    pub const ALL: [Self; 5] = [Self::Cloud, Self::Host, Self::Pool, Self::Domain, Self::Account];
+    pub const ALL: [Self; 6] =
+        [Self::Cloud, Self::Cluster, Self::Host, Self::Pool, Self::Domain, Self::Account];
 
     /// Returns the name, which appears in messages and in the paths of published settings.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Cloud => "cloud",
+            Self::Cluster => "cluster",
             Self::Host => "host",
             Self::Pool => "pool",
             Self::Domain => "domain",

@@ -18,7 +18,7 @@ plain_resource!(Pod, PodId, Directory::Zone("pods"));
 plain_resource!(Cluster, ClusterId, Directory::Zone("clusters"));
 
 /// The initial name of the default pod and the default cluster.
-const DEFAULT_NAME: &str = "default";
+pub(crate) const DEFAULT_NAME: &str = "default";
 
 /// A group of clusters, such as a rack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

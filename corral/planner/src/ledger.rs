@@ -71,11 +71,10 @@ impl<'a> Ledger<'a> {
 
     /// Like [`new`](Self::new), for a caller that has already computed the usage of `world`.
     pub(crate) fn with_usage(world: &'a World, usage: StorageUsage) -> Self {
-        let usual = Allowance::of(world, Scope::Cloud);
+        let mut allowances = BTreeMap::new();
         let hosts = world.hosts.iter().filter_map(|(&id, host)| {
-            let scope = Scope::Host(id);
-            let allowance =
-                if world.inherits_everything(scope) { usual } else { Allowance::of(world, scope) };
+            let scope = world.configured_scope(Scope::Host(id));
+            let allowance = *allowances.entry(scope).or_insert_with(|| Allowance::of(world, scope));
             let capacity = host.facts.as_deref().map(|facts| allowance.capacity(facts)).unwrap_or_default();
             let stored_mib = usage.stored_mib(VolumeLocation::Host(id));
             Some((id, PlannedHost { stored_mib, ..PlannedHost::new(host.plan.clone()?, capacity) }))

@@ -57,6 +57,10 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
     assert_eq!(cpu(), 2 * usual);
     admin.send(&format!("resetConfiguration {factor} hostid={host}"));
     assert_eq!(cpu(), usual / 2);
+    cloud.line_ok("set cpu.overprovisioning.factor 1 --cluster default");
+    assert_eq!(cpu(), usual / 4);
+    let inherited = admin.send(&format!("listConfigurations {factor} hostid={host}"));
+    assert_eq!(inherited["configuration"][0]["corralsource"], "cluster");
     assert_eq!(admin.send(&format!("resetConfiguration {factor}"))["configuration"]["value"], "4.0");
 
     let zone = text(&admin.send("listZones")["zone"][0]["id"]).to_owned();

@@ -22,6 +22,7 @@ pub fn find(name: &str) -> Option<&'static Definition> {
 }
 
 const HOSTS: &[ScopeKind] = &[ScopeKind::Host];
+const CLUSTERS_AND_HOSTS: &[ScopeKind] = &[ScopeKind::Cluster, ScopeKind::Host];
 const TENANTS: &[ScopeKind] = &[ScopeKind::Domain, ScopeKind::Account];
 
 declare! {
@@ -29,17 +30,17 @@ declare! {
 
     /// The CPU that a host may allocate to VMs, as a multiple of its physical CPU.
     CPU_OVERPROVISIONING_FACTOR: Hundredths = Setting::decimal("cpu.overprovisioning.factor", "4.0", 10, 10_000)
-        .per(HOSTS)
+        .per(CLUSTERS_AND_HOSTS)
         .needs_format_3()
         .in_record(|world| Some(Hundredths(world.zone()?.1.placement.cpu_percent).to_string()));
     /// The memory that a host may allocate to VMs, as a multiple of its physical memory.
     MEM_OVERPROVISIONING_FACTOR: Hundredths = Setting::decimal("mem.overprovisioning.factor", "1.0", 10, 10_000)
-        .per(HOSTS)
+        .per(CLUSTERS_AND_HOSTS)
         .needs_format_3()
         .in_record(|world| Some(Hundredths(world.zone()?.1.placement.memory_percent).to_string()));
     /// The memory that a host keeps for itself, in MiB.
     HOST_RESERVED_MEM_MB: u64 = Setting::integer("host.reserved.mem.mb", "256", 0, 1 << 24)
-        .per(HOSTS)
+        .per(CLUSTERS_AND_HOSTS)
         .needs_format_3();
     /// Whether running VMs are live-migrated from busy hosts to idle ones.
     DRS_AUTOMATIC_ENABLE: bool = Setting::boolean("drs.automatic.enable", "false")
@@ -91,11 +92,11 @@ declare! {
     // VMs and hosts
 
     /// How long the VMs of a host that has lost its session wait for it, before they are restarted on other hosts.
-    FAILOVER_DELAY: Duration = Setting::seconds("failover.delay", "0", 0, 86_400).per(HOSTS).needs_format_3();
+    FAILOVER_DELAY: Duration = Setting::seconds("failover.delay", "0", 0, 86_400).per(CLUSTERS_AND_HOSTS).needs_format_3();
     /// How long the VMs of a host whose Corral process was stopped cleanly wait for it, before they are restarted on
     /// other hosts.
     FAILOVER_SHUTDOWN_DELAY: Duration =
-        Setting::seconds("failover.shutdown.delay", "300", 0, 86_400).per(HOSTS).needs_format_3();
+        Setting::seconds("failover.shutdown.delay", "300", 0, 86_400).per(CLUSTERS_AND_HOSTS).needs_format_3();
 
     // Power management and secrets
 

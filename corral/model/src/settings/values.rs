@@ -11,6 +11,7 @@ use crate::record::Versioned;
 use crate::resource::Resource as _;
 use crate::scope::Scope;
 use crate::setting_records::SettingValues;
+use crate::topology::DEFAULT_NAME;
 use crate::transaction::Transaction;
 use crate::world::World;
 
@@ -25,9 +26,7 @@ impl World {
     /// Returns the value that applies to `scope` as text, and the scope that has the value. That scope is `None`
     /// if the default applies.
     pub fn setting_text(&self, definition: &Definition, scope: Scope) -> (Cow<'_, str>, Option<Scope>) {
-        // The limit ends the search even if damaged records make the domains form a cycle.
-        let scopes = core::iter::successors(Some(scope), |&scope| self.wider_scope(scope));
-        let mut scopes = scopes.take(self.domains.len() + 3);
+        let mut scopes = self.scope_and_wider(scope);
         let found = scopes.find_map(|scope| Some((self.own_setting(definition, scope)?, Some(scope))));
         found.unwrap_or((Cow::Borrowed(definition.default), None))
     }
@@ -45,24 +44,35 @@ impl World {
     pub fn wider_scope(&self, scope: Scope) -> Option<Scope> {
         let domain = match scope {
             Scope::Cloud => return None,
-            Scope::Host(_) | Scope::Pool(_) => None,
+            Scope::Host(id) => return Some(self.cluster_of(id).map_or(Scope::Cloud, Scope::Cluster)),
+            Scope::Cluster(_) | Scope::Pool(_) => None,
             Scope::Domain(id) => self.domains.get(&id).and_then(|domain| domain.parent),
             Scope::Account(id) => self.accounts.get(&id).map(|account| account.domain),
         };
         Some(domain.map_or(Scope::Cloud, Scope::Domain))
     }
 
-    /// Returns whether all values of `scope` are those of the cloud. This is faster than reading several settings.
-    pub fn inherits_everything(&self, scope: Scope) -> bool {
-        let scopes = core::iter::successors(Some(scope), |&scope| self.wider_scope(scope));
-        let mut scopes = scopes.take(self.domains.len() + 3);
-        scopes.all(|scope| scope == Scope::Cloud || !self.settings.contains_key(&scope.id()))
+    /// Returns the first scope from `scope` outwards that may have values. Scopes with the same result have the same
+    /// settings, so a caller that reads the settings of many hosts can reuse them.
+    pub fn configured_scope(&self, scope: Scope) -> Scope {
+        self.scope_and_wider(scope)
+            .find(|scope| self.settings.contains_key(&scope.id()))
+            .unwrap_or(Scope::Cloud)
+    }
+
+    fn scope_and_wider(&self, scope: Scope) -> impl Iterator<Item = Scope> {
+        // The limit ends the search even if damaged records make the domains form a cycle.
+        core::iter::successors(Some(scope), |&scope| self.wider_scope(scope)).take(self.domains.len() + 3)
     }
 
     /// Returns the name of the resource that a scope stands for, or `None` if the resource does not exist.
     pub fn scope_name(&self, scope: Scope) -> Option<&str> {
         Some(match scope {
             Scope::Cloud => &self.zone()?.1.name,
+            Scope::Cluster(id) => match self.cluster(id)? {
+                Cow::Borrowed(cluster) => &cluster.name,
+                Cow::Owned(_) => DEFAULT_NAME,
+            },
             Scope::Host(id) => &self.hosts.spec(id)?.name,
             Scope::Pool(id) => &self.pools.spec(id)?.name,
             Scope::Domain(id) => &self.domains.get(&id)?.name,

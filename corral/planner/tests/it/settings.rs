@@ -2,8 +2,8 @@
 
 use corral_model::settings::{self, Setting};
 use corral_model::{
-    AccountId, DesiredState, HostId, Resource as _, Scope, SettingChange, SettingHistory, Transaction,
-    VolumeLocation, path,
+    AccountId, ClusterId, DesiredState, HostId, Resource as _, Scope, SettingChange, SettingHistory,
+    Transaction, VolumeLocation, path,
 };
 use corral_planner::controller::{self, Exclusions};
 use corral_planner::host::{Guest, HostAction, ObservedHost, reconcile};
@@ -52,7 +52,7 @@ fn failover_after_a_clean_shutdown_waits_for_its_own_delay() {
 }
 
 #[test]
-fn capacity_follows_the_settings_of_one_host_or_pool() {
+fn capacity_follows_the_settings_of_a_cluster_a_host_or_a_pool() {
     let (mut cloud, number, host) = cloud_with_a_vm();
     let other = *cloud.hosts.keys().find(|id| **id != host).unwrap();
     let (before, pool) = (capacity(cloud.world(), other), *cloud.world().pools.keys().next().unwrap());
@@ -60,7 +60,8 @@ fn capacity_follows_the_settings_of_one_host_or_pool() {
     let space_before = space(&cloud);
     set(&mut cloud, &settings::STORAGE_OVERPROVISIONING_FACTOR, Scope::Pool(pool), "3.0");
     set(&mut cloud, &settings::CPU_OVERPROVISIONING_FACTOR, Scope::Host(other), "8.0");
-    set(&mut cloud, &settings::HOST_RESERVED_MEM_MB, Scope::Host(other), "1000000");
+    set(&mut cloud, &settings::HOST_RESERVED_MEM_MB, Scope::Cluster(ClusterId::default_of(ZONE)), "1000000");
+    set(&mut cloud, &settings::HOST_RESERVED_MEM_MB, Scope::Host(host), "256");
     let after = capacity(cloud.world(), other);
     assert_eq!((after.mhz, after.memory_mib, space(&cloud)), (2 * before.mhz, 0, 3 * space_before));
     assert_eq!(capacity(cloud.world(), host), before);

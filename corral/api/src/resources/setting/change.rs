@@ -106,7 +106,8 @@ fn apply(
         }
         None => {
             if setting.needs_format_3 && text.is_some() {
-                let feature = format!("a value of {} for a {}", setting.name, scope.kind().name());
+                let narrower = scope.resource().map(|_| format!(" for one {}", scope.kind().name()));
+                let feature = format!("setting {}{}", setting.name, narrower.unwrap_or_default());
                 world.require_format_3(&feature).map_err(ApiError::parameter)?;
             }
             let store = settings::store(world, zone, setting, scope, text);

@@ -13,7 +13,7 @@ pub(super) fn requested(request: &Request<'_>) -> Result<Option<Scope>, ApiError
         let Some(id) = request.parameters.id::<Uuid>(name)? else { continue };
         let scope = match name {
             "zoneid" => (zone == id.into()).then_some(Scope::Cloud),
-            "clusterid" => None,
+            "clusterid" => Some(Scope::Cluster(id.into())),
             "hostid" => Some(Scope::Host(id.into())),
             "storageid" => Some(Scope::Pool(id.into())),
             "domainid" => Some(Scope::Domain(id.into())),
@@ -31,6 +31,7 @@ pub(super) fn requested(request: &Request<'_>) -> Result<Option<Scope>, ApiError
 pub(super) const fn cloudstack_name(kind: ScopeKind) -> &'static str {
     match kind {
         ScopeKind::Cloud => "Zone",
+        ScopeKind::Cluster => "Cluster",
         ScopeKind::Host => "Host",
         ScopeKind::Pool => "StoragePool",
         ScopeKind::Domain => "Domain",
