@@ -64,6 +64,10 @@ impl Answer {
         &self.0
     }
 
+    pub(crate) const fn fields_mut(&mut self) -> &mut Map<String, Value> {
+        &mut self.0
+    }
+
     pub(crate) fn into_fields(self) -> Map<String, Value> {
         self.0
     }

@@ -6,6 +6,8 @@ use corral_model::HostId;
 use corral_store::{StateCache, Store};
 use tokio::sync::Mutex;
 
+use crate::acting::Acting;
+
 use crate::throttle::Throttle;
 
 /// The CloudStack API, backed by the cluster state. All clones serve the same state.
@@ -18,13 +20,25 @@ pub struct Api {
     pub(crate) host: Option<HostId>,
     /// The lock that ensures [serialized](crate::command::Command::serialized) commands run one at a time.
     pub(crate) serial: Arc<Mutex<()>>,
+    /// The lock that makes this server commit changes under a quota one at a time.
+    pub(crate) quota_lock: Arc<Mutex<()>>,
+    /// The command that this clone runs. Its changes get an event and are checked against the quotas.
+    pub(crate) acting: Option<Arc<Acting>>,
     pub(crate) throttle: Arc<Throttle>,
 }
 
 impl Api {
     /// Creates an API that writes to `store` and reads from the state cache.
     pub fn new(store: Store, cache: StateCache) -> Self {
-        Self { store, cache, host: None, serial: Arc::default(), throttle: Arc::default() }
+        Self {
+            store,
+            cache,
+            host: None,
+            serial: Arc::default(),
+            quota_lock: Arc::default(),
+            acting: None,
+            throttle: Arc::default(),
+        }
     }
 
     /// Sets the host that downloads images registered through this API. If it is not set, every host attempts

@@ -28,7 +28,7 @@ impl Caller {
             account: user.account,
             domain: account.domain,
             role: account.role,
-            is_read_only: false,
+            is_read_only: account.is_read_only,
         })
     }
 

@@ -1,16 +1,19 @@
 //! Commits the transactions of commands that change the cluster state.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use corral_model::{JobId, Receipt, Transaction, World, path};
-use md5::{Digest as _, Md5};
+use corral_model::{JobId, LogEntry, Receipt, Transaction, World, path};
+use corral_planner::quota::{self, Refusal};
 use serde::Serialize;
-use tokio::sync::MutexGuard;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
-use uuid::{Builder, Uuid};
+use uuid::Uuid;
 
 use crate::answer::Answer;
 use crate::api::Api;
+use crate::audit;
+pub(crate) use crate::derived_id::derived_id;
 use crate::error::ApiError;
 use crate::request::Request;
 
@@ -27,6 +30,9 @@ const CONFLICT_WAIT: Duration = Duration::from_millis(200);
 /// Maximum number of attempts for a command that conflicts with concurrent writes.
 const ATTEMPTS: u32 = 10;
 
+/// Maximum number of attempts for a change under a quota, which conflicts with every other such change.
+const QUOTA_ATTEMPTS: u32 = 100;
+
 /// The error text for an unreachable ensemble.
 pub(crate) const ENSEMBLE_UNREACHABLE: &str =
     "the cluster state cannot be reached; a majority of the hosts that store it must be running";
@@ -36,6 +42,16 @@ pub(crate) const ENSEMBLE_UNREACHABLE: &str =
 pub(crate) struct Change {
     pub(crate) transaction: Transaction,
     pub(crate) answer: Answer,
+}
+
+/// A change with its events.
+enum Planned {
+    /// No quota applies to the change.
+    Free(Change),
+    /// The change has been admitted under a quota.
+    Limited(Change),
+    /// A quota applies, but the state cache lacks an earlier change under it.
+    Stale,
 }
 
 #[derive(Serialize)]
@@ -82,15 +98,14 @@ pub(crate) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
-/// Derives an ID from `content`, so that every server computes the same one.
-pub(crate) fn derived_id(content: &str) -> Uuid {
-    Builder::from_md5_bytes(Md5::digest(content).into()).into_uuid()
-}
-
 impl Api {
     /// Acquires the lock that makes this server run commands marked as serialized one at a time.
     pub(crate) async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
-        timeout(WRITE_TIMEOUT, self.serial.lock()).await.map_err(|_| {
+        self.acquire(&self.serial).await
+    }
+
+    async fn acquire<'a>(&self, lock: &'a Mutex<()>) -> Result<MutexGuard<'a, ()>, ApiError> {
+        timeout(WRITE_TIMEOUT, lock.lock()).await.map_err(|_| {
             let reason = if self.cache.is_disconnected() {
                 ENSEMBLE_UNREACHABLE
             } else {
@@ -120,18 +135,73 @@ impl Api {
             .map_or(Ok(()), |failure| Err((&failure).into()))
     }
 
+    /// Adds the events of the running command to its change, and checks the change against the quotas.
+    fn complete(&self, world: &World, change: Change) -> Result<Planned, ApiError> {
+        let Some(acting) = &self.acting else { return Ok(Planned::Free(change)) };
+        // This guards against a command that is wrongly declared to only read.
+        if acting.caller.is_read_only {
+            return Err(ApiError::denied("your account is read-only"));
+        }
+        acting.has_planned.store(true, Ordering::Relaxed);
+        let (Change { transaction, answer }, now_ms) = (change, now_ms());
+        let written = quota::written_by(&transaction);
+        let claims = match quota::admit(world, &written, now_ms) {
+            Ok(claims) => claims.writes,
+            Err(Refusal::Exceeded(text)) => return Err(ApiError::over_quota(text)),
+            Err(Refusal::Stale) => return Ok(Planned::Stale),
+        };
+        let events = audit::events(acting, (world, &written), (&transaction, &answer), now_ms);
+        let mut transaction = audit::with_events(world, transaction, events);
+        let planned = if claims.is_empty() { Planned::Free } else { Planned::Limited };
+        transaction.writes.extend(claims);
+        Ok(planned(Change { transaction, answer }))
+    }
+
+    /// Writes an event that belongs to no change of the cluster state. A failure is only logged.
+    pub(crate) async fn record(&self, describe: impl Fn(&World) -> Option<LogEntry>) {
+        if describe(&self.cache.world()).is_none() {
+            return;
+        }
+        let plan = |world: &World| {
+            let transaction = audit::with_events(world, Transaction::default(), describe(world));
+            Ok(Change { transaction, answer: Answer::default() })
+        };
+        if let Err(error) = (Self { acting: None, ..self.clone() }).change(plan).await {
+            tracing::warn!(why = error.text, "an event could not be written");
+        }
+    }
+
     /// Builds a transaction by calling `plan` on the cached cluster state, commits it, and retries on
     /// conflict. Waits for the write to reach the state cache, so that later commands to this server see it.
     pub(crate) async fn change(
         &self,
         mut plan: impl FnMut(&World) -> Result<Change, ApiError>,
     ) -> Result<Answer, ApiError> {
-        let mut cache = self.cache.clone();
-        for _ in 0..ATTEMPTS {
+        let (mut cache, mut quota_turn) = (self.cache.clone(), None);
+        for attempt in 0.. {
+            if attempt == if quota_turn.is_some() { QUOTA_ATTEMPTS } else { ATTEMPTS } {
+                break;
+            }
             if timeout(WRITE_TIMEOUT, cache.wait_until_connected()).await.is_err() {
                 return Err(ApiError::internal(format_args!("nothing was changed: {ENSEMBLE_UNREACHABLE}")));
             }
-            let Change { transaction, answer } = plan(&cache.world_and_mark_seen())?;
+            let planned = {
+                let world = cache.world_and_mark_seen();
+                self.complete(&world, plan(&world)?)?
+            };
+            let Change { transaction, answer } = match planned {
+                Planned::Free(change) => change,
+                // Without the lock, parallel requests to this server would keep conflicting.
+                _ if quota_turn.is_none() => {
+                    quota_turn = Some(self.acquire(&self.quota_lock).await?);
+                    continue;
+                }
+                Planned::Limited(change) => change,
+                Planned::Stale => {
+                    let _ = timeout(CONFLICT_WAIT, cache.changed()).await;
+                    continue;
+                }
+            };
             let is_written = match timeout(WRITE_TIMEOUT, self.store.commit(&transaction)).await {
                 Ok(Ok(())) => true,
                 Ok(Err(corral_store::Error::Changed(_))) => {

@@ -1,15 +1,24 @@
 //! Finds a command by its name, checks its parameters and runs it.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use corral_model::{Transaction, World};
+
 use crate::answer::Answer;
 use crate::api::Api;
+use crate::audit;
 use crate::caller::Caller;
+use crate::change::now_ms;
 use crate::command::{Action, COUNT_ONLY, Command, text};
 use crate::discovery::CommandAnswer;
 use crate::error::ApiError;
 use crate::limits;
 use crate::parameters::Parameters;
+use crate::redaction::redact;
 use crate::request::Request;
 use crate::resources::TABLES;
+use crate::summary;
 
 const LIST_APIS: &[Command] =
     &[Command::read("listApis", "Lists the available commands", apis).takes(&[text("name")])];
@@ -32,6 +41,9 @@ pub(crate) async fn run(
         parameters.require(parameter.name)?;
     }
     limits::check(name, parameters)?;
+    let may_change = matches!(command.action, Action::Change(_) | Action::Wait(_));
+    let acting = may_change.then(|| Arc::new(summary::acting(command, caller, parameters)));
+    let api = &Api { acting: acting.clone(), ..api.clone() };
     let mut answer = match command.action {
         Action::Read(read) => read(&Request {
             host: api.host,
@@ -50,6 +62,14 @@ pub(crate) async fn run(
         Action::Wait(wait) => wait(api, caller, parameters).await,
         Action::EmptyList => Ok(Answer::default()),
     }?;
+    // A command can act outside the cluster state, for example on a host.
+    if let Some(acting) = acting.filter(|it| !command.is_reading && !it.has_planned.load(Ordering::Relaxed)) {
+        let nothing = (World::default(), Transaction::default());
+        api.record(|world| Some(audit::describe(&acting, (world, &nothing.0), &nothing.1, now_ms()))).await;
+    }
+    if caller.is_read_only {
+        redact(answer.fields_mut());
+    }
     // Return an empty list if a filter can match no Corral resource. This is checked after the handler has
     // run, so that the other parameters are still validated.
     if command.all_parameters().any(|parameter| parameter.excludes_all_rows(parameters)) {
@@ -69,4 +89,49 @@ fn apis(request: &Request<'_>) -> Result<Answer, ApiError> {
     let names: Vec<_> = available(request.caller).map(|command| command.name).collect();
     let rows: Vec<_> = found.map(|command| CommandAnswer::new(command, &names)).collect();
     Ok(Answer::list("api", rows.len(), &rows))
+}
+
+#[cfg(test)]
+mod tests {
+    use corral_model::{DomainId, Role};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::audit::kinds::KINDS;
+
+    fn admin(is_read_only: bool) -> Caller {
+        let id = Uuid::nil();
+        Caller {
+            user: id.into(),
+            account: id.into(),
+            domain: DomainId::ROOT,
+            role: Role::Admin,
+            is_read_only,
+        }
+    }
+
+    #[test]
+    fn every_command_that_changes_something_has_an_event_type() {
+        let changing =
+            available(admin(false)).filter(|command| !command.is_reading).map(|command| command.name);
+        let missing: Vec<_> = changing.filter(|name| KINDS.iter().all(|row| row.0 != *name)).collect();
+        assert!(missing.is_empty(), "add rows to audit/kinds.rs for {missing:?}");
+    }
+
+    #[test]
+    fn read_only_role_has_only_commands_that_list() {
+        for command in available(admin(true)) {
+            let name = command.name;
+            let lists = ["list", "find", "query"].iter().any(|verb| name.starts_with(verb));
+            assert!(
+                lists || ["generateClusterDrsPlan", "updateResourceCount"].contains(&name),
+                "check that {name} returns no secret, and allow it here"
+            );
+            assert!(!matches!(command.action, Action::Change(_)), "{name}");
+        }
+        let denied =
+            available(admin(false)).filter(|it| it.name.starts_with("list") && !it.is_open_to(admin(true)));
+        let denied: Vec<_> = denied.filter(|it| !it.is_granting).map(|it| it.name).collect();
+        assert!(denied.is_empty(), "declare {denied:?} with only_reads()");
+    }
 }

@@ -71,6 +71,11 @@ impl ApiError {
         Self { code: 533, text: text.to_string() }
     }
 
+    /// Creates the error for a change that would exceed a quota.
+    pub(crate) fn over_quota(text: impl fmt::Display) -> Self {
+        Self { code: 535, text: text.to_string() }
+    }
+
     /// Creates the error for a network rule that conflicts with an existing one.
     pub(crate) fn conflict(text: impl fmt::Display) -> Self {
         Self { code: 537, text: text.to_string() }
@@ -91,6 +96,7 @@ impl ApiError {
         match self.code {
             431 => 4350,
             531 => 4365,
+            535 => 4370,
             530 | 533 | 534 => 4250,
             _ => 9999,
         }
@@ -116,6 +122,7 @@ impl From<&Failure> for ApiError {
             FailureKind::NoRoom => 533,
             FailureKind::Unavailable => 534,
             FailureKind::Host => 530,
+            FailureKind::OverQuota => 535,
         };
         Self { code, text: failure.text.clone() }
     }

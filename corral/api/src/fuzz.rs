@@ -6,6 +6,7 @@ use corral_model::{
     DiskOffering, NetworkSpec, PublicAddress, Resource as _, Role, Snapshot, Transaction, VolumeSpec, World,
     Write, path,
 };
+use corral_planner::quota::written_by;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -17,6 +18,7 @@ use crate::limits;
 use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::response::{ResponseFormat, respond};
+use crate::{audit, summary};
 
 /// The id shared by all resources in the fuzz target's initial cluster state.
 const ID: Uuid = Uuid::from_bytes([1; 16]);
@@ -152,7 +154,18 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
     let answer = limits::check(command.name, &parameters).and_then(|()| match command.action {
         Action::Read(read) => read(&request),
         Action::Change(plan) => plan(&request).map(|change| {
-            transaction = change.transaction;
+            let (acting, written) =
+                (summary::acting(command, caller(role), &parameters), written_by(&change.transaction));
+            let events =
+                audit::events(&acting, (request.world, &written), (&change.transaction, &change.answer), 0);
+            let is_changed =
+                change.transaction.writes.iter().any(|write| !matches!(write, Write::Check { .. }));
+            assert!(
+                !is_changed || !events.is_empty() || command.name == "updateVirtualMachine",
+                "{} has no event",
+                command.name
+            );
+            transaction = audit::with_events(request.world, change.transaction, events);
             change.answer
         }),
         Action::Wait(_) | Action::EmptyList => Ok(Answer::default()),
@@ -173,6 +186,12 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+
+    /// The target asserts that a change has an event.
+    #[test]
+    fn every_command_runs_with_only_its_required_parameters() {
+        (0..=u8::MAX).for_each(|command| super::fuzz_commands(&[0, command]));
+    }
 
     proptest! {
         #[test]

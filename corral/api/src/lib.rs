@@ -7,14 +7,17 @@
 //!
 //! This crate never talks to hypervisors and never decides VM placement.
 
+mod acting;
 mod addressing;
 mod answer;
 mod api;
+mod audit;
 mod byte_range;
 mod caller;
 mod change;
 mod checksum;
 mod command;
+mod derived_id;
 mod discovery;
 mod dispatch;
 mod error;
@@ -23,12 +26,15 @@ mod fuzz;
 mod image_source;
 mod lenient_base64;
 mod limits;
+mod login_events;
 mod networks;
 mod operation;
 mod parameters;
 mod password;
 mod public_key;
+mod quota_fields;
 mod rbd_url;
+mod redaction;
 mod request;
 mod resources;
 mod response;
@@ -37,6 +43,7 @@ mod server;
 mod session;
 mod signature;
 mod stored;
+mod summary;
 mod throttle;
 mod time;
 mod user_data;

@@ -35,6 +35,7 @@ const WITH_OWNER: &[&str] = &[
 
 const LIMITS: &[Limit] = &[
     Limit { commands: WITH_OWNER, parameters: &["projectid"] },
+    Limit { commands: &["updateResourceCount", "updateResourceLimit"], parameters: &["projectid", "tag"] },
     Limit {
         commands: &["deployVirtualMachine"],
         parameters: &[

@@ -14,6 +14,7 @@ use tracing::warn;
 
 use crate::answer::Answer;
 use crate::api::Api;
+use crate::audit;
 use crate::caller::Caller;
 use crate::change::{Change, now_ms};
 use crate::error::ApiError;
@@ -172,7 +173,11 @@ impl Api {
             password::hash(password).await;
             return Ok(None);
         };
-        Ok(password::verify(password, &hash).await.then_some((id, hash)))
+        if !password::verify(password, &hash).await {
+            self.note_failed_login(id);
+            return Ok(None);
+        }
+        Ok(Some((id, hash)))
     }
 
     /// Opens a login session for an authenticated user. `is_right` checks the user's record again when the
@@ -193,6 +198,8 @@ impl Api {
             user.sessions.drain(..user.sessions.len().saturating_sub(SESSIONS_MAX - 1));
             user.sessions.push(session.clone());
             let transaction = Transaction::default().set(path::user(id), known, &user);
+            let event = audit::of_session(world, id, "USER.LOGIN", "logged in", now_ms());
+            let transaction = audit::with_events(world, transaction, event);
             Ok(Change { transaction, answer: Answer::new(&LoginAnswer::new(world, caller, &user, &session)) })
         };
         let answer = self.change(plan).await?;
@@ -208,7 +215,8 @@ impl Api {
                 Some((id, session, known)) => {
                     let mut user = known.record.clone();
                     user.sessions.retain(|other| other != session);
-                    Transaction::default().set(path::user(id), known, &user)
+                    let event = audit::of_session(world, id, "USER.LOGOUT", "logged out", now_ms());
+                    audit::with_events(world, Transaction::default().set(path::user(id), known, &user), event)
                 }
                 None => Transaction::default(),
             };

@@ -136,8 +136,14 @@ pub(crate) async fn bootstrap(
 fn with_admin(records: Transaction, account: AccountId, created_ms: i64) -> Transaction {
     let (name, domain): (String, _) = ("admin".into(), DomainId::ROOT);
     let root = Domain { name: "ROOT".into(), parent: None, created_ms };
-    let admin =
-        Account { name: name.clone(), domain, role: Role::Admin, standing: AccessState::Enabled, created_ms };
+    let admin = Account {
+        name: name.clone(),
+        domain,
+        role: Role::Admin,
+        is_read_only: false,
+        standing: AccessState::Enabled,
+        created_ms,
+    };
     let id: UserId = Uuid::new_v4().into();
     let user = User {
         account,

@@ -162,6 +162,10 @@ pub(crate) enum Command {
     /// Manages security groups
     #[command(subcommand)]
     Sg(group::Command),
+    /// Shows the usage and the quota of an account or a domain, or sets a limit
+    Quota(crate::quota::Arguments),
+    /// Lists the latest events: who changed what, and when
+    Events(crate::events::Arguments),
     /// Runs any API command, for example: corral api listZones name=here
     Api {
         command: String,

@@ -62,7 +62,8 @@ pub(crate) struct Client {
 fn admin_keys(world: &World) -> Option<&ApiKeys> {
     let is_admin = |user: &&Versioned<User>| {
         let account = world.accounts.get(&user.account);
-        account.is_some_and(|account| account.role == Role::Admin) && user.keys.is_some()
+        account.is_some_and(|account| account.role == Role::Admin && !account.is_read_only)
+            && user.keys.is_some()
     };
     let first = world.users.values().filter(is_admin).min_by_key(|user| user.created_ms);
     first?.keys.as_ref()

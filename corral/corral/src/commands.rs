@@ -150,6 +150,8 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Rule(command) => rule::run(client, command)?,
         Command::Lb(command) => balancer::run(client, command)?,
         Command::Sg(command) => group::run(client, command)?,
+        Command::Quota(arguments) => crate::quota::run(client, &arguments)?,
+        Command::Events(arguments) => crate::events::run(client, &arguments)?,
         Command::Api { command, parameters } => {
             let pairs = parameters.iter().map(|pair| pair.split_once('=').ok_or(pair));
             let pairs: Result<Vec<_>, _> = pairs.collect();

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-/// How long an event is kept, in milliseconds: a day, like the result of a job.
-const KEPT_MS: i64 = 24 * 60 * 60 * 1000;
+/// How long an event is kept, in milliseconds: 30 days.
+const KEPT_MS: i64 = 30 * 24 * 60 * 60 * 1000;
 /// The maximum number of events kept per VM. The history is stored in the VM's record, so every host that
 /// watches the VM has to read it.
 const EVENTS_MAX: usize = 10;
@@ -58,12 +58,17 @@ impl History {
         self.0.is_empty()
     }
 
-    /// The events of the last day, oldest first.
+    /// Iterates over all events, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = &Event> {
+        self.0.iter()
+    }
+
+    /// The events that have not expired, oldest first.
     pub fn recent(&self, now_ms: i64) -> impl Iterator<Item = &Event> {
         self.0.iter().filter(move |event| now_ms.saturating_sub(event.at_ms) <= KEPT_MS)
     }
 
-    /// Returns a copy of the history with a new event appended. Drops events older than a day, and the oldest
+    /// Returns a copy of the history with a new event appended. Drops expired events, and the oldest
     /// events beyond `EVENTS_MAX`.
     #[must_use]
     pub fn with(&self, now_ms: i64, kind: EventKind, user: Option<String>, text: &str) -> Self {

@@ -88,6 +88,12 @@ define_ids! {
     KeyPairId = "SshKeyPair",
     /// The id of a network.
     NetworkId = "Network",
+    /// The key of an entry of the event log.
+    LogEntryId = "Event",
+    /// The id of a quota, which is that of its account or domain.
+    QuotaId = "Quota",
+    /// The id of a quota's marker.
+    QuotaTurnId = "QuotaTurn",
     /// The id of a NIC.
     NicId = "Nic",
     /// The id of a znode that stores one page of the list of host addresses.

@@ -31,6 +31,7 @@ pub struct Domain {
 
 /// An owner of resources. All users of an account share its resources.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredAccount", into = "StoredAccount")]
 pub struct Account {
     /// The account's name, unique within its domain.
     pub name: String,
@@ -38,11 +39,49 @@ pub struct Account {
     pub domain: DomainId,
     /// The permissions of the account's users.
     pub role: Role,
+    /// Whether the users may only view what `role` can view. Requires version 3 of the cluster state format.
+    pub is_read_only: bool,
     /// Whether the account is enabled, locked or disabled.
-    #[serde(default)]
     pub standing: AccessState,
     /// The creation time, in milliseconds since 1970.
     pub created_ms: i64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredAccount {
+    name: String,
+    domain: DomainId,
+    role: StoredRole,
+    #[serde(default)]
+    standing: AccessState,
+    created_ms: i64,
+}
+
+/// A read-only role is not a separate field, which an earlier version would ignore. That version cannot decode this form,
+/// and so refuses the account's users.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum StoredRole {
+    Full(Role),
+    ReadOnly { viewer_of: Role },
+}
+
+impl From<StoredAccount> for Account {
+    fn from(StoredAccount { name, domain, role, standing, created_ms }: StoredAccount) -> Self {
+        let (role, is_read_only) = match role {
+            StoredRole::Full(role) => (role, false),
+            StoredRole::ReadOnly { viewer_of } => (viewer_of, true),
+        };
+        Self { name, domain, role, is_read_only, standing, created_ms }
+    }
+}
+
+impl From<Account> for StoredAccount {
+    fn from(Account { name, domain, role, is_read_only, standing, created_ms }: Account) -> Self {
+        let role =
+            if is_read_only { StoredRole::ReadOnly { viewer_of: role } } else { StoredRole::Full(role) };
+        Self { name, domain, role, standing, created_ms }
+    }
 }
 
 /// The permissions of an account's users, ordered from least to most privileged.
@@ -131,4 +170,29 @@ pub struct Session {
     pub key: String,
     /// The expiry time, in milliseconds since 1970.
     pub expires_ms: i64,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn earlier_versions_can_decode_the_role_of_a_full_account_only() {
+        for is_read_only in [false, true] {
+            let (domain, standing) = (DomainId::ROOT, AccessState::Enabled);
+            let account = Account {
+                name: "a".into(),
+                domain,
+                role: Role::Admin,
+                is_read_only,
+                standing,
+                created_ms: 0,
+            };
+            let stored = json!(account);
+            assert_eq!(Role::deserialize(&stored["role"]).is_err(), is_read_only);
+            assert_eq!(Account::deserialize(&stored).unwrap(), account);
+        }
+    }
 }

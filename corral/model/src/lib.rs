@@ -17,6 +17,7 @@ mod ceph;
 mod cidr;
 mod disk;
 mod encryption;
+mod event_log;
 mod failure;
 mod fencing;
 mod history;
@@ -37,6 +38,7 @@ pub mod path;
 mod peer;
 mod pool;
 mod public_address;
+mod quota;
 mod record;
 mod resource;
 mod restoration;
@@ -70,6 +72,7 @@ pub use disk::{
     VolumeLocation,
 };
 pub use encryption::{EncryptionStage, Member, MemberEntry, TunnelPeer};
+pub use event_log::{Actor, LogEntry, LoggedResource};
 pub use failure::{Failure, FailureKind};
 pub use fencing::{Epoch, WriteGrant};
 pub use history::{Event, EventKind, History};
@@ -85,6 +88,7 @@ pub use id::{
     ScopeId, SecurityGroupId, SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VmSnapshotId,
     VolumeId, ZoneId,
 };
+pub use id::{LogEntryId, QuotaId, QuotaTurnId};
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
 pub use live_move::{LiveMove, Mirror, MirrorPhase, MirrorReport, MirrorState, MoveStage, SavedMirror};
@@ -100,6 +104,7 @@ pub use page_changes::{PageChange, PageChanges};
 pub use peer::{NetworkFacts, Peer, PeerPage, ZoneNetworking};
 pub use pool::{Pool, PoolEntry, PoolPlan, PoolReport, PoolSettings, VolumePlan, VolumeReport, VolumeState};
 pub use public_address::{PublicAddress, PublicAllocation, PublicRange};
+pub use quota::{Quota, QuotaTurn};
 pub use record::{Record, Versioned, Znode};
 pub use resource::{Directory, Entry, Managed, NoStatus, Resource, Table};
 pub use restoration::{Restoration, Restored};

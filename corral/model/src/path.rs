@@ -50,6 +50,9 @@
 //! /ZONE/jobs/HH/ID                           Job that targets a VM
 //! /ZONE/jobs/HH/ID.any                       Job that targets another kind of resource
 //! /ZONE/receipts/HH/ID                       Receipt
+//! /ZONE/events/HH/ID                         LogEntry; HH: the last two digits of the id, which begins with the time
+//! /ZONE/quotas/ID                            Quota of the account or domain ID
+//! /ZONE/quotaturns/ID                        QuotaTurn
 //! ```
 
 use alloc::format;

@@ -2,6 +2,7 @@
 
 use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
 use crate::encryption::{Member, TunnelPeer};
+use crate::event_log::LogEntry;
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
 use crate::host_network::{GatewayReport, HostNetworkPlan, HostNetworkReport};
 use crate::id::{NetworkId, OfferingId, PoolId, TemplateId, VmId, VolumeId, ZoneId};
@@ -13,6 +14,7 @@ use crate::nic::Nic;
 use crate::peer::PeerPage;
 use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
 use crate::public_address::{PublicAddress, PublicRange};
+use crate::quota::{Quota, QuotaTurn};
 use crate::record::{Versioned, Znode};
 use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_of};
 use crate::setting_records::{SettingHistory, SettingValues};
@@ -92,6 +94,12 @@ define_world! {
     jobs: Job,
     /// The stored results of commands that completed synchronously, for clients that poll for them like jobs.
     receipts: Receipt,
+    /// The event log, oldest first.
+    events: LogEntry,
+    /// The quotas of accounts and domains.
+    quotas: Quota,
+    /// The markers of quotas.
+    quota_turns: QuotaTurn,
     /// The values of settings.
     settings: SettingValues,
     /// The recent changes to settings.

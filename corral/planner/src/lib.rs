@@ -25,6 +25,7 @@ mod mib;
 pub mod mirror;
 pub mod pool;
 pub mod published;
+pub mod quota;
 pub mod register;
 mod schedule;
 pub mod settings;

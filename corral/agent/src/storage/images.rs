@@ -200,7 +200,10 @@ impl Images {
                 }
                 // Disks are copy-on-write overlays, so they still need the images of removed templates.
                 let of_vms = world.vms.values().filter_map(|entry| Some(entry.spec.as_ref()?.template));
-                let needed: BTreeSet<_> = world.templates.keys().copied().chain(of_vms).collect();
+                // A template that exceeded its quota has failed after its download.
+                let usable =
+                    world.templates.specs().filter(|(_, it)| !matches!(it.state, TemplateState::Failed(_)));
+                let needed: BTreeSet<_> = usable.map(|(id, _)| id).chain(of_vms).collect();
                 let vms = world.vms.iter().filter(|(_, entry)| entry.spec.is_some()).map(|(&id, _)| id);
                 let listed = world.vms.keys().filter_map(|&id| world.vms.status(id)).flat_map(|vm| &vm.disks);
                 let disks = vms.map(DiskId::root_of).chain(listed.map(|attached| attached.disk.id));

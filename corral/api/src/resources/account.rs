@@ -4,6 +4,7 @@ use corral_model::{
     AccessState, Account, AccountId, DomainId, PasswordHash, Role, Transaction, Versioned, VmCommand,
     VmState, World, path,
 };
+use corral_planner::quota::{Holder, Usage};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -21,6 +22,7 @@ use crate::fields::{domain_name, domain_path};
 use crate::networks::{NetworkView, is_held, security_groups};
 use crate::parameters::Parameters;
 use crate::password;
+use crate::quota_fields::quota_fields;
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
 use crate::time::time;
@@ -81,19 +83,22 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners()?);
     let mut accounts: Vec<_> = world.accounts.iter().filter(|(id, _)| owners.include(**id)).collect();
     accounts.sort_by_key(|(id, account)| (account.created_ms, **id));
-    let rows = accounts.into_iter().map(|(id, account)| AccountAnswer::new(world, *id, account));
+    let usage = Usage::new(world, now_ms());
+    let rows = accounts.into_iter().map(|(id, account)| AccountAnswer::new(world, &usage, *id, account));
     let mut rows = to_rows(rows);
     keep(&mut rows, request.parameters, &["accounttype", "state"])?;
     filtered("account", rows, request.parameters)
 }
 
-/// Returns the role requested for a new account. Fails if that role has more privileges than the caller's.
-fn chosen_role(request: &Request<'_>) -> Result<Role, ApiError> {
+/// Returns the role requested for a new account, and whether it is read-only. Fails if that role has more
+/// privileges than the caller's.
+fn chosen_role(request: &Request<'_>) -> Result<(Role, bool), ApiError> {
     let (number, id) = (request.parameters.read::<u8>("accounttype")?, request.parameters.text("roleid")?);
-    let fits = |role: &&Role| {
-        number.is_none_or(|number| number == role_number(**role)) && id.is_none_or(|id| id == role_id(**role))
+    let fits = |&(role, is_read_only): &(Role, bool)| {
+        number.is_none_or(|number| number == role_number(role))
+            && id.is_none_or(|id| id == role_id(role, is_read_only))
     };
-    let role = *ROLES.iter().find(fits).ok_or_else(|| {
+    let (role, is_read_only) = ROLES.into_iter().find(fits).ok_or_else(|| {
         ApiError::parameter(
             "no role matches the given accounttype and roleid; listRoles shows the available roles",
         )
@@ -101,7 +106,10 @@ fn chosen_role(request: &Request<'_>) -> Result<Role, ApiError> {
     if role > request.caller.role {
         return Err(ApiError::denied("you cannot create an account with a higher role than your own"));
     }
-    Ok(role)
+    if is_read_only {
+        request.world.require_format_3("read-only roles").map_err(ApiError::parameter)?;
+    }
+    Ok((role, is_read_only))
 }
 
 fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
@@ -125,10 +133,12 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
     if world.accounts.values().any(|account| account.domain == home && account.name == name) {
         return Err(ApiError::parameter(format_args!("an account named {name} already exists")));
     }
+    let (role, is_read_only) = chosen_role(request)?;
     let account = Account {
         name: name.into(),
         domain: home,
-        role: chosen_role(request)?,
+        role,
+        is_read_only,
         standing: AccessState::Enabled,
         created_ms: now_ms(),
     };
@@ -143,14 +153,19 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
     // The new account is not in the cached cluster state yet, but the response for its first user needs it.
     let with_both = with_account(world, id, &account);
     let user = vec![UserAnswer::new(&with_both, first_id, &first)];
-    let answer = AccountAnswer { user, ..AccountAnswer::new(&with_both, id, &account) };
+    let answer = AccountAnswer { user, ..AccountAnswer::new(&with_both, &Usage::default(), id, &account) };
     Ok(Change { transaction, answer: Answer::named("account", &answer) })
 }
 
-/// Builds a minimal cluster state with only the domains and the new account, for rendering the response.
+/// Builds a minimal cluster state with only the domains, the settings and the new account, for rendering the response.
 fn with_account(world: &World, id: AccountId, account: &Account) -> World {
     let account = Versioned::new(account.clone(), 0);
-    World { domains: world.domains.clone(), accounts: [(id, account)].into(), ..World::default() }
+    World {
+        domains: world.domains.clone(),
+        settings: world.settings.clone(),
+        accounts: [(id, account)].into(),
+        ..World::default()
+    }
 }
 
 /// Looks up the account that the request specifies by ID, or by name and domain. Fails if it is the caller's
@@ -179,7 +194,8 @@ fn set_access_state(
     let (id, known) = target_account(request)?;
     let account = Account { standing, ..known.record.clone() };
     let transaction = Transaction::default().set(path::account(id), known, &account);
-    Ok((id, transaction, Answer::named("account", &AccountAnswer::new(request.world, id, &account))))
+    let answer = AccountAnswer::new(request.world, &Usage::new(request.world, now_ms()), id, &account);
+    Ok((id, transaction, Answer::named("account", &answer)))
 }
 
 fn enable(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -265,6 +281,9 @@ struct AccountAnswer {
     domainpath: String,
     created: String,
     user: Vec<UserAnswer>,
+    #[serde(flatten)]
+    quota: Answer,
+    /// Replaces the quota's field, which leaves out destroyed VMs.
     vmtotal: usize,
     vmrunning: usize,
     vmstopped: usize,
@@ -272,7 +291,7 @@ struct AccountAnswer {
 }
 
 impl AccountAnswer {
-    fn new(world: &World, id: AccountId, account: &Account) -> Self {
+    fn new(world: &World, usage: &Usage, id: AccountId, account: &Account) -> Self {
         let vms =
             || world.vms.iter().filter(|(_, entry)| entry.spec.as_ref().is_some_and(|vm| vm.account == id));
         let total = vms().count();
@@ -282,15 +301,16 @@ impl AccountAnswer {
             id,
             name: account.name.clone(),
             accounttype: role_number(account.role),
-            roletype: role_name(account.role),
-            roleid: role_id(account.role),
-            rolename: role_name(account.role),
+            roletype: role_name(account.role, false),
+            roleid: role_id(account.role, account.is_read_only),
+            rolename: role_name(account.role, account.is_read_only),
             state: state_name(account.standing),
             domainid: account.domain,
             domain: domain_name(world, account.domain),
             domainpath: domain_path(world, account.domain),
             created: time(account.created_ms),
             user: users.map(|(id, user)| UserAnswer::new(world, *id, user)).collect(),
+            quota: quota_fields(world, usage, Holder::Account(id)),
             vmtotal: total,
             vmrunning: running,
             vmstopped: total - running,

@@ -45,7 +45,6 @@ pub(super) const COMMANDS: &[Command] = &[
     // CloudStack's Kubernetes provider calls this in every network when a service loses a port.
     Command::empty_list("listNetworkACLs"),
     Command::empty_list("listProjects"),
-    Command::empty_list("listResourceLimits"),
     Command::empty_list("listUserData"),
     Command::empty_list("listVPCOfferings"),
     Command::empty_list("listVPCs"),

@@ -1,6 +1,7 @@
 //! Domains, which group accounts in a hierarchy.
 
 use corral_model::{Domain, DomainId, Role, Transaction, Versioned, World, path};
+use corral_planner::quota::{Holder, Usage};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -10,6 +11,7 @@ use crate::change::{Change, now_ms};
 use crate::command::{Command, PAGE, flag, id, number, text};
 use crate::error::ApiError;
 use crate::fields::{domain_name, domain_path};
+use crate::quota_fields::quota_fields;
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
 use crate::time::time;
@@ -40,7 +42,14 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     };
     let mut domains: Vec<_> = world.domains.iter().filter(|(id, _)| is_shown(**id)).collect();
     domains.sort_by_key(|(id, domain)| (domain.created_ms, **id));
-    let mut rows = to_rows(domains.into_iter().map(|(id, domain)| DomainAnswer::new(world, *id, domain)));
+    let usage = Usage::new(world, now_ms());
+    let mut rows =
+        to_rows(domains.into_iter().map(|(id, domain)| DomainAnswer::new(world, &usage, *id, domain)));
+    // A domain's usage includes that of other accounts.
+    if caller.role == Role::User {
+        let is_quota = |name: &str| ["limit", "total", "available"].iter().any(|end| name.ends_with(end));
+        rows.iter_mut().for_each(|row| row.fields_mut().retain(|name, _| !is_quota(name)));
+    }
     keep(&mut rows, request.parameters, &["level"])?;
     filtered("domain", rows, request.parameters)
 }
@@ -54,7 +63,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: DomainId = Uuid::new_v4().into();
     let transaction =
         Transaction::default().create(unique_name_path(parent, name), &id).create(path::domain(id), &domain);
-    let answer = DomainAnswer::new(request.world, id, &domain);
+    let answer = DomainAnswer::new(request.world, &Usage::default(), id, &domain);
     Ok(Change { transaction, answer: Answer::named("domain", &answer) })
 }
 
@@ -70,7 +79,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             .create(unique_name_path(parent, name), &id)
             .delete(unique_name_path(parent, &known.name));
     }
-    let answer = DomainAnswer::new(request.world, id, &domain);
+    let answer = DomainAnswer::new(request.world, &Usage::new(request.world, now_ms()), id, &domain);
     Ok(Change { transaction, answer: Answer::named("domain", &answer) })
 }
 
@@ -142,12 +151,14 @@ struct DomainAnswer {
     parentdomainname: Option<String>,
     haschild: bool,
     created: String,
+    #[serde(flatten)]
+    quota: Answer,
 }
 
 impl DomainAnswer {
     /// Builds the API response for a domain. The domain may not be in the cached cluster state `world` yet,
     /// so its path is derived from its parent's path.
-    fn new(world: &World, id: DomainId, domain: &Domain) -> Self {
+    fn new(world: &World, usage: &Usage, id: DomainId, domain: &Domain) -> Self {
         let path = match domain.parent.filter(|parent| world.domains.contains_key(parent)) {
             Some(parent) => format!("{}/{}", domain_path(world, parent), domain.name),
             None => domain.name.clone(),
@@ -162,6 +173,7 @@ impl DomainAnswer {
             parentdomainname: domain.parent.and_then(|parent| domain_name(world, parent)),
             haschild: world.domains.values().any(|other| other.parent == Some(id)),
             created: time(domain.created_ms),
+            quota: quota_fields(world, usage, Holder::Domain(id)),
         }
     }
 }

@@ -1,33 +1,37 @@
-//! The event log in the API. It lists VM jobs, changes to VM settings, actions taken by the controller, and
-//! changes to networks and storage.
+//! The event log in the API.
+//!
+//! Most events are entries of the log. The others are derived from the records that describe them: the histories in which
+//! the controller notes what happened to a VM, and the jobs and receipts that an earlier release wrote.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use corral_model::{
-    AccountId, Event, EventKind, History, Job, JobId, Receipt, ResourceId as _, Role, Vm, VmCommand, VmId,
-    VolumeCommand, World,
+    History, Job, JobId, LogEntry, LogEntryId, Resource as _, ResourceId as _, Role, Transaction, UserId, Vm,
+    VmId, VolumeCommand, World,
 };
+use corral_planner::controller::event_cutoff_ms;
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::job::is_vm_type;
 use crate::answer::Answer;
-use crate::change::{derived_id, now_ms};
-use crate::command::{Command, OWNERS, PAGE, flag, id, number, parameter, text};
+use crate::audit::{entries, kinds};
+use crate::change::{Change, now_ms};
+use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, list, number, parameter, text};
 use crate::error::ApiError;
 use crate::fields::Owner;
 use crate::networks::failure_text;
-use crate::rows::{Page, period};
-use crate::time::time;
-
 use crate::parameters::Parameters;
 use crate::request::Request;
+use crate::rows::{Page, period};
+use crate::time::time;
 use crate::volumes::VolumeView;
 
-pub(super) const COMMANDS: &[Command] =
-    &[Command::read("listEvents", "Lists the events of the last day, newest first", events)
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listEvents", "Lists events, newest first", events)
         .takes(&[
             id("id"),
             id("startid"),
@@ -40,75 +44,92 @@ pub(super) const COMMANDS: &[Command] =
             parameter("enddate", "date"),
             number("duration"),
             number("entrytime"),
-            flag("archived").always("false"),
+            flag("archived"),
         ])
-        .shares(&[OWNERS, PAGE])];
+        .shares(&[OWNERS, PAGE]),
+    Command::read("listEventTypes", "Lists the types of events", types),
+    Command::change("archiveEvents", "Hides events from listEvents, unless it has archived=true", archive)
+        .takes(SELECTION),
+    Command::change("deleteEvents", "Deletes events", delete).takes(SELECTION).only_for(Role::Admin),
+];
+
+const SELECTION: &[Parameter] =
+    &[list("ids"), text("type"), parameter("startdate", "date"), parameter("enddate", "date")];
+
+/// The maximum number of events that one command archives or deletes. It keeps the transaction small.
+const SELECTED_MAX: usize = 500;
 
 /// The `username` of events that no user triggered, as in CloudStack.
 const SYSTEM: &str = "system";
 
-/// One row of `listEvents`.
-struct Row<'a> {
-    id: Uuid,
-    at_ms: i64,
-    resource: Uuid,
-    resource_type: &'a str,
-    resource_name: Option<&'a str>,
-    owner: AccountId,
-    user: Option<&'a str>,
-    kind: &'a str,
-    state: &'static str,
-    level: &'static str,
-    description: String,
+/// Returns the events that satisfy `is_wanted`, in no particular order.
+fn find(world: &World, now_ms: i64, is_wanted: impl Fn(&LogEntry) -> bool) -> Vec<Cow<'_, LogEntry>> {
+    let cutoff_ms = event_cutoff_ms(world, now_ms);
+    let is_new = |at_ms, id: Uuid| !world.events.contains_key(&LogEntryId::of(at_ms, id));
+    let vms = known_vms(world);
+    let jobs = world.jobs.specs().filter(|(id, job)| is_new(job.created_ms, (*id).into()));
+    let jobs = jobs.filter(|(id, _)| !world.receipts.contains_key(id)).filter_map(|(id, job)| {
+        entries::of_job(id, job, |vm| Some(vms.get(&vm)?.0)).or_else(|| of_scheduled_snapshot(world, id, job))
+    });
+    let receipts =
+        world.receipts.specs().filter(|(id, it)| is_new(entries::receipt_time(world, *id, it), (*id).into()));
+    let receipts = receipts.filter_map(|(id, receipt)| entries::of_receipt(world, id, receipt));
+    let histories = vms.iter().flat_map(|(&id, &(vm, history))| {
+        let events = history.into_iter().chain([&vm.notes.changes]).flat_map(History::iter);
+        let events =
+            events.filter(move |it| it.at_ms >= cutoff_ms && is_new(it.at_ms, entries::history_id(id, it)));
+        events.map(move |event| entries::of_history(id, vm, event))
+    });
+    let logged = world.events.values().filter(|entry| entry.at_ms >= cutoff_ms && !entry.is_deleted);
+    let derived = jobs.chain(receipts).chain(histories).map(Cow::Owned);
+    logged.map(|entry| Cow::Borrowed(&entry.record)).chain(derived).filter(|entry| is_wanted(entry)).collect()
 }
 
 fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters) = (request.world, request.parameters);
+    let (world, parameters, role) = (request.world, request.parameters, request.caller.role);
     let (owners, now_ms) = (request.owners_by(&["id", "startid", "resourceid"])?, now_ms());
-    let (vms, role) = (known_vms(world), request.caller.role);
-    let jobs =
-        world.jobs.iter().filter(|(id, _)| !world.receipts.contains_key(id)).filter_map(|(&id, job)| {
-            let Some((vm_id, command)) = job.decode::<VmCommand>() else {
-                return of_scheduled_snapshot(world, role, id, job);
-            };
-            Some(of_job(role, id, job, command, vm_id, vms.get(&vm_id).map(|(vm, _)| *vm)))
-        });
-    let receipts = world.receipts.specs().filter_map(|(id, receipt)| of_receipt(world, role, id, receipt));
-    let mut rows: Vec<_> = jobs.chain(receipts).filter(|row| owners.include(row.owner)).collect();
-    for (&id, &(vm, history)) in vms.iter().filter(|(_, (vm, _))| owners.include(vm.account)) {
-        let events =
-            history.into_iter().chain([&vm.notes.changes]).flat_map(|history| history.recent(now_ms));
-        rows.extend(events.map(|event| of_history(id, vm, event)));
-    }
-    filter(&mut rows, parameters, now_ms)?;
-    rows.sort_unstable_by_key(|row| Reverse((row.at_ms, row.id)));
-    Ok(Page::from_parameters(parameters)?.render("event", rows, |row| EventAnswer::new(world, row)))
+    let (page, matches) = (Page::from_parameters(parameters)?, filter(request, now_ms)?);
+    let mut rows = find(world, now_ms, |entry| owners.include(entry.owner) && matches(entry));
+    // The log is already in order, which a stable sort exploits.
+    rows.sort_by_key(|entry| Reverse((entry.at_ms, entry.id)));
+    Ok(page.render("event", rows, |entry| EventAnswer::new(world, role, &entry)))
 }
 
-fn filter(rows: &mut Vec<Row<'_>>, parameters: &Parameters, now_ms: i64) -> Result<(), ApiError> {
+fn filter<'a>(request: &Request<'a>, now_ms: i64) -> Result<impl Fn(&LogEntry) -> bool + use<'a>, ApiError> {
+    let (world, parameters, role) = (request.world, request.parameters, request.caller.role);
     let (period, pending) = (period(parameters)?, pending_period(parameters, now_ms)?);
     // CloudStack's `startid` selects all events of one operation. Corral has one event per operation, so it
     // acts like `id`.
     let ids: [Option<Uuid>; 2] = [parameters.id("id")?, parameters.id("startid")?];
-    let resource = parameters.text("resourceid")?;
+    let resource = parameters.text("resourceid")?.map(|id| Uuid::try_parse(id).ok());
     let resource_type =
         parameters.text("resourcetype")?.map(|kind| if is_vm_type(kind) { VmId::KIND } else { kind });
     let keyword = parameters.text("keyword")?.map(str::to_lowercase);
-    rows.retain(|row| {
-        let mentions = |keyword: &String| {
-            [row.kind, row.level, &row.description].iter().any(|text| text.to_lowercase().contains(keyword))
+    let [kinds, levels, states] = ["type", "level", "state"].map(|name| parameters.list(name));
+    let is_archived = parameters.flag("archived", false);
+    let needs_progress = pending.is_some() || keyword.is_some() || !levels.is_empty() || !states.is_empty();
+    Ok(move |entry: &LogEntry| {
+        let allows =
+            |given: &[&str], value: &str| given.iter().all(|given| given.eq_ignore_ascii_case(value));
+        let has_progress = || {
+            let (state, level, description) = progress(world, role, entry);
+            let mentions = |keyword: &String| {
+                [&*entry.kind, level, &*description].iter().any(|text| text.to_lowercase().contains(keyword))
+            };
+            pending.as_ref().is_none_or(|pending| state != "Completed" && pending.contains(&entry.at_ms))
+                && allows(&levels, level)
+                && allows(&states, state)
+                && keyword.as_ref().is_none_or(mentions)
         };
-        resource_type.is_none_or(|kind| kind.eq_ignore_ascii_case(row.resource_type))
-            && period.contains(&row.at_ms)
-            && pending.as_ref().is_none_or(|pending| row.state != "Completed" && pending.contains(&row.at_ms))
-            && ids.iter().flatten().all(|id| *id == row.id)
-            && resource.is_none_or(|id| id.eq_ignore_ascii_case(&row.resource.to_string()))
-            && parameters.allows("type", row.kind)
-            && parameters.allows("level", row.level)
-            && parameters.allows("state", row.state)
-            && keyword.as_ref().is_none_or(mentions)
-    });
-    Ok(())
+        let about = entry.resource.as_ref();
+        entry.is_archived == is_archived
+            && period.contains(&entry.at_ms)
+            && ids.iter().flatten().all(|id| *id == entry.id)
+            && resource.is_none_or(|id| about.is_some_and(|it| Some(it.id) == id))
+            && resource_type.is_none_or(|kind| about.is_some_and(|it| kind.eq_ignore_ascii_case(&it.kind)))
+            && allows(&kinds, &entry.kind)
+            && (!needs_progress || has_progress())
+    })
 }
 
 /// Returns the range of start times selected by the `entrytime` and `duration` parameters of `listEvents`.
@@ -124,8 +145,8 @@ fn pending_period(parameters: &Parameters, now_ms: i64) -> Result<Option<RangeIn
     }
 }
 
-/// Returns all VMs, each with the events that the controller recorded for it. Includes VMs that a job removed
-/// during the last day.
+/// Returns all VMs, each with the events that the controller recorded for it. Includes the VMs that a job has
+/// removed, until that job expires.
 fn known_vms(world: &World) -> BTreeMap<VmId, (&Vm, Option<&History>)> {
     let removed = world.jobs.values().filter_map(|job| {
         let remains = job.outcome.as_ref()?.remains.as_ref()?;
@@ -137,157 +158,125 @@ fn known_vms(world: &World) -> BTreeMap<VmId, (&Vm, Option<&History>)> {
     removed.chain(existing).collect()
 }
 
-fn of_job<'a>(
-    role: Role,
-    id: JobId,
-    job: &'a Job,
-    command: VmCommand,
-    vm_id: VmId,
-    vm: Option<&'a Vm>,
-) -> Row<'a> {
-    let (kind, doing) = match command {
-        VmCommand::Deploy { .. } => ("VM.CREATE", "deploying"),
-        VmCommand::Start { .. } => ("VM.START", "starting"),
-        VmCommand::Stop { .. } => ("VM.STOP", "stopping"),
-        VmCommand::Reboot { .. } => ("VM.REBOOT", "rebooting"),
-        VmCommand::Restore { .. } => ("VM.RESTORE", "restoring"),
-        VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. } => ("VM.MIGRATE", "migrating"),
-        VmCommand::Destroy { .. } => ("VM.DESTROY", "destroying"),
-        VmCommand::UpdateNics => ("NIC.UPDATE", "changing the NICs of"),
-        VmCommand::Recover => ("VM.RECOVER", "recovering"),
-        VmCommand::Expunge => ("VM.EXPUNGE", "expunging"),
-    };
-    let name = vm.map_or_else(|| vm_id.to_string(), |vm| vm.name.clone());
-    let (state, level, description) = progress(role, Some(job), format!("{doing} {name}"));
-    Row {
-        id: Uuid::from_bytes(*id.as_bytes()),
-        at_ms: job.created_ms,
-        resource: vm_id.into(),
-        resource_type: VmId::KIND,
-        resource_name: vm.map(|vm| vm.name.as_str()),
-        owner: vm.map_or(job.account, |vm| vm.account),
-        user: job.user.as_deref(),
-        kind,
-        state,
-        level,
-        description,
-    }
-}
-
 /// Describes a job that a snapshot policy created. Returns `None` for any other job.
-fn of_scheduled_snapshot<'a>(world: &World, role: Role, id: JobId, job: &Job) -> Option<Row<'a>> {
+fn of_scheduled_snapshot(world: &World, id: JobId, job: &Job) -> Option<LogEntry> {
     let (volume, VolumeCommand::Snapshot(snapshot)) = job.decode()? else { return None };
     let name = VolumeView::find(world, volume).map_or_else(|| volume.to_string(), |view| view.name());
-    let (state, level, description) =
-        progress(role, Some(job), format!("taking a scheduled snapshot of the volume {name}"));
-    Some(Row {
-        id: id.into(),
-        at_ms: job.created_ms,
-        resource: snapshot.into(),
-        resource_type: "Snapshot",
-        resource_name: None,
-        owner: job.account,
-        user: Some(SYSTEM),
-        kind: "SNAPSHOT.CREATE",
-        state,
-        level,
-        description,
-    })
+    let description = format!("taking a scheduled snapshot of the volume {name}");
+    let entry = LogEntry::new(id.into(), job.created_ms, "SNAPSHOT.CREATE", job.account, description);
+    Some(entry.about("Snapshot", snapshot.into(), None))
 }
 
-fn of_receipt<'a>(world: &World, role: Role, id: JobId, receipt: &'a Receipt) -> Option<Row<'a>> {
-    let event = receipt.event.as_ref()?;
-    let (state, level, description) =
-        progress(role, world.jobs.get(&id).map(|job| &job.record), event.description.clone());
-    Some(Row {
-        id: id.into(),
-        at_ms: receipt.at_ms,
-        resource: event.resource,
-        resource_type: &event.resource_type,
-        resource_name: None,
-        owner: event.owner,
-        user: event.user.as_deref(),
-        kind: &event.kind,
-        state,
-        level,
-        description,
-    })
-}
-
-/// Returns the state, level and description to show in the event log for `action`, based on the progress of
-/// its `job`. If `job` is `None`, the action is shown as completed.
-fn progress(role: Role, job: Option<&Job>, action: String) -> (&'static str, &'static str, String) {
-    let Some(job) = job else { return ("Completed", "INFO", action) };
-    match (job.outcome.as_ref().map(|outcome| &outcome.failure), job.begun) {
-        (Some(Some(failure)), _) => {
-            ("Completed", "ERROR", format!("{action} failed: {}", failure_text(role, job, failure)))
-        }
-        (Some(None), _) => ("Completed", "INFO", action),
-        (None, Some(_)) => ("Started", "INFO", action),
-        (None, None) => ("Scheduled", "INFO", action),
-    }
-}
-
-fn of_history<'a>(id: VmId, vm: &'a Vm, event: &'a Event) -> Row<'a> {
-    let (kind, level, happened) = match event.kind {
-        EventKind::Restarted => ("VM.START", "WARN", "was restarted"),
-        EventKind::Stopped => ("VM.STOP", "WARN", "stopped"),
-        EventKind::Migrated => ("VM.MIGRATE", "INFO", "migrated"),
-        EventKind::MigrationFailed => ("VM.MIGRATE", "ERROR", "could not migrate"),
-        EventKind::Scaled => ("VM.UPGRADE", "INFO", "was scaled"),
-        EventKind::Updated => ("VM.UPDATE", "INFO", "was updated"),
+/// Returns the state, level and description of an event, which follow the progress of its job.
+fn progress<'a>(world: &World, role: Role, entry: &'a LogEntry) -> (&'static str, &'a str, Cow<'a, str>) {
+    let (action, level) = (Cow::Borrowed(&*entry.description), entry.level.as_deref().unwrap_or("INFO"));
+    let failure = match world.jobs.get(&entry.id.into()) {
+        Some(job) => match &job.outcome {
+            Some(outcome) => outcome.failure.as_ref().map(|failure| failure_text(role, job, failure)),
+            None => return (if job.begun.is_some() { "Started" } else { "Scheduled" }, level, action),
+        },
+        None => entry.failure.clone(),
     };
-    Row {
-        // Derive the ID from the event's contents, so that every host gives the event the same ID.
-        id: derived_id(&format!("{id} {kind} {}", event.at_ms)),
-        at_ms: event.at_ms,
-        resource: id.into(),
-        resource_type: VmId::KIND,
-        resource_name: Some(&vm.name),
-        owner: vm.account,
-        user: Some(event.user.as_deref().unwrap_or(SYSTEM)),
-        kind,
-        state: "Completed",
-        level,
-        description: format!("{} {happened}: {}", vm.name, event.text),
+    match failure {
+        Some(failure) => ("Completed", "ERROR", format!("{action} failed: {failure}").into()),
+        None => ("Completed", level, action),
     }
+}
+
+fn types(_: &Request<'_>) -> Result<Answer, ApiError> {
+    let all: BTreeSet<_> = kinds::KINDS.iter().map(|(_, kind, _)| kind).chain(kinds::OTHER_TYPES).collect();
+    let rows: Vec<_> = all.into_iter().map(|kind| Answer::named("name", kind)).collect();
+    Ok(Answer::list("eventtype", rows.len(), &rows))
+}
+
+fn archive(request: &Request<'_>) -> Result<Change, ApiError> {
+    edit(request, |entry| LogEntry { is_archived: true, ..entry.clone() })
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    edit(request, |entry| LogEntry {
+        is_deleted: true,
+        ..LogEntry::new(entry.id, entry.at_ms, "", entry.owner, String::new())
+    })
+}
+
+/// Rewrites the selected events. A derived event gets an entry, which then takes its place.
+fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Change, ApiError> {
+    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    let ids: BTreeSet<Uuid> = parameters.ids("ids", SELECTED_MAX)?.into_iter().collect();
+    let (kind, period) = (parameters.text("type")?, period(parameters)?);
+    if ids.is_empty() && kind.is_none() && !parameters.is_set("enddate") {
+        return Err(ApiError::parameter("pass ids, type or enddate to select the events"));
+    }
+    let selected = find(world, now_ms(), |entry| {
+        (ids.is_empty() || ids.contains(&entry.id))
+            && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&entry.kind))
+            && period.contains(&entry.at_ms)
+            && request.caller.may_use(world, entry.owner)
+    });
+    let found: BTreeSet<_> = selected.iter().map(|entry| entry.id).collect();
+    if let Some(missing) = ids.difference(&found).next() {
+        return Err(ApiError::no_such("ids", missing));
+    }
+    let changed = selected.iter().filter_map(|entry| Some(change(entry)).filter(|new| *new != **entry));
+    let changed: BTreeMap<_, _> = changed.map(|entry| (entry.key(), entry)).take(SELECTED_MAX + 1).collect();
+    if changed.len() > SELECTED_MAX {
+        return Err(ApiError::parameter(format_args!(
+            "more than {SELECTED_MAX} events match; select fewer with startdate, enddate or type"
+        )));
+    }
+    let transaction = changed.into_iter().fold(Transaction::default(), |all, (key, entry)| {
+        all.put(LogEntry::path(zone, key), world.events.get(&key), &entry)
+    });
+    Ok(Change { transaction, answer: Answer::success() })
 }
 
 #[derive(Serialize)]
 struct EventAnswer {
-    id: String,
+    id: Uuid,
     #[serde(rename = "type")]
     kind: String,
     state: &'static str,
-    level: &'static str,
+    level: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     username: Option<String>,
     description: String,
-    resourceid: Uuid,
-    resourcetype: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resourceid: Option<Uuid>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resourcetype: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     resourcename: Option<String>,
     created: String,
     archived: bool,
     #[serde(flatten)]
     owner: Option<Owner>,
+    /// The acting user's ID, because a user name is unique only within a domain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corraluserid: Option<UserId>,
 }
 
 impl EventAnswer {
-    fn new(world: &World, row: Row<'_>) -> Self {
+    fn new(world: &World, role: Role, entry: &LogEntry) -> Self {
+        let ((state, level, description), resource) = (progress(world, role, entry), entry.resource.as_ref());
+        // The first release did not record the user of a job.
+        let is_unknown =
+            || world.jobs.get(&entry.id.into()).is_some_and(|job| job.target.id::<VmId>().is_some());
+        let system = || (!is_unknown()).then(|| SYSTEM.into());
         Self {
-            id: row.id.to_string(),
-            kind: row.kind.into(),
-            state: row.state,
-            level: row.level,
-            username: row.user.map(Into::into),
-            description: row.description,
-            resourceid: row.resource,
-            resourcetype: row.resource_type.into(),
-            resourcename: row.resource_name.map(Into::into),
-            created: time(row.at_ms),
-            archived: false,
-            owner: Owner::new(world, row.owner),
+            id: entry.id,
+            kind: entry.kind.clone(),
+            state,
+            level: level.into(),
+            username: entry.actor.as_ref().map(|actor| actor.name.clone()).or_else(system),
+            description: description.into_owned(),
+            resourceid: resource.map(|it| it.id),
+            resourcetype: resource.map(|it| it.kind.clone()),
+            resourcename: resource.and_then(|it| it.name.clone()),
+            created: time(entry.at_ms),
+            archived: entry.is_archived,
+            owner: Owner::new(world, entry.owner),
+            corraluserid: entry.actor.as_ref().and_then(|actor| Some(actor.ids?.0)),
         }
     }
 }

@@ -24,6 +24,7 @@ mod pool;
 mod port_forward;
 mod public_address;
 mod public_range;
+mod quota;
 mod reconnect;
 mod recorded;
 mod role;
@@ -81,6 +82,7 @@ pub(crate) const TABLES: &[&[Command]] = &[
     domain::COMMANDS,
     account::COMMANDS,
     role::COMMANDS,
+    quota::COMMANDS,
     user::COMMANDS,
     public_range::COMMANDS,
     public_address::COMMANDS,

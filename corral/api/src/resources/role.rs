@@ -1,4 +1,4 @@
-//! The three built-in roles of accounts.
+//! The built-in roles of accounts.
 
 use corral_model::Role;
 use serde::Serialize;
@@ -14,7 +14,14 @@ pub(super) const COMMANDS: &[Command] = &[Command::read("listRoles", "Lists role
     .shares(&[PAGE])
     .only_for(Role::DomainAdmin)];
 
-pub(super) const ROLES: [Role; 3] = [Role::User, Role::DomainAdmin, Role::Admin];
+/// Each role with whether it is read-only.
+pub(super) const ROLES: [(Role, bool); 5] = [
+    (Role::User, false),
+    (Role::DomainAdmin, false),
+    (Role::Admin, false),
+    (Role::User, true),
+    (Role::Admin, true),
+];
 
 #[derive(Serialize)]
 struct RoleAnswer {
@@ -27,12 +34,12 @@ struct RoleAnswer {
 }
 
 impl RoleAnswer {
-    fn new(role: Role) -> Self {
+    fn new((role, is_read_only): (Role, bool)) -> Self {
         Self {
-            id: role_id(role),
-            name: role_name(role),
-            kind: role_name(role).replace(' ', ""),
-            description: role_name(role),
+            id: role_id(role, is_read_only),
+            name: role_name(role, is_read_only),
+            kind: role_name(role, false).replace(' ', ""),
+            description: role_name(role, is_read_only),
             isdefault: true,
         }
     }
@@ -47,24 +54,27 @@ pub(crate) const fn role_number(role: Role) -> u8 {
     }
 }
 
-pub(super) const fn role_name(role: Role) -> &'static str {
+pub(super) const fn role_name(role: Role, is_read_only: bool) -> &'static str {
     match role {
+        Role::Admin if is_read_only => "Read-Only Admin - Default",
+        _ if is_read_only => "Read-Only User - Default",
         Role::User => "User",
         Role::Admin => "Root Admin",
         Role::DomainAdmin => "Domain Admin",
     }
 }
 
-pub(super) fn role_id(role: Role) -> String {
-    format!("00000000-0000-4000-8000-00000000001{}", role_number(role))
+pub(super) fn role_id(role: Role, is_read_only: bool) -> String {
+    format!("00000000-0000-4000-8000-0000000000{}{}", 1 + u8::from(is_read_only), role_number(role))
 }
 
 fn roles(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let mut rows = to_rows(ROLES.map(RoleAnswer::new));
+    let offered = ROLES.into_iter().filter(|(_, is_read_only)| !is_read_only || request.world.has_format_3());
+    let mut rows = to_rows(offered.map(RoleAnswer::new));
     // CloudStack calls the type of the root administrators `Admin`.
     match request.parameters.text("type")? {
         Some(kind) if kind.eq_ignore_ascii_case("Admin") => {
-            rows.retain(|row| *row.field("id") == role_id(Role::Admin))
+            rows.retain(|row| *row.field("type") == "RootAdmin")
         }
         _ => keep(&mut rows, request.parameters, &["type"])?,
     }

@@ -100,6 +100,8 @@ fn event_belongs_to_vm_owner_and_records_the_acting_user() {
     ada.ok("updateVirtualMachine", &[id, ("displayname", "Web")]);
     admin.ok("destroyVirtualMachine", &[id, ("expunge", "true")]);
     let expected = [
+        "ACCOUNT.CREATE ada admin",
+        "REGISTER.USER.KEY ada admin",
         "VM.CREATE ada ada",
         "VM.STOP ada admin",
         "VM.UPGRADE ada admin",
@@ -107,7 +109,7 @@ fn event_belongs_to_vm_owner_and_records_the_acting_user() {
         "VM.DESTROY ada admin",
     ];
     assert_eq!(events(&ada), expected);
-    assert_eq!(admin.ok("listEvents", &[("listall", "true")])["count"], 5);
+    assert_eq!(admin.ok("listEvents", &[("listall", "true")])["count"], 9);
     assert_eq!(eve.ok("listEvents", &[("listall", "true"), ("resourceid", id.1)]), json!({}));
 }
 

@@ -20,6 +20,7 @@ mod networks;
 mod parameters;
 mod released;
 mod settings;
+mod sharing;
 mod storage;
 mod storage_clients;
 mod storage_commands;

@@ -404,7 +404,8 @@ fn account_cannot_see_or_use_the_network_resources_of_another_account() {
     }
     assert_eq!(
         [ada.count("listTags"), bob.count("listTags listall=true"), bob.count("listEvents listall=true")],
-        [7, 0, 0]
+        // Bob sees only the creation of his account and of his keys.
+        [7, 0, 2]
     );
     assert_eq!(ada.send(&format!("listNetworks id={network}"))["network"][0]["gatewayhostname"], Value::Null);
 

@@ -266,7 +266,7 @@ fn list_commands_return_only_the_rows_that_match_their_filters() {
         ("listZones", &[("available", "false"), ("networktype", "Advanced")], 1),
         ("listHosts", &[("hypervisor", "KVM"), ("hahost", "false")], 1),
         ("listUsers", &[("accounttype", "1"), ("keyword", "ADM")], 1),
-        ("listRoles", &[("type", "Admin")], 1),
+        ("listRoles", &[("type", "Admin")], 2),
         ("listTags", &[("customer", "acme"), ("keyword", "b")], 1),
         (
             "listEvents",

@@ -49,6 +49,11 @@ impl User {
         let account = self.ok("createAccount", &person);
         let keys = self.ok("registerUserKeys", &[("id", text(&account["account"]["user"][0]["id"]))]);
         let [key, secret] = ["apikey", "secretkey"].map(|field| text(&keys["userkeys"][field]).to_owned());
+        self.with_keys(key, secret)
+    }
+
+    /// Returns a client for another user of the same server.
+    pub(crate) fn with_keys(&self, key: String, secret: String) -> Self {
         Self { endpoint: self.endpoint.clone(), key, secret, agent: self.agent.clone() }
     }
 

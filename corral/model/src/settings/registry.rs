@@ -25,6 +25,10 @@ const HOSTS: &[ScopeKind] = &[ScopeKind::Host];
 const CLUSTERS_AND_HOSTS: &[ScopeKind] = &[ScopeKind::Cluster, ScopeKind::Host];
 const TENANTS: &[ScopeKind] = &[ScopeKind::Domain, ScopeKind::Account];
 
+const fn default_quota(name: &'static str, category: &'static str) -> Setting<i64> {
+    Setting::signed(name, "-1", -1, i64::MAX).category(category).needs_format_3()
+}
+
 declare! {
     // Placement
 
@@ -118,6 +122,51 @@ declare! {
     JOB_EXPIRE_MINUTES: u64 = Setting::integer("job.expire.minutes", "1440", 10, 10_080);
 
     // Quotas and events
+
+    /// The default quota of an account: the number of VMs, or -1 for no limit.
+    MAX_ACCOUNT_USER_VMS: i64 = default_quota("max.account.user.vms", "Account Defaults");
+    /// The default quota of an account: the number of virtual CPUs, or -1 for no limit.
+    MAX_ACCOUNT_CPUS: i64 = default_quota("max.account.cpus", "Account Defaults");
+    /// The default quota of an account: the memory in MiB, or -1 for no limit.
+    MAX_ACCOUNT_MEMORY: i64 = default_quota("max.account.memory", "Account Defaults");
+    /// The default quota of an account: the number of public addresses, or -1 for no limit.
+    MAX_ACCOUNT_PUBLIC_IPS: i64 = default_quota("max.account.public.ips", "Account Defaults");
+    /// The default quota of an account: the number of isolated networks, or -1 for no limit.
+    MAX_ACCOUNT_NETWORKS: i64 = default_quota("max.account.networks", "Account Defaults");
+    /// The default quota of an account: the number of volumes, or -1 for no limit.
+    MAX_ACCOUNT_VOLUMES: i64 = default_quota("max.account.volumes", "Account Defaults");
+    /// The default quota of an account: the size of the volumes in GiB, or -1 for no limit.
+    MAX_ACCOUNT_PRIMARY_STORAGE: i64 = default_quota("max.account.primary.storage", "Account Defaults");
+    /// The default quota of an account: the number of snapshots, or -1 for no limit.
+    MAX_ACCOUNT_SNAPSHOTS: i64 = default_quota("max.account.snapshots", "Account Defaults");
+    /// The default quota of an account: the number of templates, or -1 for no limit.
+    MAX_ACCOUNT_TEMPLATES: i64 = default_quota("max.account.templates", "Account Defaults");
+    /// The default quota of an account: the size of the snapshots and templates in GiB, or -1 for no limit.
+    MAX_ACCOUNT_SECONDARY_STORAGE: i64 = default_quota("max.account.secondary.storage", "Account Defaults");
+    /// The default quota of a domain: the number of VMs, or -1 for no limit.
+    MAX_DOMAIN_USER_VMS: i64 = default_quota("max.domain.user.vms", "Domain Defaults");
+    /// The default quota of a domain: the number of virtual CPUs, or -1 for no limit.
+    MAX_DOMAIN_CPUS: i64 = default_quota("max.domain.cpus", "Domain Defaults");
+    /// The default quota of a domain: the memory in MiB, or -1 for no limit.
+    MAX_DOMAIN_MEMORY: i64 = default_quota("max.domain.memory", "Domain Defaults");
+    /// The default quota of a domain: the number of public addresses, or -1 for no limit.
+    MAX_DOMAIN_PUBLIC_IPS: i64 = default_quota("max.domain.public.ips", "Domain Defaults");
+    /// The default quota of a domain: the number of isolated networks, or -1 for no limit.
+    MAX_DOMAIN_NETWORKS: i64 = default_quota("max.domain.networks", "Domain Defaults");
+    /// The default quota of a domain: the number of volumes, or -1 for no limit.
+    MAX_DOMAIN_VOLUMES: i64 = default_quota("max.domain.volumes", "Domain Defaults");
+    /// The default quota of a domain: the size of the volumes in GiB, or -1 for no limit.
+    MAX_DOMAIN_PRIMARY_STORAGE: i64 = default_quota("max.domain.primary.storage", "Domain Defaults");
+    /// The default quota of a domain: the number of snapshots, or -1 for no limit.
+    MAX_DOMAIN_SNAPSHOTS: i64 = default_quota("max.domain.snapshots", "Domain Defaults");
+    /// The default quota of a domain: the number of templates, or -1 for no limit.
+    MAX_DOMAIN_TEMPLATES: i64 = default_quota("max.domain.templates", "Domain Defaults");
+    /// The default quota of a domain: the size of the snapshots and templates in GiB, or -1 for no limit.
+    MAX_DOMAIN_SECONDARY_STORAGE: i64 = default_quota("max.domain.secondary.storage", "Domain Defaults");
+    /// How many days events are kept.
+    EVENT_PURGE_DELAY: u64 = Setting::integer("event.purge.delay", "7", 1, 3650);
+    /// How many events are kept. Beyond that, the account that made the most changes loses its oldest events.
+    EVENT_PURGE_COUNT: u64 = Setting::integer("event.purge.count", "50000", 1000, 1_000_000);
 
     // Logins
 

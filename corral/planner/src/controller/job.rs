@@ -8,8 +8,8 @@ use corral_model::{
     Epoch, Failure, Job, JobCommand, JobId, JobOutcome, JobWork, Scope, Transaction, Versioned, World, path,
 };
 
-use super::garbage;
 use super::round::Round;
+use super::{event_log, garbage};
 
 /// How long a job waits for hosts to apply a change to a network, in milliseconds. This is long enough for a
 /// gateway to fail over.
@@ -124,9 +124,12 @@ pub(super) fn plan(round: &mut Round<'_>) {
     let kept_ms = round.world.setting(&JOB_EXPIRE_MINUTES, Scope::Cloud) as i64 * 60_000;
     let (world, zone, cutoff_ms) = (round.world, round.zone, round.now_ms - kept_ms);
     let is_expired = |job: &Job| job.outcome.as_ref().is_some_and(|outcome| outcome.at_ms < cutoff_ms);
-    let jobs = world.jobs.specs().filter(|(_, job)| is_expired(job)).map(|(id, job)| job.znode(zone, id));
+    for (id, job) in world.jobs.specs().filter(|(_, job)| is_expired(job)) {
+        round.push(event_log::keep_failure(round, id, job).delete(job.znode(zone, id)));
+        round.end_decision();
+    }
     let receipts = world.receipts.specs().filter(|(_, receipt)| receipt.at_ms < cutoff_ms);
-    for path in jobs.chain(receipts.map(|(id, _)| path::receipt(zone, id))) {
+    for path in receipts.map(|(id, _)| path::receipt(zone, id)) {
         round.push(Transaction::default().delete(path));
         round.end_decision();
     }

@@ -17,6 +17,8 @@
 //! | `peer` | the list of hosts that exchange guest traffic, and their addresses in the shared network |
 //! | `host` | when a host counts as lost, and which leftover guests it must stop |
 //! | `job` | the order of jobs, and their expiry |
+//! | `quota` | whether scheduled snapshots, uploads and downloaded templates fit their quotas |
+//! | `event_log` | the deletion of old events |
 //! | `settings` | the deletion of unused settings and old history |
 //!
 //! A root volume's write grant and a NIC's address must change atomically with their VM. The `vm` planner therefore calls
@@ -24,6 +26,7 @@
 
 mod ceph;
 pub mod copies;
+mod event_log;
 mod garbage;
 mod host;
 mod job;
@@ -31,6 +34,7 @@ mod network;
 mod nic;
 mod peer;
 mod queue;
+mod quota;
 mod round;
 mod settings;
 mod storage;
@@ -44,6 +48,7 @@ use alloc::vec::Vec;
 
 use corral_model::{HostId, Lease, Target, Transaction, World};
 
+pub use event_log::event_cutoff_ms;
 pub use network::network_obstacle;
 use round::Round;
 pub use storage::{check_needs, check_volume_command, progress, volume_destinations, volume_obstacle};
@@ -53,7 +58,7 @@ pub use crate::health::{PoolState, pool_state};
 pub use crate::time_zone::UtcOffset;
 
 /// The planners that run in each planning round, in order. Earlier planners have priority for host capacity.
-/// Balancing VMs across hosts comes last, because it runs only if no other planner made a change.
+/// Balancing VMs across hosts and pruning the event log come last, because they run only if no other planner made a change.
 const PASSES: &[fn(&mut Round<'_>)] = &[
     vm::plan,
     storage::plan,
@@ -65,8 +70,10 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     peer::plan,
     nic::plan,
     job::plan,
+    quota::plan,
     settings::plan,
     vm::balance,
+    event_log::plan,
 ];
 
 /// What the controller must leave alone when planning: resources and addresses whose znodes are corrupt, and hosts

@@ -4,19 +4,20 @@
 //! Many decisions change the same plan or page. A decision only checks the plan's version and changes the copy in the
 //! ledger. The batch then writes each changed plan once, in the same transaction as the decisions.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem::take;
 
 use corral_model::{
-    Assignment, DesiredState, DiskId, Endpoint, HostId, HostPlan, HostStoragePlan, Lease, NetworkId,
-    NetworkSpec, Page, PoolId, PoolPlan, Resource as _, ResourceId, SnapshotId, Target, Task, TaskId,
-    Transaction, Versioned, VmId, VolumeLocation, VolumePlan, World, Write, ZoneId, path,
+    AccountId, Assignment, DesiredState, DiskId, Endpoint, HostId, HostPlan, HostStoragePlan, Lease,
+    NetworkId, NetworkSpec, Page, PoolId, PoolPlan, QuotaId, Resource as _, ResourceId, SnapshotId, Target,
+    Task, TaskId, Transaction, Versioned, VmId, VolumeLocation, VolumePlan, World, Write, ZoneId, path,
 };
 
 use crate::address_book::{AddressBook, PageKey};
 use crate::ledger::Ledger;
+use crate::quota::Usage;
 use crate::time_zone::UtcOffset;
 
 /// The size in bytes at which a batch of planned changes is closed and a new one starts. Each batch becomes
@@ -56,6 +57,7 @@ pub(super) struct Round<'a> {
     pub(super) followed: BTreeSet<VmId>,
     /// The snapshots whose records a decision of this round writes or checks.
     pub(super) claimed: BTreeSet<SnapshotId>,
+    pub(super) admissions: Admissions,
     pub(super) utc_offset: UtcOffset,
     /// The earliest time at which a timeout expires, so that another planning round is needed even if the
     /// cluster state has not changed.
@@ -76,6 +78,18 @@ pub(super) struct Round<'a> {
     batch: Batch,
     /// The finished transactions of this planning round, in the order in which they must be committed.
     transactions: Vec<Transaction>,
+}
+
+/// The state of the quotas during one round.
+#[derive(Default)]
+pub(super) struct Admissions {
+    /// The usage at the start of the round. It stays valid, because each quota admits one change in a round.
+    pub(super) usage: Option<Usage>,
+    pub(super) claimed: BTreeSet<QuotaId>,
+    /// The claims of the current decision.
+    pub(super) claims: Transaction,
+    /// The number of each account's uploads that run on a host.
+    pub(super) uploads: Option<BTreeMap<AccountId, usize>>,
 }
 
 /// A group of planned changes that will be committed together in one transaction.
@@ -130,6 +144,7 @@ impl<'a> Round<'a> {
                 && world.nets.spec(NetworkId::default_of(zone)).is_some(),
             followed: BTreeSet::new(),
             claimed: BTreeSet::new(),
+            admissions: Admissions::default(),
             utc_offset: |_, _| 0,
             wake_ms: None,
             uses_traced_page: false,

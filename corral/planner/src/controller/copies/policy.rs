@@ -5,13 +5,15 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Interval, Job, JobId, Resource as _, Snapshot, SnapshotId, SnapshotPolicy, SnapshotPolicyId,
+    Interval, Job, JobId, LogEntry, Resource as _, Snapshot, SnapshotId, SnapshotPolicy, SnapshotPolicyId,
     SnapshotState, Transaction, Versioned, VolumeCommand, VolumeId, VolumeSpec, derive_id, path,
 };
 
 use super::checks::{SnapshotsInUse, check_snapshot};
 use super::{calendar, records};
+use crate::controller::quota;
 use crate::controller::round::Round;
+use crate::quota::{Amounts, Refusal, ResourceType};
 
 pub(super) fn plan(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
     let world = round.world;
@@ -69,16 +71,31 @@ fn advance(round: &mut Round<'_>, id: SnapshotPolicyId, policy: &Versioned<Snaps
     let is_new = !world.jobs.contains_key(&job) && !world.snapshots.contains_key(&snapshot);
     let can_be_taken = is_due && is_new && check_snapshot(world, policy.volume).is_ok();
     let volume = world.volume(policy.volume).filter(|_| can_be_taken);
-    let latest = if volume.is_some() { Some(snapshot) } else { policy.latest };
+    let verdict = volume.map(|volume| {
+        let growth = [(ResourceType::Snapshot, 1), (ResourceType::SecondaryStorage, volume.size_mib)];
+        quota::admit(round, volume.account, Amounts::new(&growth))
+    });
+    if verdict == Some(Err(Refusal::Stale)) {
+        return;
+    }
+    let latest = if verdict == Some(Ok(())) { Some(snapshot) } else { policy.latest };
     let advanced = SnapshotPolicy { next_ms, latest, ..policy.record.clone() };
     round.push(Transaction::default().set(SnapshotPolicy::path(zone, id), policy, &advanced));
     let Some(volume) = volume else { return };
     let spec = records::describe(world, &volume, round.now_ms);
+    let description = format!("taking a scheduled snapshot of the volume {}", spec.volume_name);
+    let event = LogEntry::new(job.into(), round.now_ms, "SNAPSHOT.CREATE", volume.account, description);
+    if let Some(Err(Refusal::Exceeded(text))) = verdict {
+        let event = LogEntry { failure: Some(text), ..event.about("Volume", volume.api_id, None) };
+        return round.push(event.add_to(zone, Transaction::default()));
+    }
     let name = format!("{}_{}", spec.volume_name, calendar::timestamp(round.now_ms));
     let spec = Snapshot { name, interval: Some(policy.interval), ..spec };
     let request = Job::new(volume.id, &VolumeCommand::Snapshot(snapshot), volume.account, None, round.now_ms);
     let created = Transaction::default().create(Snapshot::path(zone, snapshot), &spec);
-    round.push(created.create(request.znode(zone, job), &request));
+    let created = created.create(request.znode(zone, job), &request);
+    round.push(event.about("Snapshot", snapshot.into(), None).add_to(zone, created));
+    quota::push_claims(round);
 }
 
 /// Deletes the oldest snapshot that the policy no longer keeps. Only complete snapshots count as kept, so a

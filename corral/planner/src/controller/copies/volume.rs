@@ -9,8 +9,10 @@ use corral_model::{
 use super::checks::check_revert;
 use super::copy::copy;
 use super::records;
+use crate::controller::quota;
 use crate::controller::storage::operation::Operation;
 use crate::controller::work::{Halt, Step};
+use crate::quota::{Amounts, Refusal, ResourceType};
 
 /// Fences the writers of a volume's disk before the copy in `slot` begins, and returns that disk.
 ///
@@ -67,6 +69,10 @@ pub(in crate::controller) fn create_from_snapshot(op: &mut Operation<'_, '_>, sn
 
 pub(in crate::controller) fn upload(op: &mut Operation<'_, '_>, upload: &Upload) -> Step {
     let (size_mib, source) = (op.volume.size_mib, DiskSource::Upload(upload.clone()));
+    let account = op.volume.account;
+    if !upload.anywhere && op.work.state.tasks.is_empty() && !quota::start_upload(op.round, account) {
+        return Err(Halt::Wait);
+    }
     let home = upload.host.map(|host| storage_of(op.round.world, host)).transpose()?;
     if let Some(home) = home {
         op.prefer_location(home, size_mib);
@@ -80,6 +86,13 @@ pub(in crate::controller) fn upload(op: &mut Operation<'_, '_>, upload: &Upload)
         }
         None => op.work.create_disk(op.round, 0, location, size_mib, source)?,
     };
+    // The usage already includes 1 MiB for a volume of unknown size.
+    let growth =
+        Amounts::new(&[(ResourceType::PrimaryStorage, new.size_mib.saturating_sub(size_mib.max(1)))]);
+    quota::admit(op.round, account, growth).map_err(|refusal| match refusal {
+        Refusal::Exceeded(text) => Halt::Fail(Failure { kind: FailureKind::OverQuota, text }),
+        Refusal::Stale => Halt::Wait,
+    })?;
     op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
     Ok(())
 }

@@ -20,7 +20,7 @@ use self::operation::Operation;
 use super::queue::{self, Queue, VolumeJob};
 use super::round::Round;
 use super::work::Step;
-use super::{copies, job};
+use super::{copies, job, quota};
 
 /// Takes the next step of each volume job whose turn it is.
 pub(super) fn plan(round: &mut Round<'_>) {
@@ -37,6 +37,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
             (operation.required_host, operation.required_area) = deploying.copied().unwrap_or_default();
             let outcome = dispatch(&mut operation);
             operation.commit(outcome);
+            quota::push_claims(round);
         }
         round.end_decision_about(job.target);
     }

@@ -5,6 +5,7 @@ mod agents;
 mod cloud;
 mod faults;
 mod policies;
+mod quotas;
 mod scenarios;
 
 use corral_model::{ImageFormat, Upload, VmCommand, VolumeLocation, VolumeOrigin};

@@ -1,10 +1,11 @@
 //! Scheduled snapshots and their retention.
 
 use corral_model::{
-    Resource as _, SnapshotCommand, SnapshotId, SnapshotPolicy, SnapshotPolicyId, SnapshotState, Transaction,
-    VolumeId,
+    DomainId, Quota, Resource as _, SnapshotCommand, SnapshotId, SnapshotPolicy, SnapshotPolicyId,
+    SnapshotState, Transaction, VolumeId, path,
 };
 use corral_planner::controller;
+use corral_planner::quota::Holder;
 use serde_json::json;
 
 use super::KINDS;
@@ -66,6 +67,22 @@ fn policy_keeps_its_newest_snapshots_and_all_manual_ones() {
     }
     assert!(cloud.world().snapshots.contains_key(&manual));
     cloud.assert_nothing_remains_after_deletion();
+}
+
+#[test]
+fn scheduled_snapshot_is_skipped_with_an_event_at_the_quota() {
+    let (mut cloud, volume) = scheduled();
+    let account = cloud.world().volume(volume).unwrap().account;
+    let owner = json!({ "name": "ada", "domain": DomainId::ROOT, "role": "user", "created_ms": 0 });
+    let quota = Quota::path(ZONE, Holder::Account(account).id());
+    let limited = Transaction::default().create(path::account(account), &owner);
+    cloud.commit(&limited.create(quota, &json!({ "limits": { "snapshot": 1 } })));
+    (0..2).for_each(|_| take_next(&mut cloud, false));
+    assert_eq!(taken(&cloud).len(), 1);
+    let events = cloud.world().events.values();
+    let is_refused =
+        events.map(|event| event.failure.as_ref().is_some_and(|text| text.contains("quota of snapshots")));
+    assert!(is_refused.eq([false, true]));
 }
 
 #[test]

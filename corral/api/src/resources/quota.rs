@@ -1,0 +1,190 @@
+//! The quotas of accounts and domains, which CloudStack calls resource limits.
+
+use corral_model::{DomainId, Quota, Resource as _, Role, Transaction, World};
+use corral_planner::quota::{Holder, ResourceType, Usage};
+use serde::Serialize;
+
+use super::domain::managed_domain;
+use crate::answer::Answer;
+use crate::change::{Change, now_ms};
+use crate::command::{Command, OWNER, PAGE, flag, id, long, number, text};
+use crate::error::ApiError;
+use crate::fields::{domain_name, domain_path};
+use crate::request::Request;
+use crate::rows::Page;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listResourceLimits", "Lists the quotas of an account or a domain", list)
+        .takes(&[
+            number("resourcetype"),
+            text("resourcetypename"),
+            long("id").never(),
+            text("tag").never(),
+            id("projectid").never(),
+            flag("isrecursive"),
+            flag("listall"),
+        ])
+        .shares(&[OWNER, PAGE]),
+    Command::change("updateResourceLimit", "Sets a quota of an account or a domain", update)
+        .takes(&[number("resourcetype").required(), long("max"), flag("corralreset")])
+        .shares(&[OWNER])
+        .only_for(Role::DomainAdmin),
+    // Usage is computed from the records, so there is nothing to update.
+    Command::read("updateResourceCount", "Returns the usage of an account or a domain", count)
+        .takes(&[id("domainid").required(), text("account"), number("resourcetype")])
+        .only_for(Role::DomainAdmin),
+];
+
+/// Returns the account or domain that the parameters name, and checks that the caller may see it.
+fn holder(request: &Request<'_>) -> Result<Option<Holder>, ApiError> {
+    let (name, domain) = (request.parameters.text("account")?, request.parameters.id("domainid")?);
+    Ok(match (name, domain) {
+        (Some(name), _) => {
+            Some(Holder::Account(request.account(name, domain.unwrap_or(request.caller.domain))?))
+        }
+        // As in CloudStack, users get their own limits.
+        (None, Some(_)) if request.caller.role == Role::User => None,
+        (None, Some(id)) => managed_domain(request, "domainid", id).map(|_| Some(Holder::Domain(id)))?,
+        (None, None) => None,
+    })
+}
+
+/// Returns the type that the parameters name, or else all types.
+fn chosen_types(request: &Request<'_>) -> Result<Vec<ResourceType>, ApiError> {
+    let parameters = request.parameters;
+    let (name, number) = (parameters.text("resourcetypename")?, parameters.read::<usize>("resourcetype")?);
+    let fits = |kind: &ResourceType| match name {
+        Some(name) => name == kind.name(),
+        None => number.is_none_or(|number| number == *kind as usize),
+    };
+    let kinds: Vec<_> = ResourceType::ALL.into_iter().filter(fits).collect();
+    if kinds.is_empty() {
+        let all = ResourceType::ALL.map(|kind| format!("{} ({})", kind as usize, kind.name()));
+        return Err(ApiError::parameter(format_args!("the resource type must be one of {}", all.join(", "))));
+    }
+    Ok(kinds)
+}
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, holder) =
+        (request.world, holder(request)?.unwrap_or(Holder::Account(request.caller.account)));
+    let (mut kinds, usage) = (chosen_types(request)?, Usage::new(world, now_ms()).of(holder));
+    if let Some(keyword) = request.parameters.text("keyword")? {
+        kinds.retain(|kind| kind.name().contains(&keyword.to_lowercase()));
+    }
+    Ok(Page::from_parameters(request.parameters)?.render("resourcelimit", kinds, |kind| {
+        let mut row = row(world, holder, kind);
+        row.insert("max", max(holder.limit(world, kind)));
+        row.insert("corralused", usage[kind].div_ceil(kind.scale()));
+        row
+    }))
+}
+
+fn max(limit: Option<u64>) -> i64 {
+    limit.and_then(|limit| limit.try_into().ok()).unwrap_or(-1)
+}
+
+fn count(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, holder) =
+        (request.world, holder(request)?.unwrap_or(Holder::Account(request.caller.account)));
+    let usage = Usage::new(world, now_ms()).of(holder);
+    let describe = |kind: ResourceType| {
+        let mut row = row(world, holder, kind);
+        // CloudStack counts storage in bytes here.
+        row.insert("resourcecount", usage[kind].saturating_mul(if kind.scale() > 1 { 1 << 20 } else { 1 }));
+        row
+    };
+    let rows: Vec<_> = chosen_types(request)?.into_iter().map(describe).collect();
+    Ok(Answer::list("resourcecount", rows.len(), &rows))
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    world.require_format_3("quotas").map_err(ApiError::parameter)?;
+    let kind = chosen_types(request)?[0];
+    let holder =
+        holder(request)?.ok_or_else(|| ApiError::parameter("pass domainid, or account and domainid"))?;
+    let limit = match (parameters.read::<i64>("max")?, parameters.flag("corralreset", false)) {
+        (Some(..-1), _) => return Err(ApiError::parameter("max must be at least 0, or -1 for no limit")),
+        (Some(_), true) => return Err(ApiError::parameter("pass either max or corralreset")),
+        (None, true) => None,
+        (limit, false) => Some(limit.unwrap_or(-1)),
+    };
+    check_may_set(request, holder, kind, limit.unwrap_or(-1))?;
+    let known = world.quotas.get(&holder.id());
+    let mut quota = known.map(|known| known.record.clone()).unwrap_or_default();
+    match limit {
+        Some(limit) => quota.limits.insert(kind.name().into(), limit),
+        None => quota.limits.remove(kind.name()),
+    };
+    let transaction = Transaction::default().put(Quota::path(zone, holder.id()), known, &quota);
+    let mut answer = row(world, holder, kind);
+    answer.insert("max", limit.unwrap_or_else(|| max(holder.default_limit(world, kind))));
+    Ok(Change { transaction, answer: Answer::named("resourcelimit", &answer) })
+}
+
+/// Applies CloudStack's rules for who may set which limit.
+fn check_may_set(
+    request: &Request<'_>,
+    holder: Holder,
+    kind: ResourceType,
+    limit: i64,
+) -> Result<(), ApiError> {
+    let (world, caller) = (request.world, request.caller);
+    let is_own = [Holder::Account(caller.account), Holder::Domain(caller.domain)].contains(&holder);
+    if is_own && caller.role != Role::Admin {
+        return Err(ApiError::denied("you cannot change the quota of your own account or domain"));
+    }
+    match holder {
+        Holder::Account(id) => match world.accounts.get(&id).map(|account| account.role) {
+            Some(role) if role > caller.role => {
+                Err(ApiError::denied("the account has a higher role than your own account has"))
+            }
+            Some(Role::Admin) if limit != -1 => {
+                Err(ApiError::parameter("the account of a root administrator cannot have a quota"))
+            }
+            _ => Ok(()),
+        },
+        Holder::Domain(id) => {
+            let parent = world.domains.get(&id).and_then(|domain| domain.parent);
+            let parent = parent.ok_or_else(|| ApiError::denied("the root domain cannot have a quota"))?;
+            match max(Holder::Domain(parent).limit(world, kind)) {
+                above @ 0.. if limit > above => Err(ApiError::parameter(format_args!(
+                    "the parent domain {} has the limit {above} for {}; pass at most that",
+                    domain_path(world, parent),
+                    kind.name()
+                ))),
+                _ => Ok(()),
+            }
+        }
+    }
+}
+
+/// Returns the fields that identify one limit.
+fn row(world: &World, holder: Holder, kind: ResourceType) -> Answer {
+    #[derive(Serialize)]
+    struct Row<'a> {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        account: Option<&'a str>,
+        domainid: DomainId,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        domain: Option<String>,
+        domainpath: String,
+        resourcetype: String,
+        resourcetypename: &'static str,
+    }
+    let (account, domain) = match holder {
+        Holder::Account(id) => {
+            world.accounts.get(&id).map_or((None, DomainId::ROOT), |it| (Some(it.name.as_str()), it.domain))
+        }
+        Holder::Domain(id) => (None, id),
+    };
+    Answer::new(&Row {
+        account,
+        domainid: domain,
+        domain: domain_name(world, domain),
+        domainpath: domain_path(world, domain),
+        resourcetype: (kind as usize).to_string(),
+        resourcetypename: kind.name(),
+    })
+}

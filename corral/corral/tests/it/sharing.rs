@@ -1,0 +1,229 @@
+//! Tests of quotas, the read-only roles and the event log.
+
+use serde_json::{Value, json};
+
+use crate::cloud::Cloud;
+use crate::networks::{id, split};
+use crate::user::{User, text, until};
+
+impl User {
+    /// Creates an account with further parameters, such as its role, and returns a client for its user.
+    fn create_account_with(&self, name: &str, more: &str) -> Self {
+        let person = format!("username={name} password=s3cret-{name} firstname=a lastname=b email=c");
+        let account = self.send(&format!("createAccount {person} {more}"));
+        let keys = self.send(&format!("registerUserKeys id={}", id(&account["account"]["user"][0])));
+        let [key, secret] = ["apikey", "secretkey"].map(|field| text(&keys["userkeys"][field]).to_owned());
+        self.with_keys(key, secret)
+    }
+
+    /// Returns the command line of a deployment of a tiny VM.
+    fn deploy_line(&self) -> String {
+        let ids = self.tiny_vm().map(|(name, id)| format!("{name}={id}"));
+        format!("deployVirtualMachine {}", ids.join(" "))
+    }
+}
+
+/// Sends the same command from many threads through `servers`, and returns the answers of the admitted ones.
+fn race(servers: &[User], line: &str, count: usize) -> Vec<Value> {
+    let (command, parameters) = line.split_once(' ').unwrap();
+    let results: Vec<_> = std::thread::scope(|scope| {
+        let send = |user| scope.spawn(move || User::call(user, command, &split(parameters)));
+        let threads: Vec<_> = servers.iter().cycle().take(count).map(send).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    });
+    assert!(results.iter().all(|result| matches!(result, Ok(_) | Err((535, _)))), "{results:?}");
+    results.into_iter().flatten().collect()
+}
+
+#[test]
+fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let acme = id(&admin.send("createDomain name=acme")["domain"]);
+    let web = id(&admin.send(&format!("createDomain name=web parentdomainid={acme}"))["domain"]);
+    let boss = admin.create_account_with("boss", &format!("accounttype=2 domainid={acme}"));
+    let ada = boss.create_account_with("ada", &format!("domainid={web}"));
+    cloud.run_ok(&["quota", "set", "vms", "3", "--domain", "acme"]);
+    check_who_may_set_quotas(&admin, &boss, &ada, [&acme, &web]);
+    let vm = check_quotas(&boss, &ada, &web);
+    let shown = cloud.run_ok(&["quota", "--account", "ada", "--domain", "acme/web"]);
+    assert!(shown.lines().any(|line| line.split_whitespace().eq(["ips", "1", "1"])), "{shown}");
+    check_read_only_role(&admin, &ada, &vm);
+    check_events(&cloud, &admin, &ada, &vm);
+}
+
+fn check_who_may_set_quotas(admin: &User, boss: &User, ada: &User, [acme, web]: [&str; 2]) {
+    let root = "00000000-0000-4000-8000-000000000001";
+    for (user, holder, code, reason) in [
+        (ada, format!("account=ada domainid={web}"), 432, "not available"),
+        (boss, format!("domainid={acme}"), 531, "your own"),
+        (boss, format!("account=boss domainid={acme}"), 531, "your own"),
+        (boss, format!("account=admin domainid={root}"), 531, "another account"),
+        (boss, format!("domainid={web}"), 431, "has the limit 3"),
+        (admin, format!("domainid={root}"), 531, "root domain"),
+        (admin, format!("account=admin domainid={root}"), 431, "root administrator"),
+    ] {
+        user.refused(&format!("updateResourceLimit resourcetype=0 max=9 {holder}"), code, reason);
+    }
+    ada.refused(&format!("listResourceLimits account=boss domainid={acme}"), 531, "another account");
+}
+
+/// Returns the ID of a stopped VM of `ada`.
+fn check_quotas(boss: &User, ada: &User, web: &str) -> String {
+    let deploy = format!("{} startvm=false userdata=czNjcmV0", ada.deploy_line());
+    let admitted = race(std::slice::from_ref(ada), &deploy, 8);
+    assert_eq!(admitted.len(), 3);
+    let [vm, other] = [0, 1].map(|index| id(&admitted[index]));
+    ada.send(&format!("destroyVirtualMachine id={other}"));
+    ada.send(&deploy);
+    ada.refused(
+        &format!("recoverVirtualMachine id={other}"),
+        535,
+        "the domain web would exceed its quota of VMs",
+    );
+    let domain = &boss.send("listDomains")["domain"][0];
+    assert_eq!(json!([domain["vmlimit"], domain["vmtotal"], domain["vmavailable"]]), json!(["3", 3, "0"]));
+
+    let network = ada.create_network("name=app");
+    let root = id(&ada.send(&format!("listVolumes virtualmachineid={vm}"))["volume"][0]);
+    let large = id(&ada.send("listServiceOfferings name=large")["serviceoffering"][0]);
+    let custom = ada.send("listDiskOfferings")["diskoffering"].as_array().unwrap().clone();
+    let custom = id(custom.iter().find(|offering| offering["iscustomized"] == true).unwrap());
+    let zone = ada.zone();
+    let image = format!("name=a format=RAW url=http://images.invalid/a zoneid={zone}");
+    let offering =
+        text(&ada.send(&format!("listNetworks id={network}"))["network"][0]["networkofferingid"]).to_owned();
+    let second_network = format!("createNetwork name=b zoneid={zone} networkofferingid={offering}");
+    ada.send(&format!("startVirtualMachine id={vm}"));
+    ada.send(&format!("stopVirtualMachine id={vm}"));
+    for (kind, title, lines) in [
+        (6, "networks", vec![second_network.clone()]),
+        (8, "CPUs", vec![format!("scaleVirtualMachine id={vm} serviceofferingid={large}")]),
+        (9, "memory", vec![format!("changeServiceForVirtualMachine id={vm} serviceofferingid={large}")]),
+        (2, "volumes", vec![format!("createVolume diskofferingid={custom} size=1")]),
+        (
+            3,
+            "snapshots",
+            vec![
+                format!("createSnapshot volumeid={root}"),
+                format!("createVMSnapshot virtualmachineid={vm}"),
+            ],
+        ),
+        (4, "templates", vec![format!("registerTemplate {image} hypervisor=KVM")]),
+        (
+            10,
+            "primary storage",
+            vec![
+                format!("resizeVolume id={root} size=99"),
+                format!("restoreVirtualMachine virtualmachineid={vm} rootdisksize=99"),
+            ],
+        ),
+        (11, "secondary storage", vec![format!("createSnapshot volumeid={root}")]),
+        (1, "public addresses", vec![format!("associateIpAddress networkid={network}"), second_network]),
+    ] {
+        let set = format!("updateResourceLimit account=ada domainid={web} resourcetype={kind}");
+        let used =
+            &ada.send(&format!("listResourceLimits resourcetype={kind}"))["resourcelimit"][0]["corralused"];
+        assert_eq!(boss.send(&format!("{set} max={used}"))["resourcelimit"]["max"], *used);
+        lines
+            .iter()
+            .for_each(|line| ada.refused(line, 535, &format!("ada would exceed its quota of {title}")));
+        if kind != 1 {
+            assert_eq!(boss.send(&format!("{set} corralreset=true"))["resourcelimit"]["max"], -1);
+        }
+    }
+    vm
+}
+
+fn check_read_only_role(admin: &User, ada: &User, vm: &str) {
+    let role = admin.ok("listRoles", &[("name", "Read-Only Admin - Default")]);
+    let auditor = admin.create_account_with("auditor", &format!("roleid={}", id(&role["role"][0])));
+    let root = id(&ada.send(&format!("listVolumes virtualmachineid={vm}"))["volume"][0]);
+    let zone = admin.zone();
+    let download = admin.send(&format!("extractVolume id={root} zoneid={zone} mode=HTTP_DOWNLOAD"));
+    assert_eq!(auditor.count("listVirtualMachines listall=true"), 4);
+    for list in
+        ["listVirtualMachines userdata=true", "listUsers", "listAccounts", "listAsyncJobs", "listEvents"]
+    {
+        let answer = auditor.send(&format!("{list} listall=true")).to_string();
+        for secret in ["czNjcmV0", "s3cret", &ada.key, &ada.secret, text(&download["volume"]["url"])] {
+            assert!(!answer.contains(secret), "{list} shows {secret}");
+        }
+    }
+    auditor.refused(&format!("startVirtualMachine id={vm}"), 432, "not available");
+    auditor.refused(&format!("getVirtualMachineUserData virtualmachineid={vm}"), 432, "not available");
+}
+
+fn check_events(cloud: &Cloud, admin: &User, ada: &User, vm: &str) {
+    let login =
+        |password| ada.call("login", &[("username", "ada"), ("domain", "acme/web"), ("password", password)]);
+    assert!(login("wrong").is_err() && login("wrong").is_err() && login("s3cret-ada").is_ok());
+    until("the failed login is logged", || {
+        (ada.count("listEvents type=USER.LOGIN level=WARN") > 0).then_some(())
+    });
+    admin.send(&format!("createTags resourceids={vm} resourcetype=UserVm tags[0].a=b"));
+    let lines = |filter: &[&str]| -> Vec<String> {
+        let events = cloud.run_ok(&[&["events", "--all", "--json"], filter].concat());
+        let line = |event: &Value| ["type", "username", "account"].map(|field| text(&event[field])).join(" ");
+        serde_json::from_str::<Vec<Value>>(&events).unwrap().iter().map(line).collect()
+    };
+    assert_eq!(
+        lines(&[vm]),
+        ["VM.CREATE ada ada", "VM.START ada ada", "VM.STOP ada ada", "CREATE_TAGS admin ada"]
+    );
+    assert_eq!(lines(&["--type", "ACCOUNT.CREATE", "--user", "boss"]), ["ACCOUNT.CREATE boss ada"]);
+    assert_eq!(lines(&["--type", "USER.LOGIN", "--level", "info"]), ["USER.LOGIN ada ada"]);
+
+    let event = |user: &User, kind| id(&user.send(&format!("listEvents type={kind}"))["event"][0]);
+    ada.refused(&format!("archiveEvents ids={}", event(admin, "DOMAIN.CREATE")), 431, "does not exist");
+    let stop = event(ada, "VM.STOP");
+    ada.send(&format!("archiveEvents ids={stop}"));
+    let counts =
+        || ["false", "true"].map(|archived| ada.count(&format!("listEvents id={stop} archived={archived}")));
+    assert_eq!(counts(), [0, 1]);
+    ada.refused(&format!("deleteEvents ids={stop}"), 432, "not available");
+    admin.send(&format!("deleteEvents ids={stop}"));
+    assert_eq!((counts(), admin.count("listEvents type=EVENT.DELETE")), ([0, 0], 1));
+}
+
+#[test]
+#[ignore = "starts three hosts"]
+fn quota_holds_under_concurrent_requests_to_several_api_servers() {
+    let data = tempfile::tempdir().unwrap();
+    let key = data.path().join("corral.key");
+    std::fs::write(&key, crate::cloud::corral(data.path()).arg("key").output().unwrap().stdout).unwrap();
+    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", zabra_testkit::free_ports(5).unwrap().start));
+    let start = |number: usize| {
+        Cloud::spawn(&data.path().join(number.to_string()), |up| {
+            up.args(["--pretend", "--hosts", &addresses.join(","), "--address", &addresses[number]]);
+            up.arg("--key").arg(&key)
+        })
+    };
+    let hosts = [0, 1, 2].map(start).map(Cloud::ready);
+    let admin = User::admin(&hosts[0]);
+    let acme = id(&admin.send("createDomain name=acme")["domain"]);
+    let users = ["ada", "bob"].map(|name| admin.create_account_with(name, &format!("domainid={acme}")));
+    let at = |host| {
+        users.each_ref().map(|user| User::admin(host).with_keys(user.key.clone(), user.secret.clone()))
+    };
+    let servers: Vec<_> = hosts.iter().flat_map(at).collect();
+    let deploy = format!("{} startvm=false", admin.deploy_line());
+    for limit in [1, 26, 51, 76] {
+        let before = admin.count("listVirtualMachines listall=true");
+        admin.send(&format!("updateResourceLimit domainid={acme} resourcetype=0 max={limit}"));
+        for host in &hosts {
+            let shown = || User::admin(host).call("listResourceLimits", &[("domainid", &acme)]).ok();
+            until("each server has the limit", || {
+                (shown()?["resourcelimit"][0]["max"] == limit).then_some(())
+            });
+        }
+        assert_eq!(race(&servers, &deploy, 60).len() as u64, limit - before);
+        until("the VMs are listed", || {
+            (admin.count("listVirtualMachines listall=true") == limit).then_some(())
+        });
+    }
+    until("each VM has one event", || {
+        (admin.count("listEvents type=VM.CREATE listall=true") == 76).then_some(())
+    });
+}

@@ -1,0 +1,35 @@
+//! Quotas: limits on the resources of an account or a domain.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{QuotaId, QuotaTurnId, TemplateId};
+use crate::resource::{Directory, plain_resource};
+
+plain_resource!(Quota, QuotaId, Directory::Zone("quotas"));
+plain_resource!(QuotaTurn, QuotaTurnId, Directory::Zone("quotaturns"));
+
+/// The limits of the account or domain with the same UUID. Requires version 3 of the cluster state format.
+///
+/// Usage is not stored. Every transaction that adds to a limited resource rewrites this record instead, so that two
+/// such transactions conflict.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Quota {
+    /// The limits by CloudStack's name of the resource type, with -1 for unlimited. Other types have their default.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub limits: BTreeMap<String, i64>,
+    /// The marker that the latest growing transaction created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub turn: Option<QuotaTurnId>,
+    /// The account's templates whose size the controller checks against the limits once they are downloaded.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmeasured: BTreeSet<TemplateId>,
+}
+
+/// A marker that a transaction creates after its other writes. A cache reads new znodes in the order of their creation,
+/// so a cache that holds the marker also holds the resources of that transaction and of all earlier ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaTurn {}

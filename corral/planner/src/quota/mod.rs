@@ -1,0 +1,213 @@
+//! Quotas: the usage of accounts and domains, their limits, and the admission of changes that add to the usage.
+//!
+//! Usage is computed from the records, so no counter can drift. [`claim`] returns writes that make concurrent additions
+//! under one limit conflict, and that let the next caller see whether its cache holds the earlier additions.
+
+mod kinds;
+mod usage;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use corral_model::{
+    AccountId, DomainId, Quota, QuotaId, QuotaTurn, Resource as _, Role, Scope, TemplateId, TemplateState,
+    Transaction, World, Write, ZoneId, derive_id,
+};
+use uuid::Uuid;
+
+pub use self::kinds::{Amounts, ResourceType};
+pub use self::usage::Usage;
+
+/// An account or domain that has a quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// An account.
+    Account(AccountId),
+    /// A domain, with all its accounts and subdomains.
+    Domain(DomainId),
+}
+
+impl Holder {
+    /// Returns the id of the holder's quota record.
+    pub fn id(self) -> QuotaId {
+        match self {
+            Self::Account(id) => Uuid::from(id).into(),
+            Self::Domain(id) => Uuid::from(id).into(),
+        }
+    }
+
+    /// Returns the holder's limit in the API's unit, or `None` if it is unlimited.
+    ///
+    /// As in CloudStack, root administrators and the root domain have no limits, and a domain without a limit of its own
+    /// has that of its nearest ancestor.
+    pub fn limit(self, world: &World, kind: ResourceType) -> Option<u64> {
+        match self.own_limit(world, kind) {
+            Some(limit) => limit.try_into().ok(),
+            None => self.default_limit(world, kind),
+        }
+    }
+
+    /// Returns the limit that the holder has without one of its own.
+    pub fn default_limit(self, world: &World, kind: ResourceType) -> Option<u64> {
+        let default = |index: usize| Some(world.setting(kind.defaults()?[index], Scope::Cloud));
+        let limit = match self {
+            Self::Account(id) if is_exempt(world, id) => None,
+            Self::Domain(DomainId::ROOT) => None,
+            Self::Account(_) => default(0),
+            Self::Domain(id) => {
+                let mut ancestors = lineage(world, id).skip(1);
+                ancestors.find_map(|id| Self::Domain(id).own_limit(world, kind)).or_else(|| default(1))
+            }
+        };
+        limit?.try_into().ok()
+    }
+
+    fn own_limit(self, world: &World, kind: ResourceType) -> Option<i64> {
+        world.quotas.get(&self.id())?.limits.get(kind.name()).copied()
+    }
+
+    fn describe(self, world: &World) -> String {
+        match self {
+            Self::Account(id) => format!("the account {}", world.accounts.get(&id).map_or("", |it| &it.name)),
+            Self::Domain(id) => format!("the domain {}", world.domains.get(&id).map_or("", |it| &it.name)),
+        }
+    }
+}
+
+/// The reason why a change is not admitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The change would exceed a limit. The text says which.
+    Exceeded(String),
+    /// The cache lacks an earlier change under the same limit. Ask again when the cache has changed.
+    Stale,
+}
+
+fn is_exempt(world: &World, account: AccountId) -> bool {
+    world.accounts.get(&account).is_some_and(|account| account.role == Role::Admin)
+}
+
+/// Iterates over a domain and its ancestors.
+fn lineage(world: &World, domain: DomainId) -> impl Iterator<Item = DomainId> {
+    let parent = |domain: &DomainId| world.domains.get(domain)?.parent;
+    // The bound ends the loop even if damaged records form a cycle.
+    core::iter::successors(Some(domain), parent).take(world.domains.len())
+}
+
+/// Returns the holders that limit any of `kinds` for an account.
+pub fn limiting(world: &World, account: AccountId, kinds: &[ResourceType]) -> Vec<Holder> {
+    let Some(record) = world.accounts.get(&account).filter(|_| !is_exempt(world, account)) else {
+        return Vec::new();
+    };
+    let all = [Holder::Account(account)].into_iter().chain(lineage(world, record.domain).map(Holder::Domain));
+    all.filter(|holder| kinds.iter().any(|&kind| holder.limit(world, kind).is_some())).collect()
+}
+
+/// Returns whether any account or domain may have a limit.
+fn is_in_use(world: &World) -> bool {
+    let mut defaults = ResourceType::ALL.into_iter().filter_map(ResourceType::defaults).flatten();
+    !world.quotas.is_empty() || defaults.any(|setting| world.setting(setting, Scope::Cloud) >= 0)
+}
+
+/// Checks that `holders` have room for `growth`. A resource that does not grow may be over its limit.
+///
+/// # Errors
+/// A limit would be exceeded, or the cache is stale.
+pub fn check(world: &World, usage: &Usage, holders: &[Holder], growth: Amounts) -> Result<(), Refusal> {
+    let mut turns = holders.iter().filter_map(|holder| world.quotas.get(&holder.id())?.turn);
+    if turns.any(|turn| !world.quota_turns.contains_key(&turn)) {
+        return Err(Refusal::Stale);
+    }
+    for &holder in holders {
+        for kind in growth.kinds() {
+            let Some(limit) = holder.limit(world, kind) else { continue };
+            let (limit, used) = (limit.saturating_mul(kind.scale()), usage.of(holder)[kind]);
+            if used.saturating_add(growth[kind]) > limit {
+                return Err(Refusal::Exceeded(format!(
+                    "{} would exceed its quota of {}: the limit is {}, the usage is {}, and this needs {} more; \
+                     remove unused resources, or ask an administrator to raise the quota",
+                    holder.describe(world),
+                    kind.title(),
+                    kind.show(limit),
+                    kind.show(used),
+                    kind.show(growth[kind]),
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the writes that take the turn of a quota. They must follow the writes that add to the usage. `change` may
+/// modify the quota's record.
+pub fn claim(world: &World, zone: ZoneId, id: QuotaId, change: impl FnOnce(&mut Quota)) -> Transaction {
+    let known = world.quotas.get(&id);
+    let mut quota = known.map(|known| known.record.clone()).unwrap_or_default();
+    change(&mut quota);
+    let previous = quota.turn;
+    let turn = derive_id(previous.map_or(Uuid::from(id), Uuid::from), 0);
+    quota.turn = Some(turn);
+    let claimed = Transaction::default().put(Quota::path(zone, id), known, &quota);
+    let claimed = previous.into_iter().fold(claimed, |all, old| all.delete(QuotaTurn::path(zone, old)));
+    claimed.create(QuotaTurn::path(zone, turn), &QuotaTurn {})
+}
+
+/// Returns a cluster state that holds only the records that `transaction` creates or changes.
+pub fn written_by(transaction: &Transaction) -> World {
+    let mut written = World::default();
+    for write in &transaction.writes {
+        if let Write::Create { path, data } | Write::Set { path, data, .. } = write {
+            // Only the empty znodes with which a transaction checks for absence cannot be decoded.
+            let _ = written.apply_znode(path, Some((data, 0)));
+        }
+    }
+    written
+}
+
+/// Admits a change that writes the records in `written`. Returns the writes to append to its transaction, which are
+/// empty if the change adds nothing that has a limit.
+///
+/// # Errors
+/// A limit would be exceeded, or the cache is stale.
+pub fn admit(world: &World, written: &World, now_ms: i64) -> Result<Transaction, Refusal> {
+    let mut claims = Transaction::default();
+    let Some((zone, _)) = world.zone().filter(|_| is_in_use(world)) else { return Ok(claims) };
+    let mut affected = usage::affected(world, written);
+    affected.retain(|&account, kinds| !limiting(world, account, kinds).is_empty());
+    if affected.is_empty() {
+        return Ok(claims);
+    }
+    let (before, after) = (Usage::new(world, now_ms), Usage::with(world, written, now_ms));
+    let mut claimed = Vec::new();
+    for (&account, kinds) in &affected {
+        let mut holders = limiting(world, account, kinds);
+        for &holder in &holders {
+            check(world, &before, &[holder], after.of(holder).beyond(before.of(holder)))?;
+        }
+        let is_download = |id: &TemplateId| {
+            let template = &written.templates[id];
+            template.account == account
+                && template.state == TemplateState::Fetching
+                && !world.templates.contains_key(id)
+        };
+        let downloads: Vec<_> = written.templates.keys().copied().filter(is_download).collect();
+        let own = Holder::Account(account);
+        if !downloads.is_empty() && !holders.contains(&own) {
+            check(world, &before, &[own], Amounts::default())?;
+            holders.push(own);
+        }
+        for holder in holders {
+            if !claimed.contains(&holder) {
+                claimed.push(holder);
+                let note =
+                    |quota: &mut Quota| quota.unmeasured.extend(downloads.iter().filter(|_| holder == own));
+                claims.writes.extend(claim(world, zone, holder.id(), note).writes);
+            }
+        }
+    }
+    Ok(claims)
+}
+
+#[cfg(test)]
+mod tests;

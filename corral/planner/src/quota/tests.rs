@@ -1,0 +1,186 @@
+use corral_model::{Job, Vm, VmCommand, VmId, VolumeCommand, VolumeId, path, settings};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::controller::plan;
+
+const ZONE: ZoneId = ZoneId::from_bytes([1; 16]);
+const COMPANY: DomainId = DomainId::from_bytes([2; 16]);
+const TEAM: DomainId = DomainId::from_bytes([3; 16]);
+const ADA: AccountId = AccountId::from_bytes([4; 16]);
+const BOB: AccountId = AccountId::from_bytes([5; 16]);
+const ADMIN: AccountId = AccountId::from_bytes([6; 16]);
+const VM: VmId = VmId::from_bytes([10; 16]);
+
+fn record(path: String, mut fields: Value) -> Transaction {
+    (fields["name"], fields["created_ms"]) = ("a".into(), 0.into());
+    Transaction::default().create(path, &fields)
+}
+
+fn apply(world: &mut World, transaction: &Transaction) {
+    for write in &transaction.writes {
+        match write {
+            Write::Create { data, .. } if data.is_empty() => Ok(()),
+            Write::Create { path, data } => world.apply_znode(path, Some((data, 0))),
+            Write::Set { path, data, version } => world.apply_znode(path, Some((data, version + 1))),
+            Write::Delete { path, .. } => world.apply_znode(path, None),
+            Write::Check { .. } => Ok(()),
+        }
+        .unwrap();
+    }
+}
+
+/// Ada is in a subdomain of Bob's domain.
+fn cloud() -> World {
+    let mut world = World::default();
+    for (path, fields) in [
+        (path::CLOUD.into(), json!({ "layout": 3, "zone": ZONE })),
+        (path::zone(ZONE), json!({ "network": "10.77.0.0" })),
+        (path::domain(DomainId::ROOT), json!({})),
+        (path::domain(COMPANY), json!({ "parent": DomainId::ROOT })),
+        (path::domain(TEAM), json!({ "parent": COMPANY })),
+        (path::account(ADA), json!({ "domain": TEAM, "role": "user" })),
+        (path::account(BOB), json!({ "domain": COMPANY, "role": "user" })),
+        (path::account(ADMIN), json!({ "domain": COMPANY, "role": "admin" })),
+    ] {
+        apply(&mut world, &record(path, fields));
+    }
+    world
+}
+
+fn limit(world: &mut World, holder: Holder, kind: ResourceType, max: i64) {
+    let mut quota = world.quotas.get(&holder.id()).map(|it| it.record.clone()).unwrap_or_default();
+    quota.limits.insert(kind.name().into(), max);
+    apply(world, &Transaction::default().create(Quota::path(ZONE, holder.id()), &quota));
+}
+
+fn vm(number: u8, account: AccountId, cpus: u32) -> Transaction {
+    let size = json!({ "cpus": cpus, "mhz": 500, "memory_mib": 512, "disk_mib": 1024 });
+    let fields = json!({ "display_name": "a", "account": account, "template": VM, "offering": VM, "size": size, "restart": true });
+    record(Vm::path(ZONE, VmId::from_bytes([number; 16])), fields)
+}
+
+fn job(number: u8, job: &Job) -> Transaction {
+    Transaction::default().create(job.znode(ZONE, Uuid::from_bytes([number; 16]).into()), job)
+}
+
+/// Commits `change` if it is admitted.
+fn commit(world: &mut World, change: &Transaction) -> Result<(), Refusal> {
+    let claims = admit(world, &written_by(change), 0)?;
+    apply(world, change);
+    apply(world, &claims);
+    Ok(())
+}
+
+#[track_caller]
+fn assert_exceeds(world: &mut World, change: &Transaction, what: &str) {
+    let outcome = commit(world, change);
+    assert!(matches!(&outcome, Err(Refusal::Exceeded(text)) if text.contains(what)), "{outcome:?}");
+}
+
+#[test]
+fn change_without_a_limit_gets_no_further_writes() {
+    let mut world = cloud();
+    assert_eq!(admit(&world, &written_by(&vm(10, ADA, 1)), 0), Ok(Transaction::default()));
+    limit(&mut world, Holder::Account(ADA), ResourceType::Network, 0);
+    limit(&mut world, Holder::Account(BOB), ResourceType::Vm, 0);
+    assert_eq!(admit(&world, &written_by(&vm(10, ADA, 1)), 0), Ok(Transaction::default()));
+}
+
+#[test]
+fn limit_of_a_domain_covers_its_subdomains_but_not_root_administrators() {
+    let mut world = cloud();
+    limit(&mut world, Holder::Domain(COMPANY), ResourceType::Cpu, 3);
+    commit(&mut world, &vm(10, BOB, 2)).unwrap();
+    assert_exceeds(&mut world, &vm(11, ADA, 2), "the domain a would exceed its quota of CPUs");
+    commit(&mut world, &vm(11, ADA, 1)).unwrap();
+    assert_exceeds(&mut world, &vm(11, ADA, 2), "the limit is 3, the usage is 3, and this needs 1 more");
+    commit(&mut world, &vm(12, ADMIN, 8)).unwrap();
+    // Shrinking is allowed although the domain stays over its limit.
+    commit(&mut world, &vm(10, BOB, 1)).unwrap();
+}
+
+#[test]
+fn own_limit_overrides_the_default() {
+    let mut world = cloud();
+    world.override_setting(&settings::MAX_ACCOUNT_USER_VMS, Scope::Cloud, "0");
+    assert_exceeds(&mut world, &vm(10, ADA, 1), "quota of VMs");
+    limit(&mut world, Holder::Account(ADA), ResourceType::Vm, -1);
+    commit(&mut world, &vm(10, ADA, 1)).unwrap();
+    // The VM cannot change to an owner without room either.
+    assert_exceeds(&mut world, &vm(10, BOB, 1), "quota of VMs");
+}
+
+#[test]
+fn cache_that_has_the_quota_but_not_the_resources_of_a_claim_is_stale() {
+    let mut world = cloud();
+    limit(&mut world, Holder::Account(ADA), ResourceType::Vm, 1);
+    let mut claims = admit(&world, &written_by(&vm(10, ADA, 1)), 0).unwrap();
+    assert!(matches!(claims.writes.pop(), Some(Write::Create { .. })));
+    apply(&mut world, &claims);
+    assert_eq!(commit(&mut world, &vm(11, ADA, 1)), Err(Refusal::Stale));
+}
+
+#[test]
+fn unfinished_jobs_count() {
+    let mut world = cloud();
+    limit(&mut world, Holder::Account(ADA), ResourceType::Vm, 1);
+    limit(&mut world, Holder::Account(ADA), ResourceType::PrimaryStorage, 3);
+    commit(&mut world, &vm(10, ADA, 1)).unwrap();
+    let destroyed = json!({ "wanted": "destroyed", "epoch": 0, "lease": "10.77.0.2" });
+    apply(&mut world, &record(Vm::status_path(ZONE, VM), destroyed));
+    let recover = job(20, &Job::new(VM, &VmCommand::Recover, ADMIN, None, 0));
+    let mut replaced = world.clone();
+    commit(&mut replaced, &vm(11, ADA, 1)).unwrap();
+    assert_exceeds(&mut replaced, &recover, "quota of VMs");
+    commit(&mut world, &recover).unwrap();
+    assert_exceeds(&mut world, &vm(11, ADA, 1), "quota of VMs");
+
+    limit(&mut world, Holder::Account(ADA), ResourceType::Vm, 2);
+    let resize = |size_mib| {
+        job(
+            21,
+            &Job::new(
+                VolumeId::root_of(VM),
+                &VolumeCommand::Resize { size_mib, offering: None },
+                ADA,
+                None,
+                0,
+            ),
+        )
+    };
+    assert_exceeds(&mut world, &resize(4096), "quota of primary storage");
+    commit(&mut world, &resize(3072)).unwrap();
+    assert_exceeds(&mut world, &vm(11, ADA, 1), "quota of primary storage");
+}
+
+#[test]
+fn downloaded_template_fails_if_it_exceeds_the_quota() {
+    let mut world = cloud();
+    limit(&mut world, Holder::Domain(COMPANY), ResourceType::SecondaryStorage, 1);
+    let ids = [30, 31].map(|byte| TemplateId::from_bytes([byte; 16]));
+    let template = |id, state: Value| {
+        record(
+            path::template(id),
+            json!({ "display_text": "a", "account": ADA, "url": "", "format": "raw", "state": state }),
+        )
+    };
+    for id in ids {
+        commit(&mut world, &template(id, "fetching".into())).unwrap();
+    }
+    assert!(plan(&world, 0).is_empty());
+    for id in ids {
+        apply(&mut world, &template(id, json!({ "ready": { "disk_mib": 1, "file_bytes": 600 << 20 } })));
+    }
+    for _ in ids {
+        plan(&world, 0).iter().for_each(|transaction| apply(&mut world, transaction));
+    }
+    assert!(matches!(world.templates[&ids[0]].state, TemplateState::Ready { .. }));
+    assert!(matches!(&world.templates[&ids[1]].state, TemplateState::Failed(text) if text.contains("quota")));
+    assert!(plan(&world, 0).is_empty());
+
+    apply(&mut world, &Transaction::default().delete(path::account(ADA)));
+    plan(&world, 0).iter().for_each(|transaction| apply(&mut world, transaction));
+    assert!(!world.quotas.contains_key(&Holder::Account(ADA).id()));
+    assert_eq!(world.quota_turns.len(), world.quotas.len());
+}

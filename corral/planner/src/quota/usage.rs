@@ -1,0 +1,244 @@
+//! Computes what each account and domain uses, including what their unfinished jobs will add.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use corral_model::{
+    AccountId, Job, NetworkId, QuotaId, Resource, SnapshotCommand, SnapshotId, SnapshotState, Table,
+    TargetState, TemplateId, TemplateState, VmCommand, VmId, VolumeCommand, VolumeId, World,
+};
+
+use super::kinds::Amounts;
+use super::kinds::ResourceType::{self, *};
+use super::{Holder, lineage};
+
+/// How long a successful job still counts, in milliseconds. Its outcome can reach a cache before its effect does.
+const SETTLING_MS: i64 = 60_000;
+
+/// The usage of all accounts and domains.
+#[derive(Debug, Default)]
+pub struct Usage(BTreeMap<QuotaId, Amounts>);
+
+impl Usage {
+    /// Computes the usage, in one pass over the resources.
+    pub fn new(world: &World, now_ms: i64) -> Self {
+        Self::with(world, &World::default(), now_ms)
+    }
+
+    /// Returns the usage of an account, or of a domain and its subdomains.
+    pub fn of(&self, holder: Holder) -> Amounts {
+        self.0.get(&holder.id()).copied().unwrap_or_default()
+    }
+
+    /// Computes the usage that results if the specs in `written` are added to `world` or replace those there.
+    pub(super) fn with(world: &World, written: &World, now_ms: i64) -> Self {
+        let pending = Pending::new(world, written, now_ms);
+        let mut accounts: BTreeMap<AccountId, Amounts> = BTreeMap::new();
+        let mut add = |account, amounts: &[_]| *accounts.entry(account).or_default() += Amounts::new(amounts);
+        for (id, vm) in specs(&world.vms, &written.vms) {
+            let wanted = world.vms.status(id).map(|allocation| allocation.wanted);
+            if matches!(wanted, None | Some(TargetState::Running | TargetState::Stopped))
+                || pending.recovered.contains(&id)
+            {
+                add(vm.account, &[(Vm, 1), (Cpu, vm.size.cpus.into()), (Memory, vm.size.memory_mib.into())]);
+            }
+            add(
+                vm.account,
+                &[(Volume, 1), (PrimaryStorage, pending.grown(VolumeId::root_of(id), vm.size.disk_mib))],
+            );
+        }
+        for (id, spec) in specs(&world.data_volumes, &written.data_volumes) {
+            let status = world.data_volumes.status(id);
+            let size_mib = status.map_or(spec.size_mib, |status| status.size_mib.max(spec.size_mib));
+            // An upload has no size yet, but must not start when no storage is left.
+            add(spec.account, &[(Volume, 1), (PrimaryStorage, pending.grown(id, size_mib).max(1))]);
+        }
+        let snapshot_mib = |id: SnapshotId, volume| {
+            world.snapshots.status(id).map_or_else(|| pending.size_mib(world, volume), |it| it.size_mib)
+        };
+        for (id, spec) in specs(&world.snapshots, &written.snapshots) {
+            let has_failed =
+                world.snapshots.status(id).is_some_and(|it| matches!(it.state, SnapshotState::Failed(_)));
+            if spec.vm_snapshot.is_none() && !has_failed {
+                add(spec.account, &[(Snapshot, 1), (SecondaryStorage, snapshot_mib(id, spec.volume))]);
+            }
+        }
+        for (id, spec) in specs(&world.vm_snapshots, &written.vm_snapshots) {
+            let size_mib: u64 = match world.vm_snapshots.status(id) {
+                Some(status) if matches!(status.state, SnapshotState::Failed(_)) => continue,
+                Some(status) => status.parts.iter().map(|(&volume, &part)| snapshot_mib(part, volume)).sum(),
+                None => volumes_of(world, spec.vm).map(|volume| pending.size_mib(world, volume)).sum(),
+            };
+            add(spec.account, &[(Snapshot, 1), (SecondaryStorage, size_mib)]);
+        }
+        for (id, template) in specs(&world.templates, &written.templates) {
+            let quota = world.quotas.get(&Holder::Account(template.account).id());
+            let size_mib = match template.state {
+                TemplateState::Failed(_) => continue,
+                _ if quota.is_some_and(|quota| quota.unmeasured.contains(&id)) => 1,
+                TemplateState::Fetching => 1,
+                TemplateState::Copying => pending.templates.get(&id).copied().unwrap_or(1),
+                TemplateState::Ready { file_bytes, .. } => file_bytes.div_ceil(1 << 20),
+            };
+            add(template.account, &[(Template, 1), (SecondaryStorage, size_mib)]);
+        }
+        // The controller cancels the deletion of a network if a VM has joined it meanwhile.
+        let is_gone =
+            |id| world.nets.spec(id).is_some_and(|it| it.deleted) && !pending.networks.contains(&id);
+        for (_, network) in specs(&world.nets, &written.nets).filter(|(id, _)| !is_gone(*id)) {
+            network.account.into_iter().for_each(|account| add(account, &[(Network, 1)]));
+        }
+        for (_, address) in specs(&world.public_addresses, &written.public_addresses) {
+            if !address.released && !is_gone(address.network) {
+                add(address.account, &[(PublicIp, 1)]);
+            }
+        }
+        let mut usage = Self::default();
+        for (id, amounts) in accounts {
+            let domains = world.accounts.get(&id).into_iter().flat_map(|it| lineage(world, it.domain));
+            for holder in domains.map(Holder::Domain).chain([Holder::Account(id)]) {
+                *usage.0.entry(holder.id()).or_default() += amounts;
+            }
+        }
+        usage
+    }
+}
+
+/// Iterates over the specs of both tables. Those in `written` take precedence.
+fn specs<'a, R: Resource>(
+    known: &'a Table<R>,
+    written: &'a Table<R>,
+) -> impl Iterator<Item = (R::Id, &'a R::Spec)> {
+    let kept = known.specs().filter(|(id, _)| written.spec(*id).is_none());
+    kept.chain(written.specs()).map(|(id, spec)| (id, &spec.record))
+}
+
+fn volumes_of(world: &World, vm: VmId) -> impl Iterator<Item = VolumeId> {
+    let root = VolumeId::root_of(vm);
+    let disks = world.vms.status(vm).into_iter().flat_map(|allocation| &allocation.disks);
+    disks.map(|disk| disk.volume).filter(move |volume| *volume != root).chain([root])
+}
+
+/// The effects of jobs that the records of their resources may not show yet.
+#[derive(Default)]
+struct Pending {
+    recovered: BTreeSet<VmId>,
+    /// The least size of volumes, in MiB.
+    sizes: BTreeMap<VolumeId, u64>,
+    /// The size in MiB of the volume or snapshot that each template copies.
+    templates: BTreeMap<TemplateId, u64>,
+    networks: BTreeSet<NetworkId>,
+}
+
+impl Pending {
+    fn new(world: &World, written: &World, now_ms: i64) -> Self {
+        let counts = |job: &&Job| {
+            job.outcome.as_ref().is_none_or(|it| it.failure.is_none() && now_ms - it.at_ms < SETTLING_MS)
+        };
+        let mut jobs: Vec<_> = specs(&world.jobs, &written.jobs).map(|(_, job)| job).filter(counts).collect();
+        jobs.sort_by_key(|job| job.created_ms);
+        let mut pending = Self::default();
+        jobs.into_iter().for_each(|job| pending.add(world, job));
+        pending
+    }
+
+    fn add(&mut self, world: &World, job: &Job) {
+        let is_done = job.outcome.is_some();
+        let snapshot_mib = |id| world.snapshots.status(id).map_or(0, |it| it.size_mib);
+        if let Some((vm, command)) = job.decode::<VmCommand>() {
+            match command {
+                VmCommand::Recover => _ = self.recovered.insert(vm),
+                VmCommand::Destroy { .. } if is_done => _ = self.recovered.remove(&vm),
+                // A restore is the only job that can shrink a volume.
+                VmCommand::Restore(it) if is_done => {
+                    _ = self.sizes.insert(VolumeId::root_of(vm), it.disk_mib)
+                }
+                VmCommand::Restore(it) => self.grow(VolumeId::root_of(vm), it.disk_mib),
+                _ => {}
+            }
+        } else if let Some((volume, command)) = job.decode::<VolumeCommand>() {
+            match command {
+                VolumeCommand::Resize { size_mib, .. } => self.grow(volume, size_mib),
+                VolumeCommand::Revert(snapshot) => self.grow(volume, snapshot_mib(snapshot)),
+                VolumeCommand::RevertVm(id) => {
+                    let parts = world.vm_snapshots.status(id).into_iter().flat_map(|it| &it.parts);
+                    parts.for_each(|(&volume, &part)| self.grow(volume, snapshot_mib(part)));
+                }
+                VolumeCommand::MakeTemplate(id) => {
+                    _ = self.templates.insert(id, self.size_mib(world, volume))
+                }
+                _ => {}
+            }
+        } else if let Some((snapshot, SnapshotCommand::MakeTemplate(id))) = job.decode() {
+            self.templates.insert(id, snapshot_mib(snapshot));
+        } else if !is_done {
+            self.networks.extend(job.target.id::<NetworkId>());
+        }
+    }
+
+    fn grow(&mut self, volume: VolumeId, size_mib: u64) {
+        self.sizes.insert(volume, self.grown(volume, size_mib));
+    }
+
+    fn grown(&self, volume: VolumeId, size_mib: u64) -> u64 {
+        self.sizes.get(&volume).map_or(size_mib, |&least| least.max(size_mib))
+    }
+
+    fn size_mib(&self, world: &World, volume: VolumeId) -> u64 {
+        self.grown(volume, world.volume(volume).map_or(0, |volume| volume.size_mib))
+    }
+}
+
+/// Returns the accounts whose usage may grow through the records in `written`, each with the types that may grow. The
+/// time needed does not depend on the size of the cloud.
+pub(super) fn affected(world: &World, written: &World) -> BTreeMap<AccountId, Vec<ResourceType>> {
+    let mut affected: BTreeMap<AccountId, Vec<ResourceType>> = BTreeMap::new();
+    let mut add = |account, kinds: &[ResourceType]| affected.entry(account).or_default().extend(kinds);
+    for (account, _) in changed(&world.vms, &written.vms, |it| (it.account, it.size)) {
+        add(account, &[Vm, Cpu, Memory, Volume, PrimaryStorage]);
+    }
+    for (account, _) in changed(&world.data_volumes, &written.data_volumes, |it| (it.account, it.size_mib)) {
+        add(account, &[Volume, PrimaryStorage]);
+    }
+    let snapshots = changed(&world.snapshots, &written.snapshots, |it| it.account);
+    for account in snapshots.chain(changed(&world.vm_snapshots, &written.vm_snapshots, |it| it.account)) {
+        add(account, &[Snapshot, SecondaryStorage]);
+    }
+    for account in changed(&world.templates, &written.templates, |it| it.account) {
+        add(account, &[Template, SecondaryStorage]);
+    }
+    for account in changed(&world.nets, &written.nets, |it| it.account).flatten() {
+        add(account, &[Network]);
+    }
+    for account in changed(&world.public_addresses, &written.public_addresses, |it| it.account) {
+        add(account, &[PublicIp]);
+    }
+    for job in written.jobs.values() {
+        let (volume, kinds): (_, &[_]) = match (job.decode::<VmCommand>(), job.decode::<VolumeCommand>()) {
+            (Some((vm, VmCommand::Recover)), _) => (VolumeId::root_of(vm), &[Vm, Cpu, Memory]),
+            (Some((vm, VmCommand::Restore(_))), _) => (VolumeId::root_of(vm), &[PrimaryStorage]),
+            (
+                _,
+                Some((
+                    id,
+                    VolumeCommand::Resize { .. } | VolumeCommand::Revert(_) | VolumeCommand::RevertVm(_),
+                )),
+            ) => (id, &[PrimaryStorage]),
+            _ => continue,
+        };
+        world.volume(volume).into_iter().for_each(|volume| add(volume.account, kinds));
+    }
+    affected
+}
+
+/// Iterates over the keys of the specs in `written` that are new or whose key has changed.
+fn changed<'a, R: Resource, K: PartialEq + 'a>(
+    known: &'a Table<R>,
+    written: &'a Table<R>,
+    key: fn(&R::Spec) -> K,
+) -> impl Iterator<Item = K> {
+    written.specs().filter_map(move |(id, spec)| {
+        let new = key(&spec.record);
+        known.spec(id).is_none_or(|old| key(&old.record) != new).then_some(new)
+    })
+}
