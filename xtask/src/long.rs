@@ -64,8 +64,9 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     steps.finish("long")
 }
 
-/// The nextest filter for the tests of Corral's networks, storage and clusters with `cs`, Libcloud and Ansible.
-const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^((network|storage)_clients|topology)::/)";
+/// The nextest filter for the tests of Corral's networks, storage and clusters with `cs`, Libcloud and Ansible, and
+/// of its monitoring with Prometheus.
+const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^((network|storage)_clients|topology|monitoring)::/)";
 
 /// The nextest filter for the tests of Corral's driver against a real Ceph cluster.
 const CEPH: &str = "package(corral-agent)&test(/^storage::ceph::tests::/)";

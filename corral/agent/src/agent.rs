@@ -23,6 +23,7 @@ use crate::compute::{CALL_RETRY_DELAY, Call, ComputeReconciler, TransferTasks};
 use crate::drivers::Drivers;
 use crate::error::Error;
 use crate::guest::{GuestDisk, GuestSpec, Purpose};
+use crate::monitor::GuestSource;
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
 use crate::storage::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
@@ -168,6 +169,12 @@ impl Agent {
     /// one. Otherwise the controller considers the host lost as soon as this agent fails.
     pub fn presence(&self) -> Presence {
         self.presence.clone()
+    }
+
+    /// Returns the handle through which a [`Monitor`](crate::Monitor) measures this agent's VMs.
+    pub fn guest_source(&self) -> GuestSource {
+        let (host, state) = ((self.setup.zone, self.setup.id), (self.store.clone(), self.cache.clone()));
+        GuestSource::new(host, state, self.network.task.clone(), self.compute.meter())
     }
 
     /// Keeps this host's VMs in the state that the controller has assigned, until an error occurs. Returns `Ok`

@@ -49,7 +49,11 @@ fn check_domain_xml(bytes: &[u8]) -> usize {
 
 /// Runs all parsers of the output of `ip`, `bridge`, `nft` and HAProxy on `bytes`.
 pub fn fuzz_network_output(bytes: &[u8]) {
-    network::fuzz::check_output(&String::from_utf8_lossy(bytes));
+    let text = String::from_utf8_lossy(bytes);
+    network::fuzz::check_output(&text);
+    // The host's traffic comes from `/proc`, like its other counters.
+    let host = crate::monitor::machine::parse([&text; 4], |_| true);
+    assert!(host.is_none_or(|host| host.memory_used <= host.memory));
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@
 //!
 //! [`PoolAgent::run`] is the same loop for a storage pool, whose volumes VMs reach through [`Exports`].
 //!
+//! A [`Monitor`] measures the host and its VMs.
+//!
 //! Agents make no decisions. A restarted agent continues from the state that it finds.
 
 mod agent;
@@ -23,6 +25,7 @@ mod error;
 mod fuzz;
 mod guest;
 mod live_disks;
+mod monitor;
 mod network;
 mod presence;
 mod saved;
@@ -40,7 +43,11 @@ pub use drivers::Drivers;
 pub use error::Error;
 #[doc(hidden)]
 pub use fuzz::{fuzz_domain_xml, fuzz_nbd, fuzz_network_output};
-pub use network::{NetworkTask, Tunnel, block_guest_access, detect_network_facts, remove_unused_network};
+pub use monitor::{GuestSource, Monitor};
+pub use network::{
+    BalancerStatistics, ConnectionCounters, MemberStatistics, NetworkTask, Tunnel, block_guest_access,
+    detect_network_facts, remove_unused_network,
+};
 pub use presence::Presence;
 pub use storage::{Disks, Exports, ExtractReader, Images, PoolAgent, PoolSetup, StorageTasks};
 #[doc(hidden)]

@@ -7,7 +7,7 @@ use corral_store::{StateCache, Store};
 use tokio::sync::Mutex;
 
 use crate::acting::Acting;
-
+use crate::monitoring::{Monitoring, RequestCounts, UsageSource};
 use crate::throttle::Throttle;
 
 /// The CloudStack API, backed by the cluster state. All clones serve the same state.
@@ -25,6 +25,7 @@ pub struct Api {
     /// The command that this clone runs. Its changes get an event and are checked against the quotas.
     pub(crate) acting: Option<Arc<Acting>>,
     pub(crate) throttle: Arc<Throttle>,
+    pub(crate) monitoring: Monitoring,
 }
 
 impl Api {
@@ -38,7 +39,20 @@ impl Api {
             quota_lock: Arc::default(),
             acting: None,
             throttle: Arc::default(),
+            monitoring: Monitoring::default(),
         }
+    }
+
+    /// Sets the source of the measurements in the responses of the metrics commands.
+    #[must_use]
+    pub fn with_usage_source(mut self, source: Arc<dyn UsageSource>) -> Self {
+        self.monitoring.source = Some(source);
+        self
+    }
+
+    /// Returns the counters of the requests that this API and its clones have answered.
+    pub fn request_counts(&self) -> RequestCounts {
+        self.monitoring.requests()
     }
 
     /// Sets the host that downloads images registered through this API. If it is not set, every host attempts

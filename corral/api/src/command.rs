@@ -134,8 +134,30 @@ impl Command {
         self
     }
 
+    /// Returns the command `name` of a table. A missing command is an error at compile time.
+    pub(crate) const fn named(table: &'static [Self], name: &str) -> &'static Self {
+        match table {
+            [first, ..] if is_same(first.name.as_bytes(), name.as_bytes()) => first,
+            [_, rest @ ..] => Self::named(rest, name),
+            [] => panic!("the table has no command of this name"),
+        }
+    }
+
+    /// Declares a command that adds fields to the rows of `list`, and so has its parameters and its role.
+    pub(crate) const fn extends(self, list: &Self) -> Self {
+        self.takes(list.parameters).shares(list.common).only_for(list.role).only_reads()
+    }
+
     pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &'static Parameter> {
         self.parameters.iter().chain(self.common.iter().copied().flatten())
+    }
+}
+
+/// Compares bytes in a constant expression, where `==` is not available for slices.
+const fn is_same(left: &[u8], right: &[u8]) -> bool {
+    match (left, right) {
+        ([a, left @ ..], [b, right @ ..]) => *a == *b && is_same(left, right),
+        _ => left.is_empty() && right.is_empty(),
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) fn comma_list(labels: &BTreeSet<String>) -> Option<String> {
 }
 
 /// Returns the full path of a domain, such as `ROOT/a/b`.
-pub(crate) fn domain_path(world: &World, id: DomainId) -> String {
+pub fn domain_path(world: &World, id: DomainId) -> String {
     let mut names = Vec::new();
     let mut next = Some(id);
     // The length check ends the loop even if damaged records form a cycle.

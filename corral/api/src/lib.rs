@@ -27,6 +27,7 @@ mod image_source;
 mod lenient_base64;
 mod limits;
 mod login_events;
+mod monitoring;
 mod networks;
 mod operation;
 mod parameters;
@@ -54,12 +55,14 @@ pub use api::Api;
 #[doc(hidden)]
 pub use byte_range::fuzz_byte_range;
 pub use byte_range::parse_range;
+pub use fields::domain_path;
 #[doc(hidden)]
 pub use fuzz::fuzz_commands;
+pub use monitoring::{DURATION_BUCKETS, HostAnswerFuture, RequestCounts, UsageSource};
 pub use public_key::{KeyError, PublicKey, fingerprint};
 #[doc(hidden)]
 pub use rbd_url::fuzz_rbd_url;
-pub use resources::with_default_disk_offerings;
+pub use resources::{BalancerSummary, balancer_summaries, with_default_disk_offerings};
 pub use server::{BODY_MAX, Https, STALE, refusal};
 pub use signature::sign;
 pub use throttle::set_client_address;

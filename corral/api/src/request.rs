@@ -7,6 +7,7 @@ use corral_model::{
 use corral_store::Sealer;
 use uuid::Uuid;
 
+use crate::api::Api;
 use crate::caller::{Caller, is_within};
 use crate::error::ApiError;
 use crate::parameters::Parameters;
@@ -23,6 +24,10 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
+    pub(crate) fn new(api: &'a Api, world: &'a World, caller: Caller, parameters: &'a Parameters) -> Self {
+        Self { host: api.host, sealer: api.store.sealer(), world, caller, parameters }
+    }
+
     pub(crate) fn zone(&self) -> Result<(ZoneId, &'a Zone), ApiError> {
         self.world
             .zone()

@@ -1,5 +1,7 @@
 //! HTTP request handling and authentication.
 
+use std::time::Instant;
+
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::uri::Authority;
@@ -18,6 +20,7 @@ use crate::change::ENSEMBLE_UNREACHABLE;
 use crate::dispatch;
 use crate::error::ApiError;
 use crate::parameters::{PARAMETERS_MAX, Parameters};
+use crate::resources::TABLES;
 use crate::response::{ResponseFormat, respond};
 use crate::session::Cookies;
 use crate::signature;
@@ -120,7 +123,8 @@ async fn answer(
     let form = ResponseFormat::from_parameters(&parameters);
     let command = parameters.text("command").ok().flatten().unwrap_or_default().to_owned();
     let (cookies, source) = (Cookies::new(&headers), Source::of(&headers));
-    match command.as_str() {
+    let began = Instant::now();
+    let response = match command.as_str() {
         // URLs end up in logs, so a password must not be sent in one.
         "login" if method != Method::POST => respond(form, &command, Err(ApiError::only_by_post())),
         "login" => match api.log_in(&parameters, source).await {
@@ -150,7 +154,12 @@ async fn answer(
             }
             response
         }
-    }
+    };
+    let mut known =
+        TABLES.iter().copied().flatten().map(|known| known.name).chain(["listApis", "login", "logout"]);
+    let counted = known.find(|known| *known == command).unwrap_or("unknown");
+    api.monitoring.count(counted, response.status().as_u16(), began.elapsed());
+    response
 }
 
 /// Returns the scheme and host at which the client reached the API. The client controls both headers, which is

@@ -124,6 +124,11 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Shows the resource usage of hosts and VMs, and keeps it up to date
+    Top(crate::top::Options),
+    /// Prints Prometheus metrics, and sets up Prometheus and Grafana
+    #[command(subcommand)]
+    Metrics(crate::metrics::command::Command),
     /// Drains hosts, returns them to service, or removes them
     #[command(subcommand)]
     Host(Host),

@@ -160,6 +160,11 @@ impl Client {
         &self.access.endpoint
     }
 
+    /// Returns the file with the certificate of the API's CA, unless the operating system trusts that CA.
+    pub(crate) fn authority(&self) -> Option<&Path> {
+        self.access.authority.as_deref()
+    }
+
     /// Returns an HTTP client, and the API URL to use with that client.
     pub(crate) fn connection(&self) -> Result<(ureq::Agent, &str), Failure> {
         let (url, trust) = match &self.access {

@@ -28,6 +28,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         | Command::Doctor { .. }
         | Command::Down { .. }
         | Command::Key
+        | Command::Top(_)
         | Command::Env
         | Command::Console
         | Command::Mirror(_) => {
@@ -97,6 +98,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
                 ));
             }
         }
+        Command::Metrics(command) => crate::metrics::command::run(client, command)?,
         Command::Why { machine } => why(client, &machine)?,
         Command::Log { machine } => {
             let id = find_machine(client, &machine)?;

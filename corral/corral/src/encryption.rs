@@ -8,7 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use corral_agent::{Presence, Tunnel};
-use corral_model::{EncryptionStage, HostId, Member, Resource as _, Transaction, TunnelPeer, ZoneId, path};
+use corral_model::{
+    EncryptionStage, HostId, Member, MetricsAddress, Resource as _, Transaction, TunnelPeer, ZoneId, path,
+};
 use corral_planner::encryption::{advance, stage};
 use corral_store::{StateCache, Store};
 use tokio::sync::watch;
@@ -40,6 +42,7 @@ pub(crate) struct Context<'a> {
     pub(crate) zone: ZoneId,
     pub(crate) id: HostId,
     pub(crate) name: &'a str,
+    pub(crate) metrics: Option<MetricsAddress>,
 }
 
 /// The encryption stage that this host's WireGuard tunnel has reached. On a host that needs no tunnel, each
@@ -240,6 +243,7 @@ impl Context<'_> {
             unreachable: progress.unreachable,
             ensemble: self.ensemble.own_members().to_vec(),
             plaintext_ensemble: self.ensemble.is_external_plaintext(),
+            metrics: self.metrics,
         };
         let path = Member::path(self.zone, self.id);
         let records = self.store.read([path.clone()]).await?;

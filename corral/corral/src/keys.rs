@@ -1,6 +1,7 @@
 //! The cloud's secret key, and the keys and certificates that every host derives from it.
 
 use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use p256::elliptic_curve::sec1::ToSec1Point as _;
@@ -100,6 +101,13 @@ impl CloudKey {
         (server.not_before, server.not_after) = (now - CLOCK_SKEW, now + API_LIFETIME);
         server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         self.issue("API", server)
+    }
+
+    /// Issues a server certificate for the metrics port at `address`. Like that of the ensemble, it never expires.
+    pub(crate) fn metrics_credentials(&self, address: IpAddr) -> Result<Credentials, Failure> {
+        let mut server = CertificateParams::new([address.to_string()]).map_err(Failure::local)?;
+        server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        self.issue("metrics", server)
     }
 
     /// Signs a certificate for a new key pair. Each `purpose` has its own CA, which has the same name and key

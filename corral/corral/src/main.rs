@@ -30,6 +30,7 @@ mod keys;
 mod listen;
 mod logging;
 mod lookup;
+mod metrics;
 mod mirror;
 mod network;
 mod progress;
@@ -40,6 +41,7 @@ mod set;
 mod size;
 mod storage;
 mod terminal;
+mod top;
 mod topology;
 mod transport;
 mod up;
@@ -63,6 +65,7 @@ fn main() -> ExitCode {
             Ok(())
         }
         Command::Mirror(arguments) => client().and_then(|client| mirror::run(client, &arguments)),
+        Command::Top(options) => client().and_then(|client| top::run(client, &options)),
         Command::Env => client().map(|client| client.print_environment()),
         Command::Console => client().and_then(|client| client.print_console()),
         command => client().and_then(|client| commands::run(&client, data, command)),

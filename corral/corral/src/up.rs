@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use corral_agent::{
-    Agent, Disks, Drivers, Exports, HostSetup, Images, NetworkTask, PoolAgent, PoolSetup, Presence,
+    Agent, Disks, Drivers, Exports, HostSetup, Images, Monitor, NetworkTask, PoolAgent, PoolSetup, Presence,
     StorageTasks, TransferTasks, block_guest_access, remove_unused_network,
 };
 use corral_api::Api;
@@ -34,6 +34,7 @@ use crate::hypervisor::{HypervisorChoice, choose};
 use crate::keys::CloudKey;
 use crate::listen::Listening;
 use crate::logging::Log;
+use crate::metrics::{MetricsPort, Monitoring};
 use crate::output::print_notice;
 
 /// How long to wait before restarting a component that failed.
@@ -146,6 +147,11 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     records.commit_to(stage)?;
 
     let host = ThisHost::find(data, options, store.clone(), cache.clone(), records.address).await?;
+    let sees_cloud = is_for(HostRole::Api) || is_for(HostRole::Controller);
+    let metrics_port = match records.address {
+        Some(own) => Some(MetricsPort::open(own, data, &key, sees_cloud).await?),
+        None => None,
+    };
     let context = Context {
         data,
         store: &store,
@@ -154,6 +160,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         zone: host.zone_id,
         id: host.id,
         name: &name,
+        metrics: metrics_port.as_ref().and_then(MetricsPort::address),
     };
     let mut encryption = Encryption::start(context, &key, host.hypervisor.uses_kernel()).await?;
     let first_agent = host.start_agent(None).await?;
@@ -179,8 +186,13 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         }
     };
     let api = Api::new(store.clone(), cache.clone()).on_host(host.id);
+    let monitoring =
+        Monitoring::new(api, (&store, &cache), (host.id, host.monitor.clone()), metrics_port, sees_cloud);
+    let api = monitoring.api();
     let router = if is_for(HostRole::Api) {
-        console::with_page(api.router()).merge(crate::download::router(cache.clone(), data.clone()))
+        console::with_page(api.router())
+            .merge(crate::download::router(cache.clone(), data.clone()))
+            .merge(monitoring.router())
     } else {
         axum::Router::new().fallback((StatusCode::NOT_FOUND, NO_API))
     };
@@ -191,6 +203,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         () = controller => {}
         () = host.publish_settings() => {}
         () = log.follow_setting(&store, host.zone_id, host.id) => {}
+        () = monitoring.run() => {}
         () = client::follow_keys(data, &access, &cache) => {}
         () = listening.keep_certificate_current() => {}
         () = encryption.run(is_for(HostRole::Api) || is_for(HostRole::Controller)) => {}
@@ -280,6 +293,7 @@ struct ThisHost<'a> {
     exports: Exports,
     transfers: TransferTasks,
     network: NetworkTask,
+    monitor: Monitor,
     host_tasks: StorageTasks,
     pool_tasks: StorageTasks,
 }
@@ -318,6 +332,7 @@ impl<'a> ThisHost<'a> {
             exports,
             transfers: TransferTasks::default(),
             network: NetworkTask::default(),
+            monitor: Monitor::new(data),
             host_tasks: StorageTasks::default(),
             pool_tasks: StorageTasks::default(),
         })
@@ -354,7 +369,9 @@ impl<'a> ThisHost<'a> {
             tasks: self.host_tasks.clone(),
             wants_address: self.address.is_some() && self.parts.has_role(HostRole::Api),
         };
-        Ok(Some(Agent::start(setup, self.store.clone(), drivers, self.images()?, kept).await?))
+        let agent = Agent::start(setup, self.store.clone(), drivers, self.images()?, kept).await?;
+        self.monitor.attach(agent.guest_source());
+        Ok(Some(agent))
     }
 
     /// Blocks this host's VMs from reaching the ports used for traffic between hosts. On failure, logs the
@@ -375,7 +392,7 @@ impl<'a> ThisHost<'a> {
     fn ports_to_block(&self) -> Option<(u16, u16)> {
         let has_vms = self.hypervisor.uses_kernel() && self.parts.has_role(HostRole::Agent);
         let disks = self.address.filter(|_| has_vms)?.port();
-        Some((disks.saturating_sub(3), disks.saturating_add(1)))
+        Some((disks.saturating_sub(3), disks.saturating_add(3)))
     }
 
     /// Periodically reapplies the firewall rules that block VMs from Corral's host-to-host ports, because

@@ -22,6 +22,8 @@ pub struct Statistics {
     pub domain: Domain,
     /// The unsigned counters, keyed by the names that `virsh domstats` prints, such as `net.0.rx.bytes`.
     pub counts: BTreeMap<String, u64>,
+    /// The text values, such as `block.0.name`.
+    pub texts: BTreeMap<String, String>,
 }
 
 impl Statistics {
@@ -52,20 +54,38 @@ impl Connection {
 
 fn statistics(from: &mut Decoder<'_>) -> Result<Statistics, Error> {
     let domain = decode_domain(from)?;
-    let counts = from.list(|from| Ok(Some(from.string()?).zip(unsigned(from)?)))?;
-    Ok(Statistics { domain, counts: counts.into_iter().flatten().collect() })
+    let (mut counts, mut texts) = (BTreeMap::new(), BTreeMap::new());
+    for (name, value) in from.list(|from| Ok((from.string()?, typed(from)?)))? {
+        match value {
+            Typed::Unsigned(count) => drop(counts.insert(name, count)),
+            Typed::Text(text) => drop(texts.insert(name, text)),
+            Typed::Other => {}
+        }
+    }
+    Ok(Statistics { domain, counts, texts })
 }
 
-/// Decodes a libvirt typed parameter: a `VIR_TYPED_PARAM_` type tag followed by the value. Returns `None`
-/// unless the value is an unsigned integer.
+/// The value of a libvirt typed parameter.
+enum Typed {
+    Unsigned(u64),
+    Text(String),
+    Other,
+}
+
+/// Decodes a typed parameter, and returns `None` unless the value is an unsigned integer.
 pub(crate) fn unsigned(from: &mut Decoder<'_>) -> Result<Option<u64>, Error> {
+    Ok(if let Typed::Unsigned(value) = typed(from)? { Some(value) } else { None })
+}
+
+/// Decodes a libvirt typed parameter: a `VIR_TYPED_PARAM_` type tag followed by the value.
+fn typed(from: &mut Decoder<'_>) -> Result<Typed, Error> {
     match from.int()? {
-        2 => from.uint().map(|value| Some(value.into())),
-        4 => from.hyper().map(Some),
-        // Skip the other types: int (1), boolean (6), long long (3), double (5) and string (7).
-        1 | 6 => from.int().map(|_| None),
-        3 | 5 => from.hyper().map(|_| None),
-        7 => from.opaque().map(|_| None),
+        2 => from.uint().map(|value| Typed::Unsigned(value.into())),
+        4 => from.hyper().map(Typed::Unsigned),
+        7 => from.opaque().map(|bytes| Typed::Text(String::from_utf8_lossy(bytes).into_owned())),
+        // Skip the other types: int (1), boolean (6), long long (3) and double (5).
+        1 | 6 => from.int().map(|_| Typed::Other),
+        3 | 5 => from.hyper().map(|_| Typed::Other),
         _ => Err(Error::MalformedReply("a typed parameter in libvirt's reply has an unknown type")),
     }
 }
@@ -94,6 +114,7 @@ mod tests {
             .uint(9)
             .into_bytes();
         assert_eq!(statistics(&mut Decoder::new(&bytes)).unwrap().total("net", "rx.bytes"), (1 << 32) + 5);
+        assert_eq!(statistics(&mut Decoder::new(&bytes)).unwrap().texts["net.0.name"], "vnet0");
         for at in 0..bytes.len() {
             assert!(statistics(&mut Decoder::new(&bytes[..at])).is_err(), "{at}");
             let mut damaged = bytes.clone();

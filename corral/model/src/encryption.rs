@@ -60,6 +60,18 @@ pub struct Member {
     /// Whether the host connects to an external ensemble without TLS.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub plaintext_ensemble: bool,
+    /// The port on which the process serves its metrics. `None` in a single-host cloud.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics: Option<MetricsAddress>,
+}
+
+/// The HTTPS port on which a process serves its metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MetricsAddress {
+    /// The IP address and port.
+    pub address: SocketAddr,
+    /// Whether the process also lists all hosts for Prometheus's service discovery.
+    pub has_discovery: bool,
 }
 
 /// All records of one `corral up` process.

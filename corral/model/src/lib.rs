@@ -28,6 +28,7 @@ mod id;
 mod identity;
 mod job;
 mod live_move;
+mod measurement;
 mod migration;
 mod network;
 mod network_records;
@@ -71,7 +72,7 @@ pub use disk::{
     AttachedDisk, Disk, DiskSource, MAX_DEVICE, ROOT_DEVICE, SharedExport, StoredSnapshot, Upload,
     VolumeLocation,
 };
-pub use encryption::{EncryptionStage, Member, MemberEntry, TunnelPeer};
+pub use encryption::{EncryptionStage, Member, MemberEntry, MetricsAddress, TunnelPeer};
 pub use event_log::{Actor, LogEntry, LoggedResource};
 pub use failure::{Failure, FailureKind};
 pub use fencing::{Epoch, WriteGrant};
@@ -92,6 +93,10 @@ pub use id::{LogEntryId, QuotaId, QuotaTurnId};
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
 pub use live_move::{LiveMove, Mirror, MirrorPhase, MirrorReport, MirrorState, MoveStage, SavedMirror};
+pub use measurement::{
+    Activity, CurrentUsage, DirectoryUse, DiskReading, FileSystem, HostReading, Reading, TrafficCounters,
+    UsageHistory, UsageQuery, VmReading,
+};
 pub use migration::{Departure, Destination, Migration, MigrationRole, MigrationState};
 pub use network::{Lease, Network};
 pub use network_records::{

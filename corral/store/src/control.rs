@@ -40,8 +40,10 @@ const OUTAGE_GRACE_SESSION_TIMEOUTS: u32 = 2;
 pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) -> Result<(), Error> {
     let guard = Mutex::new(store.client(), leader_path)?.acquire().await?;
     tracing::info!("this process is now the zone's controller");
+    let _leading = store.controller().lead();
     let mut stall = Stall::default();
     while guard.is_held() {
+        let began = Instant::now();
         let controller::Plan { transactions, wake_ms } = {
             let world = cache.world_and_mark_seen();
             drop_assigned(&mut stall.exclusions.addresses, &world);
@@ -49,6 +51,7 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
             stall.expire(Instant::now());
             controller::plan_in_time_zones(&world, now_ms(), &stall.exclusions, utc_offset)
         };
+        store.controller().count_round(began.elapsed());
         let grace_period = store.client().session_timeout() * OUTAGE_GRACE_SESSION_TIMEOUTS;
         let contact = *cache.sync_state.borrow();
         if !matches!(contact, SyncState::InSync(back) if back.is_none_or(|back| back.elapsed() > grace_period))
@@ -58,6 +61,7 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
         }
         let (committed, result) = store.commit_in_order(guard.path(), &transactions).await;
         let is_interrupted = result.is_err();
+        store.controller().count_commits(committed, is_interrupted);
         match result {
             Ok(()) => stall.note_success(),
             // The transaction conflicted with a concurrent change. That change will reach the cache, and the

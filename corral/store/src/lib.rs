@@ -15,6 +15,7 @@ mod publisher;
 mod queries;
 mod sealer;
 mod stall;
+mod statistics;
 mod store;
 mod time_zones;
 
@@ -22,4 +23,5 @@ pub use cache::StateCache;
 pub use control::control;
 pub use publisher::publish_settings;
 pub use sealer::{OpenError, Sealer};
+pub use statistics::ControllerStatistics;
 pub use store::{Error, Store};

@@ -1,6 +1,7 @@
 //! The connection to the ensemble, and transactions.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::{PageChanges, Transaction, World, Write, ZoneId, path};
@@ -8,6 +9,7 @@ use zabra_client::{Acl, Client, ClientBuilder, CreateMode, Outcome, Perms, Retry
 use zabra_recipes::lock::{Lock as _, Mutex};
 
 use crate::sealer::Sealer;
+use crate::statistics::ControllerStatistics;
 
 /// The maximum number of transactions that [`Store::commit_in_order`] has in flight.
 const COMMITS_MAX: usize = 16;
@@ -48,6 +50,7 @@ pub struct Store {
     sealer: Sealer,
     /// The same session, without the chroot.
     top: Client,
+    controller: Arc<ControllerStatistics>,
 }
 
 impl Store {
@@ -88,7 +91,12 @@ impl Store {
         let (client, top) = (client.chroot(root)?, client);
         // Detect a wrong secret now rather than at the first command.
         client.children("/").await?;
-        Ok(Self { top, client, sealer: Sealer::new(secret) })
+        Ok(Self { top, client, sealer: Sealer::new(secret), controller: Arc::default() })
+    }
+
+    /// Returns the counters of the controller that uses this connection.
+    pub fn controller(&self) -> &ControllerStatistics {
+        &self.controller
     }
 
     /// Returns the sealer for the secrets in the cluster state.

@@ -90,7 +90,7 @@ def life(cs, image, has_guest):
         [measured] = cs.listVirtualMachinesMetrics(id=machine["id"])["virtualmachine"]
         if "cpuused" in measured or not has_guest:
             break
-    assert measured["memorytotal"] == "0.13 GiB" and ("cpuused" in measured) == has_guest, measured
+    assert measured["memorytotal"] == "0.13 GiB" and ("cpuused" in measured or not has_guest), measured
     assert not has_guest or (measured["diskiowrite"] > 0 and measured["memorykbs"] == 128 * 1024), measured
 
     refused(431, lambda: cs.restoreVirtualMachine(virtualmachineid=machine["id"], templateid=size))

@@ -251,6 +251,45 @@ def balancers(rig: Rig) -> None:
 
 
 @scenario
+def metrics(rig: Rig) -> None:
+    """The gateway's host exports HAProxy's counters, the controller exports member health, and guests get neither."""
+    rig.add_public_range()
+    network = rig.create_network("web")
+    members, address = deploy_servers(rig, network), source_nat_address(rig, network)
+    rule = balance(rig, address, 80, members)
+    rig.api("createLBHealthCheckPolicy", lbruleid=rule, pingpath="/health", intervaltime=1, healthythreshold=1)
+    await_members(rig.outside, address, 80, members)
+    files = f"{rig.s.data}/prometheus"
+    rig.s.corral("metrics", "setup", files)
+    key = Path(files, "prometheus.yml").read_text().split('username: "')[1].split('"')[0]
+    login = f'user = "{key}:{Path(files, "corral-secret").read_text()}"'
+    curl = ("curl", "-sSf", "--noproxy", "*", "--cacert", f"{files}/corral-ca.pem", "--config", "-")
+
+    def values(metric: str) -> list[int]:
+        text = rig.s.run(*curl, *(f"https://{host.address}:8097/metrics" for host in (rig.s, *rig.hosts)), stdin=login)
+        start = f'{metric}{{lb_id="{rule}"'
+        return sorted(int(line.split()[-1]) for line in text.splitlines() if line.startswith(start))
+
+    [before] = values("corral_lb_connections_total")
+    for _ in range(6):
+        rig.outside.reach(address["ipaddress"], 80)
+    until(lambda: values("corral_lb_connections_total") == [before + 6], "each connection is counted once")
+    assert sum(values("corral_lb_member_connections_total")) >= 6 and values("corral_lb_transmit_bytes_total") > [0]
+    members[0].is_healthy = False
+    until(lambda: values("corral_lb_member_up") == [0, 1, 1], "the unhealthy member is exported")
+    assert values("corral_lb_member_failed_checks_total")[-1] > 0
+    assert all("cpuused" in host for host in rig.api("listHostsMetrics")), "the API should reach every host"
+
+    for guest in (members[1], rig.deploy("shared", rig.h1)):
+        for host in (rig.s, rig.h1):
+            try:
+                guest.connect(host.address, 8097, timeout=1).close()
+            except OSError:
+                continue
+            raise AssertionError(f"{guest.name} reaches the metrics port of {host.name}")
+
+
+@scenario
 def health_survives_reloads(rig: Rig) -> None:
     """Members that all fail their health check stay down through a reload and through a restart of the gateway."""
     rig.add_public_range()

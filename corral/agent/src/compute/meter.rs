@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use corral_libvirt::Statistics;
-use corral_model::{Usage, VmId};
+use corral_model::{
+    CurrentUsage, DiskReading, MAX_DEVICE, ROOT_DEVICE, Reading, TrafficCounters, Usage, VmId, VmReading,
+};
 use tokio::time::sleep;
 
 use crate::connection::LibvirtOptions;
@@ -16,6 +18,7 @@ const CPU_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Measures VM resource usage over a separate libvirt connection, so that measuring never delays the start of
 /// a VM.
+#[derive(Debug)]
 pub(crate) struct Meter(pub(crate) LibvirtOptions);
 
 impl Meter {
@@ -34,36 +37,53 @@ impl Meter {
     }
 
     async fn measure(&self) -> Result<BTreeMap<VmId, Usage>, Error> {
-        let libvirt = self.0.connect().await?;
-        let (earlier, began) = (libvirt.statistics().await?, Instant::now());
+        let (earlier, began) =
+            (Reading { vms: Some(self.counters().await?), ..Reading::default() }, Instant::now());
         sleep(CPU_SAMPLE_INTERVAL).await;
-        let (later, window) = (libvirt.statistics().await?, began.elapsed());
-        let guests = later.iter().filter_map(|now| {
-            let vm =
-                Some(VmId::from_bytes(now.domain.uuid)).filter(|vm| xml::name(*vm) == now.domain.name)?;
-            Some((vm, usage(earlier.iter().find(|before| before.domain == now.domain)?, now, window)?))
+        let later = Reading { vms: Some(self.counters().await?), ..Reading::default() };
+        let current = CurrentUsage::between(&earlier, &later, began.elapsed().as_millis() as u64);
+        Ok(current.vms.keys().filter_map(|&vm| Some((vm, current.totals(vm)?))).collect())
+    }
+
+    /// Returns libvirt's counters for each of Corral's VMs.
+    pub(crate) async fn counters(&self) -> Result<BTreeMap<VmId, VmReading>, Error> {
+        let statistics = self.0.connect().await?.statistics().await?;
+        let guests = statistics.iter().filter_map(|of| {
+            let vm = Some(VmId::from_bytes(of.domain.uuid)).filter(|vm| xml::name(*vm) == of.domain.name)?;
+            Some((vm, reading(of)?))
         });
         Ok(guests.collect())
     }
 }
 
-/// Computes a VM's usage from two samples. Returns `None` if counters are missing, which happens while
-/// libvirt is busy with the VM.
-fn usage(before: &Statistics, now: &Statistics, window: Duration) -> Option<Usage> {
-    now.counts.get("block.0.rd.reqs")?;
-    // Per-vCPU time may be unavailable without KVM, and total CPU time without cgroups.
-    let time =
-        |of: &Statistics| of.total("vcpu", "time").max(of.counts.get("cpu.time").copied().unwrap_or(0));
-    let busy = Duration::from_nanos(time(now).saturating_sub(time(before)));
-    let cpus = *now.counts.get("vcpu.current")? as f64;
-    Some(Usage {
-        cpu_percent: (100.0 * busy.div_duration_f64(window) / cpus).min(100.0),
-        memory_kib: *now.counts.get("balloon.current")?,
-        received: now.total("net", "rx.bytes"),
-        sent: now.total("net", "tx.bytes"),
-        read: now.total("block", "rd.bytes"),
-        written: now.total("block", "wr.bytes"),
-        reads: now.total("block", "rd.reqs"),
-        writes: now.total("block", "wr.reqs"),
+fn reading(of: &Statistics) -> Option<VmReading> {
+    let count = |name: &str| of.counts.get(name).copied();
+    // The counters of disks are missing while libvirt is busy with the VM.
+    let disk = |index: usize, name: &String| {
+        let count = |name: &str| count(&format!("block.{index}.{name}"));
+        let disk = DiskReading {
+            device: (ROOT_DEVICE..=MAX_DEVICE).find(|&device| xml::disk_target(device) == *name),
+            read: count("rd.bytes")?,
+            written: count("wr.bytes")?,
+            reads: count("rd.reqs")?,
+            writes: count("wr.reqs")?,
+            read_ns: count("rd.times").unwrap_or(0),
+            write_ns: count("wr.times").unwrap_or(0),
+        };
+        Some((name.clone(), disk))
+    };
+    let names = (0_usize..).map_while(|index| of.texts.get(&format!("block.{index}.name")));
+    Some(VmReading {
+        instance: of.domain.id.unsigned_abs().into(),
+        cpus: count("vcpu.current")?,
+        // Per-vCPU time may be unavailable without KVM, and total CPU time without cgroups.
+        cpu_ns: count("cpu.time").unwrap_or(0).max(of.total("vcpu", "time")),
+        memory_kib: count("balloon.current")?,
+        resident_kib: count("balloon.rss"),
+        network: count("net.0.rx.bytes").map(|_| TrafficCounters {
+            received: of.total("net", "rx.bytes"),
+            sent: of.total("net", "tx.bytes"),
+        }),
+        disks: names.enumerate().filter_map(|(index, name)| disk(index, name)).collect(),
     })
 }

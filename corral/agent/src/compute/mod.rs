@@ -21,6 +21,7 @@ mod writers;
 pub(crate) use calls::CALL_RETRY_DELAY;
 pub(crate) use driver::HypervisorDriver;
 pub(crate) use libvirt::{Libvirt, uefi_problem};
+pub(crate) use meter::Meter;
 pub use namespace_guests::has_namespace_guests;
 pub(crate) use reconciler::ComputeReconciler;
 pub(crate) use simulated::SimulatedHypervisor;

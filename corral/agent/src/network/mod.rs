@@ -46,6 +46,7 @@ pub(crate) use self::driver::NetworkDriver;
 pub use self::driver::remove_unused_network;
 pub use self::facts::detect_network_facts;
 pub use self::firewall::block_guest_access;
+pub use self::gateway::statistics::{BalancerStatistics, ConnectionCounters, MemberStatistics};
 pub(crate) use self::names::VXLAN_PORT;
 pub use self::task::NetworkTask;
 pub(crate) use self::task::{Backend, NetworkHandle, NetworkSetup};

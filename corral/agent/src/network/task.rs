@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::data_plane::DataPlane;
 use super::gateway::Gateways;
+use super::gateway::statistics::{self, BalancerStatistics};
 use super::names::Names;
 use super::view::View;
 use super::watcher::Watcher;
@@ -305,6 +306,14 @@ impl NetworkHandle {
             Ok(()) = self.wiring.status.changed() => {}
             Ok(()) = self.gateways.changed() => {}
             else => std::future::pending().await,
+        }
+    }
+
+    /// Returns the statistics of the load balancers on this host whose HAProxy answers within `limit`.
+    pub(crate) async fn balancer_statistics(&self, limit: Duration) -> Vec<BalancerStatistics> {
+        match &self.names {
+            Some(names) => statistics::collect(names, limit).await,
+            None => Vec::new(),
         }
     }
 

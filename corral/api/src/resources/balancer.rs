@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use corral_model::{
-    Algorithm, Balancer, BalancerProtocol, Lease, NetworkId, NetworkSpec, PublicAddressId, Rule, RuleAction,
-    RuleId, Transaction, VmId, VmState, World, ZoneId,
+    AccountId, Algorithm, Balancer, BalancerProtocol, Lease, NetworkId, NetworkSpec, PublicAddressId, Rule,
+    RuleAction, RuleId, Transaction, VmId, VmState, World, ZoneId,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -357,6 +357,35 @@ fn list_members(request: &Request<'_>) -> Result<Answer, ApiError> {
         loadbalancerruleinstance: member(id),
         lbvmipaddresses: address_in(world, id, found.network.id).into_iter().collect(),
     }))
+}
+
+/// A load balancer and the health of its members.
+#[derive(Debug)]
+pub struct BalancerSummary {
+    /// The load balancer's rule.
+    pub id: RuleId,
+    /// The load balancer's name.
+    pub name: String,
+    /// The account that owns the load balancer.
+    pub account: AccountId,
+    /// Each member with its address and its state: `up`, `down`, `draining` or `stopped`.
+    pub members: Vec<(VmId, Option<Ipv4Addr>, &'static str)>,
+}
+
+/// Lists the load balancers of all accounts.
+pub fn balancer_summaries(world: &World) -> Vec<BalancerSummary> {
+    let summaries = Found::all(world, balancer).map(|found| {
+        let member =
+            |&vm: &VmId| (vm, address_in(world, vm, found.network.id), member_state(world, &found, vm));
+        let members = found.action.members.iter().map(member).collect();
+        BalancerSummary {
+            id: found.id,
+            name: found.action.name.clone(),
+            account: found.rule.account,
+            members,
+        }
+    });
+    summaries.collect()
 }
 
 /// Returns the state of a VM behind a load balancer: `up` if the VM receives new connections, or else a state

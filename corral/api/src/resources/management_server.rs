@@ -1,15 +1,20 @@
 //! The API commands that list CloudStack management servers. All hosts with the `api` role serve the same
 //! state, so they are shown as a single server.
 
-use corral_model::ZoneId;
+use corral_model::{CurrentUsage, Role, World, ZoneId};
 use serde::Serialize;
 
 use super::catalog::RELEASE;
+use super::metrics::gb;
 use crate::answer::Answer;
-use crate::command::{Command, PAGE, Parameter, flag, id, text};
+use crate::api::Api;
+use crate::caller::Caller;
+use crate::command::{Command, HandlerFuture, PAGE, Parameter, flag, id, text};
 use crate::error::ApiError;
+use crate::parameters::Parameters;
 use crate::request::Request;
 use crate::rows::{filtered, keep, to_rows};
+use crate::time::time;
 
 const FILTERS: &[Parameter] = &[id("id"), text("name"), text("version"), flag("peers")];
 
@@ -23,18 +28,38 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(FILTERS)
     .shares(&[PAGE]),
-    Command::read(
+    Command::wait(
         "listManagementServersMetrics",
-        "Lists a single management server entry, which represents the whole cloud",
-        list,
+        "Lists the management server entry; for root administrators, with the load of the host that answers",
+        metrics,
     )
+    .only_reads()
     .takes(FILTERS)
     .shares(&[PAGE]),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let mut rows =
-        to_rows([ServerAnswer { id: request.zone()?.0, name: "corral", state: "Up", version: RELEASE }]);
+    list_with(request, None)
+}
+
+fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
+    Box::pin(async move {
+        let own = api.host.filter(|_| caller.role == Role::Admin);
+        let usage = api.monitoring.current(own.into_iter().collect()).await.into_values().next();
+        let world = api.cache.world();
+        let load = usage.and_then(|usage| LoadAnswer::new(&world, &usage));
+        list_with(&Request::new(api, &world, caller, parameters), load)
+    })
+}
+
+fn list_with(request: &Request<'_>, load: Option<LoadAnswer>) -> Result<Answer, ApiError> {
+    let mut rows = to_rows([ServerAnswer {
+        id: request.zone()?.0,
+        name: "corral",
+        state: "Up",
+        version: RELEASE,
+        load,
+    }]);
     keep(&mut rows, request.parameters, &["version"])?;
     filtered("managementserver", rows, request.parameters)
 }
@@ -45,4 +70,37 @@ struct ServerAnswer {
     name: &'static str,
     state: &'static str,
     version: &'static str,
+    #[serde(flatten)]
+    load: Option<LoadAnswer>,
+}
+
+/// The counts are those of the cloud, and the other values those of the host that answers.
+#[derive(Serialize)]
+struct LoadAnswer {
+    agentcount: usize,
+    agentscount: usize,
+    pendingjobscount: usize,
+    availableprocessors: u64,
+    cpuload: String,
+    systemmemorytotal: String,
+    systemmemoryused: String,
+    systemmemoryfree: String,
+    collectiontime: String,
+}
+
+impl LoadAnswer {
+    fn new(world: &World, usage: &CurrentUsage) -> Option<Self> {
+        let (host, agents) = (usage.reading.host?, world.hosts.values().filter(|entry| entry.alive).count());
+        Some(Self {
+            agentcount: agents,
+            agentscount: agents,
+            pendingjobscount: world.jobs.values().filter(|job| job.outcome.is_none()).count(),
+            availableprocessors: host.cpus,
+            cpuload: format!("{:.2} %", usage.host?.usage.cpu_percent),
+            systemmemorytotal: gb(host.memory),
+            systemmemoryused: gb(host.memory_used),
+            systemmemoryfree: gb(host.memory.saturating_sub(host.memory_used)),
+            collectiontime: time(usage.reading.at_ms),
+        })
+    }
 }

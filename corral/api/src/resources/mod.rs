@@ -16,6 +16,7 @@ mod host;
 mod job;
 mod key_pair;
 mod management_server;
+mod metrics;
 mod network;
 mod network_offering;
 mod nic;
@@ -45,6 +46,7 @@ mod vm_snapshot;
 mod volume;
 mod zone;
 
+pub use self::balancer::{BalancerSummary, balancer_summaries};
 pub use self::disk_offering::with_default_disk_offerings;
 pub(crate) use self::role::role_number;
 use crate::command::Command;
@@ -71,6 +73,9 @@ pub(crate) const TABLES: &[&[Command]] = &[
     nic::COMMANDS,
     volume::list::COMMANDS,
     vm::metrics::COMMANDS,
+    metrics::history::COMMANDS,
+    metrics::hosts::COMMANDS,
+    metrics::storage::COMMANDS,
     vm::update::COMMANDS,
     vm::migration::COMMANDS,
     setting::COMMANDS,

@@ -158,6 +158,13 @@ impl View {
 }
 
 impl Api {
+    /// Returns whether the API keys in a request's `Authorization` header belong to a root administrator, who
+    /// may be read-only. Returns `None` if the keys are missing or invalid.
+    pub fn is_root_administrator(&self, headers: &HeaderMap) -> Option<bool> {
+        headers.get(header::AUTHORIZATION)?;
+        Some(self.authenticate(headers).ok()?.role == corral_model::Role::Admin)
+    }
+
     /// Authenticates a request by its session cookies, or by a user's API key and secret in the
     /// `Authorization` header, as sent by `curl -u KEY:SECRET`.
     fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, ApiError> {

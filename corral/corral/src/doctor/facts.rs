@@ -158,6 +158,7 @@ pub(super) enum Purpose {
     Ensemble,
     Disks,
     Migration,
+    Metrics,
     Vxlan,
     WireGuard,
 }

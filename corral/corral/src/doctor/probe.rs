@@ -183,6 +183,7 @@ fn ports(options: &Up, own: Option<SocketAddr>, real: Option<&RealHost>) -> Vec<
             _ => 3,
         };
         wanted.extend((0..ensemble_ports).map(|offset| (Purpose::Ensemble, at(offset))));
+        wanted.extend((!own.ip().is_loopback()).then(|| (Purpose::Metrics, at(6))));
         if let Some(real) = real {
             wanted.push((Purpose::Disks, at(3)));
             if real.runs_vms {

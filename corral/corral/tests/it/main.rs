@@ -14,6 +14,7 @@ mod https;
 mod imports;
 mod input;
 mod mirror;
+mod monitoring;
 mod network_clients;
 mod network_commands;
 mod networks;

@@ -113,6 +113,12 @@ declare! {
 
     // Monitoring
 
+    /// The milliseconds between two samples in the usage history of hosts and VMs. 0 keeps no history, and other
+    /// values below 1000 count as 1000.
+    VM_STATS_INTERVAL: u64 = Setting::integer("vm.stats.interval", "60000", 0, 3_600_000).per(HOSTS);
+    /// How many minutes a sample stays in the usage history. A host keeps at most 1440 samples.
+    VM_STATS_MAX_RETENTION_TIME: u64 = Setting::integer("vm.stats.max.retention.time", "720", 1, 10_080).per(HOSTS);
+
     // Logs and jobs
 
     /// The least severe messages that Corral logs. The value default uses CORRAL_LOG, or else warn.

@@ -177,7 +177,7 @@ async fn show_servers(home: &Home) -> Result<Servers, Error> {
     Ok(Servers::parse(&send(home, haproxy::SHOW_SERVERS).await?))
 }
 
-async fn send(home: &Home, command: &str) -> Result<String, Error> {
+pub(super) async fn send(home: &Home, command: &str) -> Result<String, Error> {
     let exchange = async {
         let mut socket = UnixStream::connect(home.path(haproxy::SOCKET)).await?;
         socket.write_all(format!("{command}\n").as_bytes()).await?;

@@ -11,5 +11,6 @@ pub(in crate::network) fn check_output(text: &str) -> bool {
     assert_eq!(servers, Servers::parse(text), "a repeated report changed the states");
     let has_connections = open_connections(text).count() > 0;
     let has_links = Observed::parse(text).is_ok_and(|observed| !observed.delete_all().is_empty());
-    has_servers || has_connections || has_links
+    let has_balancers = !super::statistics::parse(text).is_empty();
+    has_balancers || has_servers || has_connections || has_links
 }

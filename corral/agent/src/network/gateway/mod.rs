@@ -13,6 +13,7 @@ mod instance;
 mod links;
 mod plan;
 mod ruleset;
+pub(super) mod statistics;
 #[cfg(test)]
 mod tests;
 
@@ -154,7 +155,7 @@ impl Gateways {
         let network = NetworkId::default_of(view.zone);
         let spec = view.networks.get(&network).and_then(|entry| entry.spec.as_ref());
         let mut cluster_ports = vec![FIRST_CLUSTER_PORT..=FIRST_CLUSTER_PORT + 4, VXLAN_PORT..=TUNNEL_PORT];
-        cluster_ports.extend(self.disk_port.map(|port| port.saturating_sub(3)..=port.saturating_add(1)));
+        cluster_ports.extend(self.disk_port.map(|port| port.saturating_sub(3)..=port.saturating_add(3)));
         Site {
             zone: view.zone,
             uplink: view.networking.uplink.clone(),

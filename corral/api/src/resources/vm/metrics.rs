@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corral_model::{HostId, Hypervisor, Usage, VmId, World, ZoneId, path};
+use corral_model::{CurrentUsage, HostId, Hypervisor, Usage, VmId, World, ZoneId, path};
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -31,28 +31,40 @@ fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
     Box::pin(async move {
         let (count, vms, zone, homes) = {
             let world = api.cache.world();
-            let request =
-                Request { host: api.host, sealer: api.store.sealer(), world: &world, caller, parameters };
+            let request = Request::new(api, &world, caller, parameters);
             let (count, vms) = list::page(&request)?;
-            let homes = vms.iter().filter_map(|vm| Some((vm.id, measuring_host(&world, vm.id)?))).collect();
+            let homes = vms.iter().filter_map(|vm| Some((vm.id, measuring_host(&world, vm.id)?)));
+            let homes: BTreeMap<_, _> = homes.collect();
             (count, vms, request.zone()?.0, homes)
         };
-        let usages = query_usage(api, zone, &homes).await;
-        let rows: Vec<_> = vms.into_iter().map(|vm| MetricsAnswer::new(usages.get(&vm.id), vm)).collect();
-        Ok(Answer::list("virtualmachine", count, &rows))
+        let current = api.monitoring.current(homes.values().copied().collect()).await;
+        // A host of an earlier release has no metrics port, and a firewall may block that of another host.
+        let mut silent = homes.clone();
+        silent.retain(|_, host| !current.contains_key(host) && is_real(&api.cache.world(), *host));
+        let queried = query_usage(api, zone, &silent).await;
+        let rows = vms.into_iter().map(|vm| {
+            let (id, current) = (vm.id, homes.get(&vm.id).and_then(|host| current.get(host)));
+            let usage = current.and_then(|current| current.totals(id)).or_else(|| queried.get(&id).copied());
+            MetricsAnswer::new(usage.as_ref(), current.and_then(|current| RatesAnswer::new(current, id)), vm)
+        });
+        Ok(Answer::list("virtualmachine", count, &rows.collect::<Vec<_>>()))
     })
 }
 
-/// Returns the host to query for a VM's usage, or `None` if the VM is off or its host is down or simulated.
-fn measuring_host(world: &World, vm: VmId) -> Option<HostId> {
+/// Returns the host to ask for a VM's usage, or `None` if the VM is off or its host is down.
+pub(crate) fn measuring_host(world: &World, vm: VmId) -> Option<HostId> {
     let host = world.vms.status(vm)?.host?;
-    let entry = world.hosts.get(&host)?;
-    (entry.alive && entry.facts.as_ref()?.hypervisor != Hypervisor::Pretended && !world.is_off(vm))
-        .then_some(host)
+    (world.hosts.get(&host)?.alive && !world.is_off(vm)).then_some(host)
 }
 
-/// Queries VM resource usage from all hosts concurrently. The `homes` argument maps each VM to the host that
-/// runs it. If a host reports usage for a VM that is not mapped to it, that report is ignored.
+/// Returns whether a host runs real VMs. Other hosts answer no queries in the ensemble.
+fn is_real(world: &World, host: HostId) -> bool {
+    let facts = world.hosts.get(&host).and_then(|entry| entry.facts.as_ref());
+    facts.is_some_and(|facts| facts.hypervisor != Hypervisor::Pretended)
+}
+
+/// Queries VM resource usage through the ensemble, from all hosts concurrently. `homes` maps each VM to the host
+/// that runs it. If a host reports usage for a VM that is not mapped to it, that report is ignored.
 async fn query_usage(api: &Api, zone: ZoneId, homes: &BTreeMap<VmId, HostId>) -> BTreeMap<VmId, Usage> {
     let mut questions = JoinSet::new();
     for &host in homes.values().collect::<BTreeSet<_>>() {
@@ -84,10 +96,36 @@ struct MetricsAnswer {
     memorytotal: String,
     #[serde(flatten)]
     usage: Option<UsageAnswer>,
+    #[serde(flatten)]
+    rates: Option<RatesAnswer>,
+}
+
+/// The fields that CloudStack does not have. Rates are in bytes per second.
+#[derive(Serialize)]
+struct RatesAnswer {
+    corralnetworkreadrate: u64,
+    corralnetworkwriterate: u64,
+    corraldiskreadrate: u64,
+    corraldiskwriterate: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralmemoryresidentkbs: Option<u64>,
+}
+
+impl RatesAnswer {
+    fn new(current: &CurrentUsage, vm: VmId) -> Option<Self> {
+        let activity = current.vms.get(&vm)?;
+        Some(Self {
+            corralnetworkreadrate: activity.per_second(activity.usage.received),
+            corralnetworkwriterate: activity.per_second(activity.usage.sent),
+            corraldiskreadrate: activity.per_second(activity.usage.read),
+            corraldiskwriterate: activity.per_second(activity.usage.written),
+            corralmemoryresidentkbs: current.reading.vms.as_ref()?.get(&vm)?.resident_kib,
+        })
+    }
 }
 
 impl MetricsAnswer {
-    fn new(usage: Option<&Usage>, vm: VmAnswer) -> Self {
+    fn new(usage: Option<&Usage>, rates: Option<RatesAnswer>, vm: VmAnswer) -> Self {
         let ghz = f64::from(vm.cpunumber) * f64::from(vm.cpuspeed) / 1000.0;
         let gib = f64::from(vm.memory) / 1024.0;
         Self {
@@ -95,6 +133,7 @@ impl MetricsAnswer {
             cputotal: format!("{} Ghz", decimal(ghz, 1)),
             memorytotal: format!("{} GiB", decimal(gib, 2)),
             usage: usage.map(UsageAnswer::new),
+            rates,
         }
     }
 }

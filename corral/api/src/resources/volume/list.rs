@@ -34,13 +34,8 @@ const FILTERS: &[Parameter] = &[
     map("tags"),
 ];
 
-pub(crate) const COMMANDS: &[Command] = &[
-    Command::read("listVolumes", "Lists volumes", volumes).takes(FILTERS).shares(&[OWNERS, PAGE]),
-    // CloudStack's web UI shows its page of volumes only if this command exists.
-    Command::read("listVolumesMetrics", "Lists volumes, without metrics", volumes)
-        .takes(FILTERS)
-        .shares(&[OWNERS, PAGE]),
-];
+pub(crate) const COMMANDS: &[Command] =
+    &[Command::read("listVolumes", "Lists volumes", volumes).takes(FILTERS).shares(&[OWNERS, PAGE])];
 
 fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, caller, parameters) = (request.world, request.caller, request.parameters);

@@ -1,0 +1,118 @@
+//! The metrics that are computed from the cluster state.
+
+use std::collections::BTreeMap;
+
+use corral_api::{balancer_summaries, domain_path};
+use corral_model::{AccountId, TargetState, VmState, VolumeLocation, World};
+use corral_planner::controller::{PoolState, pool_state};
+use corral_planner::{StorageUsage, capacity, storage_capacity_mib};
+
+use super::catalog as m;
+use super::exposition::Exposition;
+
+/// The name and the domain of each account.
+struct Owners<'a>(BTreeMap<AccountId, (&'a str, String)>);
+
+impl<'a> Owners<'a> {
+    fn new(world: &'a World) -> Self {
+        Self(
+            world.accounts.specs().map(|(id, it)| (id, (&*it.name, domain_path(world, it.domain)))).collect(),
+        )
+    }
+
+    fn get(&self, id: AccountId) -> (&str, &str) {
+        self.0.get(&id).map_or(("", ""), |(account, domain)| (account, domain))
+    }
+}
+
+/// Adds the metrics of the whole cloud. The time is proportional to the number of records.
+pub(super) fn add(out: &mut Exposition, world: &World, now_ms: i64) {
+    let (storage, owners) = (StorageUsage::of(world), Owners::new(world));
+    add_hosts(out, world, &storage);
+    add_pools(out, world, &storage);
+    add_vms(out, world, &owners);
+    add_balancers(out, world, &owners);
+    add_jobs(out, world, now_ms);
+}
+
+const fn bytes(mib: u64) -> u64 {
+    mib.saturating_mul(1 << 20)
+}
+
+fn add_hosts(out: &mut Exposition, world: &World, storage: &StorageUsage) {
+    for (&id, entry) in &world.hosts {
+        let (Some(host), Some(plan)) = (&entry.host, &entry.plan) else { continue };
+        let (labels, location) = (&[&*id.to_string(), &host.name], VolumeLocation::Host(id));
+        let (granted, offered) = (plan.granted(), capacity(world, id));
+        let vms = plan.guests.values().filter(|guest| guest.granted.memory_mib > 0).count() as u64;
+        out.add(m::HOST_UP, labels, u8::from(entry.alive));
+        out.add(m::HOST_MAINTENANCE, labels, u8::from(host.maintenance));
+        out.add(m::HOST_VMS, labels, vms);
+        out.add(m::HOST_CPU_CAPACITY, labels, offered.mhz.saturating_mul(1_000_000));
+        out.add(m::HOST_CPU_ALLOCATED, labels, granted.mhz.saturating_mul(1_000_000));
+        out.add(m::HOST_MEMORY_CAPACITY, labels, bytes(offered.memory_mib));
+        out.add(m::HOST_MEMORY_ALLOCATED, labels, bytes(granted.memory_mib));
+        out.add(m::HOST_DISK_CAPACITY, labels, bytes(storage_capacity_mib(world, location).unwrap_or(0)));
+        out.add(m::HOST_DISK_ALLOCATED, labels, bytes(storage.allocated_mib(location)));
+    }
+}
+
+fn add_pools(out: &mut Exposition, world: &World, storage: &StorageUsage) {
+    for (id, pool) in world.pools.specs() {
+        let (labels, location) = (&[&*id.to_string(), &pool.name], VolumeLocation::Pool(id));
+        out.add(m::POOL_UP, labels, u8::from(matches!(pool_state(world, id), PoolState::Up)));
+        out.add(m::POOL_ALLOCATED, labels, bytes(storage.allocated_mib(location)));
+        if let Some(mib) = storage_capacity_mib(world, location) {
+            out.add(m::POOL_CAPACITY, labels, bytes(mib));
+        }
+    }
+}
+
+fn add_vms(out: &mut Exposition, world: &World, owners: &Owners<'_>) {
+    use VmState::{Destroyed, Error, Expunging, Migrating, Running, Starting, Stopped, Stopping};
+    let states = [Starting, Running, Migrating, Stopping, Stopped, Destroyed, Expunging, Error];
+    let mut counts = BTreeMap::from(states.map(|state| (state, 0_u64)));
+    for (id, vm) in world.vms.specs() {
+        let (state, label, (account, domain)) =
+            (VmState::of(world, id), &*id.to_string(), owners.get(vm.account));
+        *counts.entry(state).or_default() += 1;
+        out.add(m::VM_INFO, &[label, &vm.name, account, domain], 1);
+        if let Some(allocation) = world.vms.status(id).filter(|it| it.wanted == TargetState::Running) {
+            // The state of a VM stays Running while its host is silent.
+            let is_heard = allocation.host.and_then(|host| world.hosts.get(&host)).is_some_and(|it| it.alive);
+            out.add(m::VM_UP, &[label], u8::from(is_heard && matches!(state, Running | Migrating)));
+        }
+    }
+    for (state, count) in counts {
+        out.add(m::VMS, &[&state.to_string()], count);
+    }
+}
+
+fn add_balancers(out: &mut Exposition, world: &World, owners: &Owners<'_>) {
+    for balancer in balancer_summaries(world) {
+        let (id, (account, domain)) = (&*balancer.id.to_string(), owners.get(balancer.account));
+        out.add(m::LB_INFO, &[id, &balancer.name, account, domain], 1);
+        for state in ["up", "down", "draining", "stopped"] {
+            out.add(m::LB_MEMBERS, &[id, state], balancer.members.iter().filter(|it| it.2 == state).count());
+        }
+        for (vm, address, state) in balancer.members {
+            let address = address.map(|address| address.to_string()).unwrap_or_default();
+            out.add(m::LB_MEMBER_UP, &[id, &vm.to_string(), &address], u8::from(state == "up"));
+        }
+    }
+}
+
+fn add_jobs(out: &mut Exposition, world: &World, now_ms: i64) {
+    let (mut pending, mut succeeded, mut failed, mut oldest_ms) = (0_u64, 0_u64, 0_u64, now_ms);
+    for job in world.jobs.values() {
+        match &job.outcome {
+            None => (pending, oldest_ms) = (pending + 1, oldest_ms.min(job.created_ms)),
+            Some(outcome) if outcome.failure.is_some() => failed += 1,
+            Some(_) => succeeded += 1,
+        }
+    }
+    for (state, count) in [("pending", pending), ("succeeded", succeeded), ("failed", failed)] {
+        out.add(m::JOBS, &[state], count);
+    }
+    out.add(m::JOB_AGE, &[], now_ms.saturating_sub(oldest_ms) / 1000);
+}

@@ -1,0 +1,143 @@
+//! Asks the hosts of the cloud for their usage, on behalf of the API.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corral_agent::Monitor;
+use corral_api::{HostAnswerFuture, UsageSource};
+use corral_model::{CurrentUsage, HostId, UsageHistory, UsageQuery};
+use corral_store::StateCache;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::Request;
+use hyper::body::Bytes;
+use hyper::header::{AUTHORIZATION, HOST};
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+/// The route of a host's [`CurrentUsage`].
+pub(super) const CURRENT: &str = "/hosts/v1/current";
+
+/// The route that answers a [`UsageQuery`].
+pub(super) const HISTORY: &str = "/hosts/v1/history";
+
+/// The maximum number of connections to other hosts, for all API requests together.
+const CONNECTIONS_MAX: usize = 256;
+
+/// How long a question waits for a free connection.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a host may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The maximum size of an answer in bytes.
+const ANSWER_MAX: usize = 16 << 20;
+
+/// The value of the `Authorization` header with which hosts ask each other.
+#[derive(Clone)]
+pub(super) struct PeerToken(pub(super) Arc<str>);
+
+/// This host's own monitor, and the means to reach those of the others.
+pub(super) struct Peers {
+    own: (HostId, Monitor),
+    cache: StateCache,
+    /// `None` in a cloud of one host.
+    client: Option<Arc<PeerClient>>,
+}
+
+struct PeerClient {
+    tls: TlsConnector,
+    token: PeerToken,
+    connections: Semaphore,
+}
+
+impl std::fmt::Debug for Peers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Peers")
+    }
+}
+
+impl Peers {
+    pub(super) fn new(
+        own: (HostId, Monitor),
+        cache: StateCache,
+        tls: Option<TlsConnector>,
+        token: PeerToken,
+    ) -> Self {
+        let connections = Semaphore::new(CONNECTIONS_MAX);
+        Self { own, cache, client: tls.map(|tls| Arc::new(PeerClient { tls, token, connections })) }
+    }
+
+    fn ask<T: DeserializeOwned + 'static>(
+        &self,
+        host: HostId,
+        route: &'static str,
+        body: Vec<u8>,
+    ) -> HostAnswerFuture<T> {
+        let world = self.cache.world();
+        let member =
+            world.members.get(&host).filter(|entry| entry.alive).and_then(|entry| entry.member.as_ref());
+        let target = self.client.clone().zip(member.and_then(|member| member.metrics));
+        Box::pin(async move {
+            let (client, port) = target?;
+            let _turn = timeout(QUEUE_TIMEOUT, client.connections.acquire()).await.ok()?.ok()?;
+            let answer = timeout(ANSWER_TIMEOUT, client.post(port.address, route, body)).await;
+            let answer = answer.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            let answer = answer.and_then(|answer| Ok(serde_json::from_slice(&answer)?));
+            answer
+                .inspect_err(
+                    |error| tracing::info!(%error, address = %port.address, "a host did not send its usage"),
+                )
+                .ok()
+        })
+    }
+}
+
+impl PeerClient {
+    async fn post(
+        &self,
+        address: SocketAddr,
+        route: &str,
+        body: Vec<u8>,
+    ) -> Result<Bytes, Box<dyn Error + Send + Sync>> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        let stream = self.tls.connect(address.ip().into(), socket).await?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let request =
+            Request::post(route).header(HOST, address.to_string()).header(AUTHORIZATION, &*self.token.0);
+        let request = request.body(Full::new(Bytes::from(body)))?;
+        // The connection ends when the sender is dropped.
+        let exchange = async move {
+            let response = sender.send_request(request).await?;
+            if !response.status().is_success() {
+                return Err(format!("HTTP status {}", response.status()).into());
+            }
+            Limited::new(response.into_body(), ANSWER_MAX).collect().await.map(|body| body.to_bytes())
+        };
+        tokio::join!(exchange, connection).0
+    }
+}
+
+impl UsageSource for Peers {
+    fn current(&self, host: HostId) -> HostAnswerFuture<CurrentUsage> {
+        if host != self.own.0 {
+            return self.ask(host, CURRENT, Vec::new());
+        }
+        let monitor = self.own.1.clone();
+        Box::pin(async move { timeout(ANSWER_TIMEOUT, monitor.current()).await.ok() })
+    }
+
+    fn history(&self, host: HostId, query: UsageQuery) -> HostAnswerFuture<UsageHistory> {
+        if host != self.own.0 {
+            return self.ask(host, HISTORY, serde_json::to_vec(&query).expect("a query should serialize"));
+        }
+        let monitor = self.own.1.clone();
+        Box::pin(async move { Some(monitor.history(&query)) })
+    }
+}
