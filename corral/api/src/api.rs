@@ -20,8 +20,8 @@ pub struct Api {
     pub(crate) host: Option<HostId>,
     /// The lock that ensures [serialized](crate::command::Command::serialized) commands run one at a time.
     pub(crate) serial: Arc<Mutex<()>>,
-    /// The lock that makes this server commit changes under a quota one at a time.
-    pub(crate) quota_lock: Arc<Mutex<()>>,
+    /// The locks that make this server commit a tenant's changes under a quota one at a time.
+    pub(crate) quota_locks: Arc<[Mutex<()>; 32]>,
     /// The command that this clone runs. Its changes get an event and are checked against the quotas.
     pub(crate) acting: Option<Arc<Acting>>,
     pub(crate) throttle: Arc<Throttle>,
@@ -36,7 +36,7 @@ impl Api {
             cache,
             host: None,
             serial: Arc::default(),
-            quota_lock: Arc::default(),
+            quota_locks: Arc::default(),
             acting: None,
             throttle: Arc::default(),
             monitoring: Monitoring::default(),

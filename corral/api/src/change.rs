@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use corral_model::{JobId, LogEntry, Receipt, Transaction, World, path};
+use corral_model::{DomainId, JobId, LogEntry, Receipt, Transaction, World, path};
 use corral_planner::quota::{self, Refusal};
 use serde::Serialize;
 use tokio::sync::{Mutex, MutexGuard};
@@ -29,6 +29,9 @@ const CONFLICT_WAIT: Duration = Duration::from_millis(200);
 
 /// Maximum number of attempts for a command that conflicts with concurrent writes.
 const ATTEMPTS: u32 = 10;
+
+/// How long a change under a quota waits for the earlier ones of its tenant.
+const QUOTA_WAIT: Duration = Duration::from_secs(40);
 
 /// Maximum number of attempts for a change under a quota, which conflicts with every other such change.
 const QUOTA_ATTEMPTS: u32 = 100;
@@ -101,11 +104,25 @@ pub(crate) fn now_ms() -> i64 {
 impl Api {
     /// Acquires the lock that makes this server run commands marked as serialized one at a time.
     pub(crate) async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
-        self.acquire(&self.serial).await
+        self.acquire(&self.serial, WRITE_TIMEOUT).await
     }
 
-    async fn acquire<'a>(&self, lock: &'a Mutex<()>) -> Result<MutexGuard<'a, ()>, ApiError> {
-        timeout(WRITE_TIMEOUT, lock.lock()).await.map_err(|_| {
+    /// Returns the lock of the caller's domain or, in the root domain, of the caller's account. The choice affects
+    /// only how often changes conflict.
+    fn quota_lock(&self) -> &Mutex<()> {
+        let byte = self.acting.as_ref().map_or(0, |acting| match acting.caller.domain {
+            DomainId::ROOT => acting.caller.account.as_bytes()[0],
+            domain => domain.as_bytes()[0],
+        });
+        &self.quota_locks[usize::from(byte) % self.quota_locks.len()]
+    }
+
+    async fn acquire<'a>(
+        &self,
+        lock: &'a Mutex<()>,
+        limit: Duration,
+    ) -> Result<MutexGuard<'a, ()>, ApiError> {
+        timeout(limit, lock.lock()).await.map_err(|_| {
             let reason = if self.cache.is_disconnected() {
                 ENSEMBLE_UNREACHABLE
             } else {
@@ -193,7 +210,7 @@ impl Api {
                 Planned::Free(change) => change,
                 // Without the lock, parallel requests to this server would keep conflicting.
                 _ if quota_turn.is_none() => {
-                    quota_turn = Some(self.acquire(&self.quota_lock).await?);
+                    quota_turn = Some(self.acquire(self.quota_lock(), QUOTA_WAIT).await?);
                     continue;
                 }
                 Planned::Limited(change) => change,

@@ -30,6 +30,9 @@ pub(crate) struct Arguments {
     /// How many of the newest events to show
     #[arg(short = 'n', long, value_name = "N", default_value_t = 50)]
     count: usize,
+    /// Shows the archived events instead
+    #[arg(long)]
+    archived: bool,
     /// Includes the events of other accounts
     #[arg(long)]
     all: bool,
@@ -49,6 +52,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         ("type", arguments.kind.as_deref()),
         ("level", arguments.level.as_deref()),
         ("startdate", arguments.since.as_deref()),
+        ("archived", arguments.archived.then_some("true")),
         ("listall", arguments.all.then_some("true")),
         ("pagesize", Some(size.as_str())),
     ];
