@@ -78,11 +78,13 @@ pub(crate) fn describe(
 ) -> LogEntry {
     let subject = Subject::of_change(acting, [written, world], transaction);
     let mut description = acting.command.to_owned();
+    let mut details = acting.details.clone();
     if let Some(name) = subject.as_ref().and_then(|subject| subject.name) {
         description = format!("{description} {name}");
+        details.retain(|detail| detail.strip_prefix("name=") != Some(name));
     }
-    if !acting.details.is_empty() {
-        description = format!("{description}: {}", acting.details.join(", "));
+    if !details.is_empty() {
+        description = format!("{description}: {}", details.join(", "));
     }
     // Nobody but a root administrator sees the events of a deleted account.
     let owner = subject.as_ref().and_then(|it| it.owner).filter(|_| acting.command != "deleteAccount");

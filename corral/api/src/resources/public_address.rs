@@ -7,6 +7,7 @@ use corral_model::{
     AccountId, NetworkCommand, NetworkId, Notes, PublicAddress, PublicAddressId, PublicRangeId,
     Resource as _, Role, VmId, World, ZoneId,
 };
+use corral_planner::quota::{Holder, ResourceType};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -25,8 +26,8 @@ use crate::request::Request;
 use crate::rows::{Page, id_filter, keep, search, to_rows};
 use crate::time::time;
 
-/// The maximum number of public IP addresses per account. It does not apply to root administrators. The value
-/// is CloudStack's default.
+/// The maximum number of public IP addresses of an account without a quota on them. It does not apply to root
+/// administrators. The value is CloudStack's default.
 const ACCOUNT_ADDRESSES_MAX: usize = 20;
 
 /// The maximum number of public IP addresses per network. The limit exists because they are all stored in one
@@ -178,13 +179,15 @@ fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<Publi
 /// root administrators.
 fn check_quota(world: &World, account: AccountId) -> Result<(), ApiError> {
     let own = || world.public_addresses.specs().map(|(_, spec)| spec).filter(|spec| spec.account == account);
-    if own().filter(|spec| is_held(world, spec)).count() >= ACCOUNT_ADDRESSES_MAX {
+    let quota = Holder::Account(account).limit(world, ResourceType::PublicIp);
+    if quota.is_none() && own().filter(|spec| is_held(world, spec)).count() >= ACCOUNT_ADDRESSES_MAX {
         return Err(ApiError::limit(format_args!(
-            "an account can have at most {ACCOUNT_ADDRESSES_MAX} public addresses, including one for each isolated network"
+            "an account can have at most {ACCOUNT_ADDRESSES_MAX} public addresses, including one for each isolated network; \
+             an administrator can allow more with a quota"
         )));
     }
     // While an earlier gateway's host is lost, released addresses stay reserved. One account could use up all of them.
-    if own().count() >= 2 * ACCOUNT_ADDRESSES_MAX {
+    if own().count() / 2 >= ACCOUNT_ADDRESSES_MAX.max(quota.unwrap_or(0) as usize) {
         return Err(ApiError::limit(
             "the account's released addresses are still reserved for an unreachable host; ask an administrator to start \
              or remove that host",

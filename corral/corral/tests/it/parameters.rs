@@ -276,7 +276,7 @@ fn list_commands_return_only_the_rows_that_match_their_filters() {
                 ("keyword", "web"),
                 ("archived", "false"),
             ],
-            1,
+            2,
         ),
         ("listAsyncJobs", &[("keyword", "deploy")], 1),
         ("listVirtualMachines", &[("userid", text(&vm["userid"]))], 1),
