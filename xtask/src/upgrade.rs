@@ -12,7 +12,7 @@ use crate::workspace::{self, Workspace};
 const RELEASE: &str = "e200f0f";
 
 /// The nextest filter that selects the upgrade tests, which need the `corral` binary of an earlier release.
-pub(crate) const TESTS: &str = "package(corral)&test(/^upgrade::/)";
+pub(crate) const TESTS: &str = "package(corral)&test(/^(secrets::)?upgrade::/)";
 
 pub(crate) fn check(workspace: &Workspace) -> Result<()> {
     let old = match env::var_os("CORRAL_OLD_BIN") {

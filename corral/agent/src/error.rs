@@ -15,6 +15,9 @@ pub enum Error {
     /// A request to the ensemble failed.
     #[error(transparent)]
     Store(#[from] corral_store::Error),
+    /// A secret in the cluster state cannot be decrypted.
+    #[error(transparent)]
+    Secret(#[from] corral_store::OpenError),
     /// A file could not be read or written.
     #[error("{doing} {}: {source}", .path.display())]
     File {

@@ -85,7 +85,7 @@ impl Change {
             has_job: false,
             event: None,
         };
-        let transaction = transaction.create(path::receipt(zone, id), &receipt);
+        let transaction = transaction.create(path::receipt(zone, id), &request.protect(receipt));
         Ok(Self { transaction, answer: Answer::named("jobid", &id) })
     }
 

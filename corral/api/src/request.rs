@@ -1,8 +1,8 @@
 //! The context passed to command handlers, with helpers for lookups and access checks.
 
 use corral_model::{
-    Account, AccountId, DomainId, HostId, Job, JobCommand, JobId, Transaction, Versioned, Vm, VmId, World,
-    Zone, ZoneId, path,
+    Account, AccountId, DomainId, HasSecret, HostId, Job, JobCommand, JobId, Purpose, Transaction, Versioned,
+    Vm, VmId, World, Zone, ZoneId, path,
 };
 use corral_store::Sealer;
 use uuid::Uuid;
@@ -32,6 +32,18 @@ impl<'a> Request<'a> {
         self.world
             .zone()
             .ok_or_else(|| ApiError::internal("the cloud is not set up yet: the cluster state has no zone"))
+    }
+
+    /// Seals the secret of a record that is about to be stored. At format version 2 the secret stays in plain text,
+    /// because hosts of an earlier release must be able to read it.
+    pub(crate) fn protect<T: HasSecret>(&self, record: T) -> T {
+        if self.world.has_format_3() { self.sealer.sealed(record) } else { record }
+    }
+
+    /// Returns a VM's user data in base64.
+    pub(crate) fn user_data(&self, vm: &Vm) -> Result<Option<String>, ApiError> {
+        let opened = vm.seed.user_data.as_ref().map(|data| self.sealer.open(Purpose::USER_DATA, data));
+        Ok(opened.transpose()?)
     }
 
     /// Rejects a `zoneid` parameter that is not the ID of the only zone.

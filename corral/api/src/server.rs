@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
-use corral_model::{User, Versioned};
+use corral_model::{Purpose, User, Versioned};
 use jiff::Timestamp;
 use tracing::warn;
 
@@ -54,6 +54,12 @@ impl Api {
         Router::new().route(PATH, answer.clone()).route(PATH_WITH_SLASH, answer).with_state(self).merge(view)
     }
 
+    /// Returns a user's secret key, or `None` if the user has none or it is damaged.
+    pub(crate) fn secret_key(&self, user: &User) -> Option<String> {
+        let opened = self.store.sealer().open(Purpose::SECRET_KEY, &user.keys.as_ref()?.secret_key);
+        opened.inspect_err(|error| warn!(user = user.name, %error, "a user's API keys are unusable")).ok()
+    }
+
     /// Verifies the request's signature and returns the user who signed it.
     fn signer(
         &self,
@@ -75,8 +81,8 @@ impl Api {
         let is_it = |user: &Versioned<User>| user.keys.as_ref().is_some_and(|keys| keys.api_key == key);
         let found = world.users.iter().find(|(_, user)| is_it(user));
         let (&id, user) = found.ok_or_else(ApiError::unauthorized)?;
-        let secret = user.keys.as_ref().map(|keys| &keys.secret_key);
-        let is_valid = || secret.is_some_and(|secret| signature::is_valid(pairs, signature, secret));
+        let secret = self.secret_key(user);
+        let is_valid = || secret.as_deref().is_some_and(|secret| signature::is_valid(pairs, signature, secret));
         self.throttle.check_key(&world, key, source, is_valid)?;
         Caller::new(&world, id)
     }

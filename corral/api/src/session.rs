@@ -8,6 +8,7 @@ use corral_model::settings::LOGIN_SESSION_TIMEOUT;
 use corral_model::{
     DomainId, PasswordHash, Scope, Session, Transaction, User, UserId, Versioned, World, path,
 };
+use corral_store::{hash_session, hash_token};
 use serde::Serialize;
 use tokio::sync::{Mutex, Semaphore};
 use tracing::warn;
@@ -73,15 +74,23 @@ impl Cookies {
     pub(crate) fn caller(&self, world: &World, parameters: &Parameters) -> Result<Option<Caller>, ApiError> {
         let Some((user, session)) = self.id.as_ref().and_then(|id| find(world, id)) else { return Ok(None) };
         let keys = [self.key.as_deref(), parameters.text("sessionkey")?];
-        let is_right =
-            keys.iter().any(Option::is_some) && keys.iter().flatten().all(|key| *key == session.key);
+        let is_right = keys.iter().any(Option::is_some)
+            && keys.iter().flatten().all(|key| stored_form(session, key) == session.key);
         if is_right { Caller::new(world, user).map(Some) } else { Err(ApiError::unauthorized()) }
     }
 }
 
+/// Returns a token that a client sent in the form in which `session` stores its tokens.
+fn stored_form(session: &Session, token: &str) -> String {
+    if session.is_hashed() { hash_token(token) } else { token.into() }
+}
+
 /// Finds an unexpired session by ID.
 fn find<'a>(world: &'a World, id: &str) -> Option<(UserId, &'a Session)> {
-    let is_it = |session: &&Session| session.id == id && session.expires_ms > now_ms();
+    let hash = hash_token(id);
+    let is_it = |session: &&Session| {
+        session.id == if session.is_hashed() { &hash } else { id } && session.expires_ms > now_ms()
+    };
     world.users.iter().find_map(|(user, record)| Some((*user, record.sessions.iter().find(is_it)?)))
 }
 
@@ -196,7 +205,7 @@ impl Api {
             let mut user = known.record.clone();
             user.sessions.retain(|session| session.expires_ms > now_ms());
             user.sessions.drain(..user.sessions.len().saturating_sub(SESSIONS_MAX - 1));
-            user.sessions.push(session.clone());
+            user.sessions.push(if world.has_format_3() { hash_session(&session) } else { session.clone() });
             let transaction = Transaction::default().set(path::user(id), known, &user);
             let event = audit::of_session(world, id, "USER.LOGIN", "logged in", now_ms());
             let transaction = audit::with_events(world, transaction, event);

@@ -2,19 +2,26 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::USER_DATA_MAX;
+use corral_model::{Purpose, Secret, USER_DATA_MAX};
 use percent_encoding::percent_decode_str;
 
 use crate::error::ApiError;
 use crate::lenient_base64;
-use crate::parameters::Parameters;
+use crate::request::Request;
 
-/// Returns the request's `userdata` as canonical base64, or `None` if it is missing or empty.
-pub(crate) fn read(parameters: &Parameters) -> Result<Option<String>, ApiError> {
+/// Returns the request's `userdata` as canonical base64 in its stored form, or `None` if it is missing or empty.
+pub(crate) fn read(request: &Request<'_>) -> Result<Option<Secret>, ApiError> {
     // Allow five characters per byte: base64 needs four characters for three bytes, percent-encoding can
     // triple that, and there may be line breaks.
-    let text = parameters.long_text("userdata", USER_DATA_MAX * 5)?;
-    Ok(text.map(normalize).transpose()?.filter(|data| !data.is_empty()))
+    let text = request.parameters.long_text("userdata", USER_DATA_MAX * 5)?;
+    let data = text.map(normalize).transpose()?.filter(|data| !data.is_empty());
+    Ok(data.map(|data| {
+        if request.world.has_format_3() {
+            request.sealer.seal(Purpose::USER_DATA, &data)
+        } else {
+            Secret::from_stored(data)
+        }
+    }))
 }
 
 fn normalize(text: &str) -> Result<String, ApiError> {

@@ -10,10 +10,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use corral_agent::{Tunnel, detect_network_facts};
 use corral_model::{
-    AccessState, Account, AccountId, ApiKeys, Cloud, Domain, DomainId, Offering, OfferingId, Placement, Role,
-    Size, Transaction, User, UserId, Zone, ZoneId, ZoneNetworking, path,
+    AccessState, Account, AccountId, ApiKeys, Cloud, Domain, DomainId, Offering, OfferingId, Placement,
+    Purpose, Role, Size, Transaction, User, UserId, Zone, ZoneId, ZoneNetworking, path,
 };
-use corral_store::{StateCache, Store};
+use corral_store::{Sealer, StateCache, Store};
 use uuid::Uuid;
 
 use crate::cli::Up;
@@ -108,7 +108,7 @@ pub(crate) async fn bootstrap(
         is_disabled: false,
     };
     let records = Transaction::default().create(path::zone(zone), &here);
-    let records = with_admin(records, account, created_ms);
+    let records = with_admin(records, store.sealer(), account, created_ms);
     let records = OFFERINGS.iter().fold(records, |records, (name, cpus, memory_mib)| {
         let size = Size { cpus: *cpus, mhz: 500, memory_mib: *memory_mib, disk_mib: 0 };
         let offering = Offering {
@@ -133,7 +133,7 @@ pub(crate) async fn bootstrap(
 }
 
 /// Adds the root domain and the `admin` account and user. The user has API keys but no password.
-fn with_admin(records: Transaction, account: AccountId, created_ms: i64) -> Transaction {
+fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created_ms: i64) -> Transaction {
     let (name, domain): (String, _) = ("admin".into(), DomainId::ROOT);
     let root = Domain { name: "ROOT".into(), parent: None, created_ms };
     let admin = Account {
@@ -153,7 +153,7 @@ fn with_admin(records: Transaction, account: AccountId, created_ms: i64) -> Tran
         email: String::new(),
         time_zone: None,
         password: None,
-        keys: Some(ApiKeys { api_key: secret(), secret_key: secret() }),
+        keys: Some(ApiKeys { api_key: secret(), secret_key: sealer.seal(Purpose::SECRET_KEY, &secret()) }),
         standing: AccessState::Enabled,
         sessions: Vec::new(),
         created_ms,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::{ApiKeys, Role, User, Versioned, World};
-use corral_store::StateCache;
+use corral_model::{ApiKeys, Purpose, Role, User, Versioned, World};
+use corral_store::{Sealer, StateCache};
 use serde_json::{Value, json};
 use ureq::Body;
 use ureq::http::Response;
@@ -70,12 +70,12 @@ fn admin_keys(world: &World) -> Option<&ApiKeys> {
 }
 
 /// Rewrites `api.json` whenever the administrator's keys change. Never returns.
-pub(crate) async fn follow_keys(data: &Path, access: &Access, cache: &StateCache) {
+pub(crate) async fn follow_keys(data: &Path, access: &Access, cache: &StateCache, sealer: &Sealer) {
     let mut known = admin_keys(&cache.world()).cloned();
     while cache.until(|world| admin_keys(world) != known.as_ref()).await.is_ok() {
         let world = cache.world();
         known = admin_keys(&world).cloned();
-        if let Err(error) = write_api_file(data, access, &world) {
+        if let Err(error) = write_api_file(data, access, &world, sealer) {
             tracing::warn!(%error, "failed to save the new API keys for the command line");
         }
     }
@@ -84,14 +84,23 @@ pub(crate) async fn follow_keys(data: &Path, access: &Access, cache: &StateCache
 
 /// Writes the API endpoint, the administrator's API keys and this process's ID to `api.json`, where later CLI
 /// commands run by the same OS user read them.
-pub(crate) fn write_api_file(data: &Path, access: &Access, world: &World) -> Result<(), Failure> {
+pub(crate) fn write_api_file(
+    data: &Path,
+    access: &Access,
+    world: &World,
+    sealer: &Sealer,
+) -> Result<(), Failure> {
     let Some(keys) = admin_keys(world) else {
         return Err(Failure::Local("no root administrator of this cloud has API keys".into()));
     };
+    // A damaged key must not keep the host from running its VMs.
+    let secret = sealer.open(Purpose::SECRET_KEY, &keys.secret_key).unwrap_or_else(|error| {
+        tracing::warn!(%error, "the command line on this host has no usable API keys");
+        String::new()
+    });
     let process = std::process::id();
     let Access { endpoint, authority, direct } = access;
-    let mut api =
-        json!({ "endpoint": endpoint, "key": keys.api_key, "secret": keys.secret_key, "process": process });
+    let mut api = json!({ "endpoint": endpoint, "key": keys.api_key, "secret": secret, "process": process });
     if let Some((url, certificate)) = direct {
         api["direct"] = json!(url);
         api["certificate"] = json!(certificate.to_string_lossy());

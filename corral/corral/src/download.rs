@@ -19,7 +19,7 @@ use axum::routing::get;
 use corral_agent::ExtractReader;
 use corral_api::parse_range;
 use corral_model::{AccountId, Extract, JobId, World};
-use corral_store::StateCache;
+use corral_store::{Sealer, StateCache};
 use futures_core::Stream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
@@ -32,13 +32,14 @@ const CACHE_WAIT: Duration = Duration::from_secs(1);
 
 struct Downloads {
     cache: StateCache,
+    sealer: Sealer,
     directory: PathBuf,
     slots: Mutex<BTreeMap<AccountId, Arc<Semaphore>>>,
 }
 
 /// Returns the download route. `directory` is this host's data directory.
-pub(crate) fn router(cache: StateCache, directory: PathBuf) -> Router {
-    let downloads = Arc::new(Downloads { cache, directory, slots: Mutex::default() });
+pub(crate) fn router(cache: StateCache, sealer: Sealer, directory: PathBuf) -> Router {
+    let downloads = Arc::new(Downloads { cache, sealer, directory, slots: Mutex::default() });
     Router::new().route("/download/{job}/{token}/{name}", get(download)).with_state(downloads)
 }
 
@@ -99,8 +100,8 @@ impl Downloads {
         let job: JobId = job.parse().ok()?;
         let admitted = |world: &World| {
             let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis() as i64;
-            let extract = world.extracts.get(&job).filter(|extract| extract.admits(token, now_ms))?;
-            Some(extract.record.clone())
+            let extract = self.sealer.opened(&world.extracts.get(&job)?.record).ok()?;
+            extract.admits(token, now_ms).then_some(extract)
         };
         let _ = timeout(CACHE_WAIT, self.cache.until(|world| admitted(world).is_some())).await;
         admitted(&self.cache.world())

@@ -167,7 +167,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     let first_pool = host.start_pool().await?;
     let first_image =
         hello::ensure_first_image(&store, &cache, data, host.hypervisor.is_real(), host.id).await?;
-    client::write_api_file(data, &access, &cache.world())?;
+    client::write_api_file(data, &access, &cache.world(), store.sealer())?;
     let ending = ShutdownSignal::listen()?;
     let hosts = records.address.map(|_| encryption.announce(&key));
     let endpoint = is_for(HostRole::Api).then_some(&*access.endpoint);
@@ -191,7 +191,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     let api = monitoring.api();
     let router = if is_for(HostRole::Api) {
         console::with_page(api.router())
-            .merge(crate::download::router(cache.clone(), data.clone()))
+            .merge(crate::download::router(cache.clone(), store.sealer().clone(), data.clone()))
             .merge(monitoring.router())
     } else {
         axum::Router::new().fallback((StatusCode::NOT_FOUND, NO_API))
@@ -204,7 +204,8 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         () = host.publish_settings() => {}
         () = log.follow_setting(&store, host.zone_id, host.id) => {}
         () = monitoring.run() => {}
-        () = client::follow_keys(data, &access, &cache) => {}
+        () = corral_store::keep_secrets_sealed(&store, cache.clone()), if is_for(HostRole::Controller) => {}
+        () = client::follow_keys(data, &access, &cache, store.sealer()) => {}
         () = listening.keep_certificate_current() => {}
         () = encryption.run(is_for(HostRole::Api) || is_for(HostRole::Controller)) => {}
         () = host.supervise_agent(first_agent, &mut presence) => {}

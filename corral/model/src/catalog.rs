@@ -13,6 +13,7 @@ use crate::notes::Notes;
 use crate::peer::ZoneNetworking;
 use crate::record::Versioned;
 use crate::resource::{Directory, NoStatus, Resource, plain_resource};
+use crate::secret::Secret;
 use crate::storage_needs::StorageNeeds;
 
 plain_resource!(Zone, ZoneId, Directory::Catalog("zones"));
@@ -65,7 +66,7 @@ impl Cloud {
     pub const PATH: &str = "/cloud";
 
     /// The latest version of the storage format that this build reads and writes. Version 3 adds networks
-    /// that span hosts, encryption, data volumes, snapshots and Ceph pools.
+    /// that span hosts, encryption, data volumes, snapshots, Ceph pools and sealed secrets.
     ///
     /// Two kinds of change need no new version: a new directory, which earlier builds ignore, and a new
     /// optional field that can safely be lost. (The release at commit `e200f0f` drops unknown fields when it
@@ -193,8 +194,8 @@ pub struct Template {
     /// Whether the template is listed as featured.
     #[serde(default)]
     pub featured: bool,
-    /// The URL that the image is downloaded from.
-    pub url: String,
+    /// The URL that the image is downloaded from. An empty or `file:` URL is never sealed.
+    pub url: Secret,
     /// The expected digest of the file at `url`, as `{ALGORITHM}lowercasehex`. The algorithm is one of `MD5`, `SHA-1`,
     /// `SHA-224`, `SHA-256`, `SHA-384` and `SHA-512`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

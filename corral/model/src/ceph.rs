@@ -29,7 +29,7 @@ pub struct Monitor {
     pub port: Option<u16>,
 }
 
-/// A cephx key. It does not implement `Display`, and its `Debug` output hides the key.
+/// A cephx key, which is sealed in a pool's record. It does not implement `Display`, and its `Debug` output hides the key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct CephKey(String);
@@ -40,7 +40,7 @@ impl CephKey {
         Self(base64)
     }
 
-    /// Returns the key in standard base64. Pass it only to libvirt, or write it to a private file.
+    /// Returns the key in standard base64, once the record has been opened. Pass it only to libvirt, or write it to a private file.
     pub fn expose(&self) -> &str {
         &self.0
     }

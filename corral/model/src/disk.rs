@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::ImageFormat;
 use crate::fencing::Epoch;
 use crate::id::{DiskId, HostId, PoolId, SnapshotId, TemplateId, VolumeId};
+use crate::secret::Secret;
 
 /// The device number of a VM's root volume.
 pub const ROOT_DEVICE: u8 = 0;
@@ -88,8 +89,8 @@ pub struct SharedExport {
 /// An image file that a user asked to import as a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
-    /// The URL of the file.
-    pub url: String,
+    /// The URL of the file. A `file:` URL is never sealed.
+    pub url: Secret,
     /// The format that the user stated.
     pub format: ImageFormat,
     /// The expected digest, written as in [`Template::checksum`](crate::Template::checksum).

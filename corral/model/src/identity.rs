@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{AccountId, DomainId, UserId};
 use crate::resource::{Directory, plain_resource};
+use crate::secret::Secret;
 
 plain_resource!(Domain, DomainId, Directory::Catalog("domains"));
 plain_resource!(Account, AccountId, Directory::Catalog("accounts"));
@@ -147,7 +148,7 @@ pub struct ApiKeys {
     /// The key that identifies the user in a request.
     pub api_key: String,
     /// The secret that signs requests.
-    pub secret_key: String,
+    pub secret_key: Secret,
 }
 
 /// A password hash, computed with PBKDF2 and HMAC-SHA-256.
@@ -161,7 +162,7 @@ pub struct PasswordHash {
     pub hash: String,
 }
 
-/// The login session of a browser or program.
+/// The login session of a browser or program. From format version 3, the id and key are stored as hashes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// The session id, which the client sends in its cookie.
@@ -170,6 +171,16 @@ pub struct Session {
     pub key: String,
     /// The expiry time, in milliseconds since 1970.
     pub expires_ms: i64,
+}
+
+impl Session {
+    /// The start of a hashed id or key.
+    pub const HASH_PREFIX: &str = "sha256:";
+
+    /// Returns whether the id and key are hashes.
+    pub fn is_hashed(&self) -> bool {
+        self.id.starts_with(Self::HASH_PREFIX)
+    }
 }
 
 #[cfg(test)]

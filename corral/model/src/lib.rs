@@ -46,6 +46,7 @@ mod restoration;
 mod rule;
 mod scope;
 mod secret;
+mod secret_fields;
 mod setting_records;
 pub mod settings;
 mod snapshot;
@@ -119,6 +120,7 @@ pub use rule::{
 };
 pub use scope::{Scope, ScopeKind};
 pub use secret::{Purpose, Secret};
+pub use secret_fields::HasSecret;
 pub use setting_records::{SettingChange, SettingHistory, SettingValues};
 pub use settings::Hundredths;
 pub use snapshot::{

@@ -41,7 +41,11 @@ impl Secret {
 
     /// Returns whether the secret is sealed.
     pub fn is_sealed(&self) -> bool {
-        self.ciphertext().is_some()
+        Self::is_sealed_text(&self.0)
+    }
+
+    pub(crate) fn is_sealed_text(stored: &str) -> bool {
+        stored.starts_with(SEALED_PREFIX)
     }
 
     /// Returns whether the stored value is empty.

@@ -13,6 +13,7 @@ use crate::id::{
 };
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource, plain_resource};
+use crate::secret::Secret;
 use crate::target::JobCommand;
 
 /// The spec of a snapshot. The API writes it, or the controller does for a policy.
@@ -170,13 +171,19 @@ pub struct Extract {
 }
 
 impl Extract {
-    /// Returns whether a request that presents `token` may download the file at the time `now_ms`.
+    /// Returns whether a request that presents `token` may download the file at the time `now_ms`. The record
+    /// must have been opened.
     pub fn admits(&self, token: &str, now_ms: i64) -> bool {
         let (secret, token) = (self.token.0.as_bytes(), token.as_bytes());
         // Every byte is compared, so that the response time does not reveal a matching prefix.
         let difference =
             secret.iter().zip(token).fold(0, |bits, (a, b)| core::hint::black_box(bits | (a ^ b)));
-        difference == 0 && secret.len() == token.len() && !secret.is_empty() && now_ms < self.expires_ms
+        let is_open = !Secret::is_sealed_text(&self.token.0);
+        is_open
+            && difference == 0
+            && secret.len() == token.len()
+            && !secret.is_empty()
+            && now_ms < self.expires_ms
     }
 }
 
@@ -191,7 +198,7 @@ impl DownloadToken {
         Self(secret)
     }
 
-    /// Returns the token. Show it only in the result of the job that made the copy.
+    /// Returns the token, once the record has been opened. Show it only in the result of the job that made the copy.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -277,6 +284,7 @@ mod tests {
             assert!(!extract("s3cret").admits(wrong, 0), "{wrong}");
         }
         assert!(!extract("").admits("", 0));
+        assert!(!extract("sealed:1:AAAA").admits("sealed:1:AAAA", 0));
         assert!(!format!("{:?}", extract("s3cret")).contains("s3cret"));
     }
 }

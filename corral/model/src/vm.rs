@@ -20,6 +20,7 @@ use crate::migration::{Destination, Migration, MigrationState};
 use crate::network::Lease;
 use crate::notes::Notes;
 use crate::resource::{Directory, Managed, Resource};
+use crate::secret::Secret;
 use crate::storage_needs::StorageNeeds;
 use crate::target::JobCommand;
 use crate::work::Fencing;
@@ -92,7 +93,7 @@ pub struct Seed {
     pub keys: Vec<SshKey>,
     /// The user data, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub user_data: Option<String>,
+    pub user_data: Option<Secret>,
 }
 
 impl Seed {

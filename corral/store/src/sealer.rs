@@ -7,8 +7,9 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use corral_model::{Purpose, Secret};
+use corral_model::{HasSecret, Purpose, Secret, Session};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::digest::{SHA256, digest};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::rand::SystemRandom;
 
@@ -52,6 +53,28 @@ impl Sealer {
         self.decrypt(purpose, ciphertext).ok_or(OpenError(purpose))
     }
 
+    /// Seals the secret of a record, if it is in plain text.
+    pub fn sealed<T: HasSecret>(&self, mut record: T) -> T {
+        if let Some(text) = record.stored_secret().filter(|_| record.has_plain_secret()) {
+            let secret = self.seal(T::PURPOSE, text);
+            record.replace_secret(secret);
+        }
+        record
+    }
+
+    /// Returns a copy of a record with its secret in plain text. Never store the copy.
+    ///
+    /// # Errors
+    /// The secret is damaged, or was sealed with another key or for another purpose.
+    pub fn opened<T: HasSecret>(&self, record: &T) -> Result<T, OpenError> {
+        let mut copy = record.clone();
+        if let Some(stored) = record.stored_secret() {
+            let text = self.open(T::PURPOSE, &Secret::from_stored(stored.into()))?;
+            copy.replace_secret(Secret::from_stored(text));
+        }
+        Ok(copy)
+    }
+
     /// Derives a key that is the same on all hosts of the cloud, and independent of the keys for other labels.
     pub fn derive_key(&self, label: &str) -> [u8; 32] {
         self.expand(&[b"key ", label.as_bytes()])
@@ -83,6 +106,19 @@ impl fmt::Debug for Sealer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Sealer(..)")
     }
+}
+
+/// Returns the hash under which the id or key of a login session is stored. Both are random, so the hash needs no salt.
+pub fn hash_token(token: &str) -> String {
+    format!("{}{}", Session::HASH_PREFIX, STANDARD_NO_PAD.encode(digest(&SHA256, token.as_bytes())))
+}
+
+/// Returns a login session with its id and key hashed, unless they already are.
+pub fn hash_session(session: &Session) -> Session {
+    if session.is_hashed() {
+        return session.clone();
+    }
+    Session { id: hash_token(&session.id), key: hash_token(&session.key), ..session.clone() }
 }
 
 #[cfg(test)]

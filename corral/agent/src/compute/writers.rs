@@ -215,7 +215,8 @@ impl Writers {
     async fn find(&self, attached: AttachedDisk) -> Result<Option<GuestDisk>, Error> {
         let Some(pool) = attached.disk.location.pool() else { return Ok(None) };
         let records = self.store.read([path::pool(self.zone, pool)]).await?;
-        let access = records.pools.spec(pool).and_then(|pool| pool.ceph.clone());
+        let access = records.pools.spec(pool).and_then(|pool| pool.ceph.as_ref());
+        let access = access.map(|access| self.store.sealer().opened(access)).transpose()?;
         Ok(access.map(|access| GuestDisk::on_ceph(attached, pool, access)))
     }
 

@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use corral_model::{
-    DiskId, HostId, PoolId, Template, TemplateId, TemplateState, Transaction, Upload, World, path,
+    DiskId, HostId, PoolId, Purpose, Template, TemplateId, TemplateState, Transaction, Upload, World, path,
 };
-use corral_store::{StateCache, Store};
+use corral_store::{Sealer, StateCache, Store};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 
@@ -99,6 +99,10 @@ impl Images {
         self.cache.clone()
     }
 
+    pub(super) const fn sealer(&self) -> &Sealer {
+        self.store.sealer()
+    }
+
     /// Returns the exports of this host, or `None` in a single-host cloud.
     pub(super) const fn exports(&self) -> Option<&Exports> {
         self.exports.as_ref()
@@ -152,7 +156,7 @@ impl Images {
                 return Ok(());
             }
         }
-        if failure.is_none() && !known.url.starts_with(FILE) && !known.url.is_empty() {
+        if failure.is_none() && !known.url.as_stored().starts_with(FILE) && !known.url.is_empty() {
             return self.import_from_source(template, &known).await.map(drop);
         }
         let reason = failure.unwrap_or_else(|| "that host was removed or has no QEMU".into());
@@ -256,7 +260,7 @@ impl Images {
     }
 
     fn offer(&self, queue: &mut Queue, id: TemplateId, template: Template) {
-        let is_local = template.url.starts_with(FILE);
+        let is_local = template.url.as_stored().starts_with(FILE);
         let lane = Lane { account: template.account, is_admin: template.anywhere, is_local };
         let images = self.clone();
         queue.try_start(id, lane, async move {
@@ -289,7 +293,8 @@ impl Images {
             return Err(Error::Image("the template was made from a disk, and no host has its image".into()));
         }
         let import = Import { image: self.disks.image(id), is_admin: template.anywhere };
-        let file = self.fetch(&import, &template.url, template.checksum.as_deref(), &|_, _| {}).await?;
+        let url = self.sealer().open(Purpose::IMAGE_URL, &template.url)?;
+        let file = self.fetch(&import, &url, template.checksum.as_deref(), &|_, _| {}).await?;
         // Simulated VMs never read their image.
         let disk_mib = if self.is_real { import.run(&file.path).await?.div_ceil(1024 * 1024) } else { 1024 };
         Ok(TemplateState::Ready { disk_mib, file_bytes: file.bytes })
@@ -302,10 +307,11 @@ impl Images {
         upload: &Upload,
         progress: OnProgress<'_>,
     ) -> Result<SourceFile, Error> {
-        if upload.url.starts_with(FILE) && !upload.anywhere {
+        let url = self.sealer().open(Purpose::IMAGE_URL, &upload.url)?;
+        if url.starts_with(FILE) && !upload.anywhere {
             return Err(Error::Image("only administrators can upload a file from a host".into()));
         }
-        self.fetch(import, &upload.url, upload.checksum.as_deref(), progress).await
+        self.fetch(import, &url, upload.checksum.as_deref(), progress).await
     }
 
     /// Downloads the file at `url` unless it is on this host, and verifies its checksum.

@@ -93,7 +93,7 @@ impl StorageReconciler {
         };
         let record = records.pools.spec(pool).ok_or_else(Error::records_gone)?;
         if let Some(access) = &record.ceph {
-            return Ok(GuestDisk::on_ceph(attached, pool, access.clone()));
+            return Ok(GuestDisk::on_ceph(attached, pool, self.images.sealer().opened(access)?));
         }
         let address = record.address.parse().map_err(|_| Error::records_gone())?;
         Ok(GuestDisk {
@@ -104,7 +104,7 @@ impl StorageReconciler {
 
     /// Writes the seed disk, prepares the serial log and resets the UEFI variables of a VM that runs under QEMU.
     pub(crate) fn prepare_files(&mut self, id: VmId, vm: &Vm) -> Result<(), Error> {
-        self.disks.write_seed(id, &vm.name, &vm.seed)?;
+        self.disks.write_seed(id, &vm.name, &self.images.sealer().opened(vm)?.seed)?;
         if vm.uefi {
             self.nvram.reset(id)?;
         }

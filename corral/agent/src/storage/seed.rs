@@ -4,7 +4,7 @@ use std::io::{Cursor, Error, ErrorKind, Write as _};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::{Seed, VmId};
+use corral_model::{Secret, Seed, VmId};
 use fatfs::{FileSystem, FormatVolumeOptions, FsOptions};
 use serde_json::json;
 
@@ -14,9 +14,9 @@ const SIZE: usize = 1024 * 1024;
 /// The volume label by which cloud-init finds the disk.
 const LABEL: [u8; 11] = *b"CIDATA     ";
 
-/// Builds a seed disk image with the VM's name, SSH keys and user data.
+/// Builds a seed disk image with the VM's name, SSH keys and user data. The user data must have been opened.
 pub(crate) fn disk(vm: VmId, name: &str, seed: &Seed) -> Result<Vec<u8>, Error> {
-    let user_data = STANDARD.decode(seed.user_data.as_deref().unwrap_or_default());
+    let user_data = STANDARD.decode(seed.user_data.as_ref().map_or("", Secret::as_stored));
     let user_data = user_data.map_err(|error| Error::new(ErrorKind::InvalidData, error))?;
     let keys: Vec<_> = seed.keys.iter().map(|key| one_line(&key.public_key)).collect();
     let meta_data = json!({ "instance-id": vm, "local-hostname": name, "public-keys": keys });
@@ -70,7 +70,8 @@ mod tests {
     #[test]
     fn cloud_init_seed_disk_has_the_expected_label_and_contains_user_data_and_meta_data() {
         let key = SshKey { name: "laptop".into(), public_key: "ssh-ed25519 AAAA me".into() };
-        let seed = Seed { keys: vec![key], user_data: Some("I2Nsb3VkLWNvbmZpZwo=".into()) };
+        let seed =
+            Seed { keys: vec![key], user_data: Some(Secret::from_stored("I2Nsb3VkLWNvbmZpZwo=".into())) };
         let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed).unwrap());
         let files = FileSystem::new(&mut disk, FsOptions::new()).unwrap();
         assert!(files.volume_label_as_bytes().starts_with(b"CIDATA"));

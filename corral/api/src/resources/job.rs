@@ -75,7 +75,7 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
             .filter(|receipt| is_finished_job(receipt))
             .ok_or_else(|| ApiError::no_such("jobid", id))?;
         check_readable(&request, receipt.account)?;
-        Ok(Answer::new(&JobAnswer::of_receipt(id, receipt)))
+        Ok(Answer::new(&JobAnswer::of_receipt(&request, id, receipt)))
     })
 }
 
@@ -161,7 +161,7 @@ fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(Page::from_parameters(request.parameters)?.render("asyncjobs", ids, |(_, id)| {
         match world.jobs.get(&id) {
             Some(job) => JobAnswer::new(request, id, job),
-            None => JobAnswer::of_receipt(id, &world.receipts[&id]),
+            None => JobAnswer::of_receipt(request, id, &world.receipts[&id]),
         }
     }))
 }
@@ -214,14 +214,15 @@ impl JobAnswer {
 
     /// Builds the job response for a command that Corral completed immediately, but that is asynchronous in
     /// CloudStack, so clients poll for its result.
-    fn of_receipt(id: JobId, receipt: &Receipt) -> Self {
+    fn of_receipt(request: &Request<'_>, id: JobId, receipt: &Receipt) -> Self {
+        let result = request.sealer.opened(receipt).map_or_else(|_| receipt.result.clone(), |it| it.result);
         Self {
             jobid: id,
             jobstatus: 1,
             jobprocstatus: 0,
             jobresultcode: 0,
             jobresulttype: Some("object"),
-            jobresult: Some(JobResult::Stored(receipt.result.clone())),
+            jobresult: Some(JobResult::Stored(result)),
             cmd: Some(receipt.command.clone()),
             jobinstancetype: None,
             jobinstanceid: None,

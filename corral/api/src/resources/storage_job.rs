@@ -13,7 +13,7 @@ use crate::request::Request;
 pub(super) fn result(request: &Request<'_>, id: JobId, job: &Job) -> Option<Answer> {
     let (world, caller) = (request.world, request.caller);
     let stored = world.receipts.get(&id).map(|receipt| &receipt.result);
-    let of_template = |id| Some(template::answer(world, id, world.templates.get(&id)?));
+    let of_template = |id| Some(template::answer(request, id, world.templates.get(&id)?));
     let current = if let Some((volume, command)) = job.decode::<VolumeCommand>() {
         match command {
             VolumeCommand::Snapshot(id) | VolumeCommand::Revert(id) => {
@@ -21,7 +21,7 @@ pub(super) fn result(request: &Request<'_>, id: JobId, job: &Job) -> Option<Answ
             }
             VolumeCommand::MakeTemplate(id) => of_template(id),
             VolumeCommand::Extract { .. } => {
-                stored.and_then(|stored| transfer::download(world, id, stored, request.parameters.origin()))
+                stored.and_then(|stored| transfer::download(request, id, stored))
             }
             VolumeCommand::SnapshotVm(id) => {
                 world.vm_snapshots.spec(id).map(|found| vm_snapshot::answer(world, id, found))

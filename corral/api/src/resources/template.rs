@@ -1,8 +1,9 @@
 //! Templates: the disk images that VMs are created from.
 
 use corral_model::{
-    AccountId, ImageFormat, Notes, Resource as _, Role, Snapshot, SnapshotCommand, Template, TemplateId,
-    TemplateState, Tombstone, Transaction, Versioned, VolumeCommand, VolumeId, World, ZoneId, path,
+    AccountId, ImageFormat, Notes, Purpose, Resource as _, Role, Secret, Snapshot, SnapshotCommand, Template,
+    TemplateId, TemplateState, Tombstone, Transaction, Versioned, VolumeCommand, VolumeId, World, ZoneId,
+    path,
 };
 use corral_planner::controller::copies::check_snapshot_ready;
 use serde::Serialize;
@@ -153,7 +154,7 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
         (key.unwrap_or(0), template.created_ms, **id)
     });
     let rows = templates.into_iter().map(|(&id, template)| {
-        let mut row = Row::new(&TemplateAnswer::new(world, id, template));
+        let mut row = Row::new(&TemplateAnswer::new(request, id, template));
         // The URL may contain a password or a file path on a host.
         if !caller.may_use(world, template.account) {
             row.swap_remove("url");
@@ -203,7 +204,7 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
         account: request.owner()?,
         public: parameters.flag("ispublic", is_admin),
         featured: is_admin && parameters.flag("isfeatured", false),
-        url,
+        url: Secret::from_stored(url),
         checksum: parameters.text("checksum")?.map(checksum::normalize).transpose()?,
         anywhere: is_admin,
         host: request.host,
@@ -214,8 +215,8 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
         notes,
     };
     let id: TemplateId = Uuid::new_v4().into();
-    let row = TemplateAnswer::new(request.world, id, &template);
-    let transaction = Transaction::default().create(path::template(id), &template);
+    let row = TemplateAnswer::new(request, id, &template);
+    let transaction = Transaction::default().create(path::template(id), &request.protect(template));
     Ok(Change { transaction, answer: Answer::list("template", 1, &[row]) })
 }
 
@@ -250,7 +251,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         owner: template.account,
         description: format!("creating the template {}", template.name),
     };
-    let (transaction, result) = (checks.create(path::template(id), &template), answer(world, id, &template));
+    let (transaction, result) =
+        (checks.create(path::template(id), &template), answer(request, id, &template));
     Ok(operation.queue_job(request, Uuid::new_v4().into(), &job, transaction, result)?.with_id(id))
 }
 
@@ -276,7 +278,7 @@ fn copy_of(
         // A used disk can contain secrets, so even an administrator's copy is private by default.
         public: parameters.flag("ispublic", false),
         featured: request.caller.role == Role::Admin && parameters.flag("isfeatured", false),
-        url: String::new(),
+        url: Secret::default(),
         checksum: None,
         anywhere: false,
         host: None,
@@ -343,11 +345,11 @@ fn replace(
     template: &Template,
 ) -> Change {
     let transaction = Transaction::default().set(path::template(id), known, template);
-    Change { transaction, answer: answer(request.world, id, template) }
+    Change { transaction, answer: answer(request, id, template) }
 }
 
-pub(super) fn answer(world: &World, id: TemplateId, template: &Template) -> Answer {
-    Answer::named("template", &TemplateAnswer::new(world, id, template))
+pub(super) fn answer(request: &Request<'_>, id: TemplateId, template: &Template) -> Answer {
+    Answer::named("template", &TemplateAnswer::new(request, id, template))
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -460,7 +462,8 @@ struct TemplateAnswer {
 }
 
 impl TemplateAnswer {
-    fn new(world: &World, id: TemplateId, template: &Template) -> Self {
+    fn new(request: &Request<'_>, id: TemplateId, template: &Template) -> Self {
+        let world = request.world;
         let zone = world.zone();
         let (status, size, file) = match &template.state {
             TemplateState::Fetching => ("Downloading".to_owned(), None, None),
@@ -479,7 +482,7 @@ impl TemplateAnswer {
             id,
             name: template.name.clone(),
             displaytext: template.display_text.clone(),
-            url: template.url.clone(),
+            url: request.sealer.open(Purpose::IMAGE_URL, &template.url).unwrap_or_default(),
             checksum: template.checksum.clone(),
             accounttype: world.accounts.get(&template.account).map(|account| role_number(account.role)),
             bits: 64,

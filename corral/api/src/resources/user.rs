@@ -1,8 +1,8 @@
 //! Users and their API keys.
 
 use corral_model::{
-    AccessState, AccountId, ApiKeys, DomainId, PasswordHash, Role, Transaction, User, UserId, Versioned,
-    World, path,
+    AccessState, AccountId, ApiKeys, DomainId, PasswordHash, Purpose, Role, Secret, Transaction, User,
+    UserId, Versioned, World, path,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -300,16 +300,16 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn register_keys(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = target_user(request)?;
-    let keys = ApiKeys { api_key: password::secret(), secret_key: password::secret() };
-    let answer = Answer::named("userkeys", &KeysAnswer::new(Some(&keys)));
+    let keys = ApiKeys { api_key: password::secret(), secret_key: Secret::from_stored(password::secret()) };
+    let answer = Answer::named("userkeys", &KeysAnswer::new(request, Some(&keys))?);
     let Change { transaction, .. } =
-        replace(request, id, known, &User { keys: Some(keys), ..known.record.clone() });
+        replace(request, id, known, &request.protect(User { keys: Some(keys), ..known.record.clone() }));
     Ok(Change { transaction, answer })
 }
 
 fn keys(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (_, user) = target_user(request)?;
-    Ok(Answer::named("userkeys", &KeysAnswer::new(user.keys.as_ref())))
+    Ok(Answer::named("userkeys", &KeysAnswer::new(request, user.keys.as_ref())?))
 }
 
 /// The API representation of a user. It omits the password and the secret key.
@@ -381,11 +381,9 @@ struct KeysAnswer {
 }
 
 impl KeysAnswer {
-    fn new(keys: Option<&ApiKeys>) -> Self {
-        Self {
-            apikey: keys.map(|keys| keys.api_key.clone()),
-            secretkey: keys.map(|keys| keys.secret_key.clone()),
-        }
+    fn new(request: &Request<'_>, keys: Option<&ApiKeys>) -> Result<Self, ApiError> {
+        let secret = keys.map(|keys| request.sealer.open(Purpose::SECRET_KEY, &keys.secret_key));
+        Ok(Self { apikey: keys.map(|keys| keys.api_key.clone()), secretkey: secret.transpose()? })
     }
 }
 

@@ -180,7 +180,7 @@ impl Api {
             shown.as_deref().and_then(|shown| shown.split_once(':')).ok_or_else(ApiError::unauthorized)?;
         let keys = |user: &corral_model::User| user.keys.as_ref().is_some_and(|keys| keys.api_key == key);
         let is_right = |user: &corral_model::User| {
-            user.keys.as_ref().is_some_and(|keys| signature::constant_time_eq(secret, &keys.secret_key))
+            self.secret_key(user).is_some_and(|known| signature::constant_time_eq(secret, &known))
         };
         let checked = world.users.iter().find(|(_, user)| keys(user)).ok_or_else(ApiError::unauthorized);
         let checked = checked.and_then(|(&id, user)| {

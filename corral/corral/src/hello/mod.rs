@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use archive::Archive;
 use corral_model::{
-    HostId, ImageFormat, Notes, Template, TemplateId, TemplateState, Transaction, World, path,
+    HostId, ImageFormat, Notes, Secret, Template, TemplateId, TemplateState, Transaction, World, path,
 };
 use corral_store::{StateCache, Store};
 use tokio::task::spawn_blocking;
@@ -135,7 +135,7 @@ fn hello_template(world: &World, data: &Path, host: HostId) -> Option<(TemplateI
         account,
         public: true,
         featured: true,
-        url: format!("file://{}", data.join(FILE).display()),
+        url: Secret::from_stored(format!("file://{}", data.join(FILE).display())),
         checksum: None,
         anywhere: true,
         host: Some(host),

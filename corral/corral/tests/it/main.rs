@@ -20,6 +20,7 @@ mod network_commands;
 mod networks;
 mod parameters;
 mod released;
+mod secrets;
 mod settings;
 mod sharing;
 mod storage;

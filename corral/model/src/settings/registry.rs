@@ -104,6 +104,11 @@ declare! {
 
     // Power management and secrets
 
+    /// Whether the secrets in the cluster state are encrypted: off (format version 2), sealing or sealed.
+    SECRETS_STATUS: String = Setting::read_only("secrets.status", "off").in_record(|world| {
+        world.has_format_3().then(|| if world.has_plain_secrets() { "sealing" } else { "sealed" }.into())
+    });
+
     // Lifecycle
 
     /// How long a guest may take to shut down before its VM is powered off.

@@ -157,7 +157,7 @@ impl Probe {
             let records = store.read([path::pool(*zone, self.id)]).await.ok();
             if let Some(access) = records.and_then(|records| records.pools.spec(self.id)?.ceph.clone()) {
                 let probed = async {
-                    let pool = pools.get(&access)?;
+                    let pool = pools.get(&store.sealer().opened(&access)?)?;
                     accepts_writes(&pool).await.map(|()| pool)
                 };
                 let probe = match probed.await {

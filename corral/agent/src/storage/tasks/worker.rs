@@ -98,10 +98,11 @@ impl Worker {
         let elsewhere = || Error::Storage(format!("the disk {} is on another host or storage host", disk.id));
         let pool = disk.location.pool().ok_or_else(elsewhere)?;
         let records = self.setup.store.read([path::pool(self.setup.zone, pool)]).await?;
-        let access = records.pools.spec(pool).ok_or_else(Error::records_gone)?.ceph.clone();
+        let access = records.pools.spec(pool).ok_or_else(Error::records_gone)?.ceph.as_ref();
+        let access = self.setup.store.sealer().opened(access.ok_or_else(elsewhere)?)?;
         let (images, progress) = (self.setup.images.clone(), attempt.progress.clone());
         let importer = Importer { images, qemu: self.qemu(attempt), progress };
-        Ok(Ceph { pool: self.setup.ceph.get(&access.ok_or_else(elsewhere)?)?, importer })
+        Ok(Ceph { pool: self.setup.ceph.get(&access)?, importer })
     }
 
     /// Returns the options with which `qemu-img` reads a disk or snapshot.

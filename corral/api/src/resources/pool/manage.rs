@@ -145,7 +145,7 @@ fn ceph_access(request: &Request<'_>, id: PoolId) -> Result<CephAccess, ApiError
         Some((_, other)) => {
             Err(ApiError::parameter(format_args!("this Ceph pool has already been added as {}", other.name)))
         }
-        None => Ok(ceph),
+        None => Ok(request.protect(ceph)),
     }
 }
 

@@ -9,6 +9,7 @@ use uuid::Uuid;
 use crate::caller::Caller;
 use crate::change::derived_id;
 use crate::fields::{Owner, Settings};
+use crate::request::Request;
 use crate::resources::catalog::{OS_NAME, OS_TYPE};
 use crate::resources::group::GroupAnswer;
 use crate::resources::nic::NicAnswer;
@@ -173,9 +174,9 @@ impl VmAnswer {
     }
 
     /// Adds the VM's cloud-init user data to the response. VM lists omit it by default because it can be
-    /// long.
-    pub(super) fn with_user_data(mut self, vm: &Vm) -> Self {
-        self.extras.userdata.clone_from(&vm.seed.user_data);
+    /// long. Damaged user data is omitted, so that it does not make a whole list fail.
+    pub(super) fn with_user_data(mut self, request: &Request<'_>, vm: &Vm) -> Self {
+        self.extras.userdata = request.user_data(vm).unwrap_or_default();
         self
     }
 

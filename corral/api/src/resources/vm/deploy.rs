@@ -60,7 +60,7 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
         labels: chosen.labels,
         groups: groups(request, account)?,
         created_ms,
-        seed: Seed { keys: keys(request, account)?, user_data: user_data::read(parameters)? },
+        seed: Seed { keys: keys(request, account)?, user_data: user_data::read(request)? },
         notes: Notes {
             group: parameters.text("group")?.map(Into::into),
             tags: tags.unwrap_or_default(),

@@ -224,7 +224,7 @@ fn user_data(request: &Request<'_>) -> Result<Answer, ApiError> {
         Some(vm) => request.check_access(vm.account).map(|()| vm)?,
         None => request.vm("virtualmachineid")?.1,
     };
-    let answer = UserDataAnswer { virtualmachineid: id, userdata: vm.seed.user_data.clone() };
+    let answer = UserDataAnswer { virtualmachineid: id, userdata: request.user_data(vm)? };
     Ok(Answer::named("virtualmachineuserdata", &answer))
 }
 

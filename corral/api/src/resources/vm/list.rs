@@ -196,7 +196,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<(usize, Vec<VmAnswer>), ApiE
         if explains && let Some(obstacle) = obstacle(world, id, now_ms()) {
             answer = answer.waiting_for(obstacle);
         }
-        if with_data { answer.with_user_data(vm) } else { answer }
+        if with_data { answer.with_user_data(request, vm) } else { answer }
     };
     Ok((found.len(), page.select(found).map(describe).collect()))
 }

@@ -59,7 +59,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         vm.notes.group = parameters.text("group")?.map(Into::into);
     }
     if parameters.has("userdata") {
-        vm.seed.user_data = user_data::read(parameters)?;
+        vm.seed.user_data = user_data::read(request)?;
     }
     vm.restart = parameters.flag("haenable", vm.restart);
     recorded::store(&mut vm.notes, RECORDED, parameters)?;
@@ -130,7 +130,10 @@ fn add_event(request: &Request<'_>, vm: &mut Vm, kind: EventKind, text: &str) {
 }
 
 fn answer(request: &Request<'_>, id: VmId, vm: &Vm) -> Answer {
-    Answer::named("virtualmachine", &VmAnswer::new(request.world, request.caller, id, vm).with_user_data(vm))
+    Answer::named(
+        "virtualmachine",
+        &VmAnswer::new(request.world, request.caller, id, vm).with_user_data(request, vm),
+    )
 }
 
 fn replace(request: &Request<'_>, id: VmId, known: &Versioned<Vm>, vm: &Vm) -> Result<Transaction, ApiError> {

@@ -1,9 +1,9 @@
 //! Commands that create data volumes.
 
 use corral_model::{
-    AccountId, DiskOffering, DiskOfferingId, JobId, Notes, Resource as _, Role, Snapshot, StorageNeeds,
-    Transaction, Upload, Versioned, VmId, VolumeCommand, VolumeId, VolumeLocation, VolumeOrigin, VolumeSpec,
-    path,
+    AccountId, DiskOffering, DiskOfferingId, JobId, Notes, Resource as _, Role, Secret, Snapshot,
+    StorageNeeds, Transaction, Upload, Versioned, VmId, VolumeCommand, VolumeId, VolumeLocation,
+    VolumeOrigin, VolumeSpec, path,
 };
 use corral_planner::controller::copies::check_snapshot_ready;
 use uuid::Uuid;
@@ -164,12 +164,12 @@ fn upload(request: &Request<'_>) -> Result<Change, ApiError> {
     let url = image_url(request, "upload volumes")?;
     let upload = Upload {
         host: request.host.filter(|_| url.starts_with("file:")),
-        url,
+        url: Secret::from_stored(url),
         format: image_format(parameters.required("format")?)?,
         checksum: parameters.text("checksum")?.map(checksum::normalize).transpose()?,
         anywhere: request.caller.role == Role::Admin,
     };
-    let mut spec = new_spec(request.owner()?, offering, VolumeOrigin::Upload(upload), 0);
+    let mut spec = new_spec(request.owner()?, offering, VolumeOrigin::Upload(request.protect(upload)), 0);
     spec.name = parameters.required("name")?.into();
     add(request, Uuid::new_v4().into(), "uploadVolume", spec, None, Transaction::default())
 }

@@ -1,8 +1,6 @@
 //! Commands that move a volume to another pool or copy it for download.
 
-use corral_model::{
-    AccountId, DownloadToken, JobId, Role, Transaction, VmState, VolumeCommand, World, ZoneId,
-};
+use corral_model::{AccountId, DownloadToken, JobId, Role, Transaction, VmState, VolumeCommand, ZoneId};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -71,7 +69,7 @@ fn extract(request: &Request<'_>) -> Result<Change, ApiError> {
         )));
     }
     let token = DownloadToken::new(format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple()));
-    let command = VolumeCommand::Extract { token };
+    let command = VolumeCommand::Extract { token: request.protect(token) };
     check(request.world, &view, &command)?;
     // Clients get this stored result once the download has expired.
     let expired = ExtractAnswer {
@@ -109,15 +107,11 @@ struct DownloadAnswer<'a> {
     corralexpires: String,
 }
 
-/// Adds the download URL to the `stored` result of an `extractVolume` job. `origin` is the scheme and host at
-/// which the client reached the API. Returns `None` if the download has expired.
-pub(crate) fn download(
-    world: &World,
-    job: JobId,
-    stored: &serde_json::Value,
-    origin: &str,
-) -> Option<Answer> {
-    let extract = world.extracts.get(&job)?;
+/// Adds the download URL to the `stored` result of an `extractVolume` job.
+/// Returns `None` if the download has expired.
+pub(crate) fn download(request: &Request<'_>, job: JobId, stored: &serde_json::Value) -> Option<Answer> {
+    let extract = request.sealer.opened(&request.world.extracts.get(&job)?.record).ok()?;
+    let origin = request.parameters.origin();
     let keep_safe = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
     let file: String = extract.name.chars().map(keep_safe).take(100).collect();
     let answer = DownloadAnswer {

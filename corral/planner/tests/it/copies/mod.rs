@@ -21,7 +21,7 @@ const START: VmCommand = VmCommand::Start { host: None };
 const STOP: VmCommand = VmCommand::Stop { forced: false };
 
 fn upload() -> VolumeOrigin {
-    let url = "https://example.org/disk.qcow2".into();
+    let url = corral_model::Secret::from_stored("https://example.org/disk.qcow2".into());
     VolumeOrigin::Upload(Upload {
         url,
         format: ImageFormat::Qcow2,

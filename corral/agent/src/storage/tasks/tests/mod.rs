@@ -40,7 +40,13 @@ fn snapshot_file(site: &Site, snapshot: StoredSnapshot) -> std::path::PathBuf {
 }
 
 fn upload(url: String) -> Upload {
-    Upload { url, format: ImageFormat::Qcow2, checksum: None, anywhere: true, host: None }
+    Upload {
+        url: corral_model::Secret::from_stored(url),
+        format: ImageFormat::Qcow2,
+        checksum: None,
+        anywhere: true,
+        host: None,
+    }
 }
 
 /// Registers a template whose image will be made on `site`.
