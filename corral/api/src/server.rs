@@ -82,7 +82,8 @@ impl Api {
         let found = world.users.iter().find(|(_, user)| is_it(user));
         let (&id, user) = found.ok_or_else(ApiError::unauthorized)?;
         let secret = self.secret_key(user);
-        let is_valid = || secret.as_deref().is_some_and(|secret| signature::is_valid(pairs, signature, secret));
+        let is_valid =
+            || secret.as_deref().is_some_and(|secret| signature::is_valid(pairs, signature, secret));
         self.throttle.check_key(&world, key, source, is_valid)?;
         Caller::new(&world, id)
     }

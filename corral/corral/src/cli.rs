@@ -111,9 +111,9 @@ pub(crate) enum Command {
     },
     /// Permanently deletes a VM, its root volume and its VM snapshots. Data volumes and snapshots of volumes are kept
     Rm { machine: String },
-    /// Explains why a VM is or is not running, why a network is not ready, or the state of a load balancer
+    /// Explains why a VM is or is not running, why a network is not ready, or the state of a load balancer or host
     Why {
-        /// The name or ID of a VM or a network
+        /// The name or ID of a VM, network, load balancer or host
         machine: String,
     },
     /// Prints the serial console log of a VM on this host
@@ -129,7 +129,7 @@ pub(crate) enum Command {
     /// Prints Prometheus metrics, and sets up Prometheus and Grafana
     #[command(subcommand)]
     Metrics(crate::metrics::command::Command),
-    /// Drains hosts, returns them to service, or removes them
+    /// Drains hosts, returns them to service, switches their power, or removes them
     #[command(subcommand)]
     Host(Host),
     /// Manages clusters, which are groups of hosts
@@ -198,6 +198,16 @@ pub(crate) enum Host {
     Disable { host: String },
     /// Places new VMs on a disabled host again
     Enable { host: String },
+    /// Switches the power of hosts through their BMCs, and configures power fencing
+    #[command(subcommand)]
+    Power(crate::power::Command),
+    /// Declares that a disconnected host has no power. To cut its power, use `corral host power off`
+    Off {
+        host: String,
+        /// Withdraws the declaration
+        #[arg(long)]
+        cancel: bool,
+    },
     /// Removes a host that is permanently gone
     Rm {
         host: String,

@@ -133,6 +133,8 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Host(Host::Enable { host }) => crate::topology::set_host_state(client, &host, "Enable")?,
         Command::Cluster(command) => crate::topology::run_cluster(client, command)?,
         Command::Pod(command) => crate::topology::run_pod(client, command)?,
+        Command::Host(Host::Power(command)) => crate::power::run(client, command)?,
+        Command::Host(Host::Off { host, cancel }) => crate::power::declare_off(client, &host, cancel)?,
         Command::Host(Host::Rm { host, force }) => {
             let id = find(client, "listHosts", "host", &host, &[])?;
             client.call("deleteHost", &[("id", &id), ("forced", text(force))])?;
@@ -215,9 +217,13 @@ fn why(client: &Client, name: &str) -> Result<(), Failure> {
         Err(error) => {
             return match net::find_network(client, name) {
                 Ok(network) => net::explain(client, &network),
-                Err(_) => {
-                    balancer::explain(client, &balancer::find_balancer(client, name).map_err(|_| error)?)
-                }
+                Err(_) => match balancer::find_balancer(client, name) {
+                    Ok(found) => balancer::explain(client, &found),
+                    Err(_) => crate::power::explain(
+                        client,
+                        &crate::power::find_host(client, name).map_err(|_| error)?,
+                    ),
+                },
             };
         }
     };

@@ -31,6 +31,7 @@ use crate::failure::Failure;
 use crate::files::{is_exposed, write_private};
 use crate::hello::{self, FirstImage};
 use crate::hypervisor::{HypervisorChoice, choose};
+use crate::ipmitool::Ipmitool;
 use crate::keys::CloudKey;
 use crate::listen::Listening;
 use crate::logging::Log;
@@ -205,6 +206,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         () = log.follow_setting(&store, host.zone_id, host.id) => {}
         () = monitoring.run() => {}
         () = corral_store::keep_secrets_sealed(&store, cache.clone()), if is_for(HostRole::Controller) => {}
+        () = corral_store::manage_power(&store, cache.clone(), Ipmitool), if is_for(HostRole::Controller) => {}
         () = client::follow_keys(data, &access, &cache, store.sealer()) => {}
         () = listening.keep_certificate_current() => {}
         () = encryption.run(is_for(HostRole::Api) || is_for(HostRole::Controller)) => {}

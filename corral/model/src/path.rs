@@ -19,6 +19,8 @@
 //! /ZONE/hosts/ID/facts|plan|report           Facts, HostPlan, HostReport
 //! /ZONE/pods/ID                              Pod
 //! /ZONE/clusters/ID                          Cluster
+//! /ZONE/power/ID                             PowerSpec
+//! /ZONE/power/ID/place                       PowerStatus
 //! /ZONE/members/ID                           Member
 //! /ZONE/members/ID/alive                     ephemeral: the process is connected
 //! /ZONE/tunnels/ID                           TunnelPeer

@@ -13,6 +13,7 @@ use crate::network_records::{EndpointOwner, NetworkCounters, NetworkSpec};
 use crate::nic::Nic;
 use crate::peer::PeerPage;
 use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
+use crate::power::PowerSpec;
 use crate::public_address::{PublicAddress, PublicRange};
 use crate::quota::{Quota, QuotaTurn};
 use crate::record::{Versioned, Znode};
@@ -21,7 +22,7 @@ use crate::setting_records::{SettingHistory, SettingValues};
 use crate::snapshot::{Extract, Snapshot, SnapshotPolicy, VmSnapshot};
 use crate::topology::{Cluster, Pod};
 use crate::transaction::{Transaction, Write};
-use crate::vm::{Vm, VmAllocation};
+use crate::vm::{TargetState, Vm, VmAllocation};
 use crate::volume::{DiskOffering, Volume, VolumeSpec};
 use crate::work::Garbage;
 
@@ -60,6 +61,8 @@ define_world! {
     pods: Pod,
     /// The stored clusters. [`World::all_clusters`] also has the default cluster.
     clusters: Cluster,
+    /// The power management of hosts.
+    power: PowerSpec,
     /// The encryption state of all `corral up` processes.
     members: Member,
     /// The WireGuard identities of hosts.
@@ -271,8 +274,8 @@ impl World {
     }
 
     /// Returns whether a VM is known to be off. This is true if any of these holds: the VM has no host, its
-    /// host reports that its latest instance has stopped, or all its instances up to the latest have lost
-    /// write access to all its disks.
+    /// host reports that its latest instance has stopped, all its instances up to the latest have lost
+    /// write access to all its disks, or it was told to stop and the host of its local disk is known to be off.
     pub fn is_off(&self, vm: VmId) -> bool {
         let Some(allocation) = self.vms.status(vm) else { return true };
         let reported = self.guest_report(vm).filter(|told| told.epoch == allocation.epoch);
@@ -282,6 +285,9 @@ impl World {
         };
         allocation.host.is_none()
             || reported.is_some_and(|told| told.state != GuestState::Running)
+            || allocation.wanted != TargetState::Running
+                && allocation.is_tied_to_host()
+                && allocation.host.is_some_and(|host| self.is_known_off(host))
             || allocation.fencing.as_ref().is_some_and(|fencing| fencing.is_complete)
             || allocation.disks.is_empty() && self.root_volume_report(vm).is_some_and(is_over)
     }

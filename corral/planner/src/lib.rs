@@ -6,6 +6,7 @@
 //! - [`register::Procedure`] orders the steps that give a Ceph disk one writer.
 //! - [`mirror::decide`] takes a running VM through the phases of a disk move on its host.
 //! - [`fence::Fence`] decides which addresses an agent accepts from which hosts.
+//! - [`power::Scheduler`] decides when a silent host is powered off.
 //! - [`settings::change`] checks a change to the network settings, and [`settings::enable_volumes`] the switch to volumes.
 //!
 //! The same input always gives the same output, and no state is kept between calls. Any process can therefore make the next
@@ -24,6 +25,7 @@ mod ledger;
 mod mib;
 pub mod mirror;
 pub mod pool;
+pub mod power;
 pub mod published;
 pub mod quota;
 pub mod register;

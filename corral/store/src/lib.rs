@@ -11,6 +11,7 @@ mod control;
 mod messages;
 mod network_reader;
 mod networks;
+mod power;
 mod publisher;
 mod queries;
 mod sealer;
@@ -22,6 +23,7 @@ mod time_zones;
 
 pub use cache::StateCache;
 pub use control::control;
+pub use power::{BmcAccess, PowerDriver, manage_power};
 pub use publisher::publish_settings;
 pub use sealer::{OpenError, Sealer, hash_session, hash_token};
 pub use sealing::keep_secrets_sealed;

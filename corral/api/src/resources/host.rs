@@ -7,6 +7,8 @@ use corral_model::{
 use corral_planner::StorageUsage;
 use serde::Serialize;
 
+use super::host_ha::HaAnswer;
+use super::power::{self, PowerAnswer};
 use super::topology::{Location, is_disabled};
 use super::vm::migration;
 use crate::answer::Answer;
@@ -30,10 +32,10 @@ pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", 
         text("arch").always("x86_64"),
         flag("hahost").always("false"),
         text("hypervisor").always("KVM"),
-        flag("outofbandmanagementenabled").always("false"),
+        flag("outofbandmanagementenabled"),
         id("clusterid"),
         id("managementserverid").never(),
-        text("outofbandmanagementpowerstate").never(),
+        text("outofbandmanagementpowerstate"),
         id("podid"),
         text("storageaccessgroup").never(),
         text("version").never(),
@@ -156,6 +158,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
                 as_seen.set(path::template(template), known, &Template { state, ..known.record.clone() });
         }
     }
+    let as_seen = power::remove(request, id, as_seen)?;
     let facts = entry.facts.as_ref().map(|_| path::facts(zone, id));
     let records =
         facts.into_iter().chain([path::plan(zone, id), path::report(zone, id), path::host(zone, id)]);
@@ -172,6 +175,14 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
         to_rows(ids.filter_map(|id| HostAnswer::new(world, &usage, id)))
     };
     keep(&mut rows, request.parameters, &["state", "resourcestate", "type", "zoneid", "podid", "clusterid"])?;
+    let has_bmc = request.parameters.maybe_flag("outofbandmanagementenabled");
+    rows.retain(|row| {
+        let bmc = row.field("outofbandmanagement");
+        has_bmc.is_none_or(|wanted| bmc["enabled"] == wanted)
+            && request
+                .parameters
+                .allows("outofbandmanagementpowerstate", bmc["powerstate"].as_str().unwrap_or_default())
+    });
     filtered("host", rows, request.parameters)
 }
 
@@ -213,6 +224,11 @@ pub(super) struct HostAnswer {
     #[serde(flatten)]
     location: Option<Location>,
     clustertype: &'static str,
+    outofbandmanagement: PowerAnswer,
+    hostha: HaAnswer,
+    /// The `resourcestate` that the host has unless it is degraded.
+    #[serde(skip)]
+    usual_state: &'static str,
 }
 
 impl HostAnswer {
@@ -248,7 +264,7 @@ impl HostAnswer {
             name: host.name.clone(),
             kind: "Routing",
             state: if entry.alive { "Up" } else { "Disconnected" },
-            resourcestate: resource_state,
+            resourcestate: if world.is_declared_off(id) { "Degraded" } else { resource_state },
             hosttags: comma_list(&host.labels),
             hypervisor: "KVM",
             arch: "x86_64",
@@ -267,7 +283,15 @@ impl HostAnswer {
             islocalstorageactive: true,
             location: Location::of_record(world, host),
             clustertype: "CloudManaged",
+            outofbandmanagement: PowerAnswer::new(world, id),
+            hostha: HaAnswer::new(world, id),
+            usual_state: resource_state,
         })
+    }
+
+    /// Sets whether an operator has declared that the host is off.
+    pub(super) fn degraded(self, is_degraded: bool) -> Self {
+        Self { resourcestate: if is_degraded { "Degraded" } else { self.usual_state }, ..self }
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use corral_model::{
-    AccountId, Job, JobId, NetworkCommand, NetworkId, Receipt, ResourceId, SnapshotCommand, VmCommand, VmId,
-    VmState, VolumeCommand, World, path,
+    AccountId, Job, JobId, NetworkCommand, NetworkId, PowerCommand, Receipt, ResourceId, SnapshotCommand,
+    VmCommand, VmId, VmState, VolumeCommand, World, path,
 };
 use corral_planner::controller::progress;
 use serde::Serialize;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::vm::VmAnswer;
 use super::vm::volumes::follow_ups;
-use super::{public_address, storage_job};
+use super::{power, public_address, storage_job};
 use crate::answer::Answer;
 use crate::api::Api;
 use crate::caller::Caller;
@@ -90,9 +90,12 @@ fn check_readable(request: &Request<'_>, owner: AccountId) -> Result<(), ApiErro
 /// Waits for job `id` to appear in this server's state cache, if it exists in the ensemble but is not cached
 /// yet. This happens when another API server has just created the job.
 async fn catch_up(api: &Api, id: JobId) -> Result<(), ApiError> {
-    // A job on a network and its receipt are written together, but can reach the cache separately.
+    // A job on a network or BMC and its receipt are written together, but can reach the cache separately.
     let is_known = |world: &World| match (world.jobs.get(&id), world.receipts.get(&id)) {
-        (Some(job), receipt) => receipt.is_some() || job.target.id::<NetworkId>().is_none(),
+        (Some(job), receipt) => {
+            receipt.is_some()
+                || job.target.id::<NetworkId>().is_none() && job.decode::<PowerCommand>().is_none()
+        }
         (None, receipt) => receipt.is_some_and(|receipt| !receipt.has_job),
     };
     let zone = {
@@ -268,6 +271,9 @@ impl JobResult {
                 );
                 return Some(Self::Failed { errorcode: ApiError::from(failure).code, errortext });
             }
+        }
+        if let Some(((_, command), receipt)) = job.decode::<PowerCommand>().zip(world.receipts.get(&id)) {
+            return Some(Self::Stored(power::job_result(&receipt.result, command)));
         }
         if let Some(answer) = storage_job::result(request, id, job) {
             return Some(Self::Stored(answer.into_fields().into()));

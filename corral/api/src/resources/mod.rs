@@ -13,6 +13,7 @@ mod firewall;
 mod group;
 mod health_check;
 mod host;
+mod host_ha;
 mod job;
 mod key_pair;
 mod management_server;
@@ -23,6 +24,7 @@ mod nic;
 mod offering;
 mod pool;
 mod port_forward;
+mod power;
 mod public_address;
 mod public_range;
 mod quota;
@@ -106,4 +108,6 @@ pub(crate) const TABLES: &[&[Command]] = &[
     snapshot::COMMANDS,
     snapshot_policy::COMMANDS,
     vm_snapshot::COMMANDS,
+    power::COMMANDS,
+    host_ha::COMMANDS,
 ];

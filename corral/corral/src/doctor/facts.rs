@@ -46,6 +46,7 @@ pub(super) struct RealHost {
     pub(super) storage_daemon: Programs,
     pub(super) importer: Programs,
     pub(super) unpackers: Programs,
+    pub(super) ipmitool: Programs,
     pub(super) ceph_problem: Option<String>,
     pub(super) apparmor: AppArmor,
 }

@@ -86,6 +86,7 @@ async fn real_host(options: &Up, own: Option<SocketAddr>) -> RealHost {
         storage_daemon: programs(&["qemu-storage-daemon"]).await,
         importer: programs(&["prlimit"]).await,
         unpackers: programs(&["gzip", "bzip2", "xz", "zstd", "unzip", "tar"]).await,
+        ipmitool: programs(&["ipmitool"]).await,
         ceph_problem: survey::ceph_problem().await,
         apparmor: apparmor(),
     }
@@ -95,7 +96,7 @@ async fn programs(names: &[&'static str]) -> Programs {
     let mut found = Vec::new();
     for &name in names.iter().filter(|name| survey::missing_programs(&[name]).is_none()) {
         let flag = match name {
-            "ip" | "bridge" | "arping" => "-V",
+            "ip" | "bridge" | "arping" | "ipmitool" => "-V",
             "haproxy" | "unzip" => "-v",
             // Its version goes to stderr, and it then compresses stdin.
             "bzip2" => "--help",

@@ -87,7 +87,10 @@ fn checks_depend_on_the_roles_of_the_host_and_are_all_in_the_manual() {
         assert!(page.contains(&format!("| `{name}` |")), "{name}");
     }
     real(&mut facts).runs_vms = false;
-    assert_eq!(names(&facts), "qemu encryption exports imports address ports firewall data space key clock");
+    assert_eq!(
+        names(&facts),
+        "qemu encryption exports imports power address ports firewall data space key clock"
+    );
     (facts.real, facts.address) = (None, Ok(None));
     assert_eq!(names(&facts), "ports firewall data space key clock");
 }
@@ -104,6 +107,7 @@ fn hints_of_the_agent_are_passed_on_with_the_severity_of_the_lost_feature() {
     check(|it| real(it).storage_daemon.missing = hint(), "error exports", "HINT");
     check(|it| real(it).importer.missing = hint(), "error imports", "HINT");
     check(|it| real(it).unpackers.missing = hint(), "optional imports", "HINT");
+    check(|it| real(it).ipmitool.missing = hint(), "optional power", "HINT");
     check(|it| real(it).ceph_problem = hint(), "optional ceph", "HINT");
     check(|it| survey(it).uefi_problem = hint(), "optional uefi", "HINT");
     check(|it| it.address = Err("HINT".into()), "error address", "HINT");

@@ -150,6 +150,8 @@ fn real_host(host: &RealHost, has_peers: bool) -> Vec<(&'static str, Verdict)> {
         None => feature(&host.unpackers, None, Status::Optional, "some compressed images cannot be imported"),
     };
     all.push(("imports", imports));
+    let loss = "as a controller, this host cannot switch the power of hosts";
+    all.push(("power", feature(&host.ipmitool, None, Status::Optional, loss)));
     if host.runs_vms {
         let ceph = match &host.ceph_problem {
             Some(advice) => Status::Optional.because("VMs cannot use Ceph pools", advice),

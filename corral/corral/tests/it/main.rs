@@ -19,6 +19,7 @@ mod network_clients;
 mod network_commands;
 mod networks;
 mod parameters;
+mod power;
 mod released;
 mod secrets;
 mod settings;

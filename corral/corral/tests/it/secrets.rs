@@ -107,13 +107,15 @@ fn files(directory: &Path) -> String {
 
 /// Returns the data of all znodes.
 async fn znodes(store: &Store) -> String {
-    let (mut paths, mut all) = (vec![String::from("/")], String::new());
-    while let Some(path) = paths.pop() {
-        // Locks come and go.
-        let Ok((data, _)) = store.client().get(&path).await else { continue };
-        all += &String::from_utf8_lossy(&data);
-        let children = store.client().children(&path).await.unwrap_or_default();
-        paths.extend(children.iter().map(|child| format!("{}/{child}", path.trim_end_matches('/'))));
+    let (client, mut level, mut all) = (store.client(), vec![String::from("/")], String::new());
+    while !level.is_empty() {
+        let read = |path: String| (client.get(&path).send(), client.children(&path).send(), path);
+        for (data, children, path) in Vec::from_iter(level.drain(..).map(read)) {
+            // Locks come and go.
+            let (Ok((data, _)), Ok(children)) = (data.await, children.await) else { continue };
+            all += &String::from_utf8_lossy(&data);
+            level.extend(children.iter().map(|child| format!("{}/{child}", path.trim_end_matches('/'))));
+        }
     }
     all
 }
@@ -142,7 +144,7 @@ fn new_cloud_writes_no_secret_to_its_log_files_and_works_from_a_copy() {
         "createStoragePool",
         &zone,
         "name=ceph",
-        &format!("url=rbd://corral:{CEPH_KEY}@127.0.0.1/vms"),
+        &format!("url=rbd://corral:{CEPH_KEY}@127.0.0.1:{}/vms", free_ports(1).unwrap().start),
     ]);
     stored.secrets.extend([token, CEPH_KEY.into()]);
     assert_eq!(status(&cloud), "sealed");
@@ -192,8 +194,9 @@ mod upgrade {
         stored.assert_readable(&cloud);
         cloud.api(&["updateVirtualMachine", &format!("id={}", stored.vm), &format!("userdata={USER_DATA}")]);
         assert_eq!(status(&cloud), "off");
-        assert!(!stored_text().contains("sealed:"));
-        assert_eq!(stored.found_in(&stored_text()).len(), stored.secrets.len());
+        let before = stored_text();
+        assert!(!before.contains("sealed:"));
+        assert_eq!(stored.found_in(&before).len(), stored.secrets.len());
         assert!(cloud.end("TERM"));
 
         // Without a controller, the pass cannot start before the crash.

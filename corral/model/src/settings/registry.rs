@@ -108,6 +108,23 @@ declare! {
     SECRETS_STATUS: String = Setting::read_only("secrets.status", "off").in_record(|world| {
         world.has_format_3().then(|| if world.has_plain_secrets() { "sealing" } else { "sealed" }.into())
     });
+    /// How long a host with HA must stay silent after its VMs are due to fail over, before it is powered off.
+    HOST_HA_FENCE_DELAY: Duration = Setting::seconds("host.ha.fence.delay", "30", 1, 86_400).per(HOSTS);
+    /// How long a host that was started through its BMC may take to connect, before it is powered off again.
+    HOST_HA_BOOT_DELAY: Duration = Setting::seconds("host.ha.boot.delay", "900", 0, 86_400).per(HOSTS);
+    /// No host is powered off while more than this percentage of hosts is silent. One silent host is always allowed.
+    HOST_HA_MAX_SILENT_PERCENT: u64 = Setting::integer("host.ha.max.silent.percent", "20", 0, 40);
+    /// Whether a silent host stays on while it has VMs that have not restarted elsewhere, such as those with local disks.
+    HOST_HA_PROTECT_VMS: bool = Setting::boolean("host.ha.protect.vms", "true").per(HOSTS);
+    /// How long a BMC may take to answer, and to report the requested power state.
+    OUTOFBANDMANAGEMENT_ACTION_TIMEOUT: Duration =
+        Setting::seconds("outofbandmanagement.action.timeout", "60", 1, 600).per(HOSTS);
+    /// How often the power state of a host is read, which finds a broken BMC before it is needed.
+    OUTOFBANDMANAGEMENT_CHECK_INTERVAL: Duration =
+        Setting::seconds("outofbandmanagement.check.interval", "600", 10, 86_400).per(HOSTS);
+    /// The IPMI cipher suite. With auto, ipmitool asks the BMC, which takes several seconds with some BMCs.
+    OUTOFBANDMANAGEMENT_CIPHER_SUITE: String =
+        Setting::choice("outofbandmanagement.cipher.suite", "auto", &["auto", "3", "17"]).per(HOSTS);
 
     // Lifecycle
 

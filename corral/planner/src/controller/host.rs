@@ -23,13 +23,16 @@ pub(super) fn is_alive(world: &World, host: HostId) -> bool {
     world.hosts.get(&host).is_some_and(|entry| entry.alive)
 }
 
-/// Whether a host counts as lost: its agent has no session, and the delays of failover have passed.
+/// Whether a host counts as lost: its agent has no session, and the delays of failover have passed or the host
+/// is known to be off.
 /// The host's VMs may still be running.
 pub(super) fn is_lost(round: &Round<'_>, host: HostId) -> bool {
     let Some(entry) = round.world.hosts.get(&host) else { return true };
-    !entry.alive
-        && !round.awaited.contains(&host)
-        && shutdown_deadline_ms(round.world, host).is_none_or(|deadline_ms| round.now_ms >= deadline_ms)
+    let is_overdue = || {
+        !round.awaited.contains(&host)
+            && shutdown_deadline_ms(round.world, host).is_none_or(|deadline_ms| round.now_ms >= deadline_ms)
+    };
+    !entry.alive && (is_overdue() || round.world.is_known_off(host))
 }
 
 /// If a host's agent has shut down cleanly, returns the time from which the host may count as lost.

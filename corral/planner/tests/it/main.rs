@@ -15,6 +15,7 @@ mod host;
 mod migrations;
 mod moves;
 mod networks;
+mod power;
 mod restorations;
 mod settings;
 mod storage;

@@ -14,6 +14,7 @@ use crate::controller::round::Round;
 use crate::controller::{host, network, volume};
 use crate::health;
 use crate::ledger::Ledger;
+use crate::power::Guards;
 use crate::usage::StorageUsage;
 
 /// Returns the hosts that a VM could migrate to now.
@@ -28,7 +29,15 @@ pub fn destinations(world: &World, usage: &StorageUsage, vm: VmId) -> BTreeSet<H
 
 /// Explains in full sentences what a VM is waiting for and what would help. Returns `None` if it is not waiting.
 pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
-    lifecycle_obstacle(world, vm, now_ms).or_else(|| {
+    let with_power = |obstacle: String| {
+        let silent =
+            world.vms.status(vm).and_then(|it| it.host).filter(|&host| world.absence(host).is_some());
+        match silent.and_then(|host| Guards::new(world, now_ms).explain(host)) {
+            Some(power) => format!("{obstacle} {power}"),
+            None => obstacle,
+        }
+    };
+    lifecycle_obstacle(world, vm, now_ms).map(with_power).or_else(|| {
         if let Some(obstacle) = volume_obstacle(world, vm) {
             return Some(obstacle);
         }

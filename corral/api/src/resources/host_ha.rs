@@ -1,0 +1,175 @@
+//! High availability (HA) of hosts, which powers off a silent host, and an operator's declaration that a host is off.
+
+use corral_model::{HostId, Role, World, path};
+use corral_planner::StorageUsage;
+use corral_planner::power::{Guards, HaState, ha_state};
+use serde::Serialize;
+
+use super::host::HostAnswer;
+use super::power::Edit;
+use crate::answer::Answer;
+use crate::change::{Change, now_ms};
+use crate::command::{Command, id, text};
+use crate::error::ApiError;
+use crate::request::Request;
+
+const PROVIDER: &str = "kvmhaprovider";
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listHostHAProviders", "Lists the providers of host HA", providers)
+        .takes(&[text("hypervisor").required().always("KVM")])
+        .only_for(Role::Admin),
+    Command::read("listHostHAResources", "Lists the HA state of hosts", resources)
+        .takes(&[id("hostid")])
+        .only_for(Role::Admin),
+    Command::change("configureHAForHost", "Sets the HA provider of a host", configure)
+        .takes(&[id("hostid").required(), text("provider").required()])
+        .asynchronous()
+        .only_for(Role::Admin),
+    Command::change("enableHAForHost", "Makes Corral power a host off when it falls silent", enable)
+        .takes(&[id("hostid").required()])
+        .asynchronous()
+        .only_for(Role::Admin),
+    Command::change("disableHAForHost", "Stops Corral from powering off a silent host", disable)
+        .takes(&[id("hostid").required()])
+        .asynchronous()
+        .only_for(Role::Admin),
+    Command::change("declareHostAsDegraded", "Declares that a disconnected host has no power", declare)
+        .takes(&[id("id").required()])
+        .asynchronous()
+        .only_for(Role::Admin),
+    Command::change("cancelHostAsDegraded", "Withdraws the declaration that a host has no power", cancel)
+        .takes(&[id("id").required()])
+        .asynchronous()
+        .only_for(Role::Admin),
+];
+
+fn providers(_: &Request<'_>) -> Result<Answer, ApiError> {
+    Ok(Answer::list("haprovider", 1, &[Answer::named("haprovider", &PROVIDER)]))
+}
+
+fn resources(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, wanted) = (request.world, request.parameters.id::<HostId>("hostid")?);
+    if let Some(unknown) = wanted.filter(|host| world.hosts.spec(*host).is_none()) {
+        return Err(ApiError::no_such("hostid", unknown));
+    }
+    let guards = Guards::new(world, now_ms());
+    let hosts = world
+        .power
+        .specs()
+        .filter(|(host, spec)| spec.has_ha_provider && wanted.is_none_or(|it| it == *host));
+    let describe = |(host, _)| HaAnswer { corralwhy: guards.explain(host), ..HaAnswer::new(world, host) };
+    let rows: Vec<_> = hosts.map(describe).collect();
+    Ok(Answer::list("hostha", rows.len(), &rows))
+}
+
+fn configure(request: &Request<'_>) -> Result<Change, ApiError> {
+    let mut edit = Edit::new(request, "hostid")?;
+    if !request.parameters.required("provider")?.eq_ignore_ascii_case(PROVIDER) {
+        return Err(ApiError::parameter("provider must be kvmhaprovider; Corral has no other provider"));
+    }
+    edit.spec.has_ha_provider = true;
+    complete(request, &edit, ["configureHAForHost", "HA.RESOURCE.CONFIGURE", "configuring HA for"])
+}
+
+fn enable(request: &Request<'_>) -> Result<Change, ApiError> {
+    let mut edit = Edit::new(request, "hostid")?;
+    // There is only one provider, so it need not be configured first.
+    (edit.spec.has_ha_provider, edit.spec.is_ha_enabled) = (true, true);
+    complete(request, &edit, ["enableHAForHost", "HA.RESOURCE.ENABLE", "enabling HA for"])
+}
+
+fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
+    let mut edit = Edit::new(request, "hostid")?;
+    edit.spec.is_ha_enabled = false;
+    complete(request, &edit, ["disableHAForHost", "HA.RESOURCE.DISABLE", "disabling HA for"])
+}
+
+fn complete(
+    request: &Request<'_>,
+    edit: &Edit<'_>,
+    [command, event, action]: [&'static str; 3],
+) -> Result<Change, ApiError> {
+    let answer = HaAnswer {
+        hostid: edit.host,
+        haenable: edit.spec.is_ha_enabled,
+        hastate: None,
+        haprovider: edit.spec.has_ha_provider.then_some(PROVIDER),
+        status: Some(true),
+        corralwhy: None,
+    };
+    edit.operation(command, event, action).complete(
+        request,
+        edit.transaction()?,
+        Answer::named("hostha", &answer),
+    )
+}
+
+fn declare(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (mut edit, world, (zone, _)) = (Edit::new(request, "id")?, request.world, request.zone()?);
+    let host = edit.host;
+    let is_running = world.members.get(&host).is_some_and(|member| member.alive);
+    let Some(absence) = world.absence(host).filter(|_| !is_running) else {
+        return Err(ApiError::parameter(
+            "Corral is running on that host; only a disconnected host can be declared off",
+        ));
+    };
+    edit.spec.declared_off = Some(absence);
+    let transaction = edit.transaction()?.check_absent(path::alive(zone, host));
+    let operation = edit.operation("declareHostAsDegraded", "HOST.DECLARE.DEGRADED", "declaring as degraded");
+    operation.complete(request, transaction, host_answer(world, host, true)?)
+}
+
+fn cancel(request: &Request<'_>) -> Result<Change, ApiError> {
+    let mut edit = Edit::new(request, "id")?;
+    // A declaration that has ended with the host's return can still be cancelled, as CloudStack's clients expect.
+    if edit.spec.declared_off.take().is_none() {
+        return Err(ApiError::parameter("the host is not declared as degraded"));
+    }
+    let operation =
+        edit.operation("cancelHostAsDegraded", "HOST.CANCEL.DEGRADED", "ending the degraded state of");
+    operation.complete(request, edit.transaction()?, host_answer(request.world, edit.host, false)?)
+}
+
+fn host_answer(world: &World, host: HostId, is_degraded: bool) -> Result<Answer, ApiError> {
+    let answer = HostAnswer::new(world, &StorageUsage::of(world), host)
+        .ok_or_else(|| ApiError::no_such("id", host))?;
+    Ok(Answer::named("host", &answer.degraded(is_degraded)))
+}
+
+/// A host's HA in an API response.
+#[derive(Serialize)]
+pub(super) struct HaAnswer {
+    hostid: HostId,
+    haenable: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hastate: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    haprovider: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<bool>,
+    /// What is known about the power of a silent host; an extension to CloudStack's response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralwhy: Option<String>,
+}
+
+impl HaAnswer {
+    pub(super) fn new(world: &World, host: HostId) -> Self {
+        let state = ha_state(world, host);
+        Self {
+            hostid: host,
+            haenable: state != HaState::Disabled,
+            hastate: Some(match state {
+                HaState::Disabled => "Disabled",
+                HaState::Ineligible => "Ineligible",
+                HaState::Available => "Available",
+                HaState::Suspect => "Suspect",
+                HaState::Fencing => "Fencing",
+                HaState::Fenced => "Fenced",
+            }),
+            haprovider: world.power.spec(host).is_some_and(|spec| spec.has_ha_provider).then_some(PROVIDER),
+            status: None,
+            corralwhy: None,
+        }
+    }
+}

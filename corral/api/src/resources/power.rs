@@ -1,0 +1,329 @@
+//! Out-of-band management: the BMCs of hosts, and their power actions.
+
+use std::net::IpAddr;
+
+use corral_model::{
+    Bmc, HostId, PowerAction, PowerCommand, PowerSpec, PowerState, PowerStatus, Resource as _, Role, Scope,
+    Transaction, World, path, settings,
+};
+use corral_planner::power::is_needed_for_quorum;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, id, long, text};
+use crate::error::ApiError;
+use crate::operation::Operation;
+use crate::request::Request;
+
+const KEY: &str = "outofbandmanagement";
+const DRIVER: &str = "ipmitool";
+
+/// The limits of IPMI 2.0, in bytes.
+const USER_MAX: usize = 16;
+const PASSWORD_MAX: usize = 20;
+
+/// The maximum `timeout` of a power action, in seconds.
+const TIMEOUT_MAX: u64 = 600;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::change(
+        "configureOutOfBandManagement",
+        "Sets the address and credentials of a host's BMC",
+        configure,
+    )
+    .takes(&[
+        id("hostid").required(),
+        text("driver").required(),
+        text("address").required(),
+        text("port").required(),
+        text("username").required(),
+        text("password").required(),
+    ])
+    .only_for(Role::Admin),
+    Command::change("enableOutOfBandManagementForHost", "Lets Corral use a host's BMC", enable)
+        .takes(&[id("hostid").required()])
+        .asynchronous()
+        .only_for(Role::Admin),
+    Command::change("disableOutOfBandManagementForHost", "Stops Corral from using a host's BMC", disable)
+        .takes(&[id("hostid").required()])
+        .asynchronous()
+        .only_for(Role::Admin),
+    Command::change(
+        "issueOutOfBandManagementPowerAction",
+        "Switches or reads a host's power through its BMC",
+        issue,
+    )
+    .takes(&[id("hostid").required(), text("action").required(), long("timeout")])
+    .asynchronous()
+    .only_for(Role::Admin),
+];
+
+/// A change to the power management of one host.
+pub(super) struct Edit<'a> {
+    request: Request<'a>,
+    pub(super) host: HostId,
+    name: &'a str,
+    pub(super) spec: PowerSpec,
+}
+
+impl<'a> Edit<'a> {
+    /// Starts a change to the host whose ID is in the parameter `name`.
+    pub(super) fn new(request: &Request<'a>, name: &str) -> Result<Self, ApiError> {
+        let (world, host) = (request.world, request.parameters.required_id(name)?);
+        let record = world.hosts.spec(host).ok_or_else(|| ApiError::no_such(name, host))?;
+        world.require_format_3("power management and host HA").map_err(ApiError::parameter)?;
+        let spec = world.power.spec(host).map(|spec| spec.record.clone()).unwrap_or_default();
+        Ok(Self { request: *request, host, name: &record.name, spec })
+    }
+
+    /// Returns the transaction that stores the changed spec.
+    pub(super) fn transaction(&self) -> Result<Transaction, ApiError> {
+        let (zone, known) = (self.request.zone()?.0, self.request.world.power.spec(self.host));
+        let has_host = Transaction::default().check_exists(path::host(zone, self.host));
+        Ok(has_host.put(PowerSpec::path(zone, self.host), known, &self.spec))
+    }
+
+    /// Describes the change for the event log. `action` is a phrase such as "enabling HA for".
+    pub(super) fn operation(&self, command: &'static str, event: &'static str, action: &str) -> Operation {
+        let (resource, owner) = (("Host", self.host.into()), self.request.caller.account);
+        Operation { command, event, resource, owner, description: format!("{action} host {}", self.name) }
+    }
+
+    fn answer(&self, description: &str) -> PowerAnswer {
+        let answer = PowerAnswer::of(self.request.world, self.host, &self.spec);
+        PowerAnswer {
+            hostid: Some(self.host),
+            status: Some(true),
+            description: Some(description.into()),
+            ..answer
+        }
+    }
+}
+
+fn configure(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (mut edit, world) = (Edit::new(request, "hostid")?, request.world);
+    let bmc = read_bmc(request)?;
+    let is_same = |other: &Bmc| other.port == bmc.port && other.address == bmc.address;
+    let mut others = world.power.specs().filter(|(host, _)| *host != edit.host);
+    if let Some((other, _)) = others.find(|(_, spec)| spec.bmc.as_ref().is_some_and(is_same)) {
+        let name = world.hosts.spec(other).map_or("another host", |host| &host.name);
+        return Err(ApiError::parameter(format_args!(
+            "this address and port already belong to the BMC of {name}; each host needs its own BMC"
+        )));
+    }
+    let is_other_bmc = !edit.spec.bmc.as_ref().is_some_and(is_same);
+    edit.spec.bmc = Some(bmc);
+    let mut transaction = edit.transaction()?;
+    // The findings of another BMC say nothing about this host.
+    if let Some(known) = world.power.status(edit.host).filter(|_| is_other_bmc) {
+        let status = PowerStatus { boot: known.boot, ..PowerStatus::default() };
+        transaction = transaction.set(PowerSpec::status_path(request.zone()?.0, edit.host), known, &status);
+    }
+    let answer = Answer::named(KEY, &edit.answer("The BMC is configured"));
+    let operation =
+        edit.operation("configureOutOfBandManagement", "HOST.OOBM.CONFIGURE", "configuring the BMC of");
+    operation.respond(request, transaction, answer)
+}
+
+fn read_bmc(request: &Request<'_>) -> Result<Bmc, ApiError> {
+    let parameters = request.parameters;
+    if !parameters.required("driver")?.eq_ignore_ascii_case(DRIVER) {
+        return Err(ApiError::parameter("driver must be ipmitool; Corral has no other driver"));
+    }
+    let address = normalize_address(parameters.required("address")?)
+        .ok_or_else(|| ApiError::parameter("address must be a host name or an IP address, without a port"))?;
+    let port = parameters.required("port")?.parse::<u16>().ok().filter(|port| *port > 0);
+    let port =
+        port.ok_or_else(|| ApiError::parameter("port must be a number from 1 to 65535; IPMI uses 623"))?;
+    let limited = |name: &str, max: usize| {
+        let value = parameters.required(name)?;
+        if value.len() > max || value.contains(char::is_control) {
+            return Err(ApiError::parameter(format_args!(
+                "{name} must have at most {max} bytes, which is IPMI's limit, and no control characters"
+            )));
+        }
+        Ok(value)
+    };
+    let password = request.sealer.seal(Bmc::PASSWORD, limited("password", PASSWORD_MAX)?);
+    Ok(Bmc { address, port, user: limited("username", USER_MAX)?.into(), password })
+}
+
+/// Returns one spelling for each IP address or host name, or `None` if `text` is neither.
+fn normalize_address(text: &str) -> Option<String> {
+    if let Ok(address) = text.parse::<IpAddr>() {
+        return Some(address.to_string());
+    }
+    let is_label = |label: &str| {
+        label.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    text.split('.').all(is_label).then(|| text.to_ascii_lowercase())
+}
+
+fn enable(request: &Request<'_>) -> Result<Change, ApiError> {
+    set_enabled(
+        request,
+        true,
+        ["enableOutOfBandManagementForHost", "HOST.OOBM.ENABLE", "enabling the BMC of"],
+    )
+}
+
+fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
+    set_enabled(
+        request,
+        false,
+        ["disableOutOfBandManagementForHost", "HOST.OOBM.DISABLE", "disabling the BMC of"],
+    )
+}
+
+fn set_enabled(
+    request: &Request<'_>,
+    is_enabled: bool,
+    [command, event, action]: [&'static str; 3],
+) -> Result<Change, ApiError> {
+    let mut edit = Edit::new(request, "hostid")?;
+    if edit.spec.bmc.is_none() {
+        return Err(ApiError::internal(NOT_CONFIGURED));
+    }
+    edit.spec.is_enabled = is_enabled;
+    let answer = edit.answer(if is_enabled { "The BMC is enabled" } else { "The BMC is disabled" });
+    edit.operation(command, event, action).complete(request, edit.transaction()?, Answer::named(KEY, &answer))
+}
+
+const NOT_CONFIGURED: &str =
+    "the host has no BMC; configure one with configureOutOfBandManagement (`corral host power setup`)";
+
+fn issue(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (edit, world, parameters) = (Edit::new(request, "hostid")?, request.world, request.parameters);
+    let name = parameters.required("action")?;
+    let action = PowerAction::ALL.into_iter().find(|action| action.name().eq_ignore_ascii_case(name));
+    let action =
+        action.ok_or_else(|| ApiError::parameter("action must be ON, OFF, CYCLE, RESET, SOFT or STATUS"))?;
+    let usual = world.setting(&settings::OUTOFBANDMANAGEMENT_ACTION_TIMEOUT, Scope::Host(edit.host));
+    let timeout_s = parameters.read("timeout")?.unwrap_or(usual.as_secs());
+    if !(1..=TIMEOUT_MAX).contains(&timeout_s) {
+        return Err(ApiError::parameter(format_args!("timeout must be from 1 to {TIMEOUT_MAX} seconds")));
+    }
+    if edit.spec.bmc.is_none() {
+        return Err(ApiError::internal(NOT_CONFIGURED));
+    }
+    if !edit.spec.is_enabled {
+        return Err(ApiError::internal(
+            "the host's BMC is disabled; enable it with enableOutOfBandManagementForHost (`corral host power enable`)",
+        ));
+    }
+    if action.interrupts() && is_needed_for_quorum(world, edit.host) {
+        return Err(ApiError::internal(
+            "the ensemble may need this host's server for a quorum, without which Corral could not power it on again; \
+             start the other hosts of the ensemble first, or use the BMC directly",
+        ));
+    }
+    let answer = PowerAnswer { action: Some(action.name().to_uppercase()), ..edit.answer("") };
+    let command = PowerCommand { power_action: action, timeout_s, state: None };
+    let description = format!("issuing the power action {} for", action.name());
+    let operation = edit.operation("issueOutOfBandManagementPowerAction", "HOST.OOBM.ACTION", &description);
+    operation.queue(request, edit.host, &command, Transaction::default(), Answer::named(KEY, &answer))
+}
+
+/// Adds the state that was read back to the `stored` result of a power action.
+pub(super) fn job_result(stored: &Value, command: PowerCommand) -> Value {
+    let (mut result, state) = (stored.clone(), state_name(command.state));
+    if let Some(Value::Object(fields)) = result.get_mut(KEY) {
+        fields.insert("powerstate".into(), state.into());
+        fields.insert("description".into(), format!("Chassis Power is {}", state.to_lowercase()).into());
+    }
+    result
+}
+
+/// Extends the transaction that removes a host, so that it also removes the host's power records.
+pub(super) fn remove(
+    request: &Request<'_>,
+    host: HostId,
+    mut transaction: Transaction,
+) -> Result<Transaction, ApiError> {
+    let (zone, power) = (request.zone()?.0, &request.world.power);
+    if power.status(host).is_some() {
+        transaction = transaction.delete(PowerSpec::status_path(zone, host));
+    }
+    Ok(match power.spec(host) {
+        Some(_) => transaction.delete(PowerSpec::path(zone, host)),
+        None => transaction.check_absent(PowerSpec::path(zone, host)),
+    })
+}
+
+const fn state_name(state: Option<PowerState>) -> &'static str {
+    match state {
+        Some(PowerState::On) => "On",
+        Some(PowerState::Off) => "Off",
+        None => "Unknown",
+    }
+}
+
+/// A host's BMC in an API response. It never contains the password.
+#[derive(Default, Serialize)]
+pub(super) struct PowerAnswer {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hostid: Option<HostId>,
+    powerstate: &'static str,
+    enabled: bool,
+    #[serde(flatten)]
+    bmc: Option<BmcAnswer>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    action: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    description: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct BmcAnswer {
+    driver: &'static str,
+    address: String,
+    port: String,
+    username: String,
+    password: &'static str,
+}
+
+impl PowerAnswer {
+    pub(super) fn new(world: &World, host: HostId) -> Self {
+        Self::of(world, host, world.power.spec(host).map_or(&PowerSpec::default(), |spec| &spec.record))
+    }
+
+    fn of(world: &World, host: HostId, spec: &PowerSpec) -> Self {
+        let status = world.power.status(host).filter(|_| spec.is_enabled);
+        let bmc = spec.bmc.as_ref().map(|bmc| BmcAnswer {
+            driver: DRIVER,
+            address: bmc.address.clone(),
+            port: bmc.port.to_string(),
+            username: bmc.user.clone(),
+            password: "*****",
+        });
+        Self {
+            powerstate: if spec.is_enabled { state_name(status.and_then(|it| it.state)) } else { "Disabled" },
+            enabled: spec.is_enabled,
+            bmc,
+            description: status.and_then(|status| status.failure.clone()),
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_is_a_host_name_or_an_ip_address_and_never_an_option() {
+        for (text, normal) in
+            [("BMC-1.example.org", "bmc-1.example.org"), ("0:0::1", "::1"), ("10.0.0.1", "10.0.0.1")]
+        {
+            assert_eq!(normalize_address(text).as_deref(), Some(normal));
+        }
+        for text in ["", "-P", "a b", "10.0.0.1:623", "a..b", "bmc\n", "/dev/ipmi0", "bmc;id"] {
+            assert_eq!(normalize_address(text), None, "{text}");
+        }
+    }
+}
