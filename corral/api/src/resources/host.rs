@@ -34,11 +34,11 @@ pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", 
         text("hypervisor").always("KVM"),
         flag("outofbandmanagementenabled"),
         id("clusterid"),
-        id("managementserverid").never(),
+        id("managementserverid"),
         text("outofbandmanagementpowerstate"),
         id("podid"),
         text("storageaccessgroup").never(),
-        text("version").never(),
+        text("version"),
     ])
     .shares(&[PAGE])
     .only_for(Role::Admin)];
@@ -174,7 +174,11 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
         let ids = world.hosts.keys().copied().filter(|&id| has_id(id.into()));
         to_rows(ids.filter_map(|id| HostAnswer::new(world, &usage, id)))
     };
-    keep(&mut rows, request.parameters, &["state", "resourcestate", "type", "zoneid", "podid", "clusterid"])?;
+    keep(
+        &mut rows,
+        request.parameters,
+        &["state", "resourcestate", "type", "zoneid", "podid", "clusterid", "managementserverid", "version"],
+    )?;
     let has_bmc = request.parameters.maybe_flag("outofbandmanagementenabled");
     rows.retain(|row| {
         let bmc = row.field("outofbandmanagement");
@@ -229,6 +233,11 @@ pub(super) struct HostAnswer {
     /// The `resourcestate` that the host has unless it is degraded.
     #[serde(skip)]
     usual_state: &'static str,
+    /// The only management server has the zone's ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    managementserverid: Option<ZoneId>,
+    /// The CloudStack release, as in `listManagementServers`.
+    version: &'static str,
 }
 
 impl HostAnswer {
@@ -286,6 +295,8 @@ impl HostAnswer {
             outofbandmanagement: PowerAnswer::new(world, id),
             hostha: HaAnswer::new(world, id),
             usual_state: resource_state,
+            managementserverid: zone.map(|(id, _)| id),
+            version: super::catalog::RELEASE,
         })
     }
 

@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[Command] = &[
             id("resourceid"),
             text("resourcetype"),
             parameter("startdate", "tzdate"),
-            id("managementserverid").never(),
+            id("managementserverid"),
             text("account"),
             id("domainid"),
             flag("isrecursive"),
@@ -152,7 +152,9 @@ fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     let period = period(request.parameters)?;
     ids.retain(|(at_ms, _)| period.contains(at_ms));
     let is_wanted = resource_filter(world, request.parameters)?;
-    ids.retain(|(_, id)| is_wanted(*id));
+    // The only management server has the zone's ID.
+    let is_on_server = request.parameters.allows("managementserverid", &request.zone()?.0.to_string());
+    ids.retain(|(_, id)| is_on_server && is_wanted(*id));
     if let Some(keyword) = request.parameters.text("keyword")?.map(str::to_lowercase) {
         let command = |id: &JobId| match world.jobs.get(id) {
             Some(job) => command_name(world, *id, job).unwrap_or_default().to_lowercase(),

@@ -99,6 +99,7 @@ fn terraform_and_cloudmonkey_get_the_responses_that_they_need() {
     discovery(&provider);
     infrastructure(&provider, &zone);
     offerings(&provider, &zone);
+    configuration(&provider);
     identity(&provider);
     let template = template(&provider, &zone, data.path());
     instances(&provider, &zone, &template);
@@ -160,6 +161,8 @@ fn infrastructure(provider: &Provider, zone: &str) {
                  "cpuovercommitratio": "4.0" }),
     );
 
+    let server = id(&provider.one("listManagementServers"));
+    provider.one(&format!("listHosts managementserverid={server}"));
     let home = text(&provider.one("listHosts")["podid"]).to_owned();
     let add = format!("addHost hypervisor=KVM zoneid={zone} username=root password=secret");
     admin.refused(&format!("{add} podid={pod} url=http://10.9.0.99"), 530, "corral up");
@@ -226,8 +229,24 @@ fn offerings(provider: &Provider, zone: &str) {
     }
 }
 
+fn configuration(provider: &Provider) {
+    let name = "name=cpu.overprovisioning.factor";
+    let before = provider.one(&format!("listConfigurations {name}"));
+    // The provider repeats the category that it has read, and compares the value as text.
+    let read = format!("listConfigurations {name} category={}", text(&before["category"]).replace(' ', "+"));
+    provider.one(&format!("updateConfiguration {name} value=2.5"));
+    provider.expect(&read, &json!({ "value": "2.5" }));
+    provider.one(&format!("resetConfiguration {name}"));
+    provider.expect(&read, &json!({ "value": before["value"] }));
+}
+
 fn identity(provider: &Provider) {
     let domain = id(&provider.one("createDomain name=shop"));
+    for max in [5, -1] {
+        provider.one(&format!("updateResourceLimit resourcetype=0 domainid={domain} max={max}"));
+        let expected = json!({ "max": max, "resourcetype": "0" });
+        provider.expect(&format!("listResourceLimits resourcetype=0 domainid={domain}"), &expected);
+    }
     let role = id(&provider.one("listRoles name=User"));
     let person = "email=a@example.org firstname=a lastname=b password=secret";
     let account = id(&provider
