@@ -21,6 +21,9 @@ pub(crate) enum Failure {
     /// Neither the data directory nor the environment provides an API endpoint.
     #[error("there is no cloud in {}: start one with `corral up`, or set CLOUDSTACK_ENDPOINT, CLOUDSTACK_KEY and CLOUDSTACK_SECRET", .0.display())]
     NoCloud(PathBuf),
+    /// The connection to the ensemble was lost, and a retry may succeed.
+    #[error("{0}")]
+    Interrupted(String),
     /// A problem on the local machine.
     #[error("{0}")]
     Local(String),
@@ -60,13 +63,17 @@ impl Failure {
 
 impl From<corral_agent::Error> for Failure {
     fn from(error: corral_agent::Error) -> Self {
-        Self::local(error)
+        match error {
+            corral_agent::Error::Store(error) if error.is_interruption() => error.into(),
+            error => Self::local(error),
+        }
     }
 }
 
 impl From<corral_store::Error> for Failure {
     fn from(error: corral_store::Error) -> Self {
-        Self::Local(format!("the cluster state cannot be read or written: {error}"))
+        let text = format!("the cluster state cannot be read or written: {error}");
+        if error.is_interruption() { Self::Interrupted(text) } else { Self::Local(text) }
     }
 }
 

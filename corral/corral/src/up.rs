@@ -41,6 +41,9 @@ use crate::output::print_notice;
 /// How long to wait before restarting a component that failed.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
+/// How long to wait before repeating a step of the start that was interrupted.
+const START_RETRY_DELAY: Duration = Duration::from_millis(500);
+
 /// How long a host's agent may keep failing, for example while libvirt restarts, before the host is
 /// considered lost.
 const AGENT_FAILURE_GRACE: Duration = Duration::from_secs(60);
@@ -121,7 +124,8 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         &key,
     )?;
     let (access, security) = (listening.access.clone(), listening.security.clone());
-    let store = records.connect(&key, Duration::from_secs(options.hosts.session_timeout)).await?;
+    let session_timeout = Duration::from_secs(options.hosts.session_timeout);
+    let store = persist(async || records.connect(&key, session_timeout).await).await?;
     let is_for = |part| options.hosts.has_role(part);
     // Agents watch only the state that concerns them. Otherwise each of a thousand hosts would read every
     // change.
@@ -130,12 +134,15 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     } else {
         StateCache::of_catalog(&store).await?
     };
-    let founding = bootstrap_once(&store, &cache, options, records.address);
-    if store.exists(path::CLOUD).await? {
-        founding.await?
-    } else {
-        store.with_lock("/founding", founding).await??
-    }
+    persist(async || {
+        let founding = bootstrap_once(&store, &cache, options, records.address);
+        if store.exists(path::CLOUD).await? {
+            founding.await
+        } else {
+            store.with_lock("/founding", founding).await?
+        }
+    })
+    .await?;
 
     let stage = corral_planner::encryption::stage(&cache.world());
     if options.hosts.require_encryption && stage < EncryptionStage::Enforcing {
@@ -147,7 +154,9 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     // Save this before the host's id. A data directory with only an id is taken for that of an earlier release.
     records.commit_to(stage)?;
 
-    let host = ThisHost::find(data, options, store.clone(), cache.clone(), records.address).await?;
+    let host =
+        persist(async || ThisHost::find(data, options, store.clone(), cache.clone(), records.address).await)
+            .await?;
     let sees_cloud = is_for(HostRole::Api) || is_for(HostRole::Controller);
     let metrics_port = match records.address {
         Some(own) => Some(MetricsPort::open(own, data, &key, sees_cloud).await?),
@@ -163,11 +172,14 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         name: &name,
         metrics: metrics_port.as_ref().and_then(MetricsPort::address),
     };
-    let mut encryption = Encryption::start(context, &key, host.hypervisor.uses_kernel()).await?;
-    let first_agent = host.start_agent(None).await?;
-    let first_pool = host.start_pool().await?;
-    let first_image =
-        hello::ensure_first_image(&store, &cache, data, host.hypervisor.is_real(), host.id).await?;
+    let mut encryption =
+        persist(async || Encryption::start(context, &key, host.hypervisor.uses_kernel()).await).await?;
+    let first_agent = persist(async || host.start_agent(None).await).await?;
+    let first_pool = persist(async || host.start_pool().await).await?;
+    let first_image = persist(async || {
+        hello::ensure_first_image(&store, &cache, data, host.hypervisor.is_real(), host.id).await
+    })
+    .await?;
     client::write_api_file(data, &access, &cache.world(), store.sealer())?;
     let ending = ShutdownSignal::listen()?;
     let hosts = records.address.map(|_| encryption.announce(&key));
@@ -235,6 +247,20 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     client::forget_process(data)?;
     print_exit_message(&host.hypervisor);
     Ok(())
+}
+
+/// Runs a step of the start again whenever it loses its connection to the ensemble. Leader elections are likely
+/// while hosts start.
+async fn persist<T>(mut step: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    loop {
+        match step().await {
+            Err(Failure::Interrupted(error)) => {
+                tracing::warn!(error, "the start was interrupted; retrying");
+                sleep(START_RETRY_DELAY).await;
+            }
+            done => return done,
+        }
+    }
 }
 
 /// Locks the data directory until the returned file is closed. Two processes must not share the directory,

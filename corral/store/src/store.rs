@@ -36,6 +36,14 @@ impl Error {
         matches!(self, Self::Client(error) if error.is_no_auth())
     }
 
+    /// Whether the connection or the session was lost, as during a leader election, so that a retry may succeed.
+    pub fn is_interruption(&self) -> bool {
+        let (Self::Client(error) | Self::Recipe(zabra_recipes::Error::Client(error))) = self else {
+            return false;
+        };
+        error.is_passing() || matches!(error, zabra_client::Error::SessionExpired { .. })
+    }
+
     /// Whether the operation may have been applied, because the connection was lost before the response
     /// arrived.
     pub fn may_have_happened(&self) -> bool {
