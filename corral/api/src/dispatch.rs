@@ -18,6 +18,7 @@ use crate::parameters::Parameters;
 use crate::redaction::redact;
 use crate::request::Request;
 use crate::resources::TABLES;
+use crate::retry;
 use crate::summary;
 
 const LIST_APIS: &[Command] =
@@ -44,6 +45,7 @@ pub(crate) async fn run(
     let may_change = matches!(command.action, Action::Change(_) | Action::Wait(_));
     let acting = may_change.then(|| Arc::new(summary::acting(command, caller, parameters)));
     let api = &Api { acting: acting.clone(), ..api.clone() };
+    retry::check(command, parameters)?;
     let mut answer = match command.action {
         Action::Read(read) => read(&Request {
             host: api.host,
@@ -54,7 +56,7 @@ pub(crate) async fn run(
         }),
         Action::Change(plan) => {
             let _turn = if command.is_serialized { Some(api.wait_for_turn().await?) } else { None };
-            api.change(|world| {
+            retry::change_once(api, caller, name, parameters, |world| {
                 plan(&Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters })
             })
             .await

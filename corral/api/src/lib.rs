@@ -39,6 +39,7 @@ mod redaction;
 mod request;
 mod resources;
 mod response;
+mod retry;
 mod rows;
 mod server;
 mod session;

@@ -46,6 +46,11 @@ impl Parameters {
         &self.origin
     }
 
+    /// Iterates over the lower-case names and the values, in the order of the names.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values.iter().map(|(name, given)| (name.as_str(), given.value.as_str()))
+    }
+
     /// Returns whether the request contains the parameter, even with an empty value.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.values.contains_key(name)

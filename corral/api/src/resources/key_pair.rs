@@ -25,6 +25,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[OWNERS, PAGE]),
     Command::change("createSSHKeyPair", "Creates a key pair; the private key is returned only once", create)
         .takes(&[text("name").required()])
+        .grants_access()
         .shares(&[OWNER]),
     Command::change("registerSSHKeyPair", "Registers a public key", register)
         .takes(&[text("name").required(), text("publickey").required()])

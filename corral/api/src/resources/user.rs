@@ -76,6 +76,7 @@ pub(super) const COMMANDS: &[Command] = &[
         "Generates new API keys for a user; the old keys stop working",
         register_keys,
     )
+    .grants_access()
     .takes(&[id("id").required()]),
     Command::read("getUserKeys", "Returns the API keys of a user", keys)
         .grants_access()
