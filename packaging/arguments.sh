@@ -8,7 +8,7 @@ take_packages() {
   shift
   [[ -z ${TEST_IS_INSIDE:-} ]] || return 0
   TEST="$(realpath "$0")"
-  top="${TEST%/packaging/*}"
+  top="$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")"
   earlier=
   if [[ ${1:-} == --from && $# -ge 2 ]]; then
     earlier="$(realpath -e "$2")"

@@ -20,7 +20,10 @@ if corral doctor >/tmp/findings 2>&1; then fail "corral doctor misses that there
 grep -q 'fix the errors in: kvm$' /tmp/findings || fail "$(cat /tmp/findings)"
 ip link add uplink up type bridge
 ip address add 10.99.0.1/24 dev uplink
-sed -i -e 's/^kvm=.*/kvm=false/' -e 's/^#hosts=.*/hosts=10.99.0.1/' -e 's/^#only=.*/only=agent,api,controller,storage/' "$config"
+if corral setup --hosts 10.99.0.1 --only agent,api,controller,storage >/tmp/findings 2>&1; then fail "corral setup needs no KVM"; fi
+grep -q 'corral setup --emulate' /tmp/findings || fail "$(cat /tmp/findings)"
+check_new_installation
+sed -i 's/^kvm=.*/kvm=false/' "$config"
 host_state() { ip -brief link && ip netns list && nft list ruleset && virsh net-list --all && ls -A /var/lib/corral; }
 before="$(host_state)"
 corral doctor | tee /tmp/findings
@@ -43,8 +46,12 @@ eventually systemctl is-failed corral
 sed -i /^jion=/d "$config"
 
 echo "== the first start"
-systemctl enable --now corral
+sed -i 's/^kvm=.*/kvm=true/' "$config"
+[[ $(corral setup --emulate) == *"Corral is ready." && $(systemctl is-enabled corral) == enabled ]]
 eventually is_serving_after 0
+process="$(main_process)"
+corral setup --hosts 10.99.0.1 --emulate
+[[ $(main_process) == "$process" && $(corral setup --hosts 10.99.0.2 2>&1 || true) == *"already belongs to a cloud"* ]]
 qemu-img create -q -f qcow2 /tmp/empty.qcow2 16M
 corral volume upload kept /tmp/empty.qcow2
 corral image add empty /tmp/empty.qcow2

@@ -59,5 +59,7 @@ check_new_installation() {
   [[ $(systemctl is-enabled corral || true) == disabled && $(main_process) == 0 ]] || fail "the service starts unconfigured"
   [[ $(stat -c '%U %a' /etc/corral/corral.key) == "root 600" ]] || fail "the key is not private"
   [[ $(stat -c '%U %a' /var/lib/corral) == "root 711" ]] || fail "the data directory has the wrong permissions"
+  compgen -G '/usr/share/man/man1/corral-setup.1*' >/dev/null || [[ -s /usr/local/share/man/man1/corral-setup.1 ]] ||
+    fail "the man pages are missing"
   [[ $(systemd-analyze verify corral.service 2>&1) != *corral* ]] || fail "$(systemd-analyze verify corral.service 2>&1)"
 }

@@ -22,7 +22,7 @@ make_system() {
 # group. Returns only there, with $package and $earlier set, and with the machine's file system mounted at $root.
 # Usage: enter_machine PATTERN ARGUMENT...
 enter_machine() {
-  local pattern=$1 directory
+  local pattern=$1
   shift
   if [[ -z ${TEST_IS_INSIDE:-} ]]; then
     SYSTEM=
@@ -48,20 +48,28 @@ enter_machine() {
   mount -t tmpfs tmpfs "$WORK/layer"
   mkdir "$WORK"/layer/{upper,work}
   mount -t overlay overlay -o "lowerdir=$SYSTEM,upperdir=$WORK/layer/upper,workdir=$WORK/layer/work" "$root"
-  mount -t proc proc "$root/proc"
-  # Only the network settings belong to a namespace. The kernel's other settings and the devices are this machine's.
-  mount --bind -o ro "$root/proc/sys" "$root/proc/sys"
-  mount --bind /proc/sys/net "$root/proc/sys/net"
-  for directory in dev run tmp; do mount -t tmpfs -o mode=755 tmpfs "$root/$directory"; done
-  chmod 1777 "$root/tmp"
-  mkdir "$root"/dev/{net,pts,shm} "$root/out"
-  cp -a /dev/{null,zero,full,random,urandom,tty} "$root/dev"
-  mknod "$root/dev/net/tun" c 10 200
-  mount -t devpts -o newinstance devpts "$root/dev/pts"
-  ln -s pts/ptmx "$root/dev/ptmx"
+  mount_kernel_files "$root"
+  mkdir "$root/out"
   mount --bind "$WORK" "$root/out"
   cp --remove-destination /etc/resolv.conf "$root/etc/resolv.conf"
   rm -f "$root/usr/sbin/policy-rc.d"
+}
+
+# Mounts /proc, /dev, /run and /tmp below a root directory.
+# Usage: mount_kernel_files ROOT
+mount_kernel_files() {
+  local directory
+  mount -t proc proc "$1/proc"
+  # Only the network settings belong to a namespace. The kernel's other settings and the devices are this machine's.
+  mount --bind -o ro "$1/proc/sys" "$1/proc/sys"
+  mount --bind /proc/sys/net "$1/proc/sys/net"
+  for directory in dev run tmp; do mount -t tmpfs -o mode=755 tmpfs "$1/$directory"; done
+  chmod 1777 "$1/tmp"
+  mkdir "$1"/dev/{net,pts,shm}
+  cp -a /dev/{null,zero,full,random,urandom,tty} "$1/dev"
+  mknod "$1/dev/net/tun" c 10 200
+  mount -t devpts -o newinstance devpts "$1/dev/pts"
+  ln -s pts/ptmx "$1/dev/ptmx"
 }
 
 # Runs a command in a new control group, and deletes the groups that the machine's systemd has created there.

@@ -9,8 +9,8 @@ use crate::guest_range::Network;
 use crate::listen::ListenOptions;
 use crate::mirror;
 use crate::network::{address, balancer, group, net, rule};
+use crate::run;
 use crate::set;
-use crate::size;
 use crate::storage::{pool, snapshot, volume};
 
 /// Runs VMs through a CloudStack-compatible API, and never runs the same VM twice.
@@ -37,6 +37,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: Box<Up>,
     },
+    /// Configures the installed service, checks this host, and starts the service now and at each boot
+    Setup(Setup),
     /// Stops all VMs of the local cloud, then stops Corral
     Down {
         /// Powers the VMs off without a graceful shutdown
@@ -47,34 +49,7 @@ pub(crate) enum Command {
         all: bool,
     },
     /// Creates a VM from a template and starts it
-    Run {
-        /// The template's name
-        template: String,
-        /// The VM's name
-        #[arg(long)]
-        name: Option<String>,
-        /// The VM's size, as the name of a service offering
-        #[arg(long, default_value = "small")]
-        size: String,
-        /// An SSH key to authorize: a public key file, or the name of a registered key pair
-        #[arg(long, value_name = "FILE-OR-NAME")]
-        key: Vec<String>,
-        /// A file of user data for cloud-init, such as a script or a #cloud-config file
-        #[arg(long, value_name = "FILE")]
-        user_data: Option<PathBuf>,
-        /// A network to join, optionally with a fixed address. Repeat it for several NICs (default: guests)
-        #[arg(long, value_name = "NAME[=ADDRESS]")]
-        net: Vec<String>,
-        /// A security group that filters the VM's traffic in the network guests. May be repeated
-        #[arg(long, value_name = "NAME")]
-        sg: Vec<String>,
-        /// The size of the root volume, such as 40G (default: the size in the service offering)
-        #[arg(long, value_name = "SIZE", value_parser = size::parse_volume_gib)]
-        disk: Option<u64>,
-        /// Boots the VM with UEFI instead of a BIOS
-        #[arg(long)]
-        uefi: bool,
-    },
+    Run(Box<run::Arguments>),
     /// Lists VMs
     Ls {
         /// Includes the VMs of other accounts; refer to those by ID in other commands
@@ -186,6 +161,11 @@ pub(crate) enum Command {
     Key,
     /// Prints the environment variables for other API clients: eval "$(corral env)"
     Env,
+    /// Prints a shell completion script: corral completions bash > ~/.local/share/bash-completion/completions/corral
+    Completions { shell: clap_complete::Shell },
+    /// Writes the man pages into a directory, for packaging
+    #[command(hide = true)]
+    ManPages { directory: PathBuf },
 }
 
 #[derive(Debug, Subcommand)]
@@ -274,6 +254,38 @@ pub(crate) struct Up {
     pub(crate) max_connections_per_host: usize,
     #[command(flatten)]
     pub(crate) hosts: ClusterOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Setup {
+    /// Founds a cloud on these hosts (1, 3 or 5), which store the cluster state. Pass the same list on each
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', value_parser = plain_value)]
+    pub(crate) hosts: Vec<String>,
+    /// Joins the cloud that these hosts have founded
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', value_parser = plain_value, conflicts_with = "hosts")]
+    pub(crate) join: Vec<String>,
+    /// A copy of the first host's /etc/corral/corral.key, or - to read it from standard input
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// The address at which other hosts reach this one (default: detected)
+    #[arg(long, value_name = "ADDRESS", value_parser = plain_value)]
+    pub(crate) address: Option<String>,
+    /// The roles of this host (default: all except storage)
+    #[arg(long, value_name = "PARTS", value_delimiter = ',', value_parser = ["agent", "api", "controller", "storage"])]
+    pub(crate) only: Vec<String>,
+    /// Runs VMs without KVM. Emulated VMs are slow and not isolated from the host
+    #[arg(long)]
+    pub(crate) emulate: bool,
+}
+
+/// Accepts a value that fits on one line of the configuration file, and that needs no escapes there.
+fn plain_value(text: &str) -> Result<String, String> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".:-_[]".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a host name or an IP address, with an optional port".into())
+    }
 }
 
 #[cfg(test)]

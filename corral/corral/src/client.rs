@@ -1,8 +1,9 @@
 //! The CLI's client for the Corral API. It uses the same public API as any other client.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -24,6 +25,9 @@ const FILE: &str = "api.json";
 
 /// How often to poll a job.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a command that waits for a job tries to reach the API again.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum response size in bytes, enough for a list of a few hundred thousand VMs.
 const RESPONSE_MAX: u64 = 1 << 30;
@@ -127,9 +131,21 @@ fn read(data: &Path) -> Result<Value, Failure> {
             "this user may not read the API keys in {}: use sudo, or set CLOUDSTACK_ENDPOINT, CLOUDSTACK_KEY and CLOUDSTACK_SECRET",
             data.display()
         )),
+        _ if is_locked(data) => Failure::Local(format!(
+            "Corral is still starting in {}, and may be waiting for other hosts; see its log, such as `journalctl -u corral`",
+            data.display()
+        )),
         _ => Failure::NoCloud(data.into()),
     })?;
     serde_json::from_slice(&file).map_err(|_| Failure::NoCloud(data.into()))
+}
+
+/// Returns whether `corral up` holds the lock of the data directory. Taking the lock to test it could make a starting
+/// process fail, so this reads the kernel's list of locks.
+fn is_locked(data: &Path) -> bool {
+    let Ok(lock) = std::fs::metadata(data.join("lock")) else { return false };
+    let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
+    locks.lines().any(|line| line.contains(" FLOCK ") && line.contains(&format!(":{} ", lock.ino())))
 }
 
 /// Quotes `text` for a POSIX shell if it contains special characters.
@@ -266,7 +282,7 @@ impl Client {
     pub(crate) fn result(&self, answer: &Value) -> Result<Value, Failure> {
         let (job, mut bar) = (answer["jobid"].as_str().unwrap_or_default(), None);
         poll(|| {
-            let answer = self.call("queryAsyncJobResult", &[("jobid", job)])?;
+            let answer = self.job(job)?;
             match answer["jobstatus"].as_i64() {
                 Some(0) => {
                     if let Some(percent @ 1..) = answer["jobprocstatus"].as_u64() {
@@ -280,6 +296,26 @@ impl Client {
                     Err(Failure::Refused(escape_value(text)))
                 }
             }
+        })
+    }
+
+    /// Returns the state of a job. A job outlives the API server that accepted it, so this waits for a server
+    /// that restarts.
+    pub(crate) fn job(&self, id: &str) -> Result<Value, Failure> {
+        let mut failing_since = None;
+        poll(|| match self.call("queryAsyncJobResult", &[("jobid", id)]) {
+            Err(Failure::Unreachable { endpoint, reason }) => {
+                let since = failing_since.get_or_insert_with(|| {
+                    output::print_notice(format_args!("lost the connection; still waiting for job {id}"));
+                    Instant::now()
+                });
+                if since.elapsed() < RECONNECT_TIMEOUT {
+                    return Ok(None);
+                }
+                let reason = format!("{reason}. Job {id} may still finish");
+                Err(Failure::Unreachable { endpoint, reason })
+            }
+            answer => answer.map(Some),
         })
     }
 

@@ -1,25 +1,19 @@
 //! The commands for VMs, hosts and images.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use corral_model::USER_DATA_MAX;
-use serde_json::Value;
 
 use crate::cli::{Command, Host, Image};
 use crate::client::Client;
 use crate::encryption_status;
 use crate::failure::Failure;
-use crate::lookup::{all, field, find, find_machine, zone};
+use crate::image;
+use crate::lookup::{all, field, find, find_machine};
 use crate::network::{address, balancer, group, net, rule};
 use crate::output::{print_notice, print_table};
+use crate::run::print_row;
 use crate::serial_log;
 use crate::storage::{pool, snapshot, volume};
 use crate::terminal::{escape_value, plain_log};
-use crate::{image, key_pair};
 
 /// Runs a command and prints its output.
 pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), Failure> {
@@ -27,6 +21,9 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Up(_)
         | Command::Doctor { .. }
         | Command::Down { .. }
+        | Command::Setup(_)
+        | Command::Completions { .. }
+        | Command::ManPages { .. }
         | Command::Key
         | Command::Top(_)
         | Command::Env
@@ -34,27 +31,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         | Command::Mirror(_) => {
             unreachable!("main should have handled this command")
         }
-        Command::Run { template, name, size, key, user_data, net, sg, disk, uefi } => {
-            let nics = net::deployment_parameters(client, &net)?;
-            let groups = sg.iter().map(|name| group::find_group(client, name));
-            let groups = groups.collect::<Result<Vec<_>, _>>()?.join(",");
-            let template = image::find(client, &template)?;
-            let keys =
-                key.iter().map(|key| key_pair::name(client, key)).collect::<Result<Vec<_>, _>>()?.join(",");
-            let user_data = user_data.as_deref().map(read_user_data).transpose()?.unwrap_or_default();
-            let offering = find(client, "listServiceOfferings", "serviceoffering", &size, &[])?;
-            let (zone, disk) = (zone(client)?, disk.map(|gib| gib.to_string()));
-            let mut chosen =
-                vec![("templateid", &*template), ("serviceofferingid", &offering), ("zoneid", &zone)];
-            chosen.extend(name.as_deref().map(|name| ("name", name)));
-            chosen.extend([("keypairs", &*keys), ("userdata", &user_data)]);
-            chosen.extend(nics.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-            chosen.extend((!sg.is_empty()).then_some(("securitygroupids", &*groups)));
-            chosen.extend(disk.as_deref().map(|gib| ("rootdisksize", gib)));
-            chosen.extend([("boottype", "UEFI"), ("bootmode", "LEGACY")].into_iter().filter(|_| uefi));
-            let machine = client.wait("deployVirtualMachine", &chosen)?;
-            print_row(&machine["virtualmachine"]);
-        }
+        Command::Run(arguments) => crate::run::run(client, &arguments)?,
         Command::Ls { json, all: of_all } => {
             let machines =
                 all(client, "listVirtualMachines", "virtualmachine", &[("listall", text(of_all))])?;
@@ -167,19 +144,6 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
     Ok(())
 }
 
-/// Reads a user data file and encodes it in base64.
-fn read_user_data(file: &Path) -> Result<String, Failure> {
-    let mut data = Vec::new();
-    let read = File::open(file).and_then(|file| file.take(USER_DATA_MAX as u64 + 1).read_to_end(&mut data));
-    if read.map_err(Failure::file("read", file))? > USER_DATA_MAX {
-        return Err(Failure::Refused(format!(
-            "{} is too long: user data is limited to {USER_DATA_MAX} bytes",
-            file.display()
-        )));
-    }
-    Ok(STANDARD.encode(data))
-}
-
 const fn text(flag: bool) -> &'static str {
     if flag { "true" } else { "false" }
 }
@@ -204,11 +168,6 @@ fn run_vm_command(
     parameters.push(("id", &id));
     print_row(&client.wait(command, &parameters)?["virtualmachine"]);
     Ok(())
-}
-
-fn print_row(machine: &Value) {
-    let field = |name: &str| machine[name].as_str().unwrap_or("-").to_owned();
-    say!("{}  {}  {}", field("name"), field("ipaddress"), field("state"));
 }
 
 fn why(client: &Client, name: &str) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ use crate::cli::{Cli, Command, Up};
 use crate::terminal::escape_lines;
 
 /// The configuration file of the systemd service.
-const INSTALLED: &str = "/etc/corral/corral.conf";
+pub(crate) const INSTALLED: &str = "/etc/corral/corral.conf";
 
 /// The default data directory.
 const LOCAL_DATA: &str = "corral-data";

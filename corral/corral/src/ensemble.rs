@@ -108,13 +108,28 @@ impl ClusterOptions {
         if self.only.is_empty() { part != HostRole::Storage } else { self.only.contains(&part) }
     }
 
+    /// Returns the addresses of the hosts in `--hosts`.
+    pub(crate) fn founders(&self) -> Result<Vec<SocketAddr>, Failure> {
+        resolve_all(&self.hosts)
+    }
+
     /// Returns the address and base port that [`Ensemble::open`] would give this host, without starting
     /// anything. Returns `None` for a single-host cloud.
     pub(crate) fn own_address(&self) -> Result<Option<SocketAddr>, Failure> {
         let own = self.address.as_deref().map(resolve_host).transpose()?;
         if !self.hosts.is_empty() {
             let members = resolve_all(&self.hosts)?;
-            return Ok(Some(members[own_number(&members, own)?]));
+            let number = own_number(&members, own)?;
+            // Debian's installer maps a host's own name to 127.0.1.1.
+            if members[number].ip().is_loopback() && !members.iter().all(|it| it.ip().is_loopback()) {
+                return Err(Failure::Local(format!(
+                    "{} is the loopback address {} here, which the other hosts cannot reach; use IP addresses in \
+                     --hosts, or correct /etc/hosts",
+                    self.hosts[number],
+                    members[number].ip()
+                )));
+            }
+            return Ok(Some(members[number]));
         }
         resolve_all(&self.join)?;
         match (own, self.ensemble.as_deref().map(first_server).or_else(|| self.join.first().cloned())) {
@@ -452,6 +467,17 @@ mod tests {
         assert!(own_number(&members[1..], None).unwrap_err().to_string().contains("192.0.2.1"));
         assert!(resolve("no such host:x").is_err());
         assert!(resolve_host("127.0.0.1:65530").unwrap_err().to_string().contains("too high"));
+    }
+
+    #[test]
+    fn founding_host_cannot_be_on_loopback_unless_all_are() {
+        let address = Some("127.0.1.1".to_owned());
+        let with = |other: &str| {
+            let hosts = vec!["127.0.1.1".into(), other.into()];
+            ClusterOptions { hosts, address: address.clone(), ..ClusterOptions::default() }.own_address()
+        };
+        assert!(with("10.0.0.2").unwrap_err().to_string().contains("/etc/hosts"));
+        assert!(with("127.0.0.2").is_ok());
     }
 
     #[test]

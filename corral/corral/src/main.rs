@@ -31,15 +31,18 @@ mod keys;
 mod listen;
 mod logging;
 mod lookup;
+mod manual;
 mod metrics;
 mod mirror;
 mod network;
 mod power;
 mod progress;
 mod quota;
+mod run;
 mod serial_log;
 mod server;
 mod set;
+mod setup;
 mod size;
 mod storage;
 mod terminal;
@@ -62,6 +65,16 @@ fn main() -> ExitCode {
         Command::Up(options) => up::run(data, &options),
         Command::Doctor { json, options } => doctor::run(data, &options, json),
         Command::Down { force, all } => client().and_then(|named| down::run(data, &named, force, all)),
+        Command::Setup(_) if cli.data.is_some() => Err(failure::Failure::Local(format!(
+            "the service's data directory is set in {}; omit --data and unset CORRAL_DATA",
+            config::INSTALLED
+        ))),
+        Command::Setup(options) => setup::run(&options),
+        Command::Completions { shell } => {
+            say!("{}", manual::completions(shell));
+            Ok(())
+        }
+        Command::ManPages { directory } => manual::write_man_pages(&directory),
         Command::Key => {
             say!("{}", keys::CloudKey::generate().expose());
             Ok(())

@@ -19,10 +19,7 @@ use crate::output::aligned;
 
 /// Prints the findings, and fails if one of them is an error.
 pub(crate) fn run(data: &Path, options: &Up, json: bool) -> Result<(), Failure> {
-    let data = std::path::absolute(data).map_err(Failure::file("find", data))?;
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local)?;
-    let findings = verdicts::judge(&runtime.block_on(probe::collect(&data, options)));
+    let findings = examine(data, options)?;
     if json {
         say!("{:#}", findings.iter().map(to_json).collect::<Value>());
     } else {
@@ -31,6 +28,27 @@ pub(crate) fn run(data: &Path, options: &Up, json: bool) -> Result<(), Failure> 
         }
         say!("{}", to_table(&findings));
     }
+    conclude(&findings)
+}
+
+/// Like [`run`], but prints only warnings and errors.
+pub(crate) fn require_ready(data: &Path, options: &Up) -> Result<(), Failure> {
+    let mut findings = examine(data, options)?;
+    findings.retain(|finding| matches!(finding.status, Status::Warning | Status::Error));
+    if !findings.is_empty() {
+        say!("{}", to_table(&findings));
+    }
+    conclude(&findings)
+}
+
+fn examine(data: &Path, options: &Up) -> Result<Vec<Finding>, Failure> {
+    let data = std::path::absolute(data).map_err(Failure::file("find", data))?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local)?;
+    Ok(verdicts::judge(&runtime.block_on(probe::collect(&data, options))))
+}
+
+fn conclude(findings: &[Finding]) -> Result<(), Failure> {
     let errors = findings.iter().filter(|finding| finding.status == Status::Error);
     match errors.map(|finding| finding.check).collect::<Vec<_>>().join(", ") {
         failed if failed.is_empty() => Ok(()),

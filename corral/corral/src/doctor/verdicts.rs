@@ -224,7 +224,9 @@ fn kvm(host: &RealHost) -> Verdict {
     if host.wants_kvm {
         Status::Error.because(
             "VMs cannot use KVM",
-            format!("{fix}. To emulate VMs instead, omit --kvm or set kvm=false"),
+            format!(
+                "{fix}. To emulate VMs instead, omit --kvm or set kvm=false, as `corral setup --emulate` does"
+            ),
         )
     } else {
         Status::Warning.because("VMs are emulated, so they are slow and not isolated from the host", fix)

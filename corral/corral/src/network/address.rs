@@ -63,6 +63,9 @@ pub(crate) enum Command {
         /// The IP address of the external subnet's router
         #[arg(long, value_name = "ADDRESS")]
         router: Ipv4Addr,
+        /// The hosts' interface in the external network. Changes the cloud's setting network.uplink
+        #[arg(long, value_name = "INTERFACE")]
+        uplink: Option<String>,
     },
 }
 
@@ -105,7 +108,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
                 ));
             }
         }
-        Command::Range { first, last, subnet, router } => {
+        Command::Range { first, last, subnet, router, uplink } => {
             let parameters = [
                 ("zoneid", field(&client.call("listZones", &[])?["zone"][0], "id").to_owned()),
                 ("forvirtualnetwork", "true".to_owned()),
@@ -117,11 +120,30 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             if !subnet.contains(router) {
                 return Err(Failure::Refused(format!("the router {router} is not in the subnet {subnet}")));
             }
-            client.call("createVlanIpRange", &borrowed(&parameters))?;
+            add_range(client, &borrowed(&parameters), uplink.as_deref())?;
             say!("{first} to {last}  added");
         }
     }
     Ok(())
+}
+
+/// Adds a range of public addresses, after setting the uplink if there is one.
+fn add_range(client: &Client, range: &[(&str, &str)], uplink: Option<&str>) -> Result<(), Failure> {
+    const SETTING: (&str, &str) = ("name", "network.uplink");
+    if let Some(uplink) = uplink {
+        let listed = client.call("listConfigurations", &[SETTING])?;
+        let current = listed["configuration"][0]["value"].as_str().unwrap_or_default();
+        if current != uplink {
+            // Another uplink would cut off the addresses of the existing ranges.
+            if !current.is_empty() && !all(client, "listVlanIpRanges", "vlaniprange", &[])?.is_empty() {
+                return Err(Failure::Refused(format!(
+                    "all ranges share one uplink, which is {current}; to change it, run `corral set network.uplink {uplink}`"
+                )));
+            }
+            client.call("updateConfiguration", &[SETTING, ("value", uplink)])?;
+        }
+    }
+    client.call("createVlanIpRange", range).map(drop)
 }
 
 /// Acquires a public address for a network, and returns its API object.

@@ -166,7 +166,7 @@ fn create(client: &Client, options: &Create) -> Result<(), Failure> {
 /// Waits for a job that a network's gateway must apply. If that takes long, prints why the network is not ready.
 fn await_gateway(client: &Client, job: &Value, network: &str) -> Result<Value, Failure> {
     let (mut checked, mut printed) = (Instant::now(), String::new());
-    while client.call("queryAsyncJobResult", &[("jobid", field(job, "jobid"))])?["jobstatus"] == 0 {
+    while client.job(field(job, "jobid"))?["jobstatus"] == 0 {
         std::thread::sleep(POLL_INTERVAL);
         if checked.elapsed() >= PATIENCE {
             checked = Instant::now();

@@ -21,6 +21,8 @@ mod networks;
 mod parameters;
 mod power;
 mod released;
+mod replicas;
+mod retries;
 mod secrets;
 mod settings;
 mod sharing;

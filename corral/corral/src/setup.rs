@@ -1,0 +1,317 @@
+//! `corral setup`: configures, checks and starts the installed systemd service.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{Read, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command as Program;
+use std::time::{Duration, Instant};
+
+use rustix::process::geteuid;
+
+use crate::cli::{Cli, Command, Setup, Up};
+use crate::failure::Failure;
+use crate::files::write_private;
+use crate::keys::CloudKey;
+use crate::{client, config, doctor};
+
+const UNIT: &str = "corral.service";
+
+/// How long the service may take to become ready once a majority of the ensemble runs.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// How long another host may take to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The maximum size of a key in bytes.
+const KEY_MAX: u64 = 4096;
+
+pub(crate) fn run(setup: &Setup) -> Result<(), Failure> {
+    let file = Path::new(config::INSTALLED);
+    if !file.is_file() {
+        return Err(Failure::Local(format!(
+            "{} does not exist; install Corral's Debian package or tarball first",
+            file.display()
+        )));
+    }
+    if !geteuid().is_root() {
+        return Err(Failure::Local("only root can set up the service; use sudo".into()));
+    }
+    let key = setup.key.as_deref().map(read_key).transpose()?;
+    let (data, options, is_changed) = configure(file, setup, key.as_deref())?;
+    doctor::require_ready(&data, &options)?;
+    systemctl(&["enable", "--quiet"])?;
+    systemctl(&[if is_changed { "restart" } else { "start" }])?;
+    await_service(&data, &options)
+}
+
+fn read_key(source: &Path) -> Result<String, Failure> {
+    let reader: Box<dyn Read> = if source == Path::new("-") {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(File::open(source).map_err(Failure::file("read", source))?)
+    };
+    let mut text = String::new();
+    reader.take(KEY_MAX + 1).read_to_string(&mut text).map_err(Failure::file("read the key from", source))?;
+    let key = text.trim();
+    // A failed `ssh` before the pipe gives no input, and a talkative login script gives several lines.
+    if key.contains('\n') || text.len() as u64 > KEY_MAX || CloudKey::new(key.into()).is_weak() {
+        return Err(Failure::Local(
+            "--key did not give a key; pass the contents of /etc/corral/corral.key from the first host"
+                .into(),
+        ));
+    }
+    Ok(key.to_owned())
+}
+
+/// Applies `setup` to the configuration in `file`, and installs `key`. Changes nothing if it fails. Returns the
+/// service's data directory and options, and whether anything has changed.
+fn configure(file: &Path, setup: &Setup, key: Option<&str>) -> Result<(PathBuf, Up, bool), Failure> {
+    let before = fs::read_to_string(file).map_err(Failure::file("read", file))?;
+    let (data, old) = load(file)?;
+    let is_member = data.join("host.id").exists();
+    let after = edited(&before, setup, !is_member && !old.hosts.no_encryption);
+    let key_file = old.hosts.key.clone().unwrap_or_else(|| data.join("corral.key"));
+    let old_key = fs::read_to_string(&key_file).unwrap_or_default();
+    let new_key = key.filter(|key| *key != old_key.trim());
+    if after == before && new_key.is_none() {
+        return Ok((data, old, false));
+    }
+    if is_member {
+        return Err(Failure::Local(format!(
+            "this host already belongs to a cloud, whose data is in {}. To change its options, edit {} and run \
+             `systemctl restart corral`",
+            data.display(),
+            file.display()
+        )));
+    }
+
+    let next = file.with_extension("conf.next");
+    let write = || {
+        let mut open = File::create(&next)?;
+        open.set_permissions(fs::metadata(file)?.permissions())?;
+        open.write_all(after.as_bytes())?;
+        open.sync_all()
+    };
+    let prepare = || {
+        write().map_err(Failure::file("write", &next))?;
+        let (_, options) = load(&next)?;
+        check_membership(&options, key.is_some() || setup.hosts.is_empty() && setup.join.is_empty())?;
+        if let Some(key) = new_key {
+            // The old key may belong to data on a file system that is not mounted.
+            if !old_key.trim().is_empty() {
+                write_private(&key_file.with_extension("key.old"), &old_key)?;
+            }
+            write_private(&key_file, &format!("{key}\n"))?;
+        }
+        let rename = fs::rename(&next, file);
+        let synced = rename.and_then(|()| file.parent().map_or(Ok(()), |it| File::open(it)?.sync_all()));
+        synced.map_err(Failure::file("write", file))
+    };
+    prepare().inspect_err(|_| drop(fs::remove_file(&next)))?;
+    load(file).map(|(data, options)| (data, options, true))
+}
+
+/// Returns the data directory and the options with which the service would start.
+fn load(file: &Path) -> Result<(PathBuf, Up), Failure> {
+    let mut arguments = Vec::from(["corral", "up", "--config"].map(OsString::from));
+    arguments.push(file.into());
+    match config::parse(arguments, None) {
+        Ok(Cli { data: Some(data), command: Command::Up(options) }) => Ok((data, *options)),
+        Ok(_) => unreachable!("a configuration file should set the data directory of `corral up`"),
+        Err(error) => Err(Failure::Local(error.to_string().trim_start_matches("error: ").trim().into())),
+    }
+}
+
+/// Fails unless this host is among the founding hosts or joins them, and has the key that they share.
+fn check_membership(options: &Up, has_cloud_key: bool) -> Result<(), Failure> {
+    let (own, founders) = (options.hosts.own_address()?, options.hosts.founders()?);
+    if has_cloud_key || own.is_some() && own.as_ref() == founders.first() {
+        return Ok(());
+    }
+    Err(Failure::Local(
+        "all hosts need the key of the first host in the list; pass that host's /etc/corral/corral.key with --key"
+            .into(),
+    ))
+}
+
+/// Returns the configuration `text` with the options of `setup`.
+fn edited(text: &str, setup: &Setup, requires_encryption: bool) -> String {
+    let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
+    let list = |items: &[String]| Some(items.join(",")).filter(|list| !list.is_empty());
+    if !setup.hosts.is_empty() || !setup.join.is_empty() {
+        set(&mut lines, "hosts", list(&setup.hosts).as_deref());
+        set(&mut lines, "join", list(&setup.join).as_deref());
+        if requires_encryption && !lines.iter().any(|line| sets(line, "require-encryption")) {
+            set(&mut lines, "require-encryption", Some("true"));
+        }
+    }
+    let emulated = setup.emulate.then(|| "false".to_owned());
+    for (name, value) in [("address", setup.address.clone()), ("only", list(&setup.only)), ("kvm", emulated)]
+    {
+        if value.is_some() {
+            set(&mut lines, name, value.as_deref());
+        }
+    }
+    if lines.iter().eq(text.lines()) { text.to_owned() } else { lines.join("\n") + "\n" }
+}
+
+fn sets(line: &str, name: &str) -> bool {
+    line.trim_start().strip_prefix(name).is_some_and(|rest| rest.starts_with(['=', ':', ' ', '\t']))
+}
+
+/// Sets an option in the place of its current line or of its commented example. `None` comments it out.
+fn set(lines: &mut Vec<String>, name: &str, value: Option<&str>) {
+    let current = lines.iter().position(|line| sets(line, name));
+    let example = || lines.iter().position(|line| line.starts_with(&format!("#{name}=")));
+    match (value, current.or_else(example)) {
+        (Some(value), Some(index)) => lines[index] = format!("{name}={value}"),
+        (Some(value), None) => lines.push(format!("{name}={value}")),
+        (None, _) => current.into_iter().for_each(|index| lines[index].insert(0, '#')),
+    }
+}
+
+/// Runs a command of `systemctl` on the service, and returns its output.
+fn systemctl(arguments: &[&str]) -> Result<String, Failure> {
+    let output = Program::new("systemctl").args(arguments).arg(UNIT).output();
+    let output = output.map_err(Failure::file("run", "systemctl"))?;
+    if !output.status.success() {
+        let problem = String::from_utf8_lossy(&output.stderr);
+        return Err(Failure::Local(format!(
+            "`systemctl {} {UNIT}` failed: {}",
+            arguments[0],
+            problem.trim()
+        )));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Waits until the service is ready, or until it only lacks founding hosts that have not started yet.
+fn await_service(data: &Path, options: &Up) -> Result<(), Failure> {
+    let process = systemctl(&["show", "--property=MainPID", "--value"])?;
+    let (own, founders) = (options.hosts.own_address()?, options.hosts.founders()?);
+    let is_absent = |server: &&SocketAddr| TcpStream::connect_timeout(server, PROBE_TIMEOUT).is_err();
+    let (started, mut has_majority) = (Instant::now(), founders.is_empty());
+    while client::process(data).is_none_or(|ready| ready.to_string() != process) {
+        if !Path::new("/proc").join(&process).exists() {
+            return Err(Failure::Local(format!("the service has failed to start. {}", log_advice())));
+        }
+        if started.elapsed() > START_TIMEOUT {
+            let seconds = START_TIMEOUT.as_secs();
+            return Err(Failure::Local(format!(
+                "the service is not ready after {seconds} s. {}",
+                log_advice()
+            )));
+        }
+        if !has_majority {
+            let absent: Vec<_> = founders.iter().filter(is_absent).collect();
+            has_majority = absent.len() * 2 < founders.len();
+            if !has_majority && !absent.iter().any(|server| Some(**server) == own) {
+                let absent: Vec<_> = absent.iter().map(ToString::to_string).collect();
+                say!("Corral has started, and waits for the hosts at {}.", absent.join(" and "));
+                return Ok(());
+            }
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    say!("Corral is ready.");
+    Ok(())
+}
+
+/// Returns the end of the service's log, without systemd's own messages.
+fn log_advice() -> String {
+    let arguments = ["--identifier=corral", "--lines=5", "--output=cat", "--no-pager", "--quiet"];
+    let log = Program::new("journalctl").args(arguments).output().map(|output| output.stdout);
+    let log = log.unwrap_or_default();
+    format!(
+        "`journalctl -u corral` shows its log, which ends with:\n{}",
+        String::from_utf8_lossy(&log).trim()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    const PACKAGED: &str = include_str!("../../../packaging/corral/corral.conf");
+    const HOSTS: &str = "--hosts 127.0.0.1:25001,127.0.0.1:25011,127.0.0.1:25021";
+
+    /// An installation in a temporary directory.
+    struct Host(tempfile::TempDir);
+
+    impl Host {
+        fn new() -> Self {
+            let host = Self(tempfile::tempdir().unwrap());
+            let home = host.0.path().to_str().unwrap();
+            let text = PACKAGED.replace("/etc/corral", home).replace("/var/lib/corral", home);
+            fs::write(host.0.path().join("corral.conf"), text).unwrap();
+            fs::write(host.0.path().join("corral.key"), "own\n").unwrap();
+            host
+        }
+
+        fn read(&self, name: &str) -> String {
+            fs::read_to_string(self.0.path().join(name)).unwrap()
+        }
+
+        fn setup(&self, words: &str, key: Option<&str>) -> Result<(Up, bool), String> {
+            let cli = Cli::try_parse_from(format!("corral setup {words}").split_whitespace());
+            let Command::Setup(setup) = cli.map_err(|error| error.to_string())?.command else { panic!() };
+            let done = configure(&self.0.path().join("corral.conf"), &setup, key);
+            done.map(|(_, options, is_changed)| (options, is_changed)).map_err(|error| error.to_string())
+        }
+    }
+
+    #[test]
+    fn first_host_keeps_its_key_and_requires_encryption() {
+        let (host, words) = (Host::new(), format!("{HOSTS} --address 127.0.0.1:25001"));
+        let (options, is_changed) = host.setup(&words, None).unwrap();
+        assert!(is_changed && options.kvm && options.hosts.require_encryption);
+        assert_eq!((options.hosts.hosts.len(), &*host.read("corral.key")), (3, "own\n"));
+        assert_eq!(host.read("corral.conf").lines().count(), PACKAGED.lines().count());
+        assert!(!host.setup(&words, None).unwrap().1);
+    }
+
+    #[test]
+    fn other_hosts_need_the_key_and_a_refusal_changes_nothing() {
+        for words in [&format!("{HOSTS} --address 127.0.0.1:25011"), "--join 127.0.0.1 --only storage"] {
+            let host = Host::new();
+            let before = host.read("corral.conf");
+            assert!(host.setup(words, None).unwrap_err().contains("--key"));
+            assert_eq!((host.read("corral.conf"), fs::read_dir(&host.0).unwrap().count()), (before, 2));
+            host.setup(words, Some("shared")).unwrap();
+            assert_eq!([host.read("corral.key"), host.read("corral.key.old")], ["shared\n", "own\n"]);
+        }
+    }
+
+    #[test]
+    fn mistake_can_be_corrected_until_the_host_belongs_to_a_cloud() {
+        let host = Host::new();
+        host.setup(&format!("{HOSTS} --address 127.0.0.1:25001"), None).unwrap();
+        let words = "--join 127.0.0.1 --emulate";
+        let (options, _) = host.setup(words, Some("shared")).unwrap();
+        assert!(options.hosts.hosts.is_empty() && !options.kvm);
+
+        fs::write(host.0.path().join("host.id"), "").unwrap();
+        assert!(!host.setup(words, Some("shared")).unwrap().1);
+        for (words, key) in [(words, "another"), ("--join 127.0.0.2", "shared")] {
+            assert!(host.setup(words, Some(key)).unwrap_err().contains("already belongs to a cloud"));
+        }
+        assert_eq!(host.read("corral.key"), "shared\n");
+    }
+
+    #[test]
+    fn invalid_input_is_refused() {
+        assert!(Cli::try_parse_from(["corral", "setup", "--address", "a\nkvm=false"]).is_err());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let key = CloudKey::generate();
+        for (text, is_key) in [("", false), ("short", false), ("Welcome\nKEY\n", false), ("KEY\n", true)] {
+            fs::write(&file, text.replace("KEY", key.expose())).unwrap();
+            assert_eq!(read_key(file.path()).ok().as_deref(), is_key.then_some(key.expose()), "{text}");
+        }
+    }
+}
