@@ -71,6 +71,9 @@ const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^((network|storage)_clie
 /// The nextest filter for the tests of Corral's driver against a real Ceph cluster.
 const CEPH: &str = "package(corral-agent)&test(/^storage::ceph::tests::/)";
 
+/// The nextest filter for the deployments during which Corral's processes are killed.
+const KILLS: &str = "package(corral)&test(/^retries::/)";
+
 impl Area {
     fn run(self, workspace: &Workspace) -> Result<()> {
         match self {
@@ -78,7 +81,7 @@ impl Area {
             // Exclude the upgrade tests, which need a build of an earlier release. `cargo xtask long corral`
             // runs them, the tests of networks and storage with CloudStack's clients, and those with Ceph.
             Self::External => product::debug(workspace)?.run(&format!(
-                "cargo nextest run --locked --run-ignored=only -E !({}|{CLOUDSTACK_CLIENTS}|{CEPH})",
+                "cargo nextest run --locked --run-ignored=only -E !({}|{CLOUDSTACK_CLIENTS}|{CEPH}|{KILLS})",
                 upgrade::TESTS
             )),
             Self::Tools => tools(workspace),
@@ -119,6 +122,8 @@ impl Area {
                 upgrade::check(workspace)?;
                 product::debug(workspace)?
                     .run(&format!("cargo nextest run --locked --run-ignored=all -E {CLOUDSTACK_CLIENTS}"))?;
+                product::debug(workspace)?
+                    .run(&format!("cargo nextest run --locked --run-ignored=all -E {KILLS}"))?;
                 workspace.run(&format!("cargo nextest run --locked --run-ignored=all -E {CEPH}"))?;
                 product::debug(workspace)?.run_all(&[
                     "corral/testing/network",
@@ -127,6 +132,7 @@ impl Area {
                     "corral/testing/moves",
                     "corral/testing/storage/run",
                     "corral/testing/fleet",
+                    "corral/testing/tutorial",
                 ])
             }
         }
