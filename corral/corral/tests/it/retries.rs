@@ -69,6 +69,8 @@ fn repeated_request_gets_the_first_answer_and_changes_nothing() {
     assert!(answers.contains(&cloud.line_ok(&request)));
     assert_eq!(cloud.api(&["listVirtualMachines"])["count"], 2);
     assert_eq!(cloud.api(&["listAsyncJobs"])["count"], 2);
+    assert_eq!(cloud.api(&["listEvents", "type=VM.CREATE"])["count"], 2);
+    assert!(cloud.line_err("api createSSHKeyPair name=a corralrequestid=3").contains("does not support"));
     let user = "api createUser account=admin username=a password=b email=c firstname=d lastname=e";
     assert!(cloud.line_err(&format!("{user} corralrequestid=3")).contains("does not support"));
 }
