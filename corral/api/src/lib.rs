@@ -51,6 +51,7 @@ mod time;
 mod user_data;
 mod view;
 mod volumes;
+mod webhook_input;
 
 pub use api::Api;
 #[doc(hidden)]
@@ -67,3 +68,4 @@ pub use resources::{BalancerSummary, balancer_summaries, with_default_disk_offer
 pub use server::{BODY_MAX, Https, STALE, refusal};
 pub use signature::sign;
 pub use throttle::set_client_address;
+pub use webhook_input::webhook_key;

@@ -115,6 +115,10 @@ pub(crate) enum Command {
     Pod(crate::topology::PodCommand),
     /// Changes a setting, or lists all settings if no name is given
     Set(set::Arguments),
+    /// Lists the current alerts, and manages the webhooks that receive them
+    Alerts(crate::alerts::command::Arguments),
+    /// Shows the live migrations that would even out the load of the hosts, and asks whether to run them
+    Rebalance(crate::rebalance::Arguments),
     /// Manages the disk images that VMs are created from
     #[command(subcommand)]
     Image(Image),

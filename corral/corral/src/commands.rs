@@ -123,6 +123,8 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         }
         Command::Image(Image::Ls { all: of_all, json }) => image::print_list(client, of_all, json)?,
         Command::Image(Image::Rm { name }) => image::remove(client, &name)?,
+        Command::Alerts(arguments) => crate::alerts::command::run(client, arguments)?,
+        Command::Rebalance(arguments) => crate::rebalance::run(client, &arguments)?,
         Command::Volume(command) => volume::run(client, command)?,
         Command::Snapshot(command) => snapshot::run(client, command)?,
         Command::Pool(command) => pool::run(client, command)?,

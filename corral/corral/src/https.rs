@@ -1,4 +1,4 @@
-//! HTTPS for the command line's HTTP client, which is built without a TLS library of its own.
+//! HTTPS for the HTTP client of the command line and of webhooks, which is built without a TLS library of its own.
 
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
@@ -15,6 +15,10 @@ use zabra_tls::{TlsContext, TlsOptions};
 
 use crate::failure::Failure;
 use crate::transport::pem_store;
+
+/// The advice that follows the error of a TLS handshake.
+pub(crate) const VERIFY_ADVICE: &str =
+    "To choose which CA to trust, set CLOUDSTACK_VERIFY to its certificate file";
 
 /// The server certificates that a client accepts.
 #[derive(Clone, Debug)]
@@ -90,9 +94,7 @@ impl<In: Transport> Connector<In> for Tls {
         socket.set_timeout(details.timeout);
         session.complete_io(&mut socket).map_err(|error| {
             let reason = zabra_tls::explain(&error);
-            std::io::Error::other(format!(
-                "{reason}. To choose which CA to trust, set CLOUDSTACK_VERIFY to its certificate file"
-            ))
+            std::io::Error::other(format!("{reason}. {VERIFY_ADVICE}"))
         })?;
         let buffers =
             LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());

@@ -3,6 +3,7 @@
 #[macro_use]
 mod output;
 
+mod alerts;
 mod bootstrap;
 mod cli;
 mod client;
@@ -38,6 +39,7 @@ mod network;
 mod power;
 mod progress;
 mod quota;
+mod rebalance;
 mod run;
 mod serial_log;
 mod server;

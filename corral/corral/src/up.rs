@@ -186,6 +186,8 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     let endpoint = is_for(HostRole::Api).then_some(&*access.endpoint);
     print_banner(endpoint, data, &host.hypervisor, hosts, &first_image);
 
+    let alerter = is_for(HostRole::Controller)
+        .then(|| crate::alerts::sender::start(store.clone(), cache.clone(), host.zone_id));
     let leader = path::leader(host.zone_id);
     let controller = async {
         if !is_for(HostRole::Controller) {
@@ -231,6 +233,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
             sleep(SHUTDOWN_TIMEOUT).await;
         } => {}
     }
+    drop(alerter);
     if timeout(MIGRATION_SHUTDOWN_TIMEOUT, host.transfers.ended()).await.is_err() {
         tracing::warn!(
             "libvirt did not finish a migration in time; the VM may stay paused until Corral restarts"

@@ -71,6 +71,14 @@ define_ids! {
     AccountId = "Account",
     /// The id of a cluster of hosts.
     ClusterId = "Cluster",
+    /// The id of an alert.
+    AlertId = "Alert",
+    /// The id of a message to a webhook.
+    DeliveryId = "Delivery",
+    /// The id of a rebalancing plan.
+    RebalanceId = "ClusterDrsPlan",
+    /// The id of a webhook.
+    WebhookId = "Webhook",
     /// The id of a disk. It identifies the disk in storage pool plans and write grants, and in the names of
     /// files, NBD exports and RBD images.
     DiskId = "Disk",

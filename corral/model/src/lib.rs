@@ -11,6 +11,7 @@
 
 extern crate alloc;
 
+mod alert;
 mod capacity;
 mod catalog;
 mod ceph;
@@ -41,6 +42,7 @@ mod pool;
 mod power;
 mod public_address;
 mod quota;
+mod rebalance;
 mod record;
 mod resource;
 mod restoration;
@@ -63,6 +65,7 @@ mod volume;
 mod work;
 mod world;
 
+pub use alert::{Alert, AlertEvent, AlertSeverity, Delivery, DeliveryFailure, DeliveryState, Webhook};
 pub use capacity::{Resources, Size};
 pub use catalog::{
     Affinity, Cloud, Group, ImageFormat, KeyPair, Offering, Placement, Removed, Strategy, Template,
@@ -86,10 +89,10 @@ pub use host::{
 pub use host_network::{AllocatedNic, GatewayReport, HostNetworkPlan, HostNetworkReport};
 pub use host_storage::{GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe, StorageFacts};
 pub use id::{
-    AccountId, ClusterId, DiskId, DiskOfferingId, DomainId, GroupId, HostId, JobId, KeyPairId, NetworkId,
-    NicId, OfferingId, PeerPageId, PodId, PoolId, PublicAddressId, PublicRangeId, ResourceId, RuleId,
-    ScopeId, SecurityGroupId, SnapshotId, SnapshotPolicyId, TaskId, TemplateId, UserId, VmId, VmSnapshotId,
-    VolumeId, ZoneId,
+    AccountId, AlertId, ClusterId, DeliveryId, DiskId, DiskOfferingId, DomainId, GroupId, HostId, JobId,
+    KeyPairId, NetworkId, NicId, OfferingId, PeerPageId, PodId, PoolId, PublicAddressId, PublicRangeId,
+    RebalanceId, ResourceId, RuleId, ScopeId, SecurityGroupId, SnapshotId, SnapshotPolicyId, TaskId,
+    TemplateId, UserId, VmId, VmSnapshotId, VolumeId, WebhookId, ZoneId,
 };
 pub use id::{LogEntryId, QuotaId, QuotaTurnId};
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
@@ -113,6 +116,7 @@ pub use pool::{Pool, PoolEntry, PoolPlan, PoolReport, PoolSettings, VolumePlan, 
 pub use power::{Absence, Bmc, Boot, PowerAction, PowerCommand, PowerSpec, PowerState, PowerStatus};
 pub use public_address::{PublicAddress, PublicAllocation, PublicRange};
 pub use quota::{Quota, QuotaTurn};
+pub use rebalance::{Rebalance, RebalanceStep, StepState};
 pub use record::{Record, Versioned, Znode};
 pub use resource::{Directory, Entry, Managed, NoStatus, Resource, Table};
 pub use restoration::{Restoration, Restored};

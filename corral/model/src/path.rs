@@ -10,6 +10,7 @@
 //! /catalog/names/KIND:OWNER:NAME             reserves a name; holds the id
 //! /settings/…                                a copy of the settings as plain text, for other programs
 //! /ZONE/leader/…                             the controllers' election
+//! /ZONE/alerter/…                            the election of the process that raises and sends alerts
 //! /ZONE/names/ACCOUNT/NAME                   reserves a name; holds the VM's id
 //! /ZONE/leases/ADDRESS                       reserves an address; holds the VM's id
 //! /ZONE/vms/HH/ID                            Vm; HH: the first two digits of the id, so that lists stay short
@@ -36,6 +37,10 @@
 //! /ZONE/vmsnapshots/ID/place                 VmSnapshotAllocation
 //! /ZONE/snapshotpolicies/ID                  SnapshotPolicy
 //! /ZONE/extracts/ID                          Extract
+//! /ZONE/alerts/ID                            Alert
+//! /ZONE/webhooks/ID                          Webhook
+//! /ZONE/deliveries/ID                        Delivery
+//! /ZONE/rebalances/ID                        Rebalance
 //! /ZONE/nets/ID                              NetworkSpec
 //! /ZONE/nets/ID/place|page.N                 NetworkAllocation, Page
 //! /ZONE/nets/ID/changes.N                    PageChanges
@@ -173,6 +178,11 @@ pub fn catalog_name(kind: &str, owner: impl Display, name: &str) -> String {
 /// Returns the path of the leader election among a zone's controllers.
 pub fn leader(zone: ZoneId) -> String {
     format!("/{zone}/leader")
+}
+
+/// Returns the path of the election of the process that raises and sends a zone's alerts.
+pub fn alerter(zone: ZoneId) -> String {
+    format!("/{zone}/alerter")
 }
 
 /// Returns the parent path of an account's VM names.

@@ -1,5 +1,6 @@
 //! The cluster state in memory: one table for each kind of resource.
 
+use crate::alert::{Alert, Delivery, Webhook};
 use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
 use crate::encryption::{Member, TunnelPeer};
 use crate::event_log::LogEntry;
@@ -16,6 +17,7 @@ use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
 use crate::power::PowerSpec;
 use crate::public_address::{PublicAddress, PublicRange};
 use crate::quota::{Quota, QuotaTurn};
+use crate::rebalance::Rebalance;
 use crate::record::{Versioned, Znode};
 use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_of};
 use crate::setting_records::{SettingHistory, SettingValues};
@@ -81,6 +83,14 @@ define_world! {
     snapshot_policies: SnapshotPolicy,
     /// The copies of volumes that can be downloaded.
     extracts: Extract,
+    /// Active and cleared alerts.
+    alerts: Alert,
+    /// The webhooks that receive alerts.
+    webhooks: Webhook,
+    /// The waiting and recent messages to webhooks.
+    deliveries: Delivery,
+    /// Running and recent rebalancing plans.
+    rebalances: Rebalance,
     /// Disk offerings.
     disk_offerings: DiskOffering,
     /// Networks that span hosts, with their addresses, rules and security groups.

@@ -29,6 +29,7 @@ pub mod power;
 pub mod published;
 pub mod quota;
 pub mod register;
+mod reserve;
 mod schedule;
 pub mod settings;
 mod time_zone;

@@ -52,10 +52,7 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
             controller::plan_in_time_zones(&world, now_ms(), &stall.exclusions, utc_offset)
         };
         store.controller().count_round(began.elapsed());
-        let grace_period = store.client().session_timeout() * OUTAGE_GRACE_SESSION_TIMEOUTS;
-        let contact = *cache.sync_state.borrow();
-        if !matches!(contact, SyncState::InSync(back) if back.is_none_or(|back| back.elapsed() > grace_period))
-        {
+        if !is_settled(store, &cache) {
             sleep(RETRY_DELAY).await;
             continue;
         }
@@ -104,6 +101,13 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
     Ok(())
 }
 
+/// Returns whether the cache is in sync, and agents have had time to reconnect after the last outage.
+pub(crate) fn is_settled(store: &Store, cache: &StateCache) -> bool {
+    let grace_period = store.client().session_timeout() * OUTAGE_GRACE_SESSION_TIMEOUTS;
+    let contact = *cache.sync_state.borrow();
+    matches!(contact, SyncState::InSync(back) if back.is_none_or(|back| back.elapsed() > grace_period))
+}
+
 /// If `path` is a znode that reserves an IP address, returns all reserved addresses. Otherwise returns none.
 ///
 /// An address stays reserved even if its VM's records are lost, because the guest may still be running with
@@ -131,6 +135,6 @@ fn drop_assigned(addresses: &mut BTreeSet<Lease>, world: &World) {
     }
 }
 
-fn now_ms() -> i64 {
+pub(crate) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }

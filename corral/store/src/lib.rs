@@ -6,6 +6,7 @@
 //!
 //! This crate makes no decisions itself.
 
+mod alerter;
 mod cache;
 mod control;
 mod messages;
@@ -21,6 +22,7 @@ mod statistics;
 mod store;
 mod time_zones;
 
+pub use alerter::{Attempt, run_alerter};
 pub use cache::StateCache;
 pub use control::control;
 pub use power::{BmcAccess, PowerDriver, manage_power};

@@ -3,6 +3,8 @@
 //! To add a resource, write its module and add its `COMMANDS` to [`TABLES`]. A command that is in no table is refused.
 
 mod account;
+mod alert;
+mod alert_webhook;
 mod balancer;
 mod capacity;
 mod catalog;
@@ -28,6 +30,7 @@ mod power;
 mod public_address;
 mod public_range;
 mod quota;
+mod rebalance;
 mod reconnect;
 mod recorded;
 mod role;
@@ -101,6 +104,9 @@ pub(crate) const TABLES: &[&[Command]] = &[
     management_server::COMMANDS,
     capacity::COMMANDS,
     pool::manage::COMMANDS,
+    alert::COMMANDS,
+    alert_webhook::COMMANDS,
+    rebalance::COMMANDS,
     disk_offering::COMMANDS,
     volume::create::COMMANDS,
     volume::change::COMMANDS,

@@ -1,11 +1,15 @@
 //! Detects current problems and describes each with advice on how to fix it.
 
-use corral_model::{HostEntry, HostId, Role, TargetState, TemplateState, VmId, VmState, World};
-use corral_planner::controller::{PoolState, pool_state};
+use corral_model::settings::FAILOVER_SHUTDOWN_DELAY;
+use corral_model::{
+    AlertSeverity, DesiredState, HostEntry, Role, Scope, TemplateState, VmId, VmState, World,
+};
+use corral_planner::controller::alerts;
 use zabra_admin_api::{Problem, Severity};
 
 use super::responses::{host_name, visible};
 use crate::caller::Caller;
+use crate::change::now_ms;
 
 /// The maximum number of stopped VMs or failed images that are listed as separate problems. Larger numbers
 /// are summarized as a count.
@@ -16,7 +20,7 @@ const NAMED_MAX: usize = 5;
 pub(super) fn problems(world: &World, caller: Caller) -> Vec<Problem> {
     let mut found = Vec::new();
     if caller.role == Role::Admin {
-        storage(world, &mut found);
+        alerts(world, &mut found);
         hosts(world, &mut found);
     }
     machines(world, caller, &mut found);
@@ -42,60 +46,32 @@ fn count_with_noun(count: usize, thing: &str) -> String {
     if count == 1 { format!("1 {thing}") } else { format!("{count} {thing}s") }
 }
 
-fn storage(world: &World, found: &mut Vec<Problem>) {
-    for (id, entry) in &world.pools {
-        let Some(pool) = &entry.pool else { continue };
-        if pool.ceph.is_some() {
-            if let PoolState::Down(reason) = pool_state(world, *id) {
-                found.push(problem(
-                    Severity::Error,
-                    format!("The Ceph pool {} is unusable: {}.", pool.name, reason.trim_end_matches('.')),
-                    "Check the cluster with `ceph status`. Only VMs with volumes in this pool are affected.",
-                ));
-            }
-            let reports =
-                world.hosts.values().filter(|host| host.alive).filter_map(|host| host.report.as_ref());
-            if let Some(warning) = reports.filter_map(|report| report.storage.warnings.get(id)).max() {
-                let what = format!("The Ceph pool {} needs attention.", pool.name);
-                found.push(problem(Severity::Warning, what, format!("{warning}.")));
-            }
-            continue;
-        }
-        if entry.alive {
-            continue;
-        }
-        let is_here = |vm: &corral_model::VmEntry| {
-            vm.status
-                .as_ref()
-                .is_some_and(|place| place.pool == Some(*id) && place.wanted == TargetState::Running)
+/// Adds the causes of alerts.
+fn alerts(world: &World, found: &mut Vec<Problem>) {
+    found.extend(alerts::problems(world, now_ms()).into_iter().map(|it| {
+        let severity = match it.severity {
+            AlertSeverity::Critical => Severity::Error,
+            AlertSeverity::Warning => Severity::Warning,
         };
-        let waiting = world.vms.values().filter(|vm| is_here(vm)).count();
-        found.push(problem(
-            Severity::Error,
-            format!(
-                "The storage pool {} is not responding, which has stalled {}.",
-                pool.name,
-                count_with_noun(waiting, "VM")
-            ),
-            "Restart Corral on the storage host. The stalled VMs then resume automatically.",
-        ));
-    }
+        problem(severity, it.summary, it.advice)
+    }));
 }
 
+/// Adds the states of hosts that need no alert, because an operator has caused them.
 fn hosts(world: &World, found: &mut Vec<Problem>) {
-    for (&id, entry) in &world.hosts {
-        let Some(host) = &entry.host else { continue };
-        if !entry.alive {
-            found.push(host_down(world, id, entry));
+    for (&id, entry) in world.hosts.iter().filter(|(_, entry)| !entry.alive) {
+        let Some(away_ms) = entry.report.as_ref().and_then(|report| report.away_ms) else { continue };
+        let delay = world.setting(&FAILOVER_SHUTDOWN_DELAY, Scope::Host(id));
+        if now_ms() - away_ms > delay.as_millis() as i64 {
+            continue;
         }
-        let strays = entry.report.as_ref().map_or(0, |report| report.strays.len());
-        if strays > 0 {
-            found.push(problem(
-                Severity::Warning,
-                format!("Host {} runs {} that the cluster state does not list.", host.name, count_with_noun(strays, "VM")),
-                "Corral does not manage or stop such VMs. The cluster state may have been restored from a backup. Run virsh list on the host to see them.",
-            ));
-        }
+        let guests = entry.plan.iter().flat_map(|plan| plan.guests.values());
+        let running = guests.filter(|guest| matches!(guest.wish, DesiredState::Run { .. })).count();
+        found.push(problem(
+            Severity::Notice,
+            format!("Corral was stopped on {}, leaving {} running.", host_name(world, id), count_with_noun(running, "VM")),
+            "Restart Corral on that host before failover.shutdown.delay (five minutes by default) has passed. Otherwise, its VMs whose disks are in a storage pool restart on other hosts.",
+        ));
     }
     let admitted = world.hosts.values().filter(|entry| entry.host.is_some());
     let takes = |entry: &&HostEntry| entry.alive && entry.host.as_ref().is_some_and(|host| !host.maintenance);
@@ -106,36 +82,6 @@ fn hosts(world: &World, found: &mut Vec<Problem>) {
             "Run corral host return HOST to end a host's maintenance.",
         ));
     }
-}
-
-/// Returns the problem to report for a host that is down.
-fn host_down(world: &World, id: HostId, entry: &HostEntry) -> Problem {
-    let name = host_name(world, id);
-    let here = world.vms.values().filter_map(|vm| vm.status.as_ref());
-    let here = here.filter(|place| place.host == Some(id) && place.wanted == TargetState::Running);
-    let (movable, bound): (Vec<_>, Vec<_>) = here.partition(|place| place.pool.is_some());
-    if entry.report.as_ref().is_some_and(|report| report.away_ms.is_some()) {
-        let machines = count_with_noun(movable.len() + bound.len(), "VM");
-        return problem(
-            Severity::Notice,
-            format!("Corral was stopped on {name}, leaving {machines} running."),
-            "Restart Corral on that host before failover.shutdown.delay (five minutes by default) has passed. Otherwise, its VMs whose disks are in a storage pool restart on other hosts.",
-        );
-    }
-    let mut advice = "Check that the host is running, and restart Corral on it.".to_owned();
-    if !movable.is_empty() {
-        advice += &format!(
-            " {} will restart on other hosts if there is capacity.",
-            count_with_noun(movable.len(), "VM")
-        );
-    }
-    if !bound.is_empty() {
-        advice += &format!(
-            " {} with local storage cannot run until this host is back.",
-            count_with_noun(bound.len(), "VM")
-        );
-    }
-    problem(Severity::Error, format!("The host {name} is not responding."), advice)
 }
 
 fn machines(world: &World, caller: Caller, found: &mut Vec<Problem>) {

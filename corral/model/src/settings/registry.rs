@@ -93,6 +93,20 @@ declare! {
 
     // Alerts, spare capacity and rebalancing
 
+    /// How many hosts may fail while all VMs with high availability can still restart. Deployments and starts that
+    /// would use this capacity are refused.
+    HA_RESERVE_HOSTS: u64 = Setting::integer("ha.reserve.hosts", "0", 0, 32).needs_format_3();
+    /// The allocated share of a storage pool, or of a host's local storage, at which an alert is raised.
+    STORAGE_NOTIFICATION_THRESHOLD: Hundredths =
+        Setting::decimal("pool.storage.allocated.capacity.notificationthreshold", "0.85", 10, 100)
+            .per(&[ScopeKind::Host, ScopeKind::Pool])
+            .category("Alert");
+    /// Whether a host that uses software emulation raises an alert. With auto, it does if another host uses KVM.
+    ALERT_KVM_EXPECTED: String =
+        Setting::choice("alert.kvm.expected", "auto", &["auto", "always", "never"]).per(HOSTS).category("Alert");
+    /// How many days a cleared alert is kept.
+    ALERT_PURGE_DELAY: u64 = Setting::integer("alert.purge.delay", "30", 1, 3650).category("Alert");
+
     // VMs and hosts
 
     /// How long the VMs of a host that has lost its session wait for it, before they are restarted on other hosts.

@@ -10,6 +10,7 @@
 //! | `storage` | volume jobs, in the order that `queue` gives them |
 //! | `copies` | snapshots, their policies, and the jobs that copy disks which are not in use |
 //! | `work`, `task` | the storage tasks and new disks of a job, and the agents that run the tasks |
+//! | `rebalance` | the next migration of an approved rebalancing plan |
 //! | `garbage` | the deletion of disks |
 //! | `ceph` | the hosts that probe each Ceph pool |
 //! | `nic` | the addresses of VMs, and their entries in pages and host plans |
@@ -24,6 +25,7 @@
 //! A root volume's write grant and a NIC's address must change atomically with their VM. The `vm` planner therefore calls
 //! `volume` and `nic` to extend its transactions.
 
+pub mod alerts;
 mod ceph;
 pub mod copies;
 mod event_log;
@@ -35,6 +37,7 @@ mod nic;
 mod peer;
 mod queue;
 mod quota;
+mod rebalance;
 mod round;
 mod settings;
 mod storage;
@@ -52,6 +55,7 @@ pub use event_log::event_cutoff_ms;
 pub use network::network_obstacle;
 use round::Round;
 pub use storage::{check_needs, check_volume_command, progress, volume_destinations, volume_obstacle};
+pub use vm::{Proposal, check_resize, propose_rebalance};
 pub use vm::{check_migration_with_volumes, destinations, destinations_with_volumes, obstacle};
 
 pub use crate::health::{PoolState, pool_state};
@@ -63,6 +67,7 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     vm::plan,
     storage::plan,
     copies::plan,
+    rebalance::plan,
     garbage::plan,
     ceph::plan,
     host::plan,

@@ -5,6 +5,7 @@
 //! tries a hundred times as many seeds.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod alerts;
 mod ceph;
 mod cloud;
 mod copies;
@@ -16,6 +17,8 @@ mod migrations;
 mod moves;
 mod networks;
 mod power;
+mod rebalancing;
+mod reserve;
 mod restorations;
 mod settings;
 mod storage;

@@ -3,6 +3,7 @@
 use corral_model::{
     EventKind, OfferingId, Size, Transaction, Versioned, Vm, VmAllocation, VmId, VmState, path,
 };
+use corral_planner::controller::check_resize;
 
 use super::VmAnswer;
 use super::deploy;
@@ -121,6 +122,7 @@ fn resized(request: &Request<'_>) -> Result<Vm, ApiError> {
     let size = Size { disk_mib: known.size.disk_mib, ..offering.size };
     let (restart, labels) = (offering.restart, deploy::host_tags(request.world, offering, known.template));
     let mut vm = Vm { offering: id, size, restart, labels, ..known.record.clone() };
+    check_resize(request.world, request.vm("id")?.0, &vm, now_ms()).map_err(ApiError::no_capacity)?;
     add_event(request, &mut vm, EventKind::Scaled, &format!("its offering is now {}", offering.name));
     Ok(vm)
 }

@@ -52,6 +52,16 @@ pub fn obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     })
 }
 
+/// Explains why no host can start one of `vms`. Returns `None` if each of them has a host.
+pub(in crate::controller) fn first_refusal(
+    round: &mut Round<'_>,
+    vms: impl Iterator<Item = VmId>,
+) -> Option<String> {
+    let planner = VmPlanner::new(round);
+    let mut vms = vms.filter_map(|id| DeployedVm::find(planner.world, id));
+    vms.find_map(|vm| Some(planner.find_host(vm, None, None).err()?.explain()))
+}
+
 /// Explains why a data volume is missing from a running VM, or that a volume job delays the VM's jobs.
 fn volume_obstacle(world: &World, vm: VmId) -> Option<String> {
     let allocation = world.vms.status(vm)?;

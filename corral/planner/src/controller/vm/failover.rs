@@ -11,6 +11,7 @@ use corral_model::{
 };
 
 use super::planner::{DeployedVm, VmPlanner, has_ended};
+use super::recovery::OUTDATED;
 use crate::controller::volume::PooledVolume;
 use crate::controller::{host, volume};
 
@@ -149,6 +150,12 @@ impl VmPlanner<'_, '_> {
         let mut allocation = VmAllocation { host: Some(host), epoch, remark: None, ..vm.copy_allocation() };
         if vm.allocation.host.is_some_and(|old| host::is_lost(self.round, old)) {
             allocation.history = self.history_with(vm, EventKind::Restarted, "its host was lost");
+        } else if self
+            .world
+            .root_volume_report(vm.id)
+            .is_some_and(|it| it.promise.epoch > vm.allocation.highest_epoch())
+        {
+            allocation.history = self.history_with(vm, EventKind::Restarted, OUTDATED);
         }
         let transaction = self.reallocate(vm, &allocation, DesiredState::Run { abrupt: false });
         self.round.push(transaction);

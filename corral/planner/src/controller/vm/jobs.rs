@@ -60,7 +60,8 @@ impl VmPlanner<'_, '_> {
         if !start {
             return job.finish(self.round, guard.create(allocation_path, &stopped), None);
         }
-        match self.find_location(id, spec, (host, job.record.area), 0) {
+        let location = self.find_location(id, spec, (host, job.record.area), 0);
+        match location.and_then(|location| self.admit(id, spec, location)) {
             // The job goes on in `begin_job` once the volumes are attached.
             Ok(_) if self.queue.deploying.contains_key(&id) => {
                 let created = job.check(self.round, guard.create(allocation_path, &stopped));
@@ -254,7 +255,9 @@ impl VmPlanner<'_, '_> {
                 Ok(Location { host, pool })
             }),
         };
-        match location {
+        // A restore starts a VM that was running before.
+        let is_restart = matches!(job.command, VmCommand::Restore(_));
+        match location.and_then(|it| if is_restart { Ok(it) } else { self.admit(vm.id, vm.spec, it) }) {
             Ok(location) => self.run_new_epoch(job, vm, Some(location), DesiredState::Run { abrupt: false }),
             Err(text) => self.fail(job, vm, FailureKind::NoRoom, text),
         }

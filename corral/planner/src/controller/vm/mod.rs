@@ -1,5 +1,6 @@
 //! The VM planner.
 
+mod admission;
 mod balance;
 mod disks;
 mod drain;
@@ -21,12 +22,18 @@ use alloc::vec::Vec;
 
 use corral_model::{VmAllocation, VmCommand, VmEntry, VmId};
 
+pub use self::admission::check_resize;
 pub(super) use self::balance::balance;
+pub use self::balance::{Proposal, propose_rebalance};
 pub(super) use self::disks::VmDraft;
+pub(super) use self::explain::first_refusal;
 pub use self::explain::{destinations, obstacle};
 pub(super) use self::live_move::{begin_live_move, live_move_outcome, live_move_progress};
 pub use self::migrate_volumes::{check_migration_with_volumes, destinations_with_volumes};
+pub(super) use self::planner::has_ended;
 use self::planner::{DeployedVm, VmJob, VmPlanner};
+pub(super) use self::recovery::OUTDATED;
+pub(super) use self::supervise::StopCause;
 use super::queue::Queue;
 use super::round::Round;
 use super::{host, job, nic};

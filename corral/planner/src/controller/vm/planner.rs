@@ -13,6 +13,7 @@ use crate::controller::job::CurrentJob;
 use crate::controller::queue::Queue;
 use crate::controller::round::Round;
 use crate::controller::{host, volume};
+use crate::reserve::Reserve;
 use crate::schedule::{HostSearch, PoolSearch, Refusals, needs};
 
 /// The value of the epoch (start counter) for a VM that was never started.
@@ -72,6 +73,7 @@ pub(super) struct VmPlanner<'r, 'w> {
     pub(super) draining_hosts: BTreeSet<HostId>,
     /// The volume jobs that affect the jobs of VMs.
     pub(super) queue: Queue<'w>,
+    pub(super) reserve: Reserve,
 }
 
 impl<'r, 'w> VmPlanner<'r, 'w> {
@@ -100,6 +102,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
             newer_instances,
             draining_hosts: BTreeSet::new(),
             queue: Queue::default(),
+            reserve: Reserve::default(),
         }
     }
 
@@ -397,7 +400,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
 
 /// Whether the VM has no host, or its host reports that the most recently started instance is no longer
 /// running.
-pub(super) fn has_ended(world: &World, vm: VmId) -> bool {
+pub(in crate::controller) fn has_ended(world: &World, vm: VmId) -> bool {
     let Some(allocation) = world.vms.status(vm) else { return true };
     let reported = world.guest_report(vm).filter(|guest| guest.epoch == allocation.epoch);
     allocation.host.is_none() || reported.is_some_and(|guest| guest.state != GuestState::Running)

@@ -9,6 +9,10 @@ use corral_model::{
 use super::planner::{DeployedVm, Stray, VmPlanner};
 use crate::controller::volume;
 
+/// The text of the event that records the repair of outdated records. The alert planner looks for it.
+pub(in crate::controller) const OUTDATED: &str =
+    "its records were older than its latest instance, and were repaired";
+
 impl VmPlanner<'_, '_> {
     /// Repairs the VM's allocation record if it is outdated, for example after a restore from a backup.
     /// Returns `true` if nothing else may be planned for the VM in this round.
@@ -63,6 +67,9 @@ impl VmPlanner<'_, '_> {
         let mut allocation = VmAllocation { host: Some(host), epoch, ..vm.copy_allocation() };
         if epoch != vm.allocation.epoch {
             self.adopt_disks(vm, &mut allocation, host);
+        }
+        if epoch > vm.allocation.epoch {
+            allocation.history = self.history_with(vm, EventKind::Updated, OUTDATED);
         }
         let transaction = self.rewrite(vm, &allocation, desired);
         self.round.push(transaction);

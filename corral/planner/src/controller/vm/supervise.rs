@@ -11,6 +11,33 @@ use super::planner::{DeployedVm, VmPlanner};
 /// The time without a failure after which the count of failures is reset, in milliseconds: one hour.
 const FAILURES_RESET_MS: i64 = 60 * 60 * 1000;
 
+// The remarks are stored, and `StopCause` recognizes them by their text.
+const CRASHED: &str = "the VM stopped unexpectedly";
+const CRASHED_WITHOUT_RESTART: &str =
+    "the VM crashed or was killed, and its service offering does not enable automatic restarts";
+const STARTS_FAILED: &str = "starts in a row failed; last error";
+
+/// The kind of reason that the remark of a VM's allocation gives.
+#[derive(Clone, Copy)]
+pub(in crate::controller) enum StopCause {
+    Crash,
+    /// The controller gave up after starts that failed for another reason than a crash.
+    FailedStarts,
+    Other,
+}
+
+impl StopCause {
+    pub(in crate::controller) fn of(remark: &str) -> Self {
+        if remark.ends_with(CRASHED) || remark == CRASHED_WITHOUT_RESTART {
+            Self::Crash
+        } else if remark.contains(STARTS_FAILED) {
+            Self::FailedStarts
+        } else {
+            Self::Other
+        }
+    }
+}
+
 impl VmPlanner<'_, '_> {
     /// Handles the state that the VM's host or storage pool last reported, for example by restarting a VM
     /// that crashed.
@@ -27,14 +54,12 @@ impl VmPlanner<'_, '_> {
         }
         match (vm.allocation.wanted, &guest.state) {
             (TargetState::Running, GuestState::Off(Ending::Lost)) if vm.spec.restart => {
-                self.retry_start(vm, "the VM stopped unexpectedly");
+                self.retry_start(vm, CRASHED);
             }
             (TargetState::Running, GuestState::Off(ending)) => {
                 let remark = match ending {
                     Ending::ShutDown => "the guest shut itself down",
-                    Ending::Lost => {
-                        "the VM crashed or was killed, and its service offering does not enable automatic restarts"
-                    }
+                    Ending::Lost => CRASHED_WITHOUT_RESTART,
                     Ending::Asked => "the VM was stopped on its host",
                 };
                 self.give_up(vm, remark.into());
@@ -55,7 +80,7 @@ impl VmPlanner<'_, '_> {
         let since_last_ms = self.round.now_ms - vm.allocation.failed_ms;
         let failures = if since_last_ms > FAILURES_RESET_MS { 1 } else { vm.allocation.failures + 1 };
         if u64::from(failures) > self.world.setting(&VM_RESTART_LIMIT, Scope::Account(vm.spec.account)) {
-            return self.give_up(vm, format!("{failures} starts in a row failed; last error: {reason}"));
+            return self.give_up(vm, format!("{failures} {STARTS_FAILED}: {reason}"));
         }
         let Some(host) = self.host_for_retry(vm) else { return };
         let allocation = VmAllocation {

@@ -1,0 +1,237 @@
+//! Alerts.
+
+use std::cmp::Reverse;
+
+use corral_model::{
+    Alert, AlertEvent, AlertId, AlertSeverity, PodId, Resource as _, Role, Transaction, Versioned,
+};
+use corral_planner::controller::alerts::{MANUAL, Outbox, type_name};
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::answer::Answer;
+use crate::change::{Change, now_ms};
+use crate::command::{Command, PAGE, Parameter, id, list, parameter, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::rows::{Page, id_filter, period};
+use crate::time::time;
+
+/// The maximum number of alerts that one command rewrites, which keeps its transaction small enough.
+const CHANGED_MAX: usize = 300;
+
+/// The maximum number of active alerts that administrators have generated.
+const MANUAL_MAX: usize = 200;
+
+/// The maximum length of a generated alert's description, as in CloudStack.
+const DESCRIPTION_MAX: usize = 999;
+
+const FILTERS: &[Parameter] = &[id("id"), text("name"), text("type")];
+const SELECTION: &[Parameter] =
+    &[list("ids"), text("type"), parameter("startdate", "date"), parameter("enddate", "date")];
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listAlerts", "Lists the current alerts", |request| {
+        alerts(request, Alert::needs_attention)
+    })
+    .takes(FILTERS)
+    .shares(&[PAGE])
+    .only_for(Role::Admin),
+    Command::read("listAlertHistory", "Lists alerts, including cleared and archived ones", |request| {
+        alerts(request, |alert| !alert.is_deleted)
+    })
+    .takes(FILTERS)
+    .shares(&[PAGE])
+    .only_for(Role::Admin),
+    Command::change("archiveAlerts", "Hides alerts from listAlerts", archive)
+        .takes(SELECTION)
+        .only_for(Role::Admin),
+    Command::change("deleteAlerts", "Deletes alerts", delete).takes(SELECTION).only_for(Role::Admin),
+    Command::change(
+        "generateAlert",
+        "Raises an alert, which lasts for a day or until it is archived",
+        generate,
+    )
+    .takes(&[
+        text("name").required(),
+        parameter("type", "short").required(),
+        text("description").required(),
+        id("zoneid"),
+        id("podid"),
+    ])
+    .asynchronous()
+    .only_for(Role::Admin),
+];
+
+/// Returns whether an alert matches the `type` parameter, which may be CloudStack's number or name, or Corral's kind.
+fn has_type(alert: &Alert, wanted: Option<&str>) -> bool {
+    wanted.is_none_or(|wanted| {
+        wanted.parse() == Ok(alert.code)
+            || [&alert.name, &alert.kind].iter().any(|it| it.eq_ignore_ascii_case(wanted))
+    })
+}
+
+fn alerts(request: &Request<'_>, is_listed: fn(&Alert) -> bool) -> Result<Answer, ApiError> {
+    let parameters = request.parameters;
+    let (has_id, name, wanted) = (id_filter(parameters)?, parameters.text("name")?, parameters.text("type")?);
+    let keyword = parameters.text("keyword")?.map(str::to_lowercase);
+    let found = request.world.alerts.specs().filter(|&(id, alert)| {
+        is_listed(alert)
+            && has_id(id.into())
+            && has_type(alert, wanted)
+            && name.is_none_or(|name| alert.name.eq_ignore_ascii_case(name))
+            && keyword.as_ref().is_none_or(|keyword| alert.summary.to_lowercase().contains(keyword))
+    });
+    let mut found: Vec<_> = found.collect();
+    found.sort_unstable_by_key(|&(id, alert)| Reverse((alert.raised_ms, id)));
+    Ok(Page::from_parameters(parameters)?.render("alert", found, |(id, alert)| AlertAnswer::new(id, alert)))
+}
+
+/// Returns the alerts that the parameters of `archiveAlerts` or `deleteAlerts` select.
+fn selected<'a>(request: &Request<'a>) -> Result<Vec<(AlertId, &'a Versioned<Alert>)>, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let (ids, wanted) = (parameters.ids::<AlertId>("ids", CHANGED_MAX)?, parameters.text("type")?);
+    let (has_start, has_end) = (parameters.is_set("startdate"), parameters.is_set("enddate"));
+    if has_start && !has_end {
+        return Err(ApiError::parameter("startdate requires enddate"));
+    }
+    if ids.is_empty() && wanted.is_none() && !has_end {
+        return Err(ApiError::parameter("no alerts are selected; pass ids, type or enddate"));
+    }
+    if let Some(unknown) = ids.iter().find(|id| world.alerts.get(id).is_none_or(|alert| alert.is_deleted)) {
+        return Err(ApiError::no_such("ids", unknown));
+    }
+    let period = period(parameters)?;
+    let found = world.alerts.specs().filter(|(id, alert)| {
+        !alert.is_deleted
+            && (ids.is_empty() || ids.contains(id))
+            && has_type(alert, wanted)
+            && period.contains(&alert.raised_ms)
+    });
+    Ok(found.collect())
+}
+
+/// Extends `transaction` so that it applies `change` to each of `alerts`.
+fn rewrite(
+    request: &Request<'_>,
+    transaction: Transaction,
+    alerts: Vec<(AlertId, &Versioned<Alert>)>,
+    change: fn(Alert) -> Alert,
+) -> Result<Change, ApiError> {
+    if alerts.len() > CHANGED_MAX {
+        return Err(ApiError::parameter(format_args!(
+            "one command can change {CHANGED_MAX} alerts, but {} are selected; narrow the selection",
+            alerts.len()
+        )));
+    }
+    let (zone, _) = request.zone()?;
+    let transaction = alerts.into_iter().fold(transaction, |all, (id, alert)| {
+        all.set(Alert::path(zone, id), alert, &change(alert.record.clone()))
+    });
+    Ok(Change { transaction, answer: Answer::success() })
+}
+
+fn archive(request: &Request<'_>) -> Result<Change, ApiError> {
+    let mut alerts = selected(request)?;
+    alerts.retain(|(_, alert)| alert.needs_attention());
+    rewrite(request, Transaction::default(), alerts, |alert| Alert { is_archived: true, ..alert })
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (zone, _) = request.zone()?;
+    let (active, cleared): (Vec<_>, Vec<_>) =
+        selected(request)?.into_iter().partition(|(_, alert)| alert.is_active());
+    let deletion =
+        cleared.into_iter().fold(Transaction::default(), |all, (id, _)| all.delete(Alert::path(zone, id)));
+    rewrite(request, deletion, active, |alert| Alert { is_deleted: true, ..alert })
+}
+
+fn generate(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    request.check_zone()?;
+    if let Some(pod) = parameters.id::<PodId>("podid")?.filter(|&pod| world.pod(pod).is_none()) {
+        return Err(ApiError::no_such("podid", pod));
+    }
+    let (name, code) = (parameters.required("name")?, parameters.read::<i16>("type")?.unwrap_or_default());
+    if let Some(known) = type_name(code).filter(|known| !known.eq_ignore_ascii_case(name)) {
+        return Err(ApiError::parameter(format_args!("alerts of type {code} must have the name {known}")));
+    }
+    if world.alerts.values().filter(|alert| alert.kind == MANUAL && alert.is_active()).count() >= MANUAL_MAX {
+        return Err(ApiError::parameter(format_args!(
+            "{MANUAL_MAX} generated alerts are active; archive some of them with archiveAlerts"
+        )));
+    }
+    let description = parameters.long_text("description", DESCRIPTION_MAX)?.unwrap_or_default();
+    let (id, alert) = (Uuid::new_v4().into(), manual(code, name, description));
+    let announced = Outbox::new(world, zone, alert.raised_ms).announce(AlertEvent::Raised, id, &alert);
+    Change::with_receipt(
+        request,
+        "generateAlert",
+        announced.create(Alert::path(zone, id), &alert),
+        Answer::success(),
+    )
+}
+
+/// Returns an alert that an administrator has asked for.
+pub(super) fn manual(code: i16, name: &str, summary: &str) -> Alert {
+    Alert {
+        kind: MANUAL.into(),
+        code,
+        name: name.into(),
+        severity: AlertSeverity::Warning,
+        resource: None,
+        summary: summary.into(),
+        advice: String::new(),
+        raised_ms: now_ms(),
+        cleared_ms: None,
+        is_archived: false,
+        is_deleted: false,
+    }
+}
+
+/// An alert. The fields after `sent` are Corral's own.
+#[derive(Serialize)]
+struct AlertAnswer<'a> {
+    id: AlertId,
+    #[serde(rename = "type")]
+    code: i16,
+    name: &'a str,
+    description: String,
+    sent: String,
+    kind: &'a str,
+    severity: &'static str,
+    state: &'static str,
+    summary: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    advice: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resourcetype: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resourceid: Option<Uuid>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cleared: Option<String>,
+}
+
+impl<'a> AlertAnswer<'a> {
+    fn new(id: AlertId, alert: &'a Alert) -> Self {
+        Self {
+            id,
+            code: alert.code,
+            name: &alert.name,
+            description: format!("{} {}", alert.summary, alert.advice).trim_end().into(),
+            sent: time(alert.raised_ms),
+            kind: &alert.kind,
+            severity: alert.severity.name(),
+            state: match (alert.is_active(), alert.is_archived) {
+                (false, _) => "Cleared",
+                (true, true) => "Archived",
+                (true, false) => "Active",
+            },
+            summary: &alert.summary,
+            advice: &alert.advice,
+            resourcetype: alert.resource.as_ref().map(|resource| resource.kind()),
+            resourceid: alert.resource.as_ref().map(|resource| resource.uuid()),
+            cleared: alert.cleared_ms.map(time),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! The webhooks that receive alerts, and their deliveries. CloudStack has no such commands.
+
+use std::cmp::Reverse;
+
+use corral_model::{
+    AlertEvent, AlertId, Delivery, DeliveryId, DeliveryState, Resource as _, Role, Transaction, Webhook,
+    WebhookId, World,
+};
+use corral_planner::controller::alerts::{Outbox, next_attempt_ms};
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::alert::manual;
+use crate::answer::Answer;
+use crate::change::{Change, derived_id, now_ms};
+use crate::command::{Command, PAGE, flag, id, text};
+use crate::error::ApiError;
+use crate::request::Request;
+use crate::rows::{CommonFilter, Page, field_filter, filtered, to_rows};
+use crate::time::time;
+use crate::webhook_input::{origin, webhook_key};
+
+/// The maximum number of webhooks. Each alert is copied for each of them.
+const WEBHOOKS_MAX: usize = 8;
+
+const NAME_MAX: usize = 63;
+const URL_MAX: usize = 2048;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::change("createAlertWebhook", "Adds a webhook that receives alerts", create)
+        .takes(&[text("name").required(), text("url").required(), text("secret").required(), flag("replace")])
+        .serialized()
+        .only_for(Role::Admin),
+    Command::read("listAlertWebhooks", "Lists the webhooks that receive alerts", webhooks)
+        .takes(&[id("id"), text("name")])
+        .shares(&[PAGE])
+        .only_for(Role::Admin),
+    Command::change("deleteAlertWebhook", "Removes a webhook and its waiting messages", delete)
+        .takes(&[id("id").required()])
+        .only_for(Role::Admin),
+    Command::change("testAlertWebhook", "Queues a test message for a webhook", test)
+        .takes(&[id("id").required()])
+        .only_for(Role::Admin),
+    Command::read("listAlertDeliveries", "Lists the waiting and recent messages to webhooks", deliveries)
+        .takes(&[id("id"), id("webhookid"), text("state")])
+        .shares(&[PAGE])
+        .only_for(Role::Admin),
+];
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    let (name, secret) = (parameters.required("name")?, parameters.required("secret")?);
+    let url = parameters.long_text("url", URL_MAX)?.unwrap_or_default();
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if !is_plain || name.len() > NAME_MAX {
+        return Err(ApiError::parameter(format_args!(
+            "a webhook's name must have at most {NAME_MAX} letters, digits, periods, underscores and hyphens"
+        )));
+    }
+    let origin = origin(url).ok_or_else(|| ApiError::parameter("url must be an http:// or https:// URL"))?;
+    if webhook_key(secret).is_none() {
+        return Err(ApiError::parameter("secret must be whsec_ followed by 24 to 64 bytes in base64"));
+    }
+    // The id follows from the name, so the ensemble refuses a second webhook with that name.
+    let id: WebhookId = derived_id(&format!("webhook {name}")).into();
+    let known = world.webhooks.get(&id);
+    if known.is_some() && !parameters.flag("replace", false) {
+        return Err(ApiError::parameter(format_args!(
+            "a webhook named {name} already exists; remove or replace it"
+        )));
+    }
+    if known.is_none() && world.webhooks.len() >= WEBHOOKS_MAX {
+        return Err(ApiError::parameter(format_args!(
+            "a cloud can have {WEBHOOKS_MAX} webhooks; remove one first"
+        )));
+    }
+    let webhook = Webhook {
+        name: name.into(),
+        origin,
+        url: request.sealer.seal(Webhook::URL, url),
+        key: request.sealer.seal(Webhook::KEY, secret),
+        created_ms: known.map_or_else(now_ms, |known| known.created_ms),
+    };
+    Ok(Change {
+        transaction: Transaction::default().put(Webhook::path(zone, id), known, &webhook),
+        answer: Answer::named("webhook", &WebhookAnswer::new(world, id, &webhook)),
+    })
+}
+
+fn webhooks(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let mut all: Vec<_> = request.world.webhooks.specs().collect();
+    all.sort_unstable_by_key(|&(_, webhook)| &webhook.name);
+    let rows = to_rows(all.into_iter().map(|(id, webhook)| WebhookAnswer::new(request.world, id, webhook)));
+    filtered("webhook", rows, request.parameters)
+}
+
+fn existing(request: &Request<'_>) -> Result<WebhookId, ApiError> {
+    let id: WebhookId = request.parameters.required_id("id")?;
+    if request.world.webhooks.contains_key(&id) { Ok(id) } else { Err(ApiError::no_such("id", id)) }
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let transaction = Transaction::default().delete(Webhook::path(request.zone()?.0, existing(request)?));
+    Ok(Change { transaction, answer: Answer::success() })
+}
+
+fn test(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (webhook, (zone, _)) = (existing(request)?, request.zone()?);
+    let alert = manual(14, "ALERT.MANAGEMENT", "This is a test message from Corral.");
+    let mut outbox = Outbox::new(request.world, zone, alert.raised_ms);
+    let (id, transaction) = outbox.queue(webhook, AlertEvent::Test, Uuid::new_v4().into(), &alert);
+    Ok(Change { transaction, answer: Answer::named("delivery", &Answer::named("id", &id)) })
+}
+
+const fn state_name(state: DeliveryState) -> &'static str {
+    match state {
+        DeliveryState::Pending => "Pending",
+        DeliveryState::Delivered => "Delivered",
+        DeliveryState::Failed => "Failed",
+    }
+}
+
+fn deliveries(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let filter = CommonFilter::new(parameters)?.with_state(parameters.text("state")?);
+    let has_webhook = field_filter(parameters, "webhookid")?;
+    let found = world.deliveries.specs().filter_map(|(id, delivery)| {
+        let is_wanted = has_webhook(Some(delivery.webhook))
+            && filter.matches(id.into(), || (&delivery.alert.kind, state_name(delivery.state)));
+        Some((id, delivery, world.webhooks.get(&delivery.webhook).filter(|_| is_wanted)?))
+    });
+    let mut found: Vec<_> = found.collect();
+    found.sort_unstable_by_key(|&(id, delivery, _)| Reverse((delivery.sequence, id)));
+    let page = Page::from_parameters(parameters)?;
+    Ok(page.render("delivery", found, |(id, delivery, webhook)| DeliveryAnswer::new(id, delivery, webhook)))
+}
+
+#[derive(Serialize)]
+struct WebhookAnswer<'a> {
+    id: WebhookId,
+    name: &'a str,
+    origin: &'a str,
+    created: String,
+    /// The number of messages that are waiting.
+    pending: usize,
+    /// The number of messages that were given up in the last day.
+    failed: usize,
+    /// The error of the latest attempt, if that attempt failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
+}
+
+impl<'a> WebhookAnswer<'a> {
+    fn new(world: &'a World, id: WebhookId, webhook: &'a Webhook) -> Self {
+        let own = || world.deliveries.values().filter(move |delivery| delivery.webhook == id);
+        let count = |state| own().filter(|delivery| delivery.state == state).count();
+        let latest = own().max_by_key(|delivery| delivery.attempted_ms);
+        Self {
+            id,
+            name: &webhook.name,
+            origin: &webhook.origin,
+            created: time(webhook.created_ms),
+            pending: count(DeliveryState::Pending),
+            failed: count(DeliveryState::Failed),
+            error: latest.and_then(|delivery| Some(delivery.failure.as_ref()?.text.as_str())),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct DeliveryAnswer<'a> {
+    id: DeliveryId,
+    webhookid: WebhookId,
+    webhookname: &'a str,
+    event: &'static str,
+    alertid: AlertId,
+    kind: &'a str,
+    created: String,
+    state: &'static str,
+    attempts: u32,
+    /// The time of the next attempt, after one has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
+}
+
+impl<'a> DeliveryAnswer<'a> {
+    fn new(id: DeliveryId, delivery: &'a Delivery, webhook: &'a Webhook) -> Self {
+        let is_retried = delivery.state == DeliveryState::Pending && delivery.attempts > 0;
+        Self {
+            id,
+            webhookid: delivery.webhook,
+            webhookname: &webhook.name,
+            event: delivery.event.name(),
+            alertid: delivery.alert_id,
+            kind: &delivery.alert.kind,
+            created: time(delivery.created_ms),
+            state: state_name(delivery.state),
+            attempts: delivery.attempts,
+            retry: is_retried.then(|| time(next_attempt_ms(delivery))),
+            error: delivery.failure.as_ref().map(|failure| failure.text.as_str()),
+        }
+    }
+}

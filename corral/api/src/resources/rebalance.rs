@@ -1,0 +1,240 @@
+//! Rebalancing plans, which CloudStack calls DRS plans.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use corral_model::{
+    ClusterId, HostId, JobId, Rebalance, RebalanceId, RebalanceStep, Resource as _, Role, StepState,
+    Transaction, VmId, VmState, World,
+};
+use corral_planner::controller::propose_rebalance;
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::answer::Answer;
+use crate::change::{Change, now_ms};
+use crate::command::{Command, PAGE, id, map, number};
+use crate::error::ApiError;
+use crate::operation::Operation;
+use crate::request::Request;
+use crate::rows::{Page, keep, search, to_rows};
+use crate::time::time;
+
+/// The number of migrations that a plan may have unless the caller gives a limit.
+const STEPS_DEFAULT: usize = 50;
+const STEPS_MAX: usize = 200;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read(
+        "generateClusterDrsPlan",
+        "Proposes migrations that even out the load of a cluster",
+        generate,
+    )
+    .takes(&[id("id").required(), number("migrations")])
+    .only_for(Role::Admin),
+    Command::change(
+        "executeClusterDrsPlan",
+        "Begins a list of migrations, which run one after another",
+        execute,
+    )
+    .takes(&[id("id").required(), map("migrateto")])
+    .asynchronous()
+    .serialized()
+    .only_for(Role::Admin),
+    Command::read("listClusterDrsPlan", "Lists the running and recent rebalancing plans", list)
+        .takes(&[id("id"), id("clusterid")])
+        .shares(&[PAGE])
+        .only_for(Role::Admin),
+];
+
+fn cluster(request: &Request<'_>) -> Result<ClusterId, ApiError> {
+    let id = request.parameters.required_id("id")?;
+    request.world.cluster(id).map(|_| id).ok_or_else(|| ApiError::no_such("id", id))
+}
+
+fn generate(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, cluster) = (request.world, cluster(request)?);
+    let steps_max = request.parameters.read("migrations")?.unwrap_or(STEPS_DEFAULT);
+    if !(1..=STEPS_MAX).contains(&steps_max) {
+        return Err(ApiError::parameter(format_args!("migrations must be from 1 to {STEPS_MAX}")));
+    }
+    let proposal = propose_rebalance(world, cluster, steps_max, now_ms()).map_err(ApiError::parameter)?;
+    let hosts = proposal.loads.iter().map(|(&id, &(before, after))| LoadAnswer {
+        id,
+        name: host_name(world, id),
+        loadbefore: (before + 5) / 10,
+        loadafter: (after + 5) / 10,
+    });
+    let plan = PlanAnswer {
+        id: None,
+        clusterid: cluster,
+        kind: "MANUAL",
+        status: "UNDER_REVIEW",
+        created: None,
+        migrations: proposal.steps.iter().map(|step| StepAnswer::new(world, step, None)).collect(),
+        hosts: hosts.collect(),
+    };
+    // CloudStack names the plan like the response that contains it, and its clients expect that.
+    Ok(Answer::named("generateclusterdrsplanresponse", &plan))
+}
+
+fn execute(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, cluster, (zone, _)) = (request.world, cluster(request)?, request.zone()?);
+    world.require_format_3("rebalancing plans").map_err(ApiError::parameter)?;
+    let steps = requested_steps(request, cluster)?;
+    if let Some((id, _)) =
+        world.rebalances.specs().find(|(_, it)| it.cluster == cluster && it.current().is_some())
+    {
+        return Err(ApiError::parameter(format_args!(
+            "plan {id} is still running in this cluster; wait for it to end"
+        )));
+    }
+    let (id, account) = (Uuid::new_v4().into(), request.caller.account);
+    let plan = Rebalance { cluster, account, user: request.user_name(), created_ms: now_ms(), steps };
+    let operation = Operation {
+        command: "executeClusterDrsPlan",
+        event: "CLUSTER.DRS",
+        resource: ("Cluster", cluster.into()),
+        owner: account,
+        description: format!("Began rebalancing plan {id}; migrations: {}", plan.steps.len()),
+    };
+    let transaction = Transaction::default().create(Rebalance::path(zone, id), &plan);
+    operation.complete(request, transaction, Answer::named("drsPlan", &PlanAnswer::stored(world, id, &plan)))
+}
+
+/// Reads and checks the parameter `migrateto`.
+fn requested_steps(request: &Request<'_>, cluster: ClusterId) -> Result<Vec<RebalanceStep>, ApiError> {
+    let (world, rows, mut seen) = (request.world, request.parameters.rows("migrateto")?, BTreeSet::new());
+    if !(1..=STEPS_MAX).contains(&rows.len()) {
+        return Err(ApiError::parameter(format_args!(
+            "migrateto must have 1 to {STEPS_MAX} rows; generateClusterDrsPlan proposes them"
+        )));
+    }
+    let steps = rows.iter().map(|row| {
+        // The Go SDK sends each row as a key and a value.
+        let read = |name: &str, alias: &str| {
+            let text = row.get(name).or_else(|| row.get(alias));
+            let text = text.ok_or_else(|| ApiError::parameter("each row of migrateto needs vm and host"))?;
+            text.parse::<Uuid>().map_err(|_| ApiError::no_such("migrateto", text))
+        };
+        let (vm, to): (VmId, HostId) = (read("vm", "key")?.into(), read("host", "value")?.into());
+        let name = &world.vms.spec(vm).ok_or_else(|| ApiError::no_such("migrateto", vm))?.name;
+        let of_host = world.cluster_of(to).ok_or_else(|| ApiError::no_such("migrateto", to))?;
+        let running = world.vms.status(vm).filter(|_| VmState::of(world, vm) == VmState::Running);
+        let problem =
+            match running.and_then(|allocation| Some((allocation.host?, allocation.is_tied_to_host()))) {
+                _ if !seen.insert(vm) => "appears twice in migrateto",
+                None => "is not running",
+                Some((_, true)) => "has a disk that is local to its host",
+                Some((from, _)) if from == to => "already runs on its destination",
+                Some((from, _)) if of_host != cluster || world.cluster_of(from) != Some(cluster) => {
+                    "or its destination is in another cluster"
+                }
+                Some((from, _)) => return Ok(RebalanceStep { vm, from, to, state: StepState::Waiting }),
+            };
+        Err(ApiError::parameter(format_args!("the VM {name} {problem}; generate a new plan")))
+    });
+    steps.collect()
+}
+
+fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let mut plans: Vec<_> = world.rebalances.specs().collect();
+    plans.sort_unstable_by_key(|&(id, plan)| Reverse((plan.created_ms, id)));
+    let mut rows = to_rows(plans.into_iter().map(|(id, plan)| PlanAnswer::stored(world, id, plan)));
+    keep(&mut rows, parameters, &["id", "clusterid"])?;
+    search(&mut rows, parameters, &["status"])?;
+    Ok(Page::from_parameters(parameters)?.of("drsPlan", rows))
+}
+
+fn host_name(world: &World, id: HostId) -> Option<&str> {
+    world.hosts.spec(id).map(|host| host.name.as_str())
+}
+
+#[derive(Serialize)]
+struct PlanAnswer<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<RebalanceId>,
+    clusterid: ClusterId,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    migrations: Vec<StepAnswer<'a>>,
+    /// The hosts whose load a proposed plan changes. CloudStack has no such field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hosts: Vec<LoadAnswer<'a>>,
+}
+
+impl<'a> PlanAnswer<'a> {
+    fn stored(world: &'a World, id: RebalanceId, plan: &'a Rebalance) -> Self {
+        let job = |index| Some(Rebalance::job(id, index)).filter(|job| world.jobs.contains_key(job));
+        Self {
+            id: Some(id),
+            clusterid: plan.cluster,
+            kind: "MANUAL",
+            status: if plan.current().is_some() { "IN_PROGRESS" } else { "COMPLETED" },
+            created: Some(time(plan.created_ms)),
+            migrations: plan
+                .steps
+                .iter()
+                .enumerate()
+                .map(|(index, step)| StepAnswer::new(world, step, job(index)))
+                .collect(),
+            hosts: Vec::new(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct StepAnswer<'a> {
+    virtualmachineid: VmId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    virtualmachinename: Option<&'a str>,
+    sourcehostid: HostId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sourcehostname: Option<&'a str>,
+    destinationhostid: HostId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    destinationhostname: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jobid: Option<JobId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jobstatus: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    errortext: Option<&'a str>,
+}
+
+impl<'a> StepAnswer<'a> {
+    fn new(world: &'a World, step: &'a RebalanceStep, jobid: Option<JobId>) -> Self {
+        let (jobstatus, errortext) = match &step.state {
+            StepState::Waiting => (None, None),
+            StepState::Running => (Some("IN_PROGRESS"), None),
+            StepState::Done => (Some("SUCCEEDED"), None),
+            StepState::Failed(reason) => (Some("FAILED"), Some(reason.as_str())),
+        };
+        Self {
+            virtualmachineid: step.vm,
+            virtualmachinename: world.vms.spec(step.vm).map(|vm| vm.name.as_str()),
+            sourcehostid: step.from,
+            sourcehostname: host_name(world, step.from),
+            destinationhostid: step.to,
+            destinationhostname: host_name(world, step.to),
+            jobid,
+            jobstatus,
+            errortext,
+        }
+    }
+}
+
+/// The allocated share of a host's CPU or memory, whichever is higher, in percent.
+#[derive(Serialize)]
+struct LoadAnswer<'a> {
+    id: HostId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'a str>,
+    loadbefore: u64,
+    loadafter: u64,
+}

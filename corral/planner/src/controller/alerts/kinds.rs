@@ -1,0 +1,94 @@
+//! The kinds of alerts.
+
+use corral_model::AlertSeverity::{self, Critical, Warning};
+
+/// A kind of alert.
+#[derive(Debug)]
+pub struct Kind {
+    /// The name, which is stored in alerts and sent to webhooks, and must therefore never change.
+    pub name: &'static str,
+    /// CloudStack's number for the closest type of alert.
+    pub code: i16,
+    /// How urgent the problem is.
+    pub severity: AlertSeverity,
+    /// How long the cause must last before the alert is raised, in seconds.
+    pub raise_s: i64,
+    /// How long the cause must be absent before the alert is cleared, in seconds.
+    pub clear_s: i64,
+}
+
+const fn kind(name: &'static str, code: i16, severity: AlertSeverity, raise_s: i64, clear_s: i64) -> Kind {
+    Kind { name, code, severity, raise_s, clear_s }
+}
+
+pub(super) const HOST_DOWN: Kind = kind("host-down", 7, Critical, 10, 30);
+pub(super) const STORAGE_HOST_DOWN: Kind = kind("storage-host-down", 12, Critical, 10, 30);
+pub(super) const CEPH_POOL_DOWN: Kind = kind("ceph-pool-down", 12, Critical, 30, 60);
+pub(super) const CEPH_UNREACHABLE: Kind = kind("ceph-unreachable", 12, Warning, 60, 60);
+pub(super) const CEPH_WARNING: Kind = kind("ceph-warning", 12, Warning, 30, 60);
+pub(super) const POOL_FILLING: Kind = kind("pool-filling", 3, Warning, 0, 0);
+pub(super) const LOCAL_STORAGE_FILLING: Kind = kind("local-storage-filling", 25, Warning, 0, 0);
+pub(super) const VM_CRASHING: Kind = kind("vm-crashing", 8, Warning, 5, 60);
+pub(super) const VM_CANNOT_START: Kind = kind("vm-cannot-start", 8, Warning, 5, 30);
+pub(super) const VM_STALLED: Kind = kind("vm-stalled", 8, Warning, 60, 60);
+pub(super) const FENCING_BLOCKED: Kind = kind("fencing-blocked", 30, Critical, 30, 30);
+pub(super) const NO_ROOM_FOR_RESTART: Kind = kind("no-room-for-restart", 30, Critical, 15, 30);
+pub(super) const NO_FAILOVER_CAPACITY: Kind = kind("no-failover-capacity", 0, Warning, 60, 60);
+pub(super) const STATE_WENT_BACK: Kind = kind("state-went-back", 14, Warning, 0, 0);
+pub(super) const STRAY_GUEST: Kind = kind("stray-guest", 7, Warning, 30, 30);
+pub(super) const SOFTWARE_EMULATION: Kind = kind("software-emulation", 7, Warning, 30, 30);
+pub(super) const NO_GATEWAY: Kind = kind("no-gateway", 9, Critical, 30, 30);
+pub(super) const HOST_NETWORK: Kind = kind("host-network", 11, Critical, 30, 60);
+pub(super) const ADDRESSES_LOW: Kind = kind("addresses-low", 24, Warning, 0, 0);
+pub(super) const PUBLIC_ADDRESSES_LOW: Kind = kind("public-addresses-low", 4, Warning, 0, 0);
+pub(super) const BALANCER_DOWN: Kind = kind("balancer-down", 9, Warning, 120, 60);
+pub(super) const WEBHOOK_FAILING: Kind = kind("webhook-failing", 14, Warning, 0, 60);
+
+/// All kinds of alerts that Corral detects.
+pub const KINDS: &[&Kind] = &[
+    &HOST_DOWN,
+    &STORAGE_HOST_DOWN,
+    &CEPH_POOL_DOWN,
+    &CEPH_UNREACHABLE,
+    &CEPH_WARNING,
+    &POOL_FILLING,
+    &LOCAL_STORAGE_FILLING,
+    &VM_CRASHING,
+    &VM_CANNOT_START,
+    &VM_STALLED,
+    &FENCING_BLOCKED,
+    &NO_ROOM_FOR_RESTART,
+    &NO_FAILOVER_CAPACITY,
+    &STATE_WENT_BACK,
+    &STRAY_GUEST,
+    &SOFTWARE_EMULATION,
+    &NO_GATEWAY,
+    &HOST_NETWORK,
+    &ADDRESSES_LOW,
+    &PUBLIC_ADDRESSES_LOW,
+    &BALANCER_DOWN,
+    &WEBHOOK_FAILING,
+];
+
+/// The kind of the alerts that administrators generate.
+pub const MANUAL: &str = "manual";
+
+/// Returns CloudStack's name for a type of alert, if Corral raises alerts of that type.
+pub const fn type_name(code: i16) -> Option<&'static str> {
+    Some(match code {
+        0 => "ALERT.MEMORY",
+        3 => "ALERT.STORAGE.ALLOCATED",
+        4 => "ALERT.NETWORK.PUBLICIP",
+        7 => "ALERT.COMPUTE.HOST",
+        8 => "ALERT.USERVM",
+        9 => "ALERT.SERVICE.DOMAINROUTER",
+        11 => "ALERT.NETWORK.ROUTING",
+        12 => "ALERT.STORAGE.MISC",
+        14 => "ALERT.MANAGEMENT",
+        24 => "ALERT.NETWORK.DIRECTPUBLICIP",
+        25 => "ALERT.STORAGE.LOCAL",
+        29 => "ALERT.OOBM.AUTHERROR",
+        30 => "ALERT.HA.ACTION",
+        _ => return None,
+    })
+}

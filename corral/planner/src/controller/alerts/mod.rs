@@ -1,0 +1,105 @@
+//! Decides which alerts are raised and cleared, and which webhook messages are due.
+//!
+//! *Detectors* read the cluster state and report causes. There is one active alert for each kind and resource. A
+//! detector leaves out the consequences of a cause that another detector reports, so a dead host gives one alert.
+//!
+//! The alert planner is not one of the controller's passes. It runs separately, so that it never delays a failover.
+
+mod hosts;
+mod kinds;
+mod lifecycle;
+mod networks;
+mod outbox;
+mod scan;
+mod storage;
+mod vms;
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use corral_model::{AlertSeverity, World};
+
+pub use self::kinds::{KINDS, Kind, MANUAL, type_name};
+pub use self::lifecycle::Timers;
+pub use self::outbox::{Due, Outbox, after_attempt, due, next_attempt_ms};
+use self::scan::Scan;
+use super::Plan;
+use super::round::Round;
+
+const DETECTORS: &[fn(&mut Scan<'_>)] = &[
+    hosts::down,
+    hosts::strays,
+    hosts::emulation,
+    hosts::spare_capacity,
+    storage::storage_hosts,
+    storage::ceph,
+    storage::space,
+    vms::stranded,
+    vms::failing,
+    vms::restored_state,
+    networks::gateways,
+    networks::host_troubles,
+    networks::addresses,
+    networks::balancers,
+    outbox::failing_webhooks,
+];
+
+/// Returns the transactions that raise, update, clear and prune alerts, together with their webhook messages.
+///
+/// `timers` remembers since when each cause has been present or absent. Losing it only delays a decision.
+pub fn plan(world: &World, now_ms: i64, timers: &mut Timers) -> Plan {
+    let Some(round) = Round::new(world, now_ms) else { return Plan::default() };
+    let mut scan = Scan::new(round);
+    DETECTORS.iter().for_each(|detect| detect(&mut scan));
+    lifecycle::plan(&scan, timers)
+}
+
+/// Returns the problems that the console shows to administrators, the most severe first.
+///
+/// Outages of hosts and storage are detected on the spot, because the console shows their state without a delay.
+/// The other problems are the current alerts, without those about VMs, which the console lists for each account.
+pub fn problems(world: &World, now_ms: i64) -> Vec<Problem> {
+    let Some(round) = Round::new(world, now_ms) else { return Vec::new() };
+    let mut scan = Scan::new(round);
+    for detect in [storage::storage_hosts, storage::ceph, hosts::down, hosts::strays] {
+        detect(&mut scan);
+    }
+    let left_out = [
+        &kinds::STORAGE_HOST_DOWN,
+        &kinds::CEPH_POOL_DOWN,
+        &kinds::CEPH_UNREACHABLE,
+        &kinds::CEPH_WARNING,
+        &kinds::HOST_DOWN,
+        &kinds::STRAY_GUEST,
+        &kinds::VM_CRASHING,
+        &kinds::VM_CANNOT_START,
+    ];
+    let stored = world
+        .alerts
+        .values()
+        .filter(|it| it.needs_attention() && left_out.iter().all(|kind| kind.name != it.kind));
+    let stored = stored.map(|it| Problem {
+        severity: it.severity,
+        summary: it.summary.clone(),
+        advice: it.advice.clone(),
+    });
+    let found = scan.findings.into_values().map(|it| Problem {
+        severity: it.kind.severity,
+        summary: it.summary,
+        advice: it.advice,
+    });
+    let mut problems: Vec<_> = found.chain(stored).collect();
+    problems.sort_by_key(|problem| problem.severity);
+    problems
+}
+
+/// A current problem.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// How urgent the problem is.
+    pub severity: AlertSeverity,
+    /// The problem, in full sentences.
+    pub summary: String,
+    /// The remedy, in full sentences.
+    pub advice: String,
+}

@@ -1,0 +1,136 @@
+//! Detects problems of storage hosts, Ceph pools and local storage.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use corral_model::{PoolId, PoolProbe, Scope, TargetState, VolumeLocation, settings};
+
+use super::kinds::{
+    CEPH_POOL_DOWN, CEPH_UNREACHABLE, CEPH_WARNING, LOCAL_STORAGE_FILLING, POOL_FILLING, STORAGE_HOST_DOWN,
+};
+use super::scan::{Scan, clause, counted, listed};
+use crate::health::{self, PoolState};
+use crate::ledger::VOLUMES_MAX;
+use crate::mib::Mib;
+use crate::usage::storage_capacity_mib;
+
+pub(super) fn storage_hosts(scan: &mut Scan<'_>) {
+    let world = scan.world;
+    for (id, pool) in world.pools.specs().filter(|(id, pool)| pool.ceph.is_none() && !world.pools[id].alive) {
+        if pool.settings.maintenance && scan.round.ledger.usage.is_unused(VolumeLocation::Pool(id)) {
+            continue;
+        }
+        let running = world.vms.statuses().filter(|(_, it)| it.wanted == TargetState::Running);
+        let stalled = running.filter(|(_, it)| it.pools().any(|used| used == id)).count();
+        let effect = match stalled {
+            0 => String::new(),
+            _ => format!(", which has stalled {}", counted(stalled, "VM")),
+        };
+        scan.found(
+            &STORAGE_HOST_DOWN,
+            id,
+            format!("Storage host {} is not responding{effect}.", pool.name),
+            "Check that the host is running, and restart Corral on it. Stalled VMs then resume automatically.",
+        );
+    }
+}
+
+pub(super) fn ceph(scan: &mut Scan<'_>) {
+    let world = scan.world;
+    for (id, pool) in world.pools.specs().filter(|(_, pool)| pool.ceph.is_some()) {
+        let name = &pool.name;
+        match health::pool_state(world, id) {
+            PoolState::Up => {
+                ceph_details(scan, id, name);
+                continue;
+            }
+            PoolState::Down(reason) if world.hosts.values().any(|host| host.alive) => scan.found(
+                &CEPH_POOL_DOWN,
+                id,
+                format!("Ceph pool {name} is unusable: {}.", clause(&reason)),
+                "Check the cluster with `ceph status`. Only VMs with volumes in this pool are affected.",
+            ),
+            PoolState::Down(_) | PoolState::Unprobed => scan.cannot_tell(&CEPH_POOL_DOWN, id),
+        }
+        scan.cannot_tell(&CEPH_UNREACHABLE, id);
+        scan.cannot_tell(&CEPH_WARNING, id);
+    }
+}
+
+/// Detects the problems of a Ceph pool that at least one host can use.
+fn ceph_details(scan: &mut Scan<'_>, id: PoolId, name: &str) {
+    let world = scan.world;
+    let connected = || world.hosts.values().filter(|host| host.alive);
+    let cut_off = connected().filter_map(|host| match health::probe(host, id)? {
+        PoolProbe::Down(reason) => Some((host.host.as_ref()?.name.as_str(), reason)),
+        PoolProbe::Up { .. } => None,
+    });
+    let cut_off: Vec<_> = cut_off.collect();
+    let warning = connected().filter_map(|host| host.report.as_ref()?.storage.warnings.get(&id)).max();
+    if let Some((_, reason)) = cut_off.first() {
+        let hosts = listed(cut_off.iter().map(|(host, _)| *host));
+        scan.found(
+            &CEPH_UNREACHABLE,
+            id,
+            format!("Ceph pool {name} works, but not from {hosts}: {}.", clause(reason)),
+            "Check the connection from those hosts to Ceph. Their VMs with volumes in this pool may be stalled.",
+        );
+    }
+    if let Some(warning) = warning {
+        scan.found(
+            &CEPH_WARNING,
+            id,
+            format!("Ceph pool {name} needs attention."),
+            format!("{}.", clause(warning)),
+        );
+    }
+}
+
+pub(super) fn space(scan: &mut Scan<'_>) {
+    let world = scan.world;
+    let threshold = |scope| world.setting(&settings::STORAGE_NOTIFICATION_THRESHOLD, scope).0;
+    for (id, pool) in world.pools.specs() {
+        let (location, threshold, name) = (VolumeLocation::Pool(id), threshold(Scope::Pool(id)), &pool.name);
+        let Some(total) = storage_capacity_mib(world, location) else {
+            scan.cannot_tell(&POOL_FILLING, id);
+            continue;
+        };
+        let usage = &scan.round.ledger.usage;
+        let (used, items) = (usage.allocated_mib(location), usage.items(location));
+        let is_crowded = pool.ceph.is_none()
+            && scan
+                .excessive_percent(&POOL_FILLING, id, (items as u64, VOLUMES_MAX as u64), threshold)
+                .is_some();
+        let detail = match scan.excessive_percent(&POOL_FILLING, id, (used, total), threshold) {
+            Some(percent) => format!("{percent}% of its {} is allocated", Mib(total)),
+            None if is_crowded => format!("it holds {items} of at most {VOLUMES_MAX} disks and snapshots"),
+            None => continue,
+        };
+        scan.found(
+            &POOL_FILLING,
+            id,
+            format!("Storage pool {name} is filling up: {detail}."),
+            "Delete or move volumes and snapshots, or add storage. A full pool gets no new disks.",
+        );
+    }
+    for (id, host) in world.hosts.specs() {
+        let location = VolumeLocation::Host(id);
+        let total = storage_capacity_mib(world, location).unwrap_or(0);
+        let usage = (scan.round.ledger.usage.allocated_mib(location), total);
+        if let Some(percent) =
+            scan.excessive_percent(&LOCAL_STORAGE_FILLING, id, usage, threshold(Scope::Host(id)))
+        {
+            scan.found(
+                &LOCAL_STORAGE_FILLING,
+                id,
+                format!(
+                    "The local storage of host {} is filling up: {percent}% of its {} is allocated.",
+                    host.name,
+                    Mib(total)
+                ),
+                "Delete or move volumes and snapshots. A full host gets no new local disks.",
+            );
+        }
+    }
+}

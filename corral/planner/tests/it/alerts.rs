@@ -1,0 +1,340 @@
+//! Alerts and the queue of webhook messages.
+
+use corral_model::{
+    Alert, AlertEvent, Delivery, DeliveryFailure, DeliveryState, Facts, HostId, HostReport, Hypervisor, Pool,
+    PoolId, PoolProbe, Resource as _, Secret, Transaction, VmCommand, VmId, Webhook, WebhookId, path,
+};
+use corral_planner::controller::alerts::{self, KINDS, Timers};
+
+use crate::cloud::{Cloud, Fault, ZONE};
+use crate::disks::Rules;
+use crate::settled;
+
+const HOUR_S: i64 = 60 * 60;
+
+/// A simulated cloud with an alerter.
+struct Watched {
+    cloud: Cloud,
+    timers: Timers,
+}
+
+impl Watched {
+    fn new(cloud: Cloud) -> Self {
+        Self { cloud, timers: Timers::default() }
+    }
+
+    /// Creates a cloud with one pool, and VMs of `mib` that have high availability.
+    fn with_vms(hosts: u8, vms: usize, mib: u32) -> Self {
+        let mut cloud = Cloud::with_pools(1, hosts, 1, Rules::ALL);
+        (0..vms).for_each(|_| _ = crate::reserve::deploy(&mut cloud, mib, true));
+        Self::new(cloud)
+    }
+
+    /// Scans the cloud now and after `seconds`. Returns the number of writes.
+    fn wait(&mut self, seconds: i64) -> usize {
+        let mut writes = 0;
+        for pause_s in [0, seconds] {
+            self.cloud.advance_time(pause_s * 1000);
+            for transaction in
+                alerts::plan(self.cloud.world(), self.cloud.now_ms, &mut self.timers).transactions
+            {
+                self.commit(&transaction);
+                writes += transaction.writes.len();
+            }
+        }
+        writes
+    }
+
+    fn commit(&mut self, transaction: &Transaction) {
+        self.cloud.ensemble.commit(transaction).unwrap();
+    }
+
+    fn active(&self) -> Vec<&Alert> {
+        let mut active: Vec<_> =
+            self.cloud.world().alerts.values().map(|it| &it.record).filter(|it| it.is_active()).collect();
+        active.sort_by_key(|alert| &alert.kind);
+        active
+    }
+
+    /// Returns the kinds of the active alerts after all delays have passed.
+    fn kinds(&mut self) -> Vec<&str> {
+        self.wait(121);
+        self.active().into_iter().map(|alert| alert.kind.as_str()).collect()
+    }
+
+    fn host(&self, number: usize) -> HostId {
+        *self.cloud.world().hosts.keys().nth(number).unwrap()
+    }
+
+    fn vm(&self) -> VmId {
+        *self.cloud.world().vms.keys().next().unwrap()
+    }
+
+    fn change_report(&mut self, number: usize, change: impl FnOnce(&mut HostReport)) {
+        let host = self.host(number);
+        let mut report = self.cloud.world().hosts.status(host).unwrap().record.clone();
+        change(&mut report);
+        self.commit(&Transaction::default().overwrite(path::report(ZONE, host), &report));
+    }
+
+    fn change_pool(&mut self, change: impl FnOnce(&mut Pool)) -> PoolId {
+        let (id, mut pool) =
+            self.cloud.world().pools.specs().map(|(id, it)| (id, it.record.clone())).next().unwrap();
+        change(&mut pool);
+        self.commit(&Transaction::default().overwrite(path::pool(ZONE, id), &pool));
+        id
+    }
+
+    fn crash(&mut self, vm: VmId) {
+        let host = self.cloud.hosts.values_mut().find(|host| host.running.contains_key(&vm)).unwrap();
+        let epoch = host.running.remove(&vm).unwrap().guest.epoch;
+        host.endings.insert(vm, (epoch, corral_model::Ending::Lost));
+        self.cloud.settle();
+    }
+
+    fn add_webhook(&mut self, byte: u8) -> WebhookId {
+        let (id, secret) = (WebhookId::from_bytes([byte; 16]), Secret::from_stored("a".into()));
+        let webhook =
+            Webhook { name: "a".into(), origin: "a".into(), url: secret.clone(), key: secret, created_ms: 0 };
+        self.commit(&Transaction::default().create(Webhook::path(ZONE, id), &webhook));
+        id
+    }
+
+    /// Attempts the due message of `webhook`, if there is one. `outage` is `None` for success.
+    fn attempt(&mut self, webhook: WebhookId, outage: Option<bool>) -> Option<Delivery> {
+        let (world, now_ms) = (self.cloud.world(), self.cloud.now_ms);
+        let id = *alerts::due(world, now_ms).now.get(&webhook)?;
+        let result =
+            outage.map_or(Ok(()), |is_outage| Err(DeliveryFailure { text: "refused".into(), is_outage }));
+        let after = alerts::after_attempt(&world.deliveries[&id], result, now_ms);
+        self.commit(&Transaction::default().overwrite(Delivery::path(ZONE, id), &after));
+        Some(after)
+    }
+}
+
+#[test]
+fn dead_host_gives_one_alert_which_causes_no_writes_and_clears_itself() {
+    let mut watched = Watched::with_vms(3, 9, 200);
+    assert_eq!(watched.wait(HOUR_S), 0);
+    watched.cloud.partition_host(0);
+    assert_eq!(alerts::problems(watched.cloud.world(), watched.cloud.now_ms).len(), 1);
+    assert_eq!(watched.wait(9), 0);
+    watched.cloud.run_for(20);
+    assert_eq!(watched.kinds(), ["host-down"]);
+    assert_eq!(watched.active()[0].summary, "Host h0 is not responding.");
+    assert_eq!(alerts::problems(watched.cloud.world(), watched.cloud.now_ms).len(), 1);
+    watched.timers = Timers::default();
+    assert_eq!(watched.wait(HOUR_S), 0, "a new alerter changes nothing");
+
+    watched.cloud.settle();
+    watched.cloud.submit(watched.vm(), VmCommand::Stop { forced: true });
+    watched.cloud.settle();
+    assert!(!watched.kinds().contains(&"host-down"));
+    watched.wait(31 * 24 * HOUR_S);
+    assert!(watched.cloud.world().alerts.values().all(|alert| alert.is_active()));
+}
+
+#[test]
+fn host_that_keeps_reconnecting_gives_one_alert() {
+    let mut watched = Watched::with_vms(2, 0, 0);
+    for _ in 0..5 {
+        watched.cloud.partition_host(0);
+        watched.wait(15);
+        watched.cloud.settle();
+        watched.wait(20);
+    }
+    assert_eq!((watched.cloud.world().alerts.len(), watched.active().len()), (1, 1));
+    assert_eq!(watched.kinds(), [""; 0]);
+}
+
+#[test]
+fn host_that_an_operator_stopped_or_drained_gives_no_alert_at_first() {
+    let mut watched = Watched::with_vms(3, 0, 0);
+    watched.cloud.put_into_maintenance(&[1]);
+    watched.cloud.partition_host(1);
+    watched.cloud.stop_agent(0);
+    assert_eq!(watched.kinds(), [""; 0]);
+    watched.wait(300);
+    assert_eq!(watched.kinds(), ["host-down"]);
+}
+
+#[test]
+fn lack_of_room_is_reported_before_and_after_a_host_fails() {
+    let mut watched = Watched::with_vms(2, 4, 600);
+    assert_eq!(watched.kinds(), ["no-failover-capacity"]);
+    watched.cloud.partition_host(0);
+    watched.cloud.run_for(10);
+    assert_eq!(watched.kinds(), ["host-down", "no-failover-capacity", "no-room-for-restart"]);
+    let summary = &watched.active()[2].summary;
+    assert!(summary.starts_with("2 VMs") && summary.contains("too little free memory"), "{summary}");
+}
+
+#[test]
+fn dead_storage_host_hides_stalled_vms_and_blocks_fencing() {
+    let mut watched = Watched::with_vms(2, 2, 200);
+    let host = watched.cloud.hosts_of(watched.vm())[0];
+    let vm = watched.vm();
+    watched.change_report(host, |report| _ = report.troubles.insert(vm, "The VM is paused.".into()));
+    assert_eq!(watched.kinds(), ["vm-stalled"]);
+    watched.cloud.fault(Fault::PoolPartitioned);
+    watched.cloud.fault(Fault::SessionsExpire);
+    assert_eq!(watched.kinds(), ["storage-host-down"]);
+    assert!(watched.active()[0].summary.ends_with("stalled 2 VMs."));
+    watched.cloud.partition_host(host);
+    assert_eq!(watched.kinds(), ["fencing-blocked", "host-down", "storage-host-down"]);
+}
+
+#[test]
+fn vm_is_crashing_from_its_second_crash_until_it_is_stable() {
+    let mut watched = Watched::with_vms(1, 1, 200);
+    watched.crash(watched.vm());
+    assert_eq!(watched.kinds(), [""; 0]);
+    watched.crash(watched.vm());
+    assert_eq!(watched.kinds(), ["vm-crashing"]);
+    watched.wait(600);
+    assert_eq!(watched.kinds(), [""; 0]);
+}
+
+#[test]
+fn many_crashed_vms_of_one_host_share_an_alert() {
+    let mut cloud = Cloud::with_pools(1, 1, 1, Rules::ALL);
+    let vms: Vec<_> = (0..4).map(|_| crate::reserve::deploy(&mut cloud, 100, false).0).collect();
+    let mut watched = Watched::new(cloud);
+    vms.iter().for_each(|&vm| watched.crash(vm));
+    assert_eq!(watched.kinds(), ["vm-crashing"]);
+    assert!(watched.active()[0].summary.starts_with("4 VMs"));
+    watched.wait(24 * HOUR_S);
+    assert_eq!(watched.kinds(), [""; 0]);
+}
+
+#[test]
+fn vm_whose_starts_fail_is_reported_until_it_starts() {
+    let mut watched = Watched::with_vms(1, 1, 200);
+    watched.cloud.submit(watched.vm(), VmCommand::Reboot { forced: true });
+    for _ in 0..60 {
+        watched.cloud.fault(Fault::StartFails);
+        watched.cloud.run_for(1);
+    }
+    assert_eq!(watched.kinds(), ["vm-cannot-start"]);
+    watched.cloud.submit(watched.vm(), VmCommand::Start { host: None });
+    watched.cloud.settle();
+    assert_eq!(watched.kinds(), [""; 0]);
+}
+
+#[test]
+fn restored_cluster_state_and_its_stray_guests_are_reported() {
+    let mut watched = Watched::new(settled(2, 1));
+    watched.cloud.take_backup();
+    watched.cloud.submit(watched.vm(), VmCommand::Reboot { forced: true });
+    crate::reserve::deploy(&mut watched.cloud, 100, true);
+    assert_eq!(watched.kinds(), [""; 0]);
+    watched.cloud.fault(Fault::BackupIsRestored);
+    watched.cloud.run_for(20);
+    assert_eq!(watched.kinds(), ["state-went-back", "stray-guest"]);
+    watched.wait(HOUR_S);
+    assert_eq!(watched.kinds(), ["stray-guest"]);
+}
+
+#[test]
+fn pool_alert_is_cleared_only_well_below_its_threshold() {
+    let mut watched = Watched::with_vms(1, 1, 200);
+    for (capacity_mib, is_active) in [(1200, false), (1170, true), (1200, true), (1300, false)] {
+        watched.change_pool(|pool| pool.settings.capacity_mib = Some(capacity_mib));
+        assert_eq!(watched.kinds() == ["pool-filling"], is_active, "{capacity_mib}");
+    }
+}
+
+#[test]
+fn emulation_is_reported_if_another_host_uses_kvm() {
+    let mut watched = Watched::with_vms(2, 0, 0);
+    let host = watched.host(0);
+    let facts = watched.cloud.world().hosts[&host].facts.clone().unwrap().record;
+    watched.commit(
+        &Transaction::default()
+            .overwrite(path::facts(ZONE, host), &Facts { hypervisor: Hypervisor::Kvm, ..facts }),
+    );
+    assert_eq!(watched.kinds(), ["software-emulation"]);
+    assert!(watched.active()[0].summary.starts_with("Host h1 "));
+}
+
+#[test]
+fn ceph_pool_has_one_alert_however_many_hosts_cannot_use_it() {
+    let mut watched = Watched::with_vms(3, 0, 0);
+    let access = serde_json::from_str(r#"{"monitors": [], "pool": "rbd", "user": "a", "key": "a"}"#).unwrap();
+    let pool = watched.change_pool(|pool| pool.ceph = Some(access));
+    for (down, kind) in [(2, "ceph-unreachable"), (3, "ceph-pool-down")] {
+        for host in 0..3 {
+            let probe = if host < down {
+                PoolProbe::Down("timeout".into())
+            } else {
+                PoolProbe::Up { capacity_mib: None }
+            };
+            watched.change_report(host, |report| _ = report.storage.pools.insert(pool, probe));
+        }
+        assert_eq!(watched.kinds().iter().filter(|&&it| it == kind).count(), 1);
+    }
+}
+
+#[test]
+fn messages_about_one_cause_stay_in_order_and_a_rejected_one_holds_up_no_other() {
+    let mut watched = Watched::with_vms(3, 0, 0);
+    let (picky, down) = (watched.add_webhook(1), watched.add_webhook(2));
+    watched.cloud.partition_host(0);
+    watched.kinds();
+    watched.cloud.settle();
+    watched.cloud.partition_host(1);
+    watched.kinds();
+
+    let rejected = watched.attempt(picky, Some(false)).unwrap();
+    let other = watched.attempt(picky, None).unwrap();
+    assert!(other.event == AlertEvent::Raised && other.alert_id != rejected.alert_id);
+    assert_eq!(watched.attempt(picky, None), None, "the first alert's end must wait for its beginning");
+    watched.attempt(down, Some(true)).unwrap();
+    assert_eq!(watched.attempt(down, None), None, "an unreachable receiver gets no further requests");
+
+    watched.wait(2);
+    let rest = std::iter::from_fn(|| watched.attempt(picky, None)).map(|it| (it.alert_id, it.event));
+    assert!(rest.eq([AlertEvent::Raised, AlertEvent::Cleared].map(|event| (rejected.alert_id, event))));
+}
+
+#[test]
+fn failing_webhook_is_retried_for_a_day_and_reported_to_the_others() {
+    let mut watched = Watched::with_vms(2, 0, 0);
+    let (failing, working) = (watched.add_webhook(1), watched.add_webhook(2));
+    watched.cloud.partition_host(0);
+    watched.kinds();
+    watched.attempt(working, None).unwrap();
+    let mut delays_s = Vec::new();
+    while watched.attempt(failing, Some(true)).unwrap().state == DeliveryState::Pending {
+        let delay_ms =
+            alerts::due(watched.cloud.world(), watched.cloud.now_ms).wake_ms.unwrap() - watched.cloud.now_ms;
+        watched.cloud.advance_time(delay_ms);
+        delays_s.push(delay_ms / 1000);
+    }
+    assert_eq!(delays_s[..10], [2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
+    assert_eq!(delays_s.iter().sum::<i64>() / HOUR_S, 24);
+    assert_eq!(watched.kinds(), ["host-down", "webhook-failing"]);
+    assert_eq!(watched.attempt(working, None).unwrap().alert.kind, "webhook-failing");
+    assert_eq!(watched.attempt(failing, None), None);
+
+    watched.commit(&Transaction::default().delete(Webhook::path(ZONE, failing)));
+    assert_eq!(watched.kinds(), ["host-down"]);
+    assert!(watched.cloud.world().deliveries.values().all(|delivery| delivery.webhook == working));
+}
+
+#[test]
+fn manual_lists_every_kind_with_its_severity_and_delays() {
+    let page =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/corral/alerts.md")).unwrap();
+    for kind in KINDS {
+        let row = format!(
+            "| `{}` | {} | {} s | {} s |",
+            kind.name,
+            kind.severity.name(),
+            kind.raise_s,
+            kind.clear_s
+        );
+        assert!(page.contains(&row), "{row}");
+        assert!(alerts::type_name(kind.code).is_some(), "{row}");
+    }
+}
