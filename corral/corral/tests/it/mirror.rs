@@ -103,12 +103,20 @@ fn corral_is_mirrored_and_accepts_a_setting_from_a_znode() {
     let tag = [("tags[0].key", "service"), ("tags[0].value", "shop:8080")];
     admin.ok("createTags", &[&tag[..], &[("resourceids", id), ("resourcetype", "UserVm")]].concat());
     cloud.run_ok(&["lb", "create", "front", "80", "web"]);
+    cloud.run_ok(&["set", "vm.restart.limit", "7", "--account", "admin"]);
+    cloud.run_ok(&["set", "settings.reader.password", "a-password-for-readers"]);
 
     let variables = cloud.environment();
     let mut first = site.start(&variables);
     site.until_has("/status", r#""current":true"#);
     let _second = site.start(&variables);
     assert_eq!(["/zones", "/hosts", "/vms"].map(|kind| site.children(kind).len()), [1; 3]);
+    assert_eq!(site.read("/settings/vm.restart.limit").unwrap(), "3", "only the cloud's value is mirrored");
+    assert!(
+        ["settings", "requests"]
+            .iter()
+            .all(|it| site.read(&format!("/{it}/settings.reader.password")).is_none())
+    );
     let service: Value =
         serde_json::from_str(&site.until_has(&format!("/services/shop/{id}"), "shop")).unwrap();
     assert_eq!(json!([service["address"], service["port"]]), json!([vm["ipaddress"], 8080]));
@@ -120,6 +128,7 @@ fn corral_is_mirrored_and_accepts_a_setting_from_a_znode() {
         site.until_has("/results/placement.strategy", outcome);
         assert_eq!(site.read("/settings/placement.strategy").unwrap(), "pack");
     }
+    assert!(!site.log().contains("cannot read events"));
     let published = site.dump("") + &site.log();
     for secret in [admin.key.as_str(), &admin.secret, user_data, "ensemble-password"] {
         assert!(!published.contains(secret), "{secret}");

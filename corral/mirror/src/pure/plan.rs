@@ -43,7 +43,12 @@ pub fn plan(tree: &Tree, survey: &Survey) -> Vec<Write> {
 pub fn plan_derived(tree: &Tree, kind: Kind, rules: &Rules) -> Vec<Write> {
     match kind {
         Kind::Vm => tree.replace_below(SERVICES, &service::znodes(tree, rules)),
-        Kind::Setting => request::plan_znodes(tree, rules),
+        Kind::Setting => {
+            // An earlier mirror may have run without an exclusion, which must not wait for a listing to succeed.
+            let excluded = tree.children(kind.directory()).filter(|(name, _)| rules.excludes_setting(name));
+            let removals = excluded.flat_map(|(name, _)| tree.remove(&kind.path(name)));
+            removals.chain(request::plan_znodes(tree, rules)).collect()
+        }
         Kind::Zone | Kind::Host | Kind::Balancer => Vec::new(),
     }
 }

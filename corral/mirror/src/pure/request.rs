@@ -68,7 +68,9 @@ pub(crate) fn plan_interrupted(tree: &Tree) -> Vec<Write> {
 
 /// Returns the writes that give each mirrored setting a request znode, and remove all other requests.
 pub(crate) fn plan_znodes(tree: &Tree, rules: &Rules) -> Vec<Write> {
-    let is_wanted = |name: &str| rules.applies_settings && tree.contains(&Kind::Setting.path(name));
+    let is_wanted = |name: &str| {
+        rules.applies_settings && !rules.excludes_setting(name) && tree.contains(&Kind::Setting.path(name))
+    };
     let request = |name: &str| format!("{REQUESTS}/{name}");
     // The order matters if the writes are interrupted. A request without its result would be applied again,
     // and a new request znode with an old result would not be applied at all.

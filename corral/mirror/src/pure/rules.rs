@@ -11,3 +11,9 @@ pub struct Rules {
     /// Whether each setting has a znode that accepts a new value.
     pub applies_settings: bool,
 }
+
+impl Rules {
+    pub(crate) fn excludes_setting(&self, name: &str) -> bool {
+        self.excluded_settings.iter().any(|prefix| name.starts_with(prefix))
+    }
+}

@@ -53,7 +53,7 @@ pub(crate) fn is_secret_setting(row: &Value, rules: &Rules) -> bool {
         || row["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("Password"))
         || is_secret_name(name)
         || row["value"].as_str().is_some_and(is_secret_value)
-        || rules.excluded_settings.iter().any(|prefix| name.starts_with(prefix))
+        || rules.excludes_setting(name)
 }
 
 #[cfg(test)]

@@ -137,6 +137,19 @@ fn setting_is_removed_when_it_becomes_secret_or_only_a_longer_name_remains() {
 }
 
 #[test]
+fn newly_excluded_setting_is_removed_even_if_the_listing_fails() {
+    let (mock, mut mirror) = (Mock::new(1), Mirror::new());
+    for name in ["ldap.host", "port"] {
+        mock.cloud().add(Kind::Setting, json!({ "name": name }));
+    }
+    mirror.poll(&mock, Kind::Setting);
+    mirror.rules.excluded_settings.push("ldap.".into());
+    mock.before_each(|_, command, _| Some(error(command, 530, "internal error")));
+    assert!(mirror.poll(&mock, Kind::Setting).error.is_some());
+    assert_eq!([mirror.names("/settings"), mirror.names("/requests")], [["port"]; 2]);
+}
+
+#[test]
 fn new_events_become_hints_once() {
     let (mock, mut log) = (Mock::new(1), EventLog::default());
     mock.cloud().page_size_max = 4;
