@@ -3,7 +3,7 @@
 use corral_model::settings::{self, Setting};
 use corral_model::{
     AccountId, ClusterId, DesiredState, HostId, Resource as _, Scope, SettingChange, SettingHistory,
-    Transaction, VolumeLocation, path,
+    Transaction, VmCommand, VolumeLocation, path,
 };
 use corral_planner::controller::{self, Exclusions};
 use corral_planner::host::{Guest, HostAction, ObservedHost, reconcile};
@@ -12,7 +12,7 @@ use corral_planner::{capacity, storage_capacity_mib};
 use crate::cloud::{Cloud, Fault, ZONE};
 use crate::settled;
 
-fn set<T>(cloud: &mut Cloud, setting: &Setting<T>, scope: Scope, text: &str) {
+pub(crate) fn set<T>(cloud: &mut Cloud, setting: &Setting<T>, scope: Scope, text: &str) {
     let store = settings::store(cloud.world(), ZONE, &setting.definition, scope, Some(text));
     cloud.ensemble.commit(&store).unwrap();
 }
@@ -77,6 +77,20 @@ fn crashed_vm_stays_stopped_if_no_restart_is_allowed() {
         cloud.fault(Fault::GuestCrashes);
         cloud.settle();
         assert_eq!(cloud.hosts.values().map(|host| host.running.len()).sum::<usize>(), running);
+    }
+}
+
+#[test]
+fn finished_job_is_kept_for_the_configured_time() {
+    let (mut cloud, ..) = cloud_with_a_vm();
+    set(&mut cloud, &settings::JOB_EXPIRE_MINUTES, Scope::Cloud, "10");
+    let job = cloud.submit(*cloud.world().vms.keys().next().unwrap(), VmCommand::Stop { forced: true });
+    cloud.settle();
+    let finished_ms = cloud.world().jobs[&job].outcome.as_ref().unwrap().at_ms;
+    for (age_ms, is_kept) in [(600_000, true), (600_001, false)] {
+        cloud.now_ms = finished_ms + age_ms;
+        cloud.control();
+        assert_eq!(cloud.world().jobs.contains_key(&job), is_kept, "{age_ms}");
     }
 }
 

@@ -1,8 +1,8 @@
 //! The rules of single jobs.
 
 use corral_model::{
-    Agent, FailureKind, JobId, SnapshotCommand, SnapshotState, Transaction, VmCommand, VolumeCommand,
-    VolumeId, VolumeLocation, VolumeOrigin, path,
+    Agent, FailureKind, JobId, Scope, SnapshotCommand, SnapshotState, Transaction, VmCommand, VolumeCommand,
+    VolumeId, VolumeLocation, VolumeOrigin, path, settings,
 };
 use corral_planner::StorageUsage;
 use corral_planner::controller::{self, copies};
@@ -143,6 +143,22 @@ fn download_ends_after_four_hours_or_with_the_next_one() {
     cloud.settle();
     assert!(cloud.world().extracts.is_empty());
     cloud.assert_tidy();
+}
+
+#[test]
+fn download_lasts_for_the_configured_time() {
+    let mut cloud = Cloud::new(0);
+    let setting = &settings::EXTRACT_URL_EXPIRATION_INTERVAL.definition;
+    cloud
+        .ensemble
+        .commit(&settings::store(cloud.world(), ZONE, setting, Scope::Cloud, Some("36000")))
+        .unwrap();
+    let vm = cloud.deploy(KINDS[2]);
+    cloud.run(vm, &STOP);
+    let job = cloud.extract(VolumeId::root_of(vm));
+    cloud.settle();
+    let admits = |hours| cloud.world().extracts[&job].admits("secret", cloud.now_ms + hours * HOUR_MS);
+    assert_eq!([admits(9), admits(10)], [true, false]);
 }
 
 #[test]

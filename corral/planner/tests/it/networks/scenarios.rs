@@ -1,9 +1,10 @@
 //! Tests of individual network scenarios, which check the results and messages that users see.
 
+use corral_model::settings::LB_DRAIN_TIMEOUT;
 use corral_model::{
     Cidr, Facts, FirewallRule, ForwardRule, Gateway, HostId, JobId, Lease, NetworkCommand, NetworkFacts,
-    NetworkId, PageChanges, Ports, RuleAction, SecurityGroupId, Traffic, Transaction, Transport, VmCommand,
-    VmId, VmState, Write, path,
+    NetworkId, PageChanges, Ports, RuleAction, Scope, SecurityGroupId, Traffic, Transaction, Transport,
+    VmCommand, VmId, VmState, Write, path,
 };
 use corral_planner::controller::{self, network_obstacle};
 use corral_planner::settings::{self, NetworkSetting};
@@ -357,6 +358,20 @@ fn load_balancer_draining_lasts_at_most_30_seconds_and_is_skipped_when_a_vm_is_f
         }
         cloud.control();
         assert_eq!(VmState::of(cloud.world(), vm), VmState::Stopping);
+    }
+}
+
+#[test]
+fn load_balancer_draining_obeys_the_configured_timeout() {
+    let (mut cloud, ..) = balanced_cloud(0, 1, 1);
+    crate::settings::set(&mut cloud, &LB_DRAIN_TIMEOUT, Scope::Cloud, "90");
+    let vm = cloud.first_vm();
+    cloud.submit(vm, VmCommand::Stop { forced: false });
+    cloud.control();
+    for (ms, state) in [(89_000, VmState::Running), (1_000, VmState::Stopping)] {
+        cloud.advance_time(ms);
+        cloud.control();
+        assert_eq!(VmState::of(cloud.world(), vm), state);
     }
 }
 
