@@ -16,11 +16,18 @@ use crate::rows::Page;
 
 pub(super) fn settings(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (scope, parameters) = (scope::requested(request)?.unwrap_or(Scope::Cloud), request.parameters);
-    let parts = [parameters.text("name")?, parameters.text("keyword")?].map(|it| it.map(str::to_lowercase));
+    let [name, keyword] = [parameters.text("name")?, parameters.text("keyword")?]
+        .map(|it| it.unwrap_or_default().to_lowercase());
+    let has_keyword = |setting: &Definition| {
+        let value = if setting.is_secret { "".into() } else { request.world.setting_text(setting, scope).0 };
+        let texts = [setting.name, setting.description(), setting.category, &value];
+        texts.iter().any(|text| text.to_lowercase().contains(&keyword))
+    };
     let matches = |setting: &&Definition| {
         setting.allows(scope.kind())
             && parameters.allows("category", setting.category)
-            && parts.iter().flatten().all(|part| setting.name.to_lowercase().contains(part))
+            && setting.name.to_lowercase().contains(&name)
+            && has_keyword(setting)
     };
     let mut found: Vec<_> = settings::ALL.iter().filter(matches).collect();
     found.sort_by_key(|setting| setting.name);
