@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, HeaderValue};
-use corral_model::{Scope, World, settings};
+use corral_model::{Scope, UserId, World, settings};
 
 use crate::error::ApiError;
 
@@ -132,7 +132,8 @@ pub(crate) struct Throttle {
 #[derive(Debug)]
 pub(crate) struct Attempt<'a> {
     throttle: &'a Throttle,
-    pair: u64,
+    /// The user and the address, which become familiar if the login succeeds.
+    pair: Option<u64>,
     counters: Vec<Counter>,
 }
 
@@ -162,11 +163,20 @@ impl Throttle {
         } else {
             vec![Counter::new(pair, limits.per_user, limits.window)]
         };
-        Attempt { throttle: self, pair, counters }
+        Attempt { throttle: self, pair: Some(pair), counters }
     }
 
-    /// Fails unless `is_valid` accepts a request's proof for an API key. Refuses without calling it if too many
-    /// proofs for this key were wrong from this address. Other keys and other addresses are not affected.
+    /// Selects the counter for the current password of a user who is logged in and wants to change it.
+    pub(crate) fn password_change(&self, user: UserId, limits: Limits) -> Attempt<'_> {
+        let counter = Counter::new(self.hasher.hash_one(("change", user)), limits.per_user, limits.window);
+        Attempt { throttle: self, pair: None, counters: vec![counter] }
+    }
+
+    /// Fails unless `is_valid` accepts a request's proof for an API key. The error tells the client to back off if
+    /// too many proofs for this key were wrong from this address.
+    ///
+    /// A valid proof is always accepted. Corral generates every secret key, so none can be guessed, and refusing
+    /// would only let anyone who has seen the API key in a URL lock out its owner behind the same proxy.
     ///
     /// The key must exist, so that random keys stay out of the table.
     pub(crate) fn check_key(
@@ -176,13 +186,13 @@ impl Throttle {
         source: Source,
         is_valid: impl FnOnce() -> bool,
     ) -> Result<(), ApiError> {
+        if is_valid() {
+            return Ok(());
+        }
         let (limits, now) = (Limits::of(world), Instant::now());
         let counter = Counter::new(self.hasher.hash_one((key, source)), limits.per_address, limits.window);
         let wait = lock(&self.signatures).wait(counter, now);
         refuse_unless_zero(wait, "requests with this API key had a wrong signature or secret")?;
-        if is_valid() {
-            return Ok(());
-        }
         lock(&self.signatures).charge(counter, now);
         Err(ApiError::unauthorized())
     }
@@ -193,7 +203,7 @@ impl Attempt<'_> {
     pub(crate) fn check(&self, now: Instant) -> Result<(), ApiError> {
         let mut logins = lock(&self.throttle.logins);
         let wait = self.counters.iter().map(|&counter| logins.wait(counter, now)).max();
-        refuse_unless_zero(wait.unwrap_or_default(), "logins have failed")
+        refuse_unless_zero(wait.unwrap_or_default(), "wrong passwords")
     }
 
     /// Counts the login as failed until [`succeed`](Self::succeed) is called. A client that disconnects while its
@@ -207,7 +217,9 @@ impl Attempt<'_> {
 
     pub(crate) fn succeed(self, now: Instant) {
         self.counters.iter().for_each(|&counter| lock(&self.throttle.logins).refund(counter, now));
-        lock(&self.throttle.familiar).insert(self.pair, now + FAMILIAR_FOR);
+        if let Some(pair) = self.pair {
+            lock(&self.throttle.familiar).insert(pair, now + FAMILIAR_FOR);
+        }
     }
 }
 
@@ -270,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_signatures_block_only_one_key_at_one_address() {
+    fn wrong_signatures_are_counted_by_key_and_address_and_never_block_a_valid_one() {
         let (throttle, mut world) = (Throttle::default(), World::default());
         world.override_setting(&settings::LOGIN_FAILURES_PER_ADDRESS, Scope::Cloud, "2");
         let code = |key, from, is_right: bool| {
@@ -278,8 +290,8 @@ mod tests {
                 .check_key(&world, key, source(from), || is_right)
                 .map_or_else(|error| error.code, |()| 200)
         };
-        assert_eq!([code("a", 1, false), code("a", 1, false), code("a", 1, true)], [401, 401, 429]);
-        assert_eq!([code("a", 2, true), code("b", 1, true)], [200, 200]);
+        assert_eq!([code("a", 1, false), code("a", 1, false), code("a", 1, false)], [401, 401, 429]);
+        assert_eq!([code("a", 1, true), code("a", 2, false), code("b", 1, false)], [200, 401, 401]);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Users and their API keys.
 
+use std::time::Instant;
+
 use corral_model::{
     AccessState, AccountId, ApiKeys, DomainId, PasswordHash, Purpose, Role, Secret, Transaction, User,
     UserId, Versioned, World, path,
@@ -19,6 +21,7 @@ use crate::parameters::Parameters;
 use crate::password;
 use crate::request::Request;
 use crate::rows::{Page, keep, search, to_rows};
+use crate::throttle::Limits;
 use crate::time::time;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -221,10 +224,13 @@ fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
                 // Require the current password, so that an unattended browser session is not enough to take
                 // over the user.
                 let current = parameters.text("currentpassword")?.unwrap_or_default();
-                if let (true, Some(hash)) = (known.0 == caller.user && caller.role == Role::User, &known.1)
-                    && !password::verify(current, hash).await
-                {
-                    return Err(ApiError::parameter("currentpassword is incorrect"));
+                if let (true, Some(hash)) = (known.0 == caller.user && caller.role == Role::User, &known.1) {
+                    let attempt = api.throttle.password_change(caller.user, Limits::of(&api.cache.world()));
+                    attempt.begin(Instant::now())?;
+                    if !password::verify(current, hash).await {
+                        return Err(ApiError::parameter("currentpassword is incorrect"));
+                    }
+                    attempt.succeed(Instant::now());
                 }
                 Some(password::hash(new).await)
             }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use serde_json::{Value, json};
-use zabra_client::{Acl, Client, Perms, Tls, TlsOptions};
+use zabra_client::{Acl, AddWatchMode, Client, Perms, Tls, TlsOptions};
 
 use crate::cloud::Cloud;
 use crate::encryption::pem;
@@ -63,6 +63,12 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
     assert_eq!(inherited["configuration"][0]["corralsource"], "cluster");
     assert_eq!(admin.send(&format!("resetConfiguration {factor}"))["configuration"]["value"], "4.0");
 
+    let found = |filter: &str| {
+        admin.send(&format!("listConfigurations {filter}"))["configuration"][0]["name"].clone()
+    };
+    assert_eq!(found("keyword=Emptiest"), "placement.strategy");
+    assert_eq!(found("name=session keyword=28800"), "login.session.timeout");
+
     let zone = text(&admin.send("listZones")["zone"][0]["id"]).to_owned();
     for (line, said) in [
         (format!("updateConfiguration name=placement.strategy value=pack hostid={host}"), "whole cloud"),
@@ -94,8 +100,14 @@ fn outside_client_can_only_read(admin: &User, data: &Path, server: &str, host: &
     assert!(get(&reader, strategy).unwrap_err().is_no_auth());
     admin.send(&format!("updateConfiguration name=settings.reader.password value={PASSWORD}"));
     assert_eq!(until("the reader has access", || get(&reader, strategy).ok()), "spread");
+    let mut watcher =
+        runtime.block_on(async { reader.add_watch("/", AddWatchMode::PersistentRecursive).await }).unwrap();
     admin.send("updateConfiguration name=placement.strategy value=pack");
     until("the change is published", || get(&reader, strategy).ok().filter(|value| value == "pack"));
+    // The command also wrote the zone's record and the history, which a reader must not notice.
+    let events: Vec<_> =
+        std::iter::from_fn(|| watcher.try_next()).map(|event| format!("{event:?}")).collect();
+    assert!(!events.is_empty() && events.iter().all(|it| it.contains("/corral/settings/")), "{events:?}");
     assert_eq!(get(&reader, &format!("/corral/settings/host/{host}/log.level")).unwrap(), "info");
 
     assert!(get(&reader, "/corral/settings/cloud/settings.reader.password").unwrap_err().is_no_node());
@@ -109,7 +121,14 @@ fn outside_client_can_only_read(admin: &User, data: &Path, server: &str, host: &
         }
         assert!(reader.set(strategy, "spread").await.unwrap_err().is_no_auth());
         assert!(reader.delete(strategy).await.unwrap_err().is_no_auth());
-        assert!(reader.set_acl(strategy, [Acl::world(Perms::ALL)]).await.unwrap_err().is_no_auth());
+        for path in ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/corral/settings", strategy]
+        {
+            assert!(reader.set(path, "data").await.unwrap_err().is_no_auth(), "{path}");
+            assert!(reader.set_acl(path, [Acl::world(Perms::ALL)]).await.unwrap_err().is_no_auth(), "{path}");
+            // The hash of the cloud's key would allow guessing the key offline.
+            let (acl, _) = reader.acl(path).await.unwrap();
+            assert!(acl.iter().all(|entry| entry.scheme != "digest" || entry.id.ends_with(":x")), "{path}");
+        }
     });
     admin.send("resetConfiguration name=settings.reader.password");
     until("the access ends", || get(&reader, strategy).err().filter(zabra_client::Error::is_no_auth));
@@ -124,11 +143,18 @@ fn logins_are_throttled(admin: &User) {
         assert_eq!([(); 3].map(|()| login(name, "wrong").unwrap_err().0), [531, 531, 429], "{name}");
     }
     assert_eq!(login("ann", "ann").unwrap_err().0, 429);
+    let mut ben = admin.create_account("ben");
+    let id = text(&ben.send("listUsers")["user"][0]["id"]).to_owned();
+    let change =
+        |current| ben.call("updateUser", &[("id", &id), ("password", "ben"), ("currentpassword", current)]);
+    assert!((0..3).all(|_| change("ben").is_ok()));
+    assert_eq!(["a", "b", "ben"].map(|current| change(current).unwrap_err().0), [431, 431, 429]);
     admin.send("updateConfiguration name=login.failures.per.user value=0");
     assert_eq!(login("ann", "ann").unwrap()["timeout"], 600);
 
     admin.send("updateConfiguration name=login.failures.per.address value=1");
-    let mut ben = admin.create_account("ben");
     ben.secret.push('x');
     assert_eq!([(); 2].map(|()| ben.call("listZones", &[]).unwrap_err().0), [401, 429]);
+    ben.secret.pop();
+    ben.send("listZones");
 }
