@@ -145,6 +145,8 @@ declare! {
         LB_MEMBERS: gauge "corral_lb_members" [lb_id, state];
         /// Whether a member receives new connections.
         LB_MEMBER_UP: gauge "corral_lb_member_up" [lb_id, vm_id, member];
+        /// The active alerts of each kind. A kind without active alerts has the value 0.
+        ALERTS: gauge "corral_alerts" [kind, severity];
         /// The jobs that are pending, and the succeeded and failed jobs whose result is still kept.
         JOBS: gauge "corral_jobs" [state];
         /// The age of the oldest pending job, or 0.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use corral_api::{balancer_summaries, domain_path};
 use corral_model::{AccountId, TargetState, VmState, VolumeLocation, World};
+use corral_planner::controller::alerts::KINDS;
 use corral_planner::controller::{PoolState, pool_state};
 use corral_planner::{StorageUsage, capacity, storage_capacity_mib};
 
@@ -32,6 +33,7 @@ pub(super) fn add(out: &mut Exposition, world: &World, now_ms: i64) {
     add_pools(out, world, &storage);
     add_vms(out, world, &owners);
     add_balancers(out, world, &owners);
+    add_alerts(out, world);
     add_jobs(out, world, now_ms);
 }
 
@@ -99,6 +101,17 @@ fn add_balancers(out: &mut Exposition, world: &World, owners: &Owners<'_>) {
             let address = address.map(|address| address.to_string()).unwrap_or_default();
             out.add(m::LB_MEMBER_UP, &[id, &vm.to_string(), &address], u8::from(state == "up"));
         }
+    }
+}
+
+fn add_alerts(out: &mut Exposition, world: &World) {
+    let mut counts: BTreeMap<_, _> =
+        KINDS.iter().map(|kind| ((kind.name, kind.severity.name()), 0_u64)).collect();
+    for (_, alert) in world.alerts.specs().filter(|(_, alert)| alert.is_active()) {
+        *counts.entry((alert.kind.as_str(), alert.severity.name())).or_default() += 1;
+    }
+    for ((kind, severity), count) in counts {
+        out.add(m::ALERTS, &[kind, severity], count);
     }
 }
 
