@@ -137,6 +137,7 @@ fn host_is_configured_fenced_declared_off_and_removed() {
     assert!(agent.end("TERM"));
     await_ha_state(&cloud, host, "Fenced");
     assert_eq!(site.read("power"), "0");
+    assert!(cloud.line_ok("api listEvents").contains("powering off the silent host"));
     assert!(cloud.line_ok(&format!("why {host}")).contains("is powered off"));
     assert!(cloud.line_ok(&format!("host off {host}")).contains("Degraded"));
     assert!(cloud.line_ok(&format!("host off {host} --cancel")).contains("Enabled"));

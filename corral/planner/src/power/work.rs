@@ -5,8 +5,9 @@ use alloc::string::String;
 use core::time::Duration;
 
 use corral_model::{
-    Absence, Bmc, Boot, Epoch, Failure, FailureKind, HostId, JobId, JobOutcome, PowerAction, PowerCommand,
-    PowerSpec, PowerState, PowerStatus, Resource as _, Transaction, Versioned, World, ZoneId, path,
+    Absence, Bmc, Boot, Epoch, Failure, FailureKind, HostId, JobId, JobOutcome, LogEntry, PowerAction,
+    PowerCommand, PowerSpec, PowerState, PowerStatus, Resource as _, Role, Transaction, Versioned, World,
+    ZoneId, derive_id, path,
 };
 
 use super::guards::{Guards, is_needed_for_quorum, other_servers};
@@ -106,7 +107,7 @@ impl Work {
                 if world.members.spec(host).is_some() {
                     checks = checks.check_absent(path::member_alive(zone, host));
                 }
-                Some(check_other_servers(checks, world, zone, host))
+                Some(log_fence(check_other_servers(checks, world, zone, host), world, zone, host, now_ms))
             }
             WorkKind::Job(id, action) => {
                 let job = world.jobs.spec(id).filter(|job| job.begun.is_none() && job.outcome.is_none())?;
@@ -198,6 +199,24 @@ impl Work {
             .is_none_or(|known| known.record != status)
             .then(|| transaction.put(PowerSpec::status_path(zone, host), known, &status))
     }
+}
+
+/// Adds the event for a command that powers off a silent host. It belongs to the first root administrator's account.
+fn log_fence(
+    transaction: Transaction,
+    world: &World,
+    zone: ZoneId,
+    host: HostId,
+    now_ms: i64,
+) -> Transaction {
+    let admins = world.accounts.specs().filter(|(_, account)| account.role == Role::Admin);
+    let owner = admins.min_by_key(|(_, account)| account.created_ms).map(|(id, _)| id);
+    let Some((owner, record)) = owner.zip(world.hosts.spec(host)) else { return transaction };
+    let (id, text) =
+        (derive_id(host, now_ms.unsigned_abs()), format!("powering off the silent host {}", record.name));
+    let mut entry = LogEntry::new(id, now_ms, "HOST.OOBM.ACTION", owner, text);
+    entry.level = Some("WARN".into());
+    entry.about("Host", host.into(), Some(&record.name)).add_to(zone, transaction)
 }
 
 /// Makes `transaction` fail unless the host is still in its current absence.
