@@ -241,6 +241,8 @@ fn frozen_host_is_powered_off_through_ipmi_although_its_bmc_first_hangs_and_then
     until("the BMC is found to stay on", || why().contains("still reports the power as on"));
     assert_eq!(describe(&cloud, host)["hostha"]["hastate"], "Fencing");
 
+    until("the alert is raised", || cloud.line_ok("alerts").contains("power-fencing"));
+
     fs::remove_file(site.file("stuck")).unwrap();
     await_ha_state(&cloud, host, "Fenced");
     assert_eq!(describe(&cloud, host)["outofbandmanagement"]["powerstate"], "Off");

@@ -325,6 +325,13 @@ fn bmc_that_accepts_the_command_but_stays_on_proves_nothing_and_gets_three_comma
     }
     assert_eq!(rig.after(100 * DELAY_MS), []);
     assert!(rig.guards().fencing_problem(host(0)).unwrap().0.contains("still reports the power as on"));
+
+    let mut timers = controller::alerts::Timers::default();
+    for delay_ms in [0, 31_000] {
+        let plan = controller::alerts::plan(rig.cloud.world(), rig.cloud.now_ms + delay_ms, &mut timers);
+        plan.transactions.iter().for_each(|transaction| rig.commit(transaction));
+    }
+    assert!(rig.cloud.world().alerts.values().any(|alert| alert.kind == "power-fencing"));
 }
 
 #[test]

@@ -32,6 +32,8 @@ pub(super) const VM_CRASHING: Kind = kind("vm-crashing", 8, Warning, 5, 60);
 pub(super) const VM_CANNOT_START: Kind = kind("vm-cannot-start", 8, Warning, 5, 30);
 pub(super) const VM_STALLED: Kind = kind("vm-stalled", 8, Warning, 60, 60);
 pub(super) const FENCING_BLOCKED: Kind = kind("fencing-blocked", 30, Critical, 30, 30);
+pub(super) const POWER_FENCING: Kind = kind("power-fencing", 30, Critical, 30, 30);
+pub(super) const BMC_FAILING: Kind = kind("bmc-failing", 29, Warning, 60, 30);
 pub(super) const NO_ROOM_FOR_RESTART: Kind = kind("no-room-for-restart", 30, Critical, 15, 30);
 pub(super) const NO_FAILOVER_CAPACITY: Kind = kind("no-failover-capacity", 0, Warning, 60, 60);
 pub(super) const STATE_WENT_BACK: Kind = kind("state-went-back", 14, Warning, 0, 0);
@@ -57,6 +59,8 @@ pub const KINDS: &[&Kind] = &[
     &VM_CANNOT_START,
     &VM_STALLED,
     &FENCING_BLOCKED,
+    &POWER_FENCING,
+    &BMC_FAILING,
     &NO_ROOM_FOR_RESTART,
     &NO_FAILOVER_CAPACITY,
     &STATE_WENT_BACK,

@@ -10,6 +10,7 @@ mod kinds;
 mod lifecycle;
 mod networks;
 mod outbox;
+mod power;
 mod scan;
 mod storage;
 mod vms;
@@ -31,6 +32,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     hosts::strays,
     hosts::emulation,
     hosts::spare_capacity,
+    power::problems,
     storage::storage_hosts,
     storage::ceph,
     storage::space,
