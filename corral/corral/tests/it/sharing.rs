@@ -197,7 +197,8 @@ fn quota_holds_under_concurrent_requests_to_several_api_servers() {
     let start = |number: usize| {
         Cloud::spawn(&data.path().join(number.to_string()), |up| {
             up.args(["--pretend", "--hosts", &addresses.join(","), "--address", &addresses[number]]);
-            up.arg("--key").arg(&key)
+            // The burst of requests can starve a small machine for longer than the default timeout.
+            up.args(["--session-timeout", "20", "--key"]).arg(&key)
         })
     };
     let hosts = [0, 1, 2].map(start).map(Cloud::ready);
