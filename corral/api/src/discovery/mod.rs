@@ -164,7 +164,6 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "some of the commands are not written yet"]
     fn all_required_commands_exist() {
         let exists =
             |name: &str| commands().any(|it| it.name == name && !matches!(it.action, Action::EmptyList));
