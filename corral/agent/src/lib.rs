@@ -19,6 +19,7 @@
 mod agent;
 mod compute;
 mod connection;
+mod consoles;
 mod disk_fence;
 mod drivers;
 mod error;
@@ -39,6 +40,7 @@ pub use compute::TransferTasks;
 #[doc(hidden)]
 pub use compute::has_namespace_guests;
 pub use connection::LibvirtOptions;
+pub use consoles::{Consoles, OpenConsole};
 pub use drivers::Drivers;
 pub use error::Error;
 #[doc(hidden)]

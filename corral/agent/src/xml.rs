@@ -1,5 +1,6 @@
 //! The XML descriptions of domains, networks and packet filters that Corral exchanges with libvirt.
 
+mod consoles;
 mod disks;
 mod element;
 mod nics;
@@ -9,6 +10,7 @@ use std::path::Path;
 use corral_libvirt::Domain;
 use corral_model::{Epoch, Hypervisor, Lease, Network, VmId, ZoneId};
 
+pub(crate) use self::consoles::{has_console, without_consoles};
 pub(crate) use self::disks::{
     CopyState, DiskKind, DomainDisk, attached_disk, backup, ceph_secret, copy_destination, copy_state,
     disk_target, domain_disks, hot_plugged_disk,
@@ -70,9 +72,10 @@ pub(crate) fn domain(
         .children(guest.nics.is_empty().then(|| interface(guest.lease, is_filtered)))
         .children(nics::devices(&guest.nics, is_pc))
         .children((1..=*disks::BUSES.end()).filter(|_| is_pc).map(pcie_port))
-        .child(serial_port(&files.log))
+        .child(consoles::serial_port(files.log.display()))
         .child(rng)
-        .children(is_pc.then(pc_devices).into_iter().flatten());
+        .children(is_pc.then(pc_devices).into_iter().flatten())
+        .children(is_pc.then(consoles::vnc_server));
     element("domain")
         .attr("type", kind)
         .child(element("name").text(name(guest.vm)))
@@ -156,13 +159,6 @@ fn interface(lease: Lease, is_filtered: bool) -> Element {
         .children(is_filtered.then_some(filter))
 }
 
-fn serial_port(log: &Path) -> Element {
-    element("serial")
-        .attr("type", "file")
-        .child(element("source").attr("path", log.display()).attr("append", "on"))
-        .child(element("target").attr("port", 0))
-}
-
 /// Rewrites the domain XML of a running VM for the destination host of a live migration. The epoch and file
 /// paths in `old` are replaced with those in `new`, and the disks and NICs with those of `guest`.
 ///
@@ -177,17 +173,16 @@ pub(crate) fn for_destination(
 ) -> Result<String, Error> {
     let mut domain = Element::parse(description)
         .ok_or_else(|| Error::Migration("libvirt's description of the VM is not valid XML".into()))?;
-    for (name, old, new) in [
-        ("epoch", &old.epoch.to_string(), &new.epoch.to_string()),
-        ("file", &old.seed, &new.seed),
-        ("path", &old.log, &new.log),
-    ] {
+    for (name, old, new) in
+        [("epoch", &old.epoch.to_string(), &new.epoch.to_string()), ("file", &old.seed, &new.seed)]
+    {
         if !domain.replace_attribute(name, old, new) {
             return Err(Error::Migration(format!(
                 "libvirt's XML for the VM lacks the expected attribute {name}='{old}'; reboot the VM before migrating it"
             )));
         }
     }
+    consoles::add(&mut domain, &new.log);
     disks::replace_sources(&mut domain, guest.vm, &guest.disks)?;
     for nvram in domain.find_mut("os").flat_map(|os| os.find_mut("nvram")) {
         nvram.set_text(nvram_file(new.seed.as_ref()).display());
@@ -415,7 +410,14 @@ mod tests {
 
     #[test]
     fn migration_rewrites_only_disks_host_paths_epoch_and_network_filter_in_domain_xml() {
-        let (offered, mut guest) = (sample_domain(7, true).replace('"', "'"), sample_guest(8));
+        let offered = without_consoles(&sample_domain(7, true), &specifics(7).log).unwrap();
+        // Release e200f0f searches for exactly these texts.
+        for text in
+            [r#" epoch="7""#, &format!(" name='{VM}@7.host'"), " file='/a&apos;b/seed@7'", " path='/log@7'"]
+        {
+            assert!(offered.contains(text), "{text} in {offered}");
+        }
+        let mut guest = sample_guest(8);
         let adapt = |old, is_filtered, guest: &_| {
             for_destination(&offered, &specifics(old), &specifics(8), is_filtered, guest)
         };

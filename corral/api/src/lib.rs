@@ -17,6 +17,7 @@ mod caller;
 mod change;
 mod checksum;
 mod command;
+mod console_access;
 mod derived_id;
 mod discovery;
 mod dispatch;
@@ -57,6 +58,7 @@ pub use api::Api;
 #[doc(hidden)]
 pub use byte_range::fuzz_byte_range;
 pub use byte_range::parse_range;
+pub use console_access::{CONSOLE_PATH, ConsoleGrant};
 pub use fields::domain_path;
 #[doc(hidden)]
 pub use fuzz::fuzz_commands;

@@ -30,6 +30,7 @@ const WITH_OWNER: &[&str] = &[
     "deployVirtualMachine",
     "registerSSHKeyPair",
     "registerTemplate",
+    "resetSSHKeyForVirtualMachine",
     "uploadVolume",
 ];
 
@@ -76,6 +77,7 @@ const LIMITS: &[Limit] = &[
         commands: &["deployVirtualMachine", "startVirtualMachine", "rebootVirtualMachine"],
         parameters: &["bootintosetup=false"],
     },
+    Limit { commands: &["createConsoleEndpoint"], parameters: &["token"] },
     Limit { commands: &["migrateVirtualMachine"], parameters: &["storageid"] },
     Limit { commands: &["restoreVirtualMachine"], parameters: &["diskofferingid", "expunge=true"] },
     Limit {

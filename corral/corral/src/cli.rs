@@ -12,6 +12,7 @@ use crate::network::{address, balancer, group, net, rule};
 use crate::run;
 use crate::set;
 use crate::storage::{pool, snapshot, volume};
+use crate::vm_console::{attach, vnc};
 
 /// Runs VMs through a CloudStack-compatible API, and never runs the same VM twice.
 #[derive(Debug, Parser)]
@@ -91,8 +92,19 @@ pub(crate) enum Command {
         /// The name or ID of a VM, network, load balancer or host
         machine: String,
     },
-    /// Prints the serial console log of a VM on this host
+    /// Prints the serial console log of a VM
     Log { machine: String },
+    /// Connects the terminal to a VM's serial console. Ctrl-] detaches
+    Attach(attach::Arguments),
+    /// Opens a local port with a password, on which a VNC viewer shows a VM's screen
+    Vnc(vnc::Arguments),
+    /// Replaces the SSH keys of a stopped VM. cloud-init applies the change at the next start
+    ResetKey {
+        machine: String,
+        /// The SSH keys to authorize: public key files, or the names of registered key pairs
+        #[arg(required = true, value_name = "FILE-OR-NAME")]
+        keys: Vec<String>,
+    },
     /// Lists hosts
     Hosts {
         /// Prints JSON instead of a table

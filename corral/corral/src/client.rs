@@ -55,7 +55,7 @@ pub(crate) struct Access {
 }
 
 /// An API endpoint and the keys of one user.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Client {
     access: Access,
     key: String,
@@ -190,14 +190,19 @@ impl Client {
         self.access.authority.as_deref()
     }
 
-    /// Returns an HTTP client, and the API URL to use with that client.
-    pub(crate) fn connection(&self) -> Result<(ureq::Agent, &str), Failure> {
-        let (url, trust) = match &self.access {
+    /// Returns the API URL to connect to, and the certificates to accept there.
+    pub(crate) fn route(&self) -> (&str, Trust) {
+        match &self.access {
             Access { direct: Some((url, certificate)), .. } => (url, Trust::Pinned(certificate.clone())),
             Access { endpoint, authority, .. } => {
                 (endpoint, authority.clone().map_or(Trust::System, Trust::Authorities))
             }
-        };
+        }
+    }
+
+    /// Returns an HTTP client, and the API URL to use with that client.
+    pub(crate) fn connection(&self) -> Result<(ureq::Agent, &str), Failure> {
+        let (url, trust) = self.route();
         Ok((agent(url, &trust)?, url))
     }
 

@@ -7,13 +7,14 @@ use crate::client::Client;
 use crate::encryption_status;
 use crate::failure::Failure;
 use crate::image;
+use crate::key_pair;
 use crate::lookup::{all, field, find, find_machine};
 use crate::network::{address, balancer, group, net, rule};
 use crate::output::{print_notice, print_table};
 use crate::run::print_row;
-use crate::serial_log;
 use crate::storage::{pool, snapshot, volume};
-use crate::terminal::{escape_value, plain_log};
+use crate::terminal::escape_value;
+use crate::vm_console::{attach, log, vnc};
 
 /// Runs a command and prints its output.
 pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), Failure> {
@@ -77,16 +78,10 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         }
         Command::Metrics(command) => crate::metrics::command::run(client, command)?,
         Command::Why { machine } => why(client, &machine)?,
-        Command::Log { machine } => {
-            let id = find_machine(client, &machine)?;
-            let Some(text) = serial_log::read(data, &id)? else {
-                let text = format!(
-                    "{machine} has no serial log on this host: the VM has never run here, or it is a simulated VM"
-                );
-                return Err(Failure::Refused(text));
-            };
-            say!("{}", plain_log(&String::from_utf8_lossy(&text)).trim_end());
-        }
+        Command::Log { machine } => log::run(client, data, &machine)?,
+        Command::Attach(arguments) => attach::run(client, &arguments)?,
+        Command::Vnc(arguments) => vnc::run(client, &arguments)?,
+        Command::ResetKey { machine, keys } => key_pair::reset(client, &machine, &keys)?,
         Command::Hosts { json } => {
             let hosts = all(client, "listHosts", "host", &[])?;
             print_table(&hosts, json, &["name", "state", "resourcestate", "ipaddress", "capabilities"]);

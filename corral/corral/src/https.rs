@@ -32,7 +32,7 @@ pub(crate) enum Trust {
 }
 
 impl Trust {
-    fn config(&self) -> Result<Arc<ClientConfig>, Failure> {
+    pub(crate) fn config(&self) -> Result<Arc<ClientConfig>, Failure> {
         let (Self::Authorities(file) | Self::Pinned(file)) = self else {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

@@ -1,4 +1,4 @@
-//! The `--key` option of `corral run`.
+//! The `--key` option of `corral run`, and `corral reset-key`.
 
 use std::path::Path;
 
@@ -35,4 +35,13 @@ pub(crate) fn name(client: &Client, key: &str) -> Result<String, Failure> {
     }
     client.call("registerSSHKeyPair", &[("name", &name), ("publickey", &key.to_string())])?;
     Ok(name)
+}
+
+/// Replaces the SSH keys of a stopped VM.
+pub(crate) fn reset(client: &Client, machine: &str, keys: &[String]) -> Result<(), Failure> {
+    let id = lookup::find_machine(client, machine)?;
+    let names = keys.iter().map(|key| name(client, key)).collect::<Result<Vec<_>, _>>()?.join(",");
+    client.wait("resetSSHKeyForVirtualMachine", &[("id", &id), ("keypairs", &names)])?;
+    say!("{machine}  {names}");
+    Ok(())
 }

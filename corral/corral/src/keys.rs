@@ -18,6 +18,9 @@ use crate::failure::Failure;
 /// key that the ensemble supports TLS, without relying on network responses that could be forged.
 const TLS_ONLY_PREFIX: &str = "ec01ec01";
 
+/// The name in every host's certificate for consoles.
+pub(crate) const CONSOLE_HOST_NAME: &str = "corral-host";
+
 /// The minimum length of a strong key. A shorter key may be guessed from captured traffic.
 const STRONG_LEN: usize = 32;
 
@@ -92,6 +95,14 @@ impl CloudKey {
         let mut reader = CertificateParams::default();
         reader.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.issue("settings reader", reader)
+    }
+
+    /// Issues a certificate for both ends of the connections that carry consoles between hosts.
+    pub(crate) fn console_credentials(&self) -> Result<Credentials, Failure> {
+        let mut host = CertificateParams::new([CONSOLE_HOST_NAME.to_owned()]).map_err(Failure::local)?;
+        host.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        self.issue("console", host)
     }
 
     /// Issues a server certificate for the API under these host names and IP addresses.

@@ -52,6 +52,7 @@ mod top;
 mod topology;
 mod transport;
 mod up;
+mod vm_console;
 
 use std::process::ExitCode;
 

@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use corral_agent::{
-    Agent, Disks, Drivers, Exports, HostSetup, Images, Monitor, NetworkTask, PoolAgent, PoolSetup, Presence,
-    StorageTasks, TransferTasks, block_guest_access, remove_unused_network,
+    Agent, Consoles, Disks, Drivers, Exports, HostSetup, Images, Monitor, NetworkTask, PoolAgent, PoolSetup,
+    Presence, StorageTasks, TransferTasks, block_guest_access, remove_unused_network,
 };
 use corral_api::Api;
 use corral_model::{EncryptionStage, HostId, PoolId, Zone, ZoneId, path};
@@ -37,6 +38,7 @@ use crate::listen::Listening;
 use crate::logging::Log;
 use crate::metrics::{MetricsPort, Monitoring};
 use crate::output::print_notice;
+use crate::vm_console::{channel, proxy};
 
 /// How long to wait before restarting a component that failed.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -204,10 +206,13 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     let monitoring =
         Monitoring::new(api, (&store, &cache), (host.id, host.monitor.clone()), metrics_port, sees_cloud);
     let api = monitoring.api();
+    let (consoles, console_tls) = (host.consoles(), channel::Tls::new(&key)?);
+    let console_route = proxy::router(api.clone(), host.id, consoles.clone(), console_tls.clone());
     let router = if is_for(HostRole::Api) {
         console::with_page(api.router())
             .merge(crate::download::router(cache.clone(), store.sealer().clone(), data.clone()))
             .merge(monitoring.router())
+            .merge(console_route)
     } else {
         axum::Router::new().fallback((StatusCode::NOT_FOUND, NO_API))
     };
@@ -227,6 +232,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         () = host.supervise_agent(first_agent, &mut presence) => {}
         () = host.keep_cluster_ports_blocked() => {}
         () = host.supervise_images() => {}
+        () = host.serve_consoles(records.address, console_tls, consoles) => {}
         () = host.supervise_pool(first_pool) => {}
         () = async {
             ending.wait().await;
@@ -374,6 +380,22 @@ impl<'a> ThisHost<'a> {
         let is_real = self.hypervisor.is_real();
         let exports = self.address.map(|_| self.exports.clone());
         Ok(Images::open(self.store.clone(), self.cache.clone(), self.data, is_real, exports)?)
+    }
+
+    fn consoles(&self) -> Arc<Consoles> {
+        let libvirt = match &self.hypervisor {
+            HypervisorChoice::Qemu(how) => Some(how.clone()),
+            _ => None,
+        };
+        Arc::new(Consoles::new(self.store.clone(), self.zone_id, self.data, libvirt))
+    }
+
+    /// Serves the consoles of this host's VMs to other hosts. Each API server answers for simulated VMs itself.
+    async fn serve_consoles(&self, base: Option<SocketAddr>, tls: channel::Tls, consoles: Arc<Consoles>) {
+        match base.filter(|_| self.hypervisor.is_real() && self.parts.has_role(HostRole::Agent)) {
+            Some(base) => match channel::serve(base, tls, consoles).await {},
+            None => std::future::pending().await,
+        }
     }
 
     async fn start_agent(&self, kept: Option<Presence>) -> Result<Option<Agent>, Failure> {

@@ -21,7 +21,7 @@ use crate::{Error, Refusal};
 
 /// The timeout for libvirt calls. It is long because the daemon may not reply while it is killing a
 /// hypervisor process, which takes up to 40 seconds.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to libvirt's daemon. Dropping it closes the connection; domains keep running.
 ///
@@ -87,14 +87,10 @@ impl Connection {
     /// Authenticates if the daemon requires it. No credentials are sent, because the OS identifies the peer
     /// of a Unix socket.
     async fn log_in(&self) -> Result<(), Error> {
-        const NONE: i32 = 0;
-        const POLKIT: i32 = 2;
-        let answer = self.call(procedure_ids::AUTH_LIST, Encoder::default()).await?;
-        let methods = Decoder::new(&answer).list(Decoder::int)?;
-        match methods.first() {
-            None | Some(&NONE) => Ok(()),
-            Some(&POLKIT) => self.call(procedure_ids::AUTH_POLKIT, Encoder::default()).await.map(drop),
-            Some(&other) => Err(Error::Login(other)),
+        let methods = self.call(procedure_ids::AUTH_LIST, Encoder::default()).await?;
+        match login_procedure(&methods)? {
+            Some(procedure) => self.call(procedure, Encoder::default()).await.map(drop),
+            None => Ok(()),
         }
     }
 
@@ -130,6 +126,17 @@ impl Connection {
     }
 }
 
+/// Reads the daemon's list of authentication methods, and returns the procedure that logs in, if one is needed.
+pub(crate) fn login_procedure(methods: &[u8]) -> Result<Option<i32>, Error> {
+    const NONE: i32 = 0;
+    const POLKIT: i32 = 2;
+    match Decoder::new(methods).list(Decoder::int)?.first() {
+        None | Some(&NONE) => Ok(None),
+        Some(&POLKIT) => Ok(Some(procedure_ids::AUTH_POLKIT)),
+        Some(&other) => Err(Error::Login(other)),
+    }
+}
+
 async fn write(mut to: OwnedWriteHalf, mut messages: mpsc::UnboundedReceiver<Vec<u8>>) {
     while let Some(message) = messages.recv().await {
         if to.write_all(&message).await.is_err() {
@@ -156,15 +163,19 @@ async fn read(mut from: OwnedReadHalf, calls: Arc<Mutex<Calls>>, events: mpsc::U
             Ok(Received::Event { procedure, body }) => {
                 drop(lifecycle.read(procedure, &body).map(|event| events.send(event)));
             }
-            Ok(Received::Other) => {}
+            Ok(Received::Stream(_) | Received::Other) => {}
             Err(error) => break error.to_string(),
         }
     };
     *lock(&calls) = Calls::Closed(reason);
 }
 
-async fn receive(from: &mut OwnedReadHalf) -> Result<Received, Error> {
-    let closed = |error: std::io::Error| Error::Closed(error.to_string());
+pub(crate) fn closed(error: std::io::Error) -> Error {
+    Error::Closed(error.to_string())
+}
+
+/// Reads one message and nothing more, because a file descriptor may follow it.
+pub(crate) async fn receive(from: &mut OwnedReadHalf) -> Result<Received, Error> {
     let mut length = [0; 4];
     from.read_exact(&mut length).await.map_err(closed)?;
     let mut message = vec![0; message::rest_len(length)?];

@@ -49,6 +49,8 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// The operation failed for a reason without a code of its own (`VIR_ERR_OPERATION_FAILED`).
+    pub const OPERATION_FAILED: i32 = 9;
     /// No such domain (`VIR_ERR_NO_DOMAIN`).
     pub const NO_DOMAIN: i32 = 42;
     /// No such network (`VIR_ERR_NO_NETWORK`).

@@ -18,6 +18,7 @@
 mod backup;
 mod block;
 mod connection;
+mod console;
 mod domain;
 mod error;
 mod events;
@@ -33,6 +34,7 @@ mod xdr;
 pub use backup::Backup;
 pub use block::BlockJob;
 pub use connection::Connection;
+pub use console::{ConsoleConnection, SerialInput, SerialOutput};
 pub use domain::Domain;
 pub use error::{Error, Refusal};
 pub use events::{DomainEnd, DomainEvent};

@@ -11,6 +11,17 @@ const HEADER_LEN: usize = 28;
 /// The maximum message size, excluding the length prefix.
 const MESSAGE_MAX: usize = 16 * 1024 * 1024;
 
+/// The types of messages.
+const CALL: u32 = 0;
+const REPLY: u32 = 1;
+const EVENT: u32 = 2;
+const STREAM: u32 = 3;
+const REPLY_WITH_DESCRIPTORS: u32 = 5;
+
+/// The statuses of messages. `CONTINUE` marks the data of a stream.
+const OK: u32 = 0;
+const CONTINUE: u32 = 2;
+
 /// A decoded message from the daemon.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
@@ -18,19 +29,34 @@ pub(crate) enum Received {
     Reply { serial: u32, result: Result<Vec<u8>, Refusal> },
     /// An asynchronous event.
     Event { procedure: i32, body: Vec<u8> },
-    /// A message of another RPC program, or stream data. This client never requests either.
+    /// The next bytes of a stream, or `None` if the stream has ended or was aborted.
+    Stream(Option<Vec<u8>>),
+    /// A message of another RPC program, which this client never requests.
     Other,
 }
 
 /// Encodes a call.
 pub(crate) fn call(procedure: i32, serial: u32, arguments: &[u8]) -> Result<Vec<u8>, Error> {
+    encode(procedure, (CALL, OK), serial, arguments)
+}
+
+/// Encodes data for the stream that the call with this procedure and serial number has opened.
+pub(crate) fn stream_data(procedure: i32, serial: u32, data: &[u8]) -> Result<Vec<u8>, Error> {
+    encode(procedure, (STREAM, CONTINUE), serial, data)
+}
+
+fn encode(
+    procedure: i32,
+    (kind, status): (u32, u32),
+    serial: u32,
+    arguments: &[u8],
+) -> Result<Vec<u8>, Error> {
     let len = HEADER_LEN + arguments.len();
     if len > MESSAGE_MAX {
         return Err(Error::TooLong(len));
     }
     let header = Encoder::default().uint(len as u32).uint(PROGRAM).uint(VERSION).int(procedure);
-    // The message type is "call" (0) and the status is "OK" (0).
-    let mut message = header.uint(0).uint(serial).uint(0).into_bytes();
+    let mut message = header.uint(kind).uint(serial).uint(status).into_bytes();
     message.extend(arguments);
     Ok(message)
 }
@@ -51,9 +77,13 @@ pub(crate) fn read(message: &[u8]) -> Result<Received, Error> {
     let (kind, serial, status) = (header.uint()?, header.uint()?, header.uint()?);
     let body = &message[HEADER_LEN - 4..];
     Ok(match (program, kind, status) {
-        (PROGRAM, 1, 0) => Received::Reply { serial, result: Ok(body.to_vec()) },
-        (PROGRAM, 1, _) => Received::Reply { serial, result: Err(refusal(body)?) },
-        (PROGRAM, 2, _) => Received::Event { procedure, body: body.to_vec() },
+        (PROGRAM, REPLY | REPLY_WITH_DESCRIPTORS, OK) => {
+            Received::Reply { serial, result: Ok(body.to_vec()) }
+        }
+        (PROGRAM, REPLY, _) => Received::Reply { serial, result: Err(refusal(body)?) },
+        (PROGRAM, STREAM, CONTINUE) if !body.is_empty() => Received::Stream(Some(body.to_vec())),
+        (PROGRAM, STREAM, _) => Received::Stream(None),
+        (PROGRAM, EVENT, _) => Received::Event { procedure, body: body.to_vec() },
         _ => Received::Other,
     })
 }
@@ -85,10 +115,19 @@ mod tests {
     }
 
     #[test]
+    fn stream_ends_with_an_empty_message_or_an_error() {
+        let mut message = stream_data(201, 3, b"abc").unwrap().split_off(4);
+        assert_eq!(read(&message).unwrap(), Received::Stream(Some(b"abc".into())));
+        assert_eq!(read(&message[..24]).unwrap(), Received::Stream(None));
+        message[23] = 1;
+        assert_eq!(read(&message).unwrap(), Received::Stream(None));
+    }
+
+    #[test]
     fn malformed_messages_do_not_panic() {
         let whole =
             call(14, 1, &[0, 0, 0, 42, 0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0, 2, b'n', b'o', 0, 0]).unwrap();
-        for kind in 0..5 {
+        for kind in 0..7 {
             for status in 0..3 {
                 let mut message = whole[4..].to_vec();
                 (message[15], message[23]) = (kind, status);

@@ -16,6 +16,7 @@ mod capacity;
 mod catalog;
 mod ceph;
 mod cidr;
+mod console;
 mod disk;
 mod encryption;
 mod event_log;
@@ -73,6 +74,7 @@ pub use catalog::{
 };
 pub use ceph::{CephAccess, CephKey, Monitor};
 pub use cidr::Cidr;
+pub use console::{ConsoleKind, ConsoleTicket};
 pub use disk::{
     AttachedDisk, Disk, DiskSource, MAX_DEVICE, ROOT_DEVICE, SharedExport, StoredSnapshot, Upload,
     VolumeLocation,
@@ -141,8 +143,8 @@ pub use topology::{Area, Cluster, Pod};
 pub use transaction::{Transaction, Write};
 pub use usage::Usage;
 pub use vm::{
-    Drain, NicRequest, Restore, Seed, SshKey, TargetState, USER_DATA_MAX, Vm, VmAllocation, VmCommand,
-    VmEntry,
+    Drain, KeyReset, NicRequest, Restore, Seed, SshKey, TargetState, USER_DATA_MAX, Vm, VmAllocation,
+    VmCommand, VmEntry,
 };
 pub use volume::{
     Attachment, DiskOffering, Volume, VolumeAllocation, VolumeCommand, VolumeOrigin, VolumeSpec,

@@ -94,16 +94,41 @@ pub struct Seed {
     /// The user data, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_data: Option<Secret>,
+    /// Present once the SSH keys have been reset. Requires version 3 of the cluster state format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_reset: Option<KeyReset>,
+}
+
+/// The resets of a VM's SSH keys. The guest may not have booted since any of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyReset {
+    /// The number of resets, by which the guest recognizes a new one.
+    pub count: u32,
+    /// The earlier public keys, which the guest must remove. The most recent come first.
+    pub retired: Vec<String>,
 }
 
 impl Seed {
+    /// The number of earlier SSH keys that are remembered, unless one reset retires more.
+    const RETIRED_MAX: usize = 16;
+
+    /// Replaces the SSH keys, and records that the guest must remove the earlier ones.
+    pub fn reset_keys(&mut self, keys: Vec<SshKey>) {
+        let before = core::mem::replace(&mut self.keys, keys);
+        let (reset, limit) = (self.key_reset.get_or_insert_default(), before.len().max(Self::RETIRED_MAX));
+        let earlier = before.into_iter().map(|key| key.public_key).chain(core::mem::take(&mut reset.retired));
+        let is_retired = |earlier: &String| self.keys.iter().all(|key| key.public_key != *earlier);
+        reset.retired = earlier.filter(is_retired).take(limit).collect();
+        reset.count = reset.count.wrapping_add(1);
+    }
+
     /// Whether the cloud-init data contains neither SSH keys nor user data.
     pub const fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.user_data.is_none()
+        self.keys.is_empty() && self.user_data.is_none() && self.key_reset.is_none()
     }
 }
 
-/// An authorized SSH key, copied from its key pair when the VM was deployed.
+/// An authorized SSH key, copied from its key pair when the VM was deployed or its keys were reset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SshKey {
     /// The name of the key pair.

@@ -4,7 +4,7 @@ use std::io::{Cursor, Error, ErrorKind, Write as _};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::{Secret, Seed, VmId};
+use corral_model::{KeyReset, Secret, Seed, VmId};
 use fatfs::{FileSystem, FormatVolumeOptions, FsOptions};
 use serde_json::json;
 
@@ -26,8 +26,22 @@ pub(crate) fn disk(vm: VmId, name: &str, seed: &Seed) -> Result<Vec<u8>, Error> 
     for (name, bytes) in [("meta-data", yaml(&meta_data).as_bytes()), ("user-data", &user_data)] {
         files.root_dir().create_file(name)?.write_all(bytes)?;
     }
+    if let Some(reset) = &seed.key_reset {
+        files.root_dir().create_file("vendor-data")?.write_all(key_reset_hook(reset).as_bytes())?;
+    }
     files.unmount()?;
     Ok(disk.into_inner())
+}
+
+/// Returns the vendor data that makes cloud-init replace the SSH keys. A new instance ID would install the new keys
+/// too, but it would keep the old ones, replace the host keys and run the user data again.
+fn key_reset_hook(reset: &KeyReset) -> String {
+    // Only base64 reaches the script. A key begins with the length of its type's name, which encodes as AAAA.
+    let is_key = |word: &&str| word.starts_with("AAAA") && word.len() >= 64 && STANDARD.decode(word).is_ok();
+    let retired: Vec<_> =
+        reset.retired.iter().filter_map(|key| key.split_whitespace().find(is_key)).collect();
+    let variables = format!("\nreset={}\nretired='{}'\n", reset.count, retired.join(" "));
+    format!("#cloud-boothook\n{}", include_str!("reset-keys.sh").replacen('\n', &variables, 1))
 }
 
 /// Replaces the characters in a key that any reader of `authorized_keys` could treat as a line break.
@@ -58,9 +72,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn reset_hook_names_every_earlier_key_but_no_current_one_and_no_comment() {
+        let blob = |name: &str| format!("AAAA{}", name.repeat(64));
+        let key =
+            |name: &str| SshKey { name: name.into(), public_key: format!("ssh-rsa {} it's $me", blob(name)) };
+        let mut seed = Seed { keys: vec![key("a"), key("b")], ..Seed::default() };
+        seed.reset_keys(vec![key("c")]);
+        seed.reset_keys(vec![key("b")]);
+        let hook = key_reset_hook(seed.key_reset.as_ref().unwrap());
+        let start = format!("#cloud-boothook\n#!/bin/sh\nreset=2\nretired='{} {}'\n", blob("c"), blob("a"));
+        assert!(hook.starts_with(&start), "{hook}");
+    }
+
+    #[test]
     fn meta_data_is_valid_yaml_with_one_line_for_each_key() {
         let public_key = "ssh-ed25519 AAAA a\nb\u{7f}c\u{85}d\u{2028}\u{e9}\u{ffff}\u{1f511}\n".into();
-        let seed = Seed { keys: vec![SshKey { name: "laptop".into(), public_key }], user_data: None };
+        let seed = Seed { keys: vec![SshKey { name: "laptop".into(), public_key }], ..Seed::default() };
         let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed).unwrap());
         let (files, mut text) = (FileSystem::new(&mut disk, FsOptions::new()).unwrap(), String::new());
         files.root_dir().open_file("meta-data").unwrap().read_to_string(&mut text).unwrap();
@@ -70,8 +97,11 @@ mod tests {
     #[test]
     fn cloud_init_seed_disk_has_the_expected_label_and_contains_user_data_and_meta_data() {
         let key = SshKey { name: "laptop".into(), public_key: "ssh-ed25519 AAAA me".into() };
-        let seed =
-            Seed { keys: vec![key], user_data: Some(Secret::from_stored("I2Nsb3VkLWNvbmZpZwo=".into())) };
+        let seed = Seed {
+            keys: vec![key],
+            user_data: Some(Secret::from_stored("I2Nsb3VkLWNvbmZpZwo=".into())),
+            key_reset: None,
+        };
         let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed).unwrap());
         let files = FileSystem::new(&mut disk, FsOptions::new()).unwrap();
         assert!(files.volume_label_as_bytes().starts_with(b"CIDATA"));

@@ -51,6 +51,10 @@ impl Element {
         self.content = vec![Node::Text(printable(text))];
     }
 
+    pub(super) fn push(&mut self, child: Self) {
+        self.content.push(Node::Element(child));
+    }
+
     pub(super) fn child(self, child: Self) -> Self {
         self.children([child])
     }

@@ -20,6 +20,7 @@ pub(crate) const KINDS: &[(&str, &str, &str)] = &[
     ("changeServiceForVirtualMachine", "VM.UPGRADE", "VirtualMachine"),
     ("scaleVirtualMachine", "VM.UPGRADE", "VirtualMachine"),
     ("resetSSHKeyForVirtualMachine", "VM.RESETSSHKEY", "VirtualMachine"),
+    ("createConsoleEndpoint", "VM.CONSOLE.OPEN", "VirtualMachine"),
     ("addNicToVirtualMachine", "NIC.CREATE", "VirtualMachine"),
     ("removeNicFromVirtualMachine", "NIC.DELETE", "VirtualMachine"),
     ("createSSHKeyPair", "REGISTER.SSH.KEYPAIR", "SSHKeyPair"),

@@ -82,6 +82,8 @@ pub(crate) const TABLES: &[&[Command]] = &[
     metrics::hosts::COMMANDS,
     metrics::storage::COMMANDS,
     vm::update::COMMANDS,
+    vm::ssh_key::COMMANDS,
+    vm::console::COMMANDS,
     vm::migration::COMMANDS,
     setting::COMMANDS,
     job::COMMANDS,

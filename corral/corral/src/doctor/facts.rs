@@ -159,6 +159,7 @@ pub(super) enum Purpose {
     Ensemble,
     Disks,
     Migration,
+    Consoles,
     Metrics,
     Vxlan,
     WireGuard,

@@ -25,6 +25,7 @@ use crate::files::is_exposed;
 use crate::hypervisor::{self, MissingDependency};
 use crate::keys::CloudKey;
 use crate::up::libvirt_failure;
+use crate::vm_console::channel;
 
 /// The file system type of tmpfs, `TMPFS_MAGIC`.
 const TMPFS: u64 = 0x0102_1994;
@@ -188,6 +189,7 @@ fn ports(options: &Up, own: Option<SocketAddr>, real: Option<&RealHost>) -> Vec<
         if let Some(real) = real {
             wanted.push((Purpose::Disks, at(3)));
             if real.runs_vms {
+                wanted.push((Purpose::Consoles, at(channel::PORT_OFFSET)));
                 wanted
                     .extend([(Purpose::Migration, at(4)), (Purpose::Vxlan, everywhere(survey::VXLAN_PORT))]);
             }

@@ -6,6 +6,7 @@ mod accounts;
 mod alerts;
 mod clients;
 mod cloud;
+mod consoles;
 mod doctor;
 mod downloads;
 mod encryption;

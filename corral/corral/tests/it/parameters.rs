@@ -44,7 +44,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "cleanupexternaldetails",
     "deleteTemplate.issystem",
     "forceupdateostype",
-    // Performance hints, and the keyboard layout for a graphical console, which Corral's VMs do not have.
+    // Performance hints, and the keyboard layout for VNC, whose viewers send the keys' positions.
     "considerlasthost",
     "iodriverpolicy",
     "iothreadsenabled",

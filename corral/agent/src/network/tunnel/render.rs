@@ -10,9 +10,10 @@ use corral_model::{HostId, TunnelPeer};
 
 use crate::network::names::VXLAN_PORT;
 
-/// The offsets of the ports for disks, migrations and WireGuard from a host's base port.
+/// The offsets of the ports for disks, consoles and WireGuard from a host's base port. The port for migrations lies
+/// between the first two.
 const DISKS_OFFSET: u16 = 3;
-const MIGRATION_OFFSET: u16 = 4;
+const CONSOLES_OFFSET: u16 = 5;
 const WIREGUARD_OFFSET: u16 = 6;
 
 /// The tunnel's MTU, which leaves room for WireGuard's headers in a packet of 1,500 bytes.
@@ -95,10 +96,10 @@ impl Layout {
         valid.map(remote).collect()
     }
 
-    /// Returns the TCP ports for disks and migrations of this host and all others, as ranges.
+    /// Returns the TCP ports for disks, migrations and consoles of this host and all others, as ranges.
     pub(super) fn ports(&self, remotes: &[Remote]) -> BTreeSet<String> {
         let range = |address: SocketAddr| {
-            let [first, last] = [DISKS_OFFSET, MIGRATION_OFFSET].map(|by| address.port().saturating_add(by));
+            let [first, last] = [DISKS_OFFSET, CONSOLES_OFFSET].map(|by| address.port().saturating_add(by));
             format!("{first}-{last}")
         };
         remotes.iter().map(|remote| remote.address).chain([self.address]).map(range).collect()
@@ -268,10 +269,10 @@ mod tests {
         let ports = layout().ports(&remotes(&[("10.0.0.2:9001", key(2))]));
         let (rules, firewall) = (layout().rules(&ports), layout().firewall(&ports));
         let selectors = [
-            "tcp dport 8094-8095",
-            "tcp sport 8094-8095",
-            "tcp dport 9004-9005",
-            "tcp sport 9004-9005",
+            "tcp dport 8094-8096",
+            "tcp sport 8094-8096",
+            "tcp dport 9004-9006",
+            "tcp sport 9004-9006",
             "udp dport 8096",
         ];
         assert_eq!(

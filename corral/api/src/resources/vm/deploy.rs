@@ -60,7 +60,7 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
         labels: chosen.labels,
         groups: groups(request, account)?,
         created_ms,
-        seed: Seed { keys: keys(request, account)?, user_data: user_data::read(request)? },
+        seed: Seed { keys: keys(request, account)?, user_data: user_data::read(request)?, key_reset: None },
         notes: Notes {
             group: parameters.text("group")?.map(Into::into),
             tags: tags.unwrap_or_default(),
@@ -272,7 +272,7 @@ pub(super) fn groups(request: &Request<'_>, account: AccountId) -> Result<BTreeS
 }
 
 /// Resolves the requested SSH key pairs by name.
-fn keys(request: &Request<'_>, account: AccountId) -> Result<Vec<SshKey>, ApiError> {
+pub(super) fn keys(request: &Request<'_>, account: AccountId) -> Result<Vec<SshKey>, ApiError> {
     let mut names = request.parameters.list("keypairs");
     names.extend(request.parameters.text("keypair")?.filter(|name| !names.contains(name)));
     let pairs = &request.world.key_pairs;

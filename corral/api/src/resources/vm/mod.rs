@@ -1,11 +1,13 @@
 //! The API commands and responses for VMs.
 
 mod answer;
+pub(super) mod console;
 mod deploy;
 pub(super) mod lifecycle;
 pub(super) mod list;
 pub(super) mod metrics;
 pub(super) mod migration;
+pub(super) mod ssh_key;
 pub(super) mod update;
 pub(super) mod volumes;
 

@@ -144,7 +144,7 @@ fn replace(request: &Request<'_>, id: VmId, known: &Versioned<Vm>, vm: &Vm) -> R
 }
 
 /// Replaces the record of a stopped VM. The transaction fails if the VM is started in the meantime.
-fn replace_stopped(
+pub(super) fn replace_stopped(
     request: &Request<'_>,
     id: VmId,
     known: &Versioned<Vm>,

@@ -1,0 +1,144 @@
+//! The command that issues tickets for the consoles of VMs.
+
+use std::sync::atomic::Ordering;
+
+use axum::http::Uri;
+use corral_model::{ConsoleKind, ConsoleTicket, Hypervisor, Transaction, VmId, VmState};
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::answer::Answer;
+use crate::api::Api;
+use crate::caller::Caller;
+use crate::change::{Change, now_ms};
+use crate::command::{Command, HandlerFuture, flag, id, text};
+use crate::console_access::{CONSOLE_PATH, sign};
+use crate::error::ApiError;
+use crate::operation::Operation;
+use crate::parameters::Parameters;
+use crate::request::Request;
+
+const NAME: &str = "createConsoleEndpoint";
+
+pub(crate) const COMMANDS: &[Command] = &[Command::wait(
+    NAME,
+    "Returns a single-use WebSocket URL for a VM's screen, serial console or serial log",
+    create,
+)
+.takes(&[id("virtualmachineid").required(), text("type"), flag("forced")])
+.grants_access()];
+
+/// How long a ticket is valid, in milliseconds.
+const TICKET_LIFETIME_MS: i64 = 60_000;
+
+fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
+    Box::pin(async move {
+        // A refusal and a ticket for the log open no console, so they must not get the automatic event.
+        if let Some(acting) = &api.acting {
+            acting.has_planned.store(true, Ordering::Relaxed);
+        }
+        let sealer = api.store.sealer();
+        let (ticket, owner, name) = {
+            let world = api.cache.world();
+            let request = Request::new(api, &world, caller, parameters);
+            let (id, vm) = request.vm("virtualmachineid")?;
+            match ticket(&request, id, kind(parameters)?) {
+                Ok(ticket) => (ticket, vm.account, vm.name.clone()),
+                Err(details) => {
+                    let refusal = EndpointAnswer { details: Some(details), ..EndpointAnswer::default() };
+                    return Ok(Answer::named("consoleendpoint", &refusal));
+                }
+            }
+        };
+        let console = match (ticket.kind, ticket.is_forced) {
+            (ConsoleKind::Vnc, _) => Some("opened the VNC console"),
+            (ConsoleKind::Serial, false) => Some("opened the serial console"),
+            (ConsoleKind::Serial, true) => Some("took over the serial console"),
+            // Scripts poll the log, and reading it gives no control over the VM.
+            (ConsoleKind::Log, _) => None,
+        };
+        if let Some(console) = console {
+            let record = |world: &corral_model::World| -> Result<Change, ApiError> {
+                let operation = Operation {
+                    command: NAME,
+                    event: "VM.CONSOLE.OPEN",
+                    resource: ("VirtualMachine", ticket.vm.into()),
+                    owner,
+                    description: format!("{console} of the VM {name}"),
+                };
+                let request = Request::new(api, world, caller, parameters);
+                operation.respond(&request, Transaction::default(), Answer::default())
+            };
+            api.change(record).await?;
+        }
+        Ok(Answer::named("consoleendpoint", &EndpointAnswer::new(parameters.origin(), sign(sealer, &ticket))))
+    })
+}
+
+fn kind(parameters: &Parameters) -> Result<ConsoleKind, ApiError> {
+    let Some(name) = parameters.text("type")? else { return Ok(ConsoleKind::Vnc) };
+    let mut kinds = [ConsoleKind::Vnc, ConsoleKind::Serial, ConsoleKind::Log].into_iter();
+    let found = kinds.find(|kind| name.eq_ignore_ascii_case(kind.name()));
+    found.ok_or_else(|| ApiError::parameter(format_args!("type={name} must be vnc, serial or log")))
+}
+
+/// Returns a new ticket, or the reason why the console is not available.
+fn ticket(request: &Request<'_>, vm: VmId, kind: ConsoleKind) -> Result<ConsoleTicket, String> {
+    let (world, state) = (request.world, VmState::of(request.world, vm));
+    if kind != ConsoleKind::Log && !matches!(state, VmState::Running | VmState::Migrating | VmState::Stopping)
+    {
+        return Err(format!("the VM is not running: its state is {state}"));
+    }
+    let started = world.vms.status(vm).and_then(|allocation| Some((allocation.host?, allocation.epoch)));
+    let (host, epoch) = started.ok_or("the VM has no serial log, because it has never run")?;
+    let entry = world.hosts.get(&host).filter(|entry| entry.alive);
+    let entry = entry.ok_or("the VM is on a host where Corral is not running")?;
+    let is_simulated = entry.facts.as_ref().is_some_and(|facts| facts.hypervisor == Hypervisor::Pretended);
+    // Earlier releases do not record themselves as members.
+    if !world.members.get(&host).is_some_and(|member| member.alive) {
+        return Err("the VM is on a host that runs an earlier release; upgrade that host".into());
+    }
+    Ok(ConsoleTicket {
+        id: Uuid::new_v4(),
+        user: request.caller.user,
+        vm,
+        epoch,
+        host,
+        session: entry.session,
+        is_simulated,
+        kind,
+        is_forced: request.parameters.flag("forced", false),
+        expires_ms: now_ms() + TICKET_LIFETIME_MS,
+    })
+}
+
+#[derive(Default, Serialize)]
+struct EndpointAnswer {
+    success: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    details: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    websocket: Option<WebSocketAnswer>,
+}
+
+#[derive(Serialize)]
+struct WebSocketAnswer {
+    token: String,
+    host: String,
+    port: String,
+    path: &'static str,
+}
+
+impl EndpointAnswer {
+    /// `origin` is the scheme and host at which the client reached the API.
+    fn new(origin: &str, token: String) -> Self {
+        let uri: Uri = origin.parse().unwrap_or_default();
+        let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
+        let url = format!("{}{CONSOLE_PATH}?token={token}", origin.replacen("http", "ws", 1));
+        let (host, path) = (uri.host().unwrap_or_default().into(), CONSOLE_PATH.trim_start_matches('/'));
+        let websocket = WebSocketAnswer { token, host, port: port.to_string(), path };
+        Self { success: true, details: None, url: Some(url), websocket: Some(websocket) }
+    }
+}

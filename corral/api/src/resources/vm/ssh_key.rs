@@ -1,0 +1,45 @@
+//! The command that replaces the SSH keys of a VM.
+
+use super::VmAnswer;
+use super::deploy;
+use super::update::replace_stopped;
+use crate::answer::Answer;
+use crate::change::Change;
+use crate::command::{Command, OWNER, id, list, text};
+use crate::error::ApiError;
+use crate::operation::Operation;
+use crate::request::Request;
+
+const NAME: &str = "resetSSHKeyForVirtualMachine";
+
+pub(crate) const COMMANDS: &[Command] =
+    &[Command::change(NAME, "Replaces the SSH keys of a stopped VM", reset)
+        .takes(&[id("id").required(), text("keypair"), list("keypairs")])
+        .shares(&[OWNER])
+        .asynchronous()];
+
+fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (id, known) = request.vm("id")?;
+    // A host with an earlier release would start the VM with its old keys still in effect.
+    request.world.require_format_3("resets of SSH keys").map_err(ApiError::parameter)?;
+    // Ansible names no account, even if the VM and its key pairs belong to another one.
+    let keys = match deploy::keys(request, request.owner()?) {
+        Err(_) if !request.parameters.is_set("account") => deploy::keys(request, known.account)?,
+        keys => keys?,
+    };
+    if keys.is_empty() {
+        return Err(ApiError::parameter("keypair or keypairs must name at least one key pair"));
+    }
+    let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
+    let operation = Operation {
+        command: NAME,
+        event: "VM.RESETSSHKEY",
+        resource: ("VirtualMachine", id.into()),
+        owner: known.account,
+        description: format!("reset the SSH keys of the VM {} to {}", known.name, names.join(", ")),
+    };
+    let mut vm = known.record.clone();
+    vm.seed.reset_keys(keys);
+    let answer = Answer::named("virtualmachine", &VmAnswer::new(request.world, request.caller, id, &vm));
+    operation.complete(request, replace_stopped(request, id, known, &vm)?, answer)
+}
