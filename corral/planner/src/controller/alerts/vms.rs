@@ -20,6 +20,10 @@ use crate::health;
 /// How long a restarted VM must run before it no longer counts as crashing, in milliseconds.
 const STABLE_MS: i64 = 10 * 60 * 1000;
 
+/// How long a VM that stays stopped after a failure has an alert, in milliseconds. An owner who has not reacted within
+/// a day does not need the VM.
+const ABANDONED_MS: i64 = 24 * 60 * 60 * 1000;
+
 /// How long after the last repaired record the cluster state counts as restored, in milliseconds.
 const RESTORED_MS: i64 = 60 * 60 * 1000;
 
@@ -132,14 +136,14 @@ pub(super) fn failing(scan: &mut Scan<'_>) {
 /// VM runs again needs no alert.
 fn failure<'a>(scan: &Scan<'_>, id: VmId, allocation: &'a VmAllocation) -> Option<(&'static Kind, &'a str)> {
     let (remark, now_ms) = (allocation.remark.as_deref()?, scan.round.now_ms);
+    let stops = || allocation.history.iter().filter(|event| event.kind == EventKind::Stopped);
     let kind = match (allocation.wanted, StopCause::of(remark)) {
         (TargetState::Running, _) if allocation.failures < 2 || now_ms - allocation.failed_ms > STABLE_MS => {
             return None;
         }
         (TargetState::Running, StopCause::Crash) => &VM_CRASHING,
         (TargetState::Running, _) if VmState::of(scan.world, id) == VmState::Starting => &VM_CANNOT_START,
-        // The history covers a day. An owner who has not reacted by then does not need the VM.
-        _ if !allocation.history.recent(now_ms).any(|event| event.kind == EventKind::Stopped) => return None,
+        _ if !stops().any(|event| now_ms - event.at_ms < ABANDONED_MS) => return None,
         (TargetState::Stopped, StopCause::Crash) => &VM_CRASHING,
         (TargetState::Stopped, StopCause::FailedStarts) => &VM_CANNOT_START,
         _ => return None,
