@@ -89,7 +89,7 @@ fn starts_and_growth_are_refused_but_reboots_and_restores_are_not() {
         resized.size.memory_mib = memory_mib;
         check_resize(cloud.world(), vms[0], &resized, cloud.now_ms).is_ok()
     };
-    assert_eq!([resize(310), resize(600)], [true, false]);
+    assert_eq!([resize(310), resize(600), resize(5000)], [true, false, false]);
     assert_eq!(run(&mut cloud, vms[0], VmCommand::Start { host: None }), None);
 }
 

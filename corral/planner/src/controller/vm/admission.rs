@@ -44,7 +44,7 @@ impl VmPlanner<'_, '_> {
 /// for a failover.
 ///
 /// # Errors
-/// The VM would use reserved capacity. The message says what to do.
+/// Capacity is reserved, and the VM would use it or fits on no host.
 pub fn check_resize(world: &World, id: VmId, resized: &Vm, now_ms: i64) -> Result<(), String> {
     let Some(vm) = DeployedVm::find(world, id).filter(|_| reserved_hosts(world) > 0) else { return Ok(()) };
     let (before, after) = (vm.spec.size.running(), resized.size.running());
@@ -53,11 +53,10 @@ pub fn check_resize(world: &World, id: VmId, resized: &Vm, now_ms: i64) -> Resul
     let mut planner = VmPlanner::new(&mut round);
     let location = match vm.allocation.host {
         Some(_) => {
-            let host = planner.find_host(DeployedVm { spec: resized, ..vm }, None, None).ok();
-            host.map(|host| Location { host, pool: vm.allocation.pool })
+            let host = planner.find_host(DeployedVm { spec: resized, ..vm }, None, None);
+            Location { host: host.map_err(|refusals| refusals.explain())?, pool: vm.allocation.pool }
         }
-        None => planner.find_location(id, resized, (None, Area::default()), 0).ok(),
+        None => planner.find_location(id, resized, (None, Area::default()), 0)?,
     };
-    // A VM that fits on no host takes no capacity, and its start is refused with the reason.
-    location.map_or(Ok(()), |location| planner.admit(id, resized, location).map(drop))
+    planner.admit(id, resized, location).map(drop)
 }
