@@ -178,6 +178,16 @@ pub fn admit(world: &World, written: &World, now_ms: i64) -> Result<Transaction,
     if affected.is_empty() {
         return Ok(claims);
     }
+    let stored = ResourceType::SecondaryStorage;
+    if affected.keys().any(|&account| !limiting(world, account, &[stored]).is_empty())
+        && usage::copies_upload(world, written, now_ms)
+    {
+        return Err(Refusal::Exceeded(format!(
+            "the copy cannot be checked against the quota of {}, because a volume has no size until it is uploaded; \
+             wait for the upload to finish",
+            stored.title()
+        )));
+    }
     let (before, after) = (Usage::new(world, now_ms), Usage::with(world, written, now_ms));
     let mut claimed = Vec::new();
     for (&account, kinds) in &affected {

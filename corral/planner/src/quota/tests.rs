@@ -1,4 +1,6 @@
-use corral_model::{Job, Vm, VmCommand, VmId, VolumeCommand, VolumeId, path, settings};
+use corral_model::{
+    Job, Snapshot, Vm, VmCommand, VmId, VmSnapshot, VolumeCommand, VolumeId, VolumeSpec, path, settings,
+};
 use serde_json::{Value, json};
 
 use super::*;
@@ -152,6 +154,40 @@ fn unfinished_jobs_count() {
     assert_exceeds(&mut world, &resize(4096), "quota of primary storage");
     commit(&mut world, &resize(3072)).unwrap();
     assert_exceeds(&mut world, &vm(11, ADA, 1), "quota of primary storage");
+}
+
+#[test]
+fn snapshots_that_wait_behind_other_jobs_count_with_their_final_size() {
+    let (id, volume) = (Uuid::from_bytes([40; 16]), VolumeId::from_bytes([41; 16]));
+    let with_job = |mut change: Transaction, target: VolumeId, command: VolumeCommand| {
+        change.writes.extend(job(22, &Job::new(target, &command, ADA, None, 0)).writes);
+        change
+    };
+    let of_vm =
+        record(VmSnapshot::path(ZONE, id.into()), json!({ "account": ADA, "vm": VM, "description": "" }));
+    let of_vm = with_job(of_vm, VolumeId::root_of(VM), VolumeCommand::SnapshotVm(id.into()));
+    let of_volume = record(
+        Snapshot::path(ZONE, id.into()),
+        json!({ "account": ADA, "volume": volume, "volume_name": "a" }),
+    );
+    let of_volume = with_job(of_volume, volume, VolumeCommand::Snapshot(id.into()));
+    let upload = json!({ "upload": { "url": "http://images.invalid/a", "format": "raw" } });
+    for (size_mib, origin, reason) in
+        [(4096, "blank".into(), "would exceed"), (0, upload, "wait for the upload")]
+    {
+        let mut world = cloud();
+        commit(&mut world, &vm(10, ADA, 1)).unwrap();
+        let spec = json!({ "account": ADA, "size_mib": size_mib, "origin": origin });
+        commit(&mut world, &record(VolumeSpec::path(ZONE, volume), spec)).unwrap();
+        commit(&mut world.clone(), &of_volume).unwrap();
+
+        limit(&mut world, Holder::Account(ADA), ResourceType::SecondaryStorage, 2);
+        assert_exceeds(&mut world, &of_volume, reason);
+        commit(&mut world.clone(), &of_vm).unwrap();
+        let attach = VolumeCommand::Attach { vm: VM, device: None };
+        commit(&mut world, &job(21, &Job::new(volume, &attach, ADA, None, 0))).unwrap();
+        assert_exceeds(&mut world, &of_vm, reason);
+    }
 }
 
 #[test]

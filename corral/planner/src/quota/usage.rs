@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use corral_model::{
     AccountId, Job, NetworkId, QuotaId, Resource, SnapshotCommand, SnapshotId, SnapshotState, Table,
-    TargetState, TemplateId, TemplateState, VmCommand, VmId, VolumeCommand, VolumeId, World,
+    TargetState, TemplateId, TemplateState, VmCommand, VmId, VolumeCommand, VolumeId, VolumeOrigin, World,
 };
 
 use super::kinds::Amounts;
@@ -67,7 +67,9 @@ impl Usage {
             let size_mib: u64 = match world.vm_snapshots.status(id) {
                 Some(status) if matches!(status.state, SnapshotState::Failed(_)) => continue,
                 Some(status) => status.parts.iter().map(|(&volume, &part)| snapshot_mib(part, volume)).sum(),
-                None => volumes_of(world, spec.vm).map(|volume| pending.size_mib(world, volume)).sum(),
+                None => {
+                    pending.volumes_of(world, spec.vm).map(|volume| pending.size_mib(world, volume)).sum()
+                }
             };
             add(spec.account, &[(Snapshot, 1), (SecondaryStorage, size_mib)]);
         }
@@ -113,10 +115,19 @@ fn specs<'a, R: Resource>(
     kept.chain(written.specs()).map(|(id, spec)| (id, &spec.record))
 }
 
-fn volumes_of(world: &World, vm: VmId) -> impl Iterator<Item = VolumeId> {
-    let root = VolumeId::root_of(vm);
-    let disks = world.vms.status(vm).into_iter().flat_map(|allocation| &allocation.disks);
-    disks.map(|disk| disk.volume).filter(move |volume| *volume != root).chain([root])
+/// Returns whether a job in `written` copies a volume whose upload has not finished, so that the copy has no known size.
+pub(super) fn copies_upload(world: &World, written: &World, now_ms: i64) -> bool {
+    let is_uploading = |id: VolumeId| {
+        world.data_volumes.spec(id).is_some_and(|spec| matches!(spec.origin, VolumeOrigin::Upload(_)))
+            && world.volume(id).is_some_and(|volume| volume.disk.is_none())
+    };
+    written.jobs.values().any(|job| match job.decode::<VolumeCommand>() {
+        Some((id, VolumeCommand::Snapshot(_) | VolumeCommand::MakeTemplate(_))) => is_uploading(id),
+        Some((root, VolumeCommand::SnapshotVm(_))) => {
+            Pending::new(world, written, now_ms).volumes_of(world, root.vm_if_root()).any(is_uploading)
+        }
+        _ => false,
+    })
 }
 
 /// The effects of jobs that the records of their resources may not show yet.
@@ -128,6 +139,8 @@ struct Pending {
     /// The size in MiB of the volume or snapshot that each template copies.
     templates: BTreeMap<TemplateId, u64>,
     networks: BTreeSet<NetworkId>,
+    /// The VM to which each volume is being attached.
+    attached: BTreeMap<VolumeId, VmId>,
 }
 
 impl Pending {
@@ -159,6 +172,10 @@ impl Pending {
         } else if let Some((volume, command)) = job.decode::<VolumeCommand>() {
             match command {
                 VolumeCommand::Resize { size_mib, .. } => self.grow(volume, size_mib),
+                VolumeCommand::Attach { vm, .. } | VolumeCommand::Create { attach_to: Some(vm) } => {
+                    _ = self.attached.insert(volume, vm)
+                }
+                VolumeCommand::Detach if is_done => _ = self.attached.remove(&volume),
                 VolumeCommand::Revert(snapshot) => self.grow(volume, snapshot_mib(snapshot)),
                 VolumeCommand::RevertVm(id) => {
                     let parts = world.vm_snapshots.status(id).into_iter().flat_map(|it| &it.parts);
@@ -174,6 +191,14 @@ impl Pending {
         } else if !is_done {
             self.networks.extend(job.target.id::<NetworkId>());
         }
+    }
+
+    /// Iterates over the volumes that a VM has or is about to get.
+    fn volumes_of(&self, world: &World, vm: VmId) -> impl Iterator<Item = VolumeId> + use<> {
+        let disks = world.vms.status(vm).into_iter().flat_map(|allocation| &allocation.disks);
+        let coming = self.attached.iter().filter(|(_, target)| **target == vm).map(|(&volume, _)| volume);
+        let all = disks.map(|disk| disk.volume).chain(coming).chain([VolumeId::root_of(vm)]);
+        all.collect::<BTreeSet<_>>().into_iter()
     }
 
     fn grow(&mut self, volume: VolumeId, size_mib: u64) {
