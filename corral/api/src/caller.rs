@@ -43,8 +43,8 @@ impl Caller {
         }
     }
 
-    /// Returns whether the caller may read the jobs of an account. The results of a root administrator's jobs
-    /// can show the resources and download URLs of any domain, whichever domain that account is in.
+    /// Returns whether the caller may read the jobs and events of an account. Those of a root administrator can
+    /// show hosts, settings, and the resources and download URLs of any domain, whichever domain that account is in.
     pub(crate) fn may_read_jobs(&self, world: &World, owner: AccountId) -> bool {
         let is_root_admin = world.accounts.get(&owner).is_some_and(|owner| owner.role == Role::Admin);
         self.may_use(world, owner) && (!is_root_admin || self.may_manage(world, DomainId::ROOT))

@@ -120,7 +120,7 @@ pub(super) fn visible(world: &World, caller: Caller) -> impl Iterator<Item = (Vm
 
 fn own_jobs(world: &World, caller: Caller) -> impl Iterator<Item = (JobId, &Versioned<JobRecord>)> {
     let jobs = world.jobs.iter().map(|(&id, job)| (id, job));
-    jobs.filter(move |(_, job)| caller.may_use(world, job.account))
+    jobs.filter(move |(_, job)| caller.may_read_jobs(world, job.account))
 }
 
 fn account_name(world: &World, id: AccountId) -> Option<String> {

@@ -51,6 +51,17 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     assert!(shown.lines().any(|line| line.split_whitespace().eq(["ips", "1", "1"])), "{shown}");
     check_read_only_role(&admin, &ada, &vm);
     check_events(&cloud, &admin, &ada, &vm);
+    check_root_administrator_in_subdomain(&admin, &boss, &acme);
+}
+
+/// The administrator of a domain must not learn what a root administrator in that domain does elsewhere.
+fn check_root_administrator_in_subdomain(admin: &User, boss: &User, acme: &str) {
+    let operator = admin.create_account_with("operator", &format!("accounttype=1 domainid={acme}"));
+    operator.send("createDomain name=rival");
+    let event = id(&operator.send("listEvents type=DOMAIN.CREATE")["event"][0]);
+    assert_eq!([admin, boss].map(|user| user.count(&format!("listEvents id={event}"))), [1, 0]);
+    boss.refused(&format!("archiveEvents ids={event}"), 431, "does not exist");
+    assert_eq!(boss.count("listEvents type=VM.START listall=true"), 1);
 }
 
 fn check_who_may_set_quotas(admin: &User, boss: &User, ada: &User, [acme, web]: [&str; 2]) {
