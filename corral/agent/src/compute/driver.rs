@@ -63,7 +63,7 @@ impl HypervisorDriver {
     /// simulated.
     pub(crate) fn meter(&self) -> Option<Meter> {
         match self {
-            Self::Libvirt(libvirt) if self.is_real() => Some(Meter(libvirt.options.clone())),
+            Self::Libvirt(libvirt) if self.is_real() => Some(Meter::new(libvirt.options.clone())),
             _ => None,
         }
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use corral_libvirt::Statistics;
+use corral_libvirt::{Connection, Statistics};
 use corral_model::{
     CurrentUsage, DiskReading, MAX_DEVICE, ROOT_DEVICE, Reading, TrafficCounters, Usage, VmId, VmReading,
 };
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::connection::LibvirtOptions;
@@ -19,9 +20,33 @@ const CPU_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Measures VM resource usage over a separate libvirt connection, so that measuring never delays the start of
 /// a VM.
 #[derive(Debug)]
-pub(crate) struct Meter(pub(crate) LibvirtOptions);
+pub(crate) struct Meter {
+    options: LibvirtOptions,
+    /// The connection of the last reading. Opening one takes three calls, and libvirt logs an error when one is dropped.
+    idle: Mutex<Option<Connection>>,
+}
 
 impl Meter {
+    pub(crate) fn new(options: LibvirtOptions) -> Self {
+        Self { options, idle: Mutex::default() }
+    }
+
+    /// Queries libvirt. A call that fails or is cancelled drops its connection, so hung calls cannot block later ones.
+    async fn statistics(&self) -> Result<Vec<Statistics>, Error> {
+        let kept = self.idle.lock().take();
+        // The kept connection is broken if libvirt has restarted.
+        if let Some(connection) = kept
+            && let Ok(statistics) = connection.statistics().await
+        {
+            *self.idle.lock() = Some(connection);
+            return Ok(statistics);
+        }
+        let connection = self.options.connect().await?;
+        let statistics = connection.statistics().await?;
+        *self.idle.lock() = Some(connection);
+        Ok(statistics)
+    }
+
     /// Returns the usage of each VM that can be measured, as JSON. `traffic` has the received and sent bytes of the
     /// VMs whose taps libvirt cannot see.
     pub(crate) async fn read(&self, traffic: &BTreeMap<VmId, (u64, u64)>) -> Vec<u8> {
@@ -47,7 +72,7 @@ impl Meter {
 
     /// Returns libvirt's counters for each of Corral's VMs.
     pub(crate) async fn counters(&self) -> Result<BTreeMap<VmId, VmReading>, Error> {
-        let statistics = self.0.connect().await?.statistics().await?;
+        let statistics = self.statistics().await?;
         let guests = statistics.iter().filter_map(|of| {
             let vm = Some(VmId::from_bytes(of.domain.uuid)).filter(|vm| xml::name(*vm) == of.domain.name)?;
             Some((vm, reading(of)?))
@@ -86,4 +111,47 @@ fn reading(of: &Statistics) -> Option<VmReading> {
         }),
         disks: names.enumerate().filter_map(|(index, name)| disk(index, name)).collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::{UnixListener, UnixStream};
+
+    use super::*;
+
+    /// Replies to `count` calls with an empty list, and then closes the connection.
+    async fn reply(mut stream: UnixStream, count: usize) -> std::io::Result<()> {
+        for _ in 0..count {
+            let mut call = vec![0; stream.read_u32().await? as usize - 4];
+            stream.read_exact(&mut call).await?;
+            // A reply has the header of its call, with the message type 1.
+            call[15] = 1;
+            stream.write_all(&[&32_u32.to_be_bytes()[..], &call[..24], &[0; 4]].concat()).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn readings_share_a_connection_until_libvirt_closes_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("libvirt");
+        let (listener, accepted) = (UnixListener::bind(&socket).unwrap(), Arc::new(AtomicUsize::new(0)));
+        let counter = Arc::clone(&accepted);
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                counter.fetch_add(1, Ordering::Relaxed);
+                // Three calls open the connection, and three are readings.
+                tokio::spawn(reply(stream, 6));
+            }
+        });
+        let meter = Meter::new(LibvirtOptions { socket, kvm: false, test_node: None });
+        for connections in [1, 1, 1, 2, 2] {
+            assert!(meter.counters().await.unwrap().is_empty());
+            assert_eq!(accepted.load(Ordering::Relaxed), connections);
+        }
+    }
 }
