@@ -129,3 +129,60 @@ fn add_jobs(out: &mut Exposition, world: &World, now_ms: i64) {
     }
     out.add(m::JOB_AGE, &[], now_ms.saturating_sub(oldest_ms) / 1000);
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::time::Instant;
+
+    use corral_model::{DomainId, HostId, VmId, ZoneId, path};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns a cloud with ten VMs on each host. All hosts have the same name, and so do all VMs.
+    fn cloud(hosts: u128) -> World {
+        let (zone, account) = (ZoneId::from_bytes([1; 16]), AccountId::from_bytes([2; 16]));
+        let mut world = World::default();
+        let mut put = |path: String, mut record: Value| {
+            (record["name"], record["created_ms"]) = ("same-name".into(), 0.into());
+            world.apply_znode(&path, Some((record.to_string().as_bytes(), 0))).unwrap();
+        };
+        put(path::CLOUD.into(), json!({ "layout": 3, "zone": zone }));
+        put(path::domain(DomainId::ROOT), json!({}));
+        put(path::account(account), json!({ "domain": DomainId::ROOT, "role": "user" }));
+        let size = json!({ "cpus": 1, "mhz": 500, "memory_mib": 512, "disk_mib": 1024 });
+        let spec = json!({ "display_name": "a", "account": account, "template": zone, "offering": zone, "size": size, "restart": true });
+        for number in 0..hosts * 10 {
+            let (vm, host) =
+                (VmId::from_bytes(number.to_le_bytes()), HostId::from_bytes((number / 10).to_le_bytes()));
+            put(path::vm(zone, vm), spec.clone());
+            put(
+                path::allocation(zone, vm),
+                json!({ "wanted": "running", "host": host, "epoch": 1, "lease": "10.1.1.2" }),
+            );
+            if number % 10 == 0 {
+                put(path::host(zone, host), json!({}));
+                put(path::plan(zone, host), json!({ "guests": {} }));
+            }
+        }
+        world
+    }
+
+    /// Prints the time for which a scrape holds the state cache.
+    #[test]
+    fn large_cloud_has_a_fixed_number_of_distinct_series_for_each_host_and_vm() {
+        let [empty, large] = [0, 1000].map(|hosts| {
+            let (world, mut out, began) = (cloud(hosts), Exposition::default(), Instant::now());
+            add(&mut out, &world, 0);
+            println!("{hosts} hosts: {:?}", began.elapsed());
+            let text = out.finish();
+            let samples = text.lines().filter(|line| !line.starts_with('#'));
+            let series: Vec<_> = samples.map(|line| line.rsplit_once(' ').unwrap().0).collect();
+            // Prometheus drops a sample whose series is already in the response.
+            assert_eq!(series.iter().collect::<BTreeSet<_>>().len(), series.len());
+            series.len()
+        });
+        assert_eq!(large - empty, 1000 * 9 + 10_000 * 2);
+    }
+}

@@ -49,14 +49,7 @@ impl Exposition {
         let mut is_first = true;
         for (label, value) in labels {
             text.extend([if std::mem::take(&mut is_first) { "{" } else { "," }, label, "=\""]);
-            for character in value.chars() {
-                match character {
-                    '\\' | '"' => text.extend(['\\', character]),
-                    '\n' => text.push_str("\\n"),
-                    _ if character.is_control() => text.push(char::REPLACEMENT_CHARACTER),
-                    _ => text.push(character),
-                }
-            }
+            push_escaped(text, value);
             text.push('"');
         }
         writeln!(text, "{} {value}", if is_first { "" } else { "}" })
@@ -65,6 +58,21 @@ impl Exposition {
 
     pub(super) fn finish(self) -> String {
         self.0.into_values().collect()
+    }
+}
+
+fn push_escaped(text: &mut String, value: &str) {
+    // Most values are ids, and the controller writes tens of thousands while it holds its state cache.
+    if value.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'\\' && byte != b'"') {
+        return text.push_str(value);
+    }
+    for character in value.chars() {
+        match character {
+            '\\' | '"' => text.extend(['\\', character]),
+            '\n' => text.push_str("\\n"),
+            _ if character.is_control() => text.push(char::REPLACEMENT_CHARACTER),
+            _ => text.push(character),
+        }
     }
 }
 
