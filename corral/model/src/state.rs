@@ -45,7 +45,7 @@ impl VmState {
                 Self::Running
             }
             TargetState::Running => Self::Starting,
-            TargetState::Stopped | TargetState::Destroyed if !world.is_off(vm) => Self::Stopping,
+            TargetState::Stopped | TargetState::Destroyed if !world.is_presumed_off(vm) => Self::Stopping,
             TargetState::Stopped => Self::Stopped,
             TargetState::Destroyed => Self::Destroyed,
             TargetState::Expunged => Self::Expunging,

@@ -284,8 +284,8 @@ impl World {
     }
 
     /// Returns whether a VM is known to be off. This is true if any of these holds: the VM has no host, its
-    /// host reports that its latest instance has stopped, all its instances up to the latest have lost
-    /// write access to all its disks, or it was told to stop and the host of its local disk is known to be off.
+    /// host reports that its latest instance has stopped, or all its instances up to the latest have lost
+    /// write access to all its disks.
     pub fn is_off(&self, vm: VmId) -> bool {
         let Some(allocation) = self.vms.status(vm) else { return true };
         let reported = self.guest_report(vm).filter(|told| told.epoch == allocation.epoch);
@@ -295,11 +295,19 @@ impl World {
         };
         allocation.host.is_none()
             || reported.is_some_and(|told| told.state != GuestState::Running)
-            || allocation.wanted != TargetState::Running
-                && allocation.is_tied_to_host()
-                && allocation.host.is_some_and(|host| self.is_known_off(host))
             || allocation.fencing.as_ref().is_some_and(|fencing| fencing.is_complete)
             || allocation.disks.is_empty() && self.root_volume_report(vm).is_some_and(is_over)
+    }
+
+    /// Returns whether a VM that was told to stop counts as stopped: it [is off](Self::is_off), or the host of its local
+    /// disk is said to have no power. A BMC or an operator can be wrong, so decisions about disks must use `is_off`.
+    pub fn is_presumed_off(&self, vm: VmId) -> bool {
+        self.is_off(vm)
+            || self.vms.status(vm).is_some_and(|allocation| {
+                allocation.wanted != TargetState::Running
+                    && allocation.is_tied_to_host()
+                    && allocation.host.is_some_and(|host| self.is_known_off(host))
+            })
     }
 }
 

@@ -179,9 +179,11 @@ impl Work {
         let mut status = known.map(|known| known.record.clone()).unwrap_or_default();
         (status.state, status.failure) = (outcome.read.clone().ok(), outcome.read.clone().err());
         let absence = self.absence.filter(|_| self.is_still_absent(world));
+        // If only the agent has failed, the session of the host's process shows that the host has power.
+        let is_running = world.members.get(&host).is_some_and(|member| member.alive);
         match (status.state, absence) {
             (Some(PowerState::On), _) => status.is_contradicted = false,
-            (Some(PowerState::Off), Some(absence)) if !status.is_contradicted => {
+            (Some(PowerState::Off), Some(absence)) if !status.is_contradicted && !is_running => {
                 (status.seen_off, status.fence_failure) = (Some(absence), None);
                 transaction = check_absent(transaction, world, zone, host)?;
             }

@@ -375,6 +375,17 @@ fn bmc_that_reports_a_connected_host_as_off_is_not_trusted() {
 }
 
 #[test]
+fn host_whose_process_is_connected_is_not_recorded_as_off() {
+    let mut rig = Rig::new(3, 0);
+    rig.add_servers(3, &[0, 1, 2]);
+    rig.cloud.partition_host(0);
+    rig.submit(0, PowerAction::Status);
+    let work = rig.only_work_after(0);
+    rig.end(&work, Some(&OFF));
+    assert!(!rig.cloud.world().is_known_off(host(0)));
+}
+
+#[test]
 fn host_that_an_operator_restarts_gets_time_to_boot() {
     let mut rig = Rig::new(3, 0);
     let job = rig.submit(0, PowerAction::Cycle);

@@ -369,7 +369,7 @@ impl VmPlanner<'_, '_> {
     }
 
     fn await_stop(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
-        if self.world.is_off(vm.id) {
+        if self.world.is_presumed_off(vm.id) {
             let release =
                 self.release_capacity(vm).check(path::allocation(self.round.zone, vm.id), vm.allocation);
             job.finish(self.round, release, None);

@@ -1,8 +1,8 @@
 //! Single stories about volumes, each on every kind of storage that it applies to.
 
 use corral_model::{
-    Disk, JobId, Pool, PoolSettings, Resource as _, StorageFacts, StorageNeeds, Transaction, VmCommand, VmId,
-    VmState, VolumeCommand, VolumeId, VolumeLocation, VolumeSpec, path,
+    Disk, JobId, Pool, PoolSettings, PowerSpec, Resource as _, StorageFacts, StorageNeeds, Transaction,
+    VmCommand, VmId, VmState, VolumeCommand, VolumeId, VolumeLocation, VolumeSpec, path,
 };
 use corral_planner::controller::{self, PoolState};
 use corral_planner::{StorageUsage, settings};
@@ -490,4 +490,35 @@ fn volumes_need_the_new_format_which_needs_every_host() {
     assert_eq!(cloud.ask_volume(root, grow(2000)), Ok(()));
     assert!(cloud.world().vms.status(vm).unwrap().disks.is_empty(), "a single root disk needs no list");
     cloud.finish();
+}
+
+/// Stops a VM with a local root disk on a host that was wrongly declared off. The VM's instance keeps running.
+fn stopped_on_a_false_declaration(data: StorageNeeds) -> (Cloud, VmId, VolumeId) {
+    let (mut cloud, vm, volume) = running(local(), data);
+    let host = cloud.world().vms.status(vm).unwrap().host.unwrap();
+    cloud.partition_host(cloud.hosts_of(vm)[0]);
+    let declared = PowerSpec { declared_off: cloud.world().absence(host), ..PowerSpec::default() };
+    cloud.ensemble.commit(&Transaction::default().create(PowerSpec::path(ZONE, host), &declared)).unwrap();
+    cloud.ask_vm(vm, STOP).unwrap();
+    assert_eq!((VmState::of(cloud.world(), vm), cloud.open_volumes(vm).len()), (VmState::Stopped, 2));
+    (cloud, vm, volume)
+}
+
+#[test]
+fn local_volume_stays_attached_while_its_host_is_only_said_to_be_off() {
+    let (mut cloud, _, volume) = stopped_on_a_false_declaration(local());
+    assert!(cloud.ask_volume(volume, VolumeCommand::Detach).unwrap_err().contains("unreachable"));
+}
+
+#[test]
+fn pooled_volume_of_a_host_that_is_said_to_be_off_can_move_to_another_vm() {
+    for data in pooled_kinds() {
+        let (mut cloud, _, volume) = stopped_on_a_false_declaration(data.clone());
+        cloud.ask_volume(volume, VolumeCommand::Detach).unwrap();
+        let other = cloud.deploy_on(data);
+        cloud.run_for(20);
+        cloud.ask_volume(volume, attach(other)).unwrap();
+        cloud.run_for(10);
+        assert!(cloud.open_volumes(other).contains(&volume));
+    }
 }
