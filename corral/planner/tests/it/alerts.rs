@@ -159,6 +159,17 @@ fn host_that_an_operator_stopped_or_drained_gives_no_alert_at_first() {
 }
 
 #[test]
+fn dead_host_is_reported_although_its_empty_pool_is_in_maintenance() {
+    let mut watched = Watched::with_vms(2, 0, 0);
+    let mut pool = watched.cloud.world().pools.specs().next().unwrap().1.record.clone();
+    pool.settings.maintenance = true;
+    let own = PoolId::from_bytes(*watched.host(0).as_bytes());
+    watched.commit(&Transaction::default().create(path::pool(ZONE, own), &pool));
+    watched.cloud.partition_host(0);
+    assert_eq!(watched.kinds(), ["host-down"]);
+}
+
+#[test]
 fn lack_of_room_is_reported_before_and_after_a_host_fails() {
     let mut watched = Watched::with_vms(2, 4, 600);
     assert_eq!(watched.kinds(), ["no-failover-capacity"]);

@@ -10,6 +10,7 @@ use corral_model::{
 
 use super::kinds::{HOST_DOWN, NO_FAILOVER_CAPACITY, SOFTWARE_EMULATION, STRAY_GUEST};
 use super::scan::{Scan, counted, listed};
+use super::storage;
 use crate::controller::host;
 use crate::reserve::Reserve;
 
@@ -31,8 +32,7 @@ pub(super) fn down(scan: &mut Scan<'_>) {
     let world = scan.world;
     for (&id, _) in world.hosts.iter().filter(|&(&id, entry)| is_missing(world, id, entry)) {
         // A storage host has the id of its machine, and its alert covers the whole machine.
-        let has_dead_pool =
-            world.pools.get(&PoolId::from_bytes(*id.as_bytes())).is_some_and(|pool| !pool.alive);
+        let has_dead_pool = storage::is_missing(scan, PoolId::from_bytes(*id.as_bytes()));
         if has_dead_pool || !host::is_lost(&scan.round, id) {
             scan.cannot_tell(&HOST_DOWN, id);
             continue;

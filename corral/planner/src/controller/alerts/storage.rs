@@ -1,10 +1,11 @@
 //! Detects problems of storage hosts, Ceph pools and local storage.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use corral_model::{PoolId, PoolProbe, Scope, TargetState, VolumeLocation, settings};
+use corral_model::{PoolId, PoolProbe, Scope, TargetState, VmId, VolumeLocation, settings};
 
 use super::kinds::{
     CEPH_POOL_DOWN, CEPH_UNREACHABLE, CEPH_WARNING, LOCAL_STORAGE_FILLING, POOL_FILLING, STORAGE_HOST_DOWN,
@@ -15,14 +16,30 @@ use crate::ledger::VOLUMES_MAX;
 use crate::mib::Mib;
 use crate::usage::storage_capacity_mib;
 
+/// Returns whether a storage host is disconnected although it is needed. An empty one in maintenance may be switched off.
+pub(super) fn is_missing(scan: &Scan<'_>, id: PoolId) -> bool {
+    scan.world.pools.spec(id).is_some_and(|pool| {
+        pool.ceph.is_none()
+            && !scan.world.pools[&id].alive
+            && !(pool.settings.maintenance && scan.round.ledger.usage.is_unused(VolumeLocation::Pool(id)))
+    })
+}
+
 pub(super) fn storage_hosts(scan: &mut Scan<'_>) {
     let world = scan.world;
-    for (id, pool) in world.pools.specs().filter(|(id, pool)| pool.ceph.is_none() && !world.pools[id].alive) {
-        if pool.settings.maintenance && scan.round.ledger.usage.is_unused(VolumeLocation::Pool(id)) {
-            continue;
+    let missing: Vec<_> = world.pools.specs().filter(|&(id, _)| is_missing(scan, id)).collect();
+    if missing.is_empty() {
+        return;
+    }
+    // One pass serves all pools, because many of them can fail together.
+    let mut users: BTreeMap<PoolId, BTreeSet<VmId>> = BTreeMap::new();
+    for (vm, allocation) in world.vms.statuses().filter(|(_, it)| it.wanted == TargetState::Running) {
+        for pool in allocation.pools() {
+            users.entry(pool).or_default().insert(vm);
         }
-        let running = world.vms.statuses().filter(|(_, it)| it.wanted == TargetState::Running);
-        let stalled = running.filter(|(_, it)| it.pools().any(|used| used == id)).count();
+    }
+    for (id, pool) in missing {
+        let stalled = users.get(&id).map_or(0, BTreeSet::len);
         let effect = match stalled {
             0 => String::new(),
             _ => format!(", which has stalled {}", counted(stalled, "VM")),
