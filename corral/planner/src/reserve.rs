@@ -1,7 +1,7 @@
 //! Checks whether the VMs with high availability could restart after the loss of some hosts.
 //!
 //! An exact answer needs bin packing for every combination of hosts. This module first tries a bound that accepts a
-//! cloud with ample room in time proportional to the number of hosts. Otherwise it simulates the losses that are most
+//! cloud with ample room in one pass over the hosts and their VMs. Otherwise it simulates the losses that are most
 //! likely to be the worst. It considers CPU and memory, but neither host tags nor affinity groups.
 
 use alloc::collections::{BTreeMap, BTreeSet};
