@@ -185,6 +185,10 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
         };
         crate::user::until(command, || has_rows(&user.ok(command, &base)).then_some(()));
         for (name, kind) in parameters.into_iter().filter(|(name, _)| !NOT_FILTERS.contains(name)) {
+            // CloudStack ignores this filter too.
+            if name == "forvirtualnetwork" && command.starts_with("listVirtualMachines") {
+                continue;
+            }
             let has_effect =
                 probes(name, kind).iter().any(|probe| match user.call(command, &with(&base, probe)) {
                     // Both values of a flag can match some rows.

@@ -315,6 +315,8 @@ fn instances(provider: &Provider, zone: &str, template: &str) {
         &json!({ "diskofferingname": "small", "diskofferingid": small, "boottype": "Uefi", "bootmode": null,
                  "userdata": null, "templatename": "hello", "serviceofferingname": "tiny", "zonename": "here" }),
     );
+    provider
+        .expect(&format!("listVirtualMachines id={vm} forvirtualnetwork=false"), &json!({ "name": "web" }));
     provider.expect(&format!("listVolumes type=ROOT virtualmachineid={vm}"), &json!({ "size": 2_u64 << 30 }));
 
     let disk = id(&provider.one(&format!("createVolume name=data diskofferingid={small} zoneid={zone}")));

@@ -1,7 +1,7 @@
 //! Lists of VMs, and their filters.
 
 use corral_model::{
-    Area, GroupId, HostId, NetworkId, OfferingId, PoolId, Role, TemplateId, Vm, VmId, VmState, World, ZoneId,
+    Area, GroupId, HostId, OfferingId, PoolId, Role, TemplateId, Vm, VmId, VmState, World, ZoneId,
 };
 use corral_planner::controller::obstacle;
 
@@ -38,6 +38,7 @@ pub(super) const FILTERS: &[Parameter] = &[
     COUNT_ONLY,
     text("arch").always("x86_64"),
     flag("displayvm").always("true"),
+    // CloudStack declares this parameter and ignores it.
     flag("forvirtualnetwork"),
     flag("gpuenabled").always("false"),
     text("hypervisor").always("KVM"),
@@ -100,8 +101,6 @@ struct Filter<'a> {
     network: Option<&'a str>,
     security_group: Option<&'a str>,
     instance_group: Option<uuid::Uuid>,
-    /// Whether the VM's default NIC is in an isolated network.
-    is_isolated: Option<bool>,
 }
 
 impl<'a> Filter<'a> {
@@ -113,7 +112,6 @@ impl<'a> Filter<'a> {
             restart: parameters.maybe_flag("haenable"),
             network: parameters.text("networkid")?,
             instance_group: parameters.id("groupid")?,
-            is_isolated: parameters.maybe_flag("forvirtualnetwork"),
             security_group: parameters.text("securitygroupid")?,
             ids: ids.collect::<Result<_, _>>()?,
             name: parameters.text("name")?,
@@ -150,10 +148,6 @@ impl<'a> Filter<'a> {
                 .security_group
                 .is_none_or(|group| group.parse().is_ok_and(|group| vm.security_groups.contains(&group)))
             && self.instance_group.is_none_or(|group| super::answer::group_id(vm) == Some(group))
-            && self.is_isolated.is_none_or(|wanted| {
-                let shared = world.zone().map(|(zone, _)| NetworkId::default_of(zone));
-                wanted == vm.nics.first().is_some_and(|nic| Some(nic.network) != shared)
-            })
             && self.name.is_none_or(|name| name == vm.name)
             && self.keyword.as_ref().is_none_or(mentions)
             && self.state.is_none_or(state)
