@@ -11,9 +11,14 @@ use sha2::Sha256;
 
 use crate::api::Api;
 use crate::caller::Caller;
+use crate::change::now_ms;
 
 /// The path of the WebSocket through which a ticket is used. CloudStack's console proxy has the same one.
 pub const CONSOLE_PATH: &str = "/websockify";
+
+/// How long after its expiry a ticket still reaches the VM's host, whose clock decides and whose refusal says why.
+/// Without a limit, an old URL from a proxy's log could keep the account's console slots occupied.
+const EXPIRY_GRACE_MS: i64 = 60_000;
 
 /// A ticket with a valid signature, whose user may still open the console.
 #[derive(Clone, Copy, Debug)]
@@ -37,10 +42,11 @@ pub(crate) fn sign(sealer: &Sealer, ticket: &ConsoleTicket) -> String {
     format!("{body}.{}", URL_SAFE_NO_PAD.encode(mac(sealer, &body).finalize().into_bytes()))
 }
 
-fn verify(sealer: &Sealer, token: &str) -> Option<ConsoleTicket> {
+fn verify(sealer: &Sealer, token: &str, now_ms: i64) -> Option<ConsoleTicket> {
     let (body, signature) = token.split_once('.')?;
     mac(sealer, body).verify_slice(&URL_SAFE_NO_PAD.decode(signature).ok()?).ok()?;
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()
+    let ticket: ConsoleTicket = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
+    (now_ms <= ticket.expires_ms.saturating_add(EXPIRY_GRACE_MS)).then_some(ticket)
 }
 
 /// Returns the ticket's user, if that user may use the VM's consoles.
@@ -77,7 +83,7 @@ impl Api {
     /// Checks a token of `createConsoleEndpoint`. The VM's host checks that the ticket is unused and has not
     /// expired.
     pub fn console_grant(&self, token: &str) -> Option<ConsoleGrant> {
-        let (ticket, world) = (verify(self.store.sealer(), token)?, self.cache.world());
+        let (ticket, world) = (verify(self.store.sealer(), token, now_ms())?, self.cache.world());
         let member = world.members.get(&ticket.host).and_then(|entry| entry.member.as_ref());
         let host_address = member.and_then(|member| member.address);
         Some(ConsoleGrant { ticket, account: holder(&world, &ticket)?.account, host_address })
@@ -123,6 +129,13 @@ mod tests {
         }
     }
 
+    #[test]
+    fn token_is_refused_a_minute_after_its_expiry() {
+        let sealer = Sealer::new("key");
+        let token = sign(&sealer, &ticket());
+        assert_eq!([60_001, 60_002].map(|now_ms| verify(&sealer, &token, now_ms)), [Some(ticket()), None]);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
@@ -130,11 +143,11 @@ mod tests {
         fn token_is_valid_only_unchanged_and_in_its_own_cloud(at: Index, text in "[ -~]{0,2}") {
             let sealer = Sealer::new("key");
             let token = sign(&sealer, &ticket());
-            prop_assert_eq!(verify(&sealer, &token), Some(ticket()));
-            prop_assert_eq!(verify(&Sealer::new("other"), &token), None);
+            prop_assert_eq!(verify(&sealer, &token, 0), Some(ticket()));
+            prop_assert_eq!(verify(&Sealer::new("other"), &token, 0), None);
             let (mut changed, at) = (token.clone(), at.index(token.len()));
             changed.replace_range(at..=at, &text);
-            prop_assert_eq!(verify(&sealer, &changed).is_some(), changed == token);
+            prop_assert_eq!(verify(&sealer, &changed, 0).is_some(), changed == token);
         }
     }
 }

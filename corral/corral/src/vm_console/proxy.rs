@@ -93,7 +93,8 @@ async fn upgrade(
     let token =
         request.uri().query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("token="));
     let Some(grant) = token.and_then(|token| proxy.api.console_grant(token)) else {
-        let text = "The ticket is not valid. Request one with createConsoleEndpoint.\n";
+        let text = "The ticket is not valid or has expired. Request one with createConsoleEndpoint. If that fails too, \
+                    synchronize the clocks of the hosts.\n";
         return (StatusCode::FORBIDDEN, text).into_response();
     };
     let Some(slots) = proxy.reserve(grant.account) else {
