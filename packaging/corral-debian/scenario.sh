@@ -64,6 +64,7 @@ settings="$(cat "$config")"
 
 survives systemctl restart corral
 survives crash
+survives hang_up
 survives apt_install /root/corral.deb
 [[ /proc/$(main_process)/exe -ef /usr/bin/corral ]] || fail "the service still runs the old binary"
 [[ $(corral volume ls) == *kept* && $(cat "$config") == "$settings" ]]

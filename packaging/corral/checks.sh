@@ -54,6 +54,7 @@ survives() {
 }
 
 crash() { kill -KILL "$(main_process)"; }
+hang_up() { kill -HUP "$(main_process)"; }
 
 check_new_installation() {
   [[ $(systemctl is-enabled corral || true) == disabled && $(main_process) == 0 ]] || fail "the service starts unconfigured"

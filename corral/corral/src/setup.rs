@@ -44,8 +44,26 @@ pub(crate) fn run(setup: &Setup) -> Result<(), Failure> {
     let (data, options, is_changed) = configure(file, setup, key.as_deref())?;
     doctor::require_ready(&data, &options)?;
     systemctl(&["enable", "--quiet"])?;
-    systemctl(&[if is_changed { "restart" } else { "start" }])?;
+    // An earlier run may have changed the options and then failed a check, while the service kept waiting with the
+    // old ones.
+    systemctl(&[if is_changed || !is_member(&data) { "restart" } else { "start" }])?;
     await_service(&data, &options)
+}
+
+fn is_member(data: &Path) -> bool {
+    data.join("host.id").exists()
+}
+
+/// Returns the first unused one of `corral.key.old`, `corral.key.old.2` and so on.
+fn unused_backup(key_file: &Path) -> PathBuf {
+    let mut backup = key_file.with_extension("key.old");
+    for number in 2_u64.. {
+        if !backup.exists() {
+            break;
+        }
+        backup = key_file.with_extension(format!("key.old.{number}"));
+    }
+    backup
 }
 
 fn read_key(source: &Path) -> Result<String, Failure> {
@@ -72,7 +90,7 @@ fn read_key(source: &Path) -> Result<String, Failure> {
 fn configure(file: &Path, setup: &Setup, key: Option<&str>) -> Result<(PathBuf, Up, bool), Failure> {
     let before = fs::read_to_string(file).map_err(Failure::file("read", file))?;
     let (data, old) = load(file)?;
-    let is_member = data.join("host.id").exists();
+    let is_member = is_member(&data);
     let after = edited(&before, setup, !is_member && !old.hosts.no_encryption);
     let key_file = old.hosts.key.clone().unwrap_or_else(|| data.join("corral.key"));
     let old_key = fs::read_to_string(&key_file).unwrap_or_default();
@@ -103,7 +121,7 @@ fn configure(file: &Path, setup: &Setup, key: Option<&str>) -> Result<(PathBuf, 
         if let Some(key) = new_key {
             // The old key may belong to data on a file system that is not mounted.
             if !old_key.trim().is_empty() {
-                write_private(&key_file.with_extension("key.old"), &old_key)?;
+                write_private(&unused_backup(&key_file), &old_key)?;
             }
             write_private(&key_file, &format!("{key}\n"))?;
         }
@@ -286,6 +304,16 @@ mod tests {
             host.setup(words, Some("shared")).unwrap();
             assert_eq!([host.read("corral.key"), host.read("corral.key.old")], ["shared\n", "own\n"]);
         }
+    }
+
+    #[test]
+    fn every_replaced_key_is_kept() {
+        let host = Host::new();
+        for key in ["second", "third", "fourth"] {
+            host.setup("--join 127.0.0.1", Some(key)).unwrap();
+        }
+        let keys = [".old", ".old.2", ".old.3", ""].map(|suffix| host.read(&format!("corral.key{suffix}")));
+        assert_eq!(keys, ["own\n", "second\n", "third\n", "fourth\n"]);
     }
 
     #[test]
