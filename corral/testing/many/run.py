@@ -31,6 +31,8 @@ NODE = """<node><cpu><mhz>2000</mhz><model>i686</model><active>32</active><nodes
 <cores>32</cores><threads>1</threads></cpu><memory>67108864</memory></node>"""
 PATIENCE = 600
 CLIENTS = 64
+# libvirtd polls all its connections for each call. A real host's libvirtd has only a few.
+HOSTS_PER_LIBVIRTD = 25
 ENVIRONMENT = {"NO_COLOR": "1", "TOKIO_WORKER_THREADS": "2", "CORRAL_LOG": "warn,corral_agent::network::watcher=debug"}
 CHANGE = re.compile(rb"^(\S+)Z .*a network has changed .*endpoints=(\d+)$", re.MULTILINE)
 
@@ -47,7 +49,9 @@ class Api:
         query = urllib.parse.urlencode(sorted(parameters.items()))
         signature = base64.b64encode(hmac.digest(self.keys["secret"].encode(), query.lower().encode(), "sha1"))
         self.http.request("GET", f"/client/api?{query}&signature={urllib.parse.quote(signature)}")
-        [answer] = json.load(self.http.getresponse()).values()
+        body = self.http.getresponse().read()
+        self.received = time.monotonic()
+        [answer] = json.loads(body).values()
         assert "errortext" not in answer, answer
         return answer
 
@@ -81,35 +85,39 @@ class Fleet:
         if process.poll() is not None:
             self.fail(out.read_text())
 
-    async def start_libvirt(self):
-        (self.work / "node.xml").write_text(NODE)
-        (self.work / "drivers").mkdir()
-        settings = f'unix_sock_dir = "{self.work}"\nauth_unix_rw = "none"\nmax_clients = 20000\nkeepalive_interval = -1\n'
-        (self.work / "libvirtd.conf").write_text(settings)
+    async def start_libvirt(self, number):
+        name = f"libvirtd{number}"
+        own = self.work / name
+        own.mkdir()
+        settings = f'unix_sock_dir = "{own}"\nauth_unix_rw = "none"\nkeepalive_interval = -1\n'
+        (own / "conf").write_text(settings)
         # Without the drivers of real hypervisors and networks; the test driver is built in.
         environment = os.environ | {"LIBVIRT_DRIVER_DIR": str(self.work / "drivers")}
-        with (self.work / "libvirtd.out").open("w") as out:
-            daemon = subprocess.Popen(["libvirtd", "-f", self.work / "libvirtd.conf"], env=environment, stderr=out)
-        self.processes["libvirtd"] = daemon
-        await self.until("libvirtd listens", lambda: (self.work / "libvirt-admin-sock").exists() or daemon.poll())
+        with (own / "out").open("w") as out:
+            daemon = subprocess.Popen(["libvirtd", "-f", own / "conf", "-p", own / "pid"], env=environment, stderr=out)
+        self.processes[name] = daemon
+        await self.until("libvirtd listens", lambda: (own / "libvirt-admin-sock").exists() or daemon.poll())
         if daemon.poll():
-            self.fail((self.work / "libvirtd.out").read_text())
+            self.fail((own / "out").read_text())
 
     async def join(self, numbers):
         for number in numbers:
             name, socket = f"host{number}", self.work / f"{number}.sock"
             self.taps[name] = Tap(self.starts)
-            await self.taps[name].open(socket, self.work / "libvirt-sock")
+            await self.taps[name].open(socket, self.work / f"libvirtd{number // HOSTS_PER_LIBVIRTD}/libvirt-sock")
             await self.up(name, "--join", RECORDS, "--only", "agent", "--libvirt", socket, "--test-node", self.work / "node.xml")
 
     async def start(self):
         self.work.mkdir()
         (self.work / "key").write_text(KEY)
-        await self.start_libvirt()
+        (self.work / "node.xml").write_text(NODE)
+        (self.work / "drivers").mkdir()
+        for number in range(0, self.sizes.hosts, HOSTS_PER_LIBVIRTD):
+            await self.start_libvirt(number // HOSTS_PER_LIBVIRTD)
         await self.up("records", "--pretend", "--hosts", RECORDS, "--only", "storage", "--network", "10.77.0.0/16")
         self.records = KazooClient(f"{RECORDS}/corral", timeout=20, auth_data=[("digest", f"corral:{KEY}")])
         await asyncio.to_thread(self.records.start)
-        if self.sizes.adopt:
+        if self.sizes.adopt or self.sizes.no_overlay:
             self.start_without_overlay()
         for number in range(1, self.sizes.storage):
             await self.up(f"storage{number}", "--pretend", "--join", RECORDS, "--only", "storage")
@@ -161,6 +169,19 @@ class Fleet:
         counts = [len(machines) for machines in homes.values()]
         print(f"  libvirt has each machine once, {min(counts)} to {max(counts)} a host, and none was started without need")
         return homes
+
+    def list_pages(self) -> None:
+        """Tells how long a client waits for the whole response to a page of a list."""
+        api = Api(self.work)
+        lists = [("listVirtualMachines", 20), ("listVirtualMachines", 500), ("listVolumes", 500), ("listHosts", 500)]
+        print("pages of lists (the target for listVirtualMachines is 50 ms)")
+        for command, size in lists:
+            pages, times = max(1, api(command, page=1, pagesize=1)["count"] // size), []
+            for number in range(40):
+                began = time.monotonic()
+                api(command, page=1 + number * pages // 40, pagesize=size)
+                times.append(1000 * (api.received - began))
+            print(f"  {command}, {size} rows: median {statistics.median(times):.1f} ms, at most {max(times):.1f} ms")
 
     def last_change(self, name: str) -> tuple[float, int]:
         """Returns when a host last saw the shared network change, and how many addresses it then had."""
@@ -220,6 +241,11 @@ class Fleet:
             records.get(f"{self.zone}/hosts/{host}/alive", lambda _, name=name: ended.setdefault(name, time.monotonic()))
             for vm in machines:
                 records.get(f"{self.zone}/vms/{vm[:2]}/{vm}/place", lambda _, vm=vm: decided.setdefault(vm, time.monotonic()))
+        # Each host reads this change, so all their sessions expire together. That is the hardest case, and no VM is
+        # first given to a host that is dead but still has its session.
+        for name in homes:
+            records.set(f"{self.zone}/excerpts/{(self.work / name / 'host.id').read_text()}", b"")
+        await asyncio.sleep(0.05)
         killed = time.monotonic()
         for name in homes:
             self.processes.pop(name).kill()
@@ -265,7 +291,9 @@ async def main(sizes):
     await fleet.start()
     await fleet.deploy()
     homes = await fleet.check(restarts)
-    await fleet.change_nics([name for name, machines in homes.items() if machines])
+    await asyncio.to_thread(fleet.list_pages)
+    if not sizes.no_overlay:
+        await fleet.change_nics([name for name, machines in homes.items() if machines])
     for count in sizes.kill:
         restarts.update(await fleet.kill(dict(list(homes.items())[:count]), fleet.records))
         homes = await fleet.check(restarts)
@@ -280,6 +308,8 @@ parser.add_argument("--machines", type=int, default=300, help="machines")
 parser.add_argument("--storage", type=int, default=2, help="storage hosts, each for 1500 machines at most")
 parser.add_argument("--session", type=int, default=20, help="the time-out of sessions in seconds; one machine bears all hosts")
 parser.add_argument("--kill", type=int, nargs="+", default=[2], help="how many hosts are killed at once, for each round")
-parser.add_argument("--adopt", action="store_true", help="set network.overlay only after the deployments")
+overlay = parser.add_mutually_exclusive_group()
+overlay.add_argument("--adopt", action="store_true", help="set network.overlay only after the deployments")
+overlay.add_argument("--no-overlay", action="store_true", help="leave network.overlay off, so that hosts follow no network")
 sys.stdout.reconfigure(line_buffering=True)
 asyncio.run(main(parser.parse_args()))
