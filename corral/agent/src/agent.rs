@@ -315,6 +315,9 @@ impl Agent {
             HostAction::Start { vm, epoch } => {
                 if let Some(guest) = self.prepare(plan, vm, epoch).await? {
                     self.compute.start(&guest, &self.storage.files(vm), &self.network.task.wiring);
+                    // The end of the call wakes the agent. Until then, libvirt would have to be asked about each
+                    // VM separately, and would have nothing new to say.
+                    return Ok(false);
                 }
             }
             HostAction::Receive { vm, epoch } => {

@@ -129,13 +129,14 @@ impl<'a> Filter<'a> {
     }
 
     fn fits(&self, world: &World, id: VmId, vm: &Vm) -> bool {
-        let is = VmState::of(world, id);
+        // The state takes several look-ups, and most requests do not filter by it.
+        let is = || VmState::of(world, id);
         let state = |wanted: &str| match wanted {
-            "Present" => !matches!(is, VmState::Destroyed | VmState::Expunging),
-            wanted => wanted.eq_ignore_ascii_case(&is.to_string()),
+            "Present" => !matches!(is(), VmState::Destroyed | VmState::Expunging),
+            wanted => wanted.eq_ignore_ascii_case(&is().to_string()),
         };
         let mentions = |part: &String| {
-            [&vm.name, &vm.display_name, &is.to_string()]
+            [&vm.name, &vm.display_name, &is().to_string()]
                 .iter()
                 .any(|text| text.to_lowercase().contains(part))
         };
@@ -168,7 +169,7 @@ fn matching<'a>(request: &Request<'a>, filter: &Filter<'_>) -> Result<Vec<(VmId,
     let vms = world.vms.iter().filter_map(|(&id, entry)| Some((id, &entry.spec.as_ref()?.record)));
     let vms = vms.filter(|(id, vm)| owners.include(vm.account) && filter.fits(world, *id, vm));
     let mut vms: Vec<_> = vms.collect();
-    vms.sort_unstable_by_key(|(id, vm)| (vm.created_ms, *id));
+    vms.sort_by_cached_key(|(id, vm)| (vm.created_ms, *id));
     Ok(vms)
 }
 
