@@ -1,6 +1,7 @@
 //! Measures continuous archiving: its cost in write throughput, the writes that are missing from the archive
 //! when all servers are lost, and the time and memory of a restore.
 
+mod affinity;
 mod cost;
 
 use std::io::{self, Write};
@@ -51,6 +52,9 @@ pub(crate) struct Args {
     /// Measure only the cost in write throughput.
     #[arg(long)]
     cost_only: bool,
+    /// Reserve CPU 1 for the archiver's threads, and run the server and the load generator on CPU 0. Needs taskset.
+    #[arg(long, requires = "cost_only")]
+    spare_core: bool,
     /// Print JSON instead of text.
     #[arg(long)]
     json: bool,

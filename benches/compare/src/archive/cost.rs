@@ -9,7 +9,9 @@ use zabra_load::{
     Process, RequestClass, Row, RunConfig, Template, Workload, drive, drive_on, node, prepare, requests,
 };
 
-use super::{Args, DATA_LEN, median, random_values, url, verdict, wait_for_base, wait_until_archived};
+use super::{
+    Args, DATA_LEN, affinity, median, random_values, url, verdict, wait_for_base, wait_until_archived,
+};
 use crate::Failure;
 
 const COST_PERCENT_MAX: f64 = 5.0;
@@ -98,6 +100,9 @@ impl Cost {
 
 /// Measures every load.
 pub(super) fn measure(args: &Args) -> Result<Vec<Cost>, Failure> {
+    if args.spare_core {
+        affinity::leave_spare_core()?;
+    }
     let measure = |load: Load| {
         writeln!(io::stderr(), "measuring throughput at {load}")?;
         let rounds = (0..args.rounds).map(|number| round(args, load, usize::from(number % 2)));
@@ -120,7 +125,11 @@ fn round(args: &Args, load: Load, first: usize) -> Result<[Row; 2], Failure> {
             // The writes that prepared the znodes must not be archived during the measurement.
             wait_until_archived(&server)?;
         }
-        let process = [Process::new(server.pid().ok_or("the server is not running")?)];
+        let pid = server.pid().ok_or("the server is not running")?;
+        if is_on && args.spare_core {
+            affinity::move_archiver_to_spare_core(pid)?;
+        }
+        let process = [Process::new(pid)];
         let row = if load.is_random {
             drive_on(&[server.addr()], &process, &config, &mut RandomSets::new(config.shape.nodes))?
         } else {
