@@ -153,7 +153,10 @@ fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     ids.retain(|(at_ms, _)| period.contains(at_ms));
     let is_wanted = resource_filter(world, request.parameters)?;
     // The only management server has the zone's ID.
-    let is_on_server = request.parameters.allows("managementserverid", &request.zone()?.0.to_string());
+    let is_on_server = world
+        .cloud
+        .iter()
+        .all(|cloud| request.parameters.allows("managementserverid", &cloud.zone.to_string()));
     ids.retain(|(_, id)| is_on_server && is_wanted(*id));
     if let Some(keyword) = request.parameters.text("keyword")?.map(str::to_lowercase) {
         let command = |id: &JobId| match world.jobs.get(id) {
