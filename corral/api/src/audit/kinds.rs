@@ -16,7 +16,7 @@ pub(crate) const KINDS: &[(&str, &str, &str)] = &[
     ("migrateVirtualMachine", "VM.MIGRATE", "VirtualMachine"),
     ("migrateVirtualMachineWithVolume", "VM.MIGRATE", "VirtualMachine"),
     ("updateVirtualMachine", "VM.UPDATE", "VirtualMachine"),
-    ("updateVMAffinityGroup", "VM.UPDATE", "VirtualMachine"),
+    ("updateVMAffinityGroup", "VM.AG.UPDATE", "VirtualMachine"),
     ("changeServiceForVirtualMachine", "VM.UPGRADE", "VirtualMachine"),
     ("scaleVirtualMachine", "VM.UPGRADE", "VirtualMachine"),
     ("resetSSHKeyForVirtualMachine", "VM.RESETSSHKEY", "VirtualMachine"),

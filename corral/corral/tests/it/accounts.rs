@@ -98,6 +98,7 @@ fn event_belongs_to_vm_owner_and_records_the_acting_user() {
     admin.ok("stopVirtualMachine", &[id]);
     admin.ok("scaleVirtualMachine", &[id, ("serviceofferingid", text(&vm["serviceofferingid"]))]);
     ada.ok("updateVirtualMachine", &[id, ("displayname", "Web")]);
+    ada.ok("updateVMAffinityGroup", &[id, ("affinitygroupids", "")]);
     admin.ok("destroyVirtualMachine", &[id, ("expunge", "true")]);
     let expected = [
         "ACCOUNT.CREATE ada admin",
@@ -106,10 +107,11 @@ fn event_belongs_to_vm_owner_and_records_the_acting_user() {
         "VM.STOP ada admin",
         "VM.UPGRADE ada admin",
         "VM.UPDATE ada ada",
+        "VM.AG.UPDATE ada ada",
         "VM.DESTROY ada admin",
     ];
     assert_eq!(events(&ada), expected);
-    assert_eq!(admin.ok("listEvents", &[("listall", "true")])["count"], 9);
+    assert_eq!(admin.ok("listEvents", &[("listall", "true")])["count"], 10);
     assert_eq!(eve.ok("listEvents", &[("listall", "true"), ("resourceid", id.1)]), json!({}));
 }
 

@@ -108,8 +108,7 @@ fn scale(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn regroup(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = request.vm("id")?;
-    let mut vm = Vm { groups: deploy::groups(request, known.account)?, ..known.record.clone() };
-    add_event(request, &mut vm, EventKind::Updated, "its affinity groups were changed");
+    let vm = Vm { groups: deploy::groups(request, known.account)?, ..known.record.clone() };
     let transaction = replace_stopped(request, id, known, &vm)?;
     Change::with_receipt(request, "updateVMAffinityGroup", transaction, answer(request, id, &vm))
 }
