@@ -62,6 +62,8 @@ const SELECTED_MAX: usize = 500;
 /// The `username` of events that no user triggered, as in CloudStack.
 const SYSTEM: &str = "system";
 
+const HIDDEN_REASON: &str = "A root administrator can see the reason.";
+
 /// Returns the events that satisfy `is_wanted`, in no particular order.
 fn find(world: &World, now_ms: i64, is_wanted: impl Fn(&LogEntry) -> bool) -> Vec<Cow<'_, LogEntry>> {
     let cutoff_ms = event_cutoff_ms(world, now_ms);
@@ -179,8 +181,16 @@ fn progress<'a>(world: &World, role: Role, entry: &'a LogEntry) -> (&'static str
         },
         None => entry.failure.clone(),
     };
+    // The reason for a failed migration names hosts and pools, which only root administrators may see.
+    let hides_reason = role != Role::Admin && matches!(&*entry.kind, "VM.MIGRATE" | "VOLUME.MIGRATE");
     match failure {
+        Some(_) if hides_reason => ("Completed", "ERROR", format!("{action} failed. {HIDDEN_REASON}").into()),
         Some(failure) => ("Completed", "ERROR", format!("{action} failed: {failure}").into()),
+        // An event from a VM's history has the reason in its description.
+        None if hides_reason && level == "ERROR" => {
+            let name = entry.resource.as_ref().and_then(|it| it.name.as_deref()).unwrap_or("the VM");
+            ("Completed", level, format!("{name} could not migrate. {HIDDEN_REASON}").into())
+        }
         None => ("Completed", level, action),
     }
 }
@@ -279,6 +289,29 @@ impl EventAnswer {
             archived: entry.is_archived,
             owner: Owner::new(world, entry.owner),
             corraluserid: entry.actor.as_ref().and_then(|actor| Some(actor.ids?.0)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_root_administrators_see_why_a_migration_failed() {
+        let (id, reason) = (Uuid::nil(), "host h7 is unreachable");
+        let entry = |kind, description: &str| LogEntry::new(id, 0, kind, id.into(), description.to_owned());
+        let of_job = |kind| LogEntry { failure: Some(reason.into()), ..entry(kind, "moving a") };
+        let of_history = LogEntry { level: Some("ERROR".into()), ..entry("VM.MIGRATE", reason) };
+        for entry in [of_job("VM.MIGRATE"), of_job("VOLUME.MIGRATE"), of_history] {
+            for role in [Role::Admin, Role::DomainAdmin, Role::User] {
+                let (_, level, description) = progress(&World::default(), role, &entry);
+                assert_eq!(
+                    (level, description.contains("h7")),
+                    ("ERROR", role == Role::Admin),
+                    "{description}"
+                );
+            }
         }
     }
 }

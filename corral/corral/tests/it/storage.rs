@@ -357,6 +357,8 @@ fn offerings_choose_pools_and_a_pool_is_removed_only_when_empty() {
     let migrate = format!("migrateVolume volumeid={volume} storageid={slow}");
     admin.refused(&migrate, 431, "livemigrate=true");
     assert_eq!(admin.send(&format!("{migrate} livemigrate=true"))["volume"]["storage"], "slow");
+    let event = &admin.send("listEvents type=VOLUME.MIGRATE")["event"][0];
+    assert!(!text(&event["description"]).contains("slow"), "the volume's owner can read {event}");
     until("the old disk is deleted", || admin.call("deleteStoragePool", &[("id", &fast)]).ok());
     assert_eq!(admin.count("listStoragePools"), 1);
     admin.create_pool("fast", "");

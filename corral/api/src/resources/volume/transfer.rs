@@ -13,7 +13,6 @@ use crate::error::ApiError;
 use crate::request::Request;
 use crate::resources::disk_offering;
 use crate::time::time;
-use crate::volumes::describe_location;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("migrateVolume", "Moves a volume to another storage pool", migrate)
@@ -51,9 +50,8 @@ fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
         disk_offering::size_with(offering, Some(view.volume.size_mib))?;
         disk_offering::check_allows(world, &offering.storage, to)?;
     }
-    let mut operation = operation(&view, "migrateVolume", "VOLUME.MIGRATE", "moving");
-    operation.description =
-        format!("{} to {}", operation.description, describe_location(world, to).1.unwrap_or_default());
+    // The volume's owner reads the event and may not see hosts or pools, so the event does not name the destination.
+    let operation = operation(&view, "migrateVolume", "VOLUME.MIGRATE", "moving");
     queue(request, &view, operation, &VolumeCommand::Move { to, offering: offering.map(|(id, _)| id) })
 }
 
