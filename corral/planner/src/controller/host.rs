@@ -35,6 +35,12 @@ pub(super) fn is_lost(round: &Round<'_>, host: HostId) -> bool {
     !entry.alive && (is_overdue() || round.world.is_known_off(host))
 }
 
+/// Whether a host's agent has shut down cleanly and may still return within `failover.shutdown.delay`.
+pub(super) fn is_away(round: &Round<'_>, host: HostId) -> bool {
+    shutdown_deadline_ms(round.world, host).is_some_and(|deadline_ms| round.now_ms < deadline_ms)
+        && !round.world.is_known_off(host)
+}
+
 /// If a host's agent has shut down cleanly, returns the time from which the host may count as lost.
 fn shutdown_deadline_ms(world: &World, host: HostId) -> Option<i64> {
     let away_ms = world.hosts.status(host)?.away_ms?;

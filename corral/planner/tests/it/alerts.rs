@@ -2,12 +2,14 @@
 
 use corral_model::{
     Alert, AlertEvent, Delivery, DeliveryFailure, DeliveryState, Facts, HostId, HostReport, Hypervisor, Pool,
-    PoolId, PoolProbe, Resource as _, Secret, Transaction, VmCommand, VmId, Webhook, WebhookId, path,
+    PoolId, PoolProbe, PublicRange, Resource as _, Scope, Secret, Transaction, VmCommand, VmId, Webhook,
+    WebhookId, Zone, path, settings,
 };
 use corral_planner::controller::alerts::{self, KINDS, Timers};
 
-use crate::cloud::{Cloud, Fault, ZONE};
+use crate::cloud::{ACCOUNT, Cloud, Fault, ZONE};
 use crate::disks::Rules;
+use crate::networks::{balanced_cloud, overlay_cloud};
 use crate::settled;
 
 const HOUR_S: i64 = 60 * 60;
@@ -60,6 +62,12 @@ impl Watched {
     fn kinds(&mut self) -> Vec<&str> {
         self.wait(121);
         self.active().into_iter().map(|alert| alert.kind.as_str()).collect()
+    }
+
+    /// Returns the summary of the active alert of one kind after all delays have passed.
+    fn summary(&mut self, kind: &str) -> Option<&str> {
+        self.wait(121);
+        self.active().into_iter().find(|alert| alert.kind == kind).map(|alert| alert.summary.as_str())
     }
 
     fn host(&self, number: usize) -> HostId {
@@ -181,6 +189,19 @@ fn lack_of_room_is_reported_before_and_after_a_host_fails() {
 }
 
 #[test]
+fn alerts_about_a_lost_hosts_vms_wait_for_the_failover_delay() {
+    let mut watched = Watched::with_vms(2, 4, 600);
+    crate::settings::set(&mut watched.cloud, &settings::FAILOVER_DELAY, Scope::Cloud, "600");
+    watched.cloud.partition_host(0);
+    watched.cloud.run_for(10);
+    assert_eq!(watched.kinds(), ["host-down"]);
+    watched.wait(600);
+    assert_eq!(watched.kinds(), ["host-down", "no-room-for-restart"]);
+    watched.timers = Timers::default();
+    assert_eq!(watched.wait(300), 0, "a new alerter changes nothing");
+}
+
+#[test]
 fn dead_storage_host_hides_stalled_vms_and_blocks_fencing() {
     let mut watched = Watched::with_vms(2, 2, 200);
     let host = watched.cloud.hosts_of(watched.vm())[0];
@@ -284,6 +305,105 @@ fn ceph_pool_has_one_alert_however_many_hosts_cannot_use_it() {
         }
         assert_eq!(watched.kinds().iter().filter(|&&it| it == kind).count(), 1);
     }
+}
+
+#[test]
+fn warning_about_a_working_ceph_pool_is_reported_until_it_ends() {
+    let mut watched = Watched::with_vms(1, 0, 0);
+    let access = serde_json::from_str(r#"{"monitors": [], "pool": "rbd", "user": "a", "key": "a"}"#).unwrap();
+    let pool = watched.change_pool(|pool| pool.ceph = Some(access));
+    watched.change_report(0, |report| {
+        report.storage.pools.insert(pool, PoolProbe::Up { capacity_mib: None });
+        report.storage.warnings.insert(pool, "An OSD is nearly full".into());
+    });
+    assert_eq!(watched.kinds(), ["ceph-warning"]);
+    assert_eq!(watched.active()[0].advice, "An OSD is nearly full.");
+    watched.change_report(0, |report| report.storage.warnings.clear());
+    assert_eq!(watched.kinds(), [""; 0]);
+}
+
+#[test]
+fn local_storage_is_reported_while_it_is_nearly_full() {
+    let mut watched = Watched::new(Cloud::with_pools(1, 1, 0, Rules::ALL));
+    crate::reserve::deploy(&mut watched.cloud, 200, false);
+    let host = watched.host(0);
+    let facts = watched.cloud.world().hosts[&host].facts.clone().unwrap().record;
+    for (disk_mib, is_active) in [(1300, false), (1100, true), (1400, false)] {
+        let facts = Facts { disk_mib, ..facts.clone() };
+        watched.commit(&Transaction::default().overwrite(path::facts(ZONE, host), &facts));
+        assert_eq!(watched.summary("local-storage-filling").is_some(), is_active, "{disk_mib}");
+    }
+}
+
+#[test]
+fn network_without_a_gateway_is_reported_until_it_has_one() {
+    let mut watched = Watched::new(balanced_cloud(1, 2, 1).0);
+    assert_eq!(watched.summary("no-gateway"), None);
+    watched.cloud.partition_host(watched.cloud.gateway_host());
+    assert_eq!(watched.summary("no-gateway"), Some("No gateway is running for 1 network (back)."));
+    watched.cloud.settle();
+    assert_eq!(watched.summary("no-gateway"), None);
+}
+
+#[test]
+fn host_that_cannot_set_up_a_network_is_reported_until_it_can() {
+    let (cloud, network, _) = balanced_cloud(1, 1, 1);
+    let mut watched = Watched::new(cloud);
+    watched.change_report(0, |report| _ = report.network.troubles.insert(network, "nft failed.".into()));
+    assert_eq!(watched.summary("host-network"), Some("Host h0 cannot set up 1 network: nft failed."));
+    watched.change_report(0, |report| report.network.troubles.clear());
+    assert_eq!(watched.summary("host-network"), None);
+}
+
+#[test]
+fn load_balancer_is_reported_only_while_all_its_members_are_unhealthy() {
+    let (cloud, network, _) = balanced_cloud(1, 1, 2);
+    let rule = *cloud.world().nets[&network].rules.keys().next().unwrap();
+    let members: Vec<_> = cloud.world().vms.keys().copied().collect();
+    let mut watched = Watched::new(cloud);
+    for (failing, is_active) in [(1, false), (2, true), (1, false)] {
+        watched.change_report(0, |report| {
+            let gateway = report.network.gateways.get_mut(&network).unwrap();
+            gateway.unhealthy.insert(rule, members[..failing].iter().copied().collect());
+        });
+        assert_eq!(watched.summary("balancer-down").is_some(), is_active, "{failing}");
+    }
+}
+
+#[test]
+fn shared_network_is_reported_once_most_of_its_addresses_are_in_use() {
+    let mut watched = Watched::with_vms(1, 1, 200);
+    let world = watched.cloud.ensemble.snapshot();
+    let zone = Zone { prefix: 24, ..world.zones.spec(ZONE).unwrap().record.clone() };
+    watched.commit(&Transaction::default().overwrite(path::zone(ZONE), &zone));
+    let (vm, allocation) = (world.vms.spec(watched.vm()).unwrap(), world.vms.status(watched.vm()).unwrap());
+    for number in 2..=228 {
+        if number == 228 {
+            assert_eq!(watched.summary("addresses-low"), None);
+        }
+        let id = VmId::from_bytes([number; 16]);
+        let copy = Transaction::default().create(path::vm(ZONE, id), &vm.record);
+        watched.commit(&copy.create(path::allocation(ZONE, id), &allocation.record));
+    }
+    assert!(watched.summary("addresses-low").unwrap().ends_with("228 of 253 are in use."));
+}
+
+#[test]
+fn public_addresses_are_reported_while_most_are_in_use() {
+    let mut watched = Watched::new(overlay_cloud(1, 1));
+    watched.cloud.add_uplink(1);
+    // The helper's range begins with the router's address, which the API does not allow.
+    let (id, range) = watched.cloud.world().public_ranges.specs().next().unwrap();
+    let range = PublicRange { first: range.last, ..range.record.clone() };
+    watched.commit(&Transaction::default().overwrite(PublicRange::path(ZONE, id), &range));
+    assert_eq!(watched.summary("public-addresses-low"), None);
+    let network = watched.cloud.create_network(ACCOUNT);
+    let (address, _) = watched.cloud.associate(network);
+    watched.cloud.settle();
+    assert!(watched.summary("public-addresses-low").unwrap().ends_with("1 of 1 are in use."));
+    watched.cloud.release(address);
+    watched.cloud.settle();
+    assert_eq!(watched.summary("public-addresses-low"), None);
 }
 
 #[test]

@@ -33,7 +33,8 @@ pub(super) fn down(scan: &mut Scan<'_>) {
     for (&id, _) in world.hosts.iter().filter(|&(&id, entry)| is_missing(world, id, entry)) {
         // A storage host has the id of its machine, and its alert covers the whole machine.
         let has_dead_pool = storage::is_missing(scan, PoolId::from_bytes(*id.as_bytes()));
-        if has_dead_pool || !host::is_lost(&scan.round, id) {
+        // `failover.delay` does not delay this alert, because an operator can use that time to bring the host back.
+        if has_dead_pool || host::is_away(&scan.round, id) {
             scan.cannot_tell(&HOST_DOWN, id);
             continue;
         }

@@ -13,7 +13,7 @@ use corral_model::{
 use super::kinds::{MANUAL, type_name};
 use super::outbox::{self, Outbox};
 use super::scan::{Finding, Key, Scan};
-use crate::controller::Plan;
+use crate::controller::{Exclusions, Plan};
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -26,9 +26,16 @@ const CLEARED_MAX: usize = 1000;
 /// The size in bytes at which a transaction is closed, well below the server's request limit of 1 MB.
 const BATCH_BYTES: usize = 300_000;
 
-/// For each alert that is about to be raised or cleared, the time at which its cause appeared or disappeared.
+/// The times that the alerter remembers between scans.
 #[derive(Clone, Debug, Default)]
-pub struct Timers(BTreeMap<(Key, Change), i64>);
+pub struct Timers {
+    causes: Causes,
+    /// When the alerter first saw each host without a session.
+    pub(super) hosts: Exclusions,
+}
+
+/// For each alert that is about to be raised or cleared, the time at which its cause appeared or disappeared.
+type Causes = BTreeMap<(Key, Change), i64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Change {
@@ -39,8 +46,8 @@ enum Change {
 struct Planner<'s, 'w> {
     scan: &'s Scan<'w>,
     /// The timers of the previous scan. Those that this scan does not use again are dropped.
-    earlier: Timers,
-    timers: &'s mut Timers,
+    earlier: Causes,
+    timers: &'s mut Causes,
     outbox: Outbox<'w>,
     plan: Plan,
     /// The size of the last transaction in `plan`.
@@ -49,6 +56,7 @@ struct Planner<'s, 'w> {
 
 pub(super) fn plan(scan: &Scan<'_>, timers: &mut Timers) -> Plan {
     let outbox = Outbox::new(scan.world, scan.round.zone, scan.round.now_ms);
+    let timers = &mut timers.causes;
     let mut planner =
         Planner { scan, earlier: take(timers), timers, outbox, plan: Plan::default(), bytes: 0 };
     planner.clear_absent();
@@ -95,8 +103,8 @@ impl Planner<'_, '_> {
     /// Keeps the timer of a change running, and returns whether it has run for `seconds`.
     fn has_lasted(&mut self, key: &Key, change: Change, seconds: i64) -> bool {
         let (now_ms, key) = (self.scan.round.now_ms, (key.clone(), change));
-        let since_ms = self.earlier.0.get(&key).map_or(now_ms, |&since_ms| since_ms.min(now_ms));
-        self.timers.0.insert(key, since_ms);
+        let since_ms = self.earlier.get(&key).map_or(now_ms, |&since_ms| since_ms.min(now_ms));
+        self.timers.insert(key, since_ms);
         let due_ms = since_ms + seconds * 1000;
         if now_ms < due_ms {
             self.plan.wake_ms = Some(self.plan.wake_ms.map_or(due_ms, |wake_ms| wake_ms.min(due_ms)));

@@ -24,8 +24,8 @@ pub use self::kinds::{KINDS, Kind, MANUAL, type_name};
 pub use self::lifecycle::Timers;
 pub use self::outbox::{Due, Outbox, after_attempt, due, next_attempt_ms};
 use self::scan::Scan;
-use super::Plan;
 use super::round::Round;
+use super::{Plan, host};
 
 const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     hosts::down,
@@ -50,10 +50,14 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
 ///
 /// `timers` remembers since when each cause has been present or absent. Losing it only delays a decision.
 pub fn plan(world: &World, now_ms: i64, timers: &mut Timers) -> Plan {
-    let Some(round) = Round::new(world, now_ms) else { return Plan::default() };
+    let Some(mut round) = Round::new(world, now_ms) else { return Plan::default() };
+    timers.hosts.note_absent_hosts(world, now_ms);
+    host::await_absent(&mut round, &timers.hosts.absent_since_ms);
+    let failover_ms = round.wake_ms;
     let mut scan = Scan::new(round);
     DETECTORS.iter().for_each(|detect| detect(&mut scan));
-    lifecycle::plan(&scan, timers)
+    let plan = lifecycle::plan(&scan, timers);
+    Plan { wake_ms: plan.wake_ms.into_iter().chain(failover_ms).min(), ..plan }
 }
 
 /// Returns the problems that the console shows to administrators, the most severe first.

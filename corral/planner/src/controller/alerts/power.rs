@@ -16,6 +16,8 @@ pub(super) fn problems(scan: &mut Scan<'_>) {
             // A host that may still return in time is left on by design.
             if host::is_lost(&scan.round, id) && guards.hold(id) != Some(Hold::Booting) {
                 scan.found(&POWER_FENCING, id, summary, advice);
+            } else if scan.round.awaited.contains(&id) {
+                scan.cannot_tell(&POWER_FENCING, id);
             }
             scan.cannot_tell(&BMC_FAILING, id);
         } else if let Some((summary, advice)) = guards.bmc_problem(id) {

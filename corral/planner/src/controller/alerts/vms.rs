@@ -49,11 +49,15 @@ fn described<T>(vms: &[(&Vm, T)]) -> String {
 /// Detects the VMs that have lost their host or have crashed, and that Corral cannot restart or stop.
 pub(super) fn stranded(scan: &mut Scan<'_>) {
     let (world, zone) = (scan.world, scan.round.zone);
-    let (mut unfenced, mut waiting) = (Vec::new(), Vec::new());
+    let (mut unfenced, mut waiting, mut is_undecided) = (Vec::new(), Vec::new(), false);
     for (id, vm, allocation) in deployed(world).filter(|(.., allocation)| !allocation.is_tied_to_host()) {
         let Some(host) = allocation.host else { continue };
         let (is_lost, is_wanted) =
             (host::is_lost(&scan.round, host), allocation.wanted == TargetState::Running);
+        if !is_lost && scan.round.awaited.contains(&host) {
+            // A new alerter waits for `failover.delay` again, and must not clear its predecessor's alerts meanwhile.
+            is_undecided = true;
+        }
         if is_lost && (is_wanted || !world.is_off(id)) {
             let outage = |pool| Some((pool, health::outage(world, VolumeLocation::Pool(pool))?));
             let failure = allocation.fencing.as_ref().and_then(|fencing| fencing.failure.as_ref());
@@ -69,6 +73,10 @@ pub(super) fn stranded(scan: &mut Scan<'_>) {
         {
             waiting.push((vm, id));
         }
+    }
+    if is_undecided {
+        scan.cannot_tell(&FENCING_BLOCKED, zone);
+        scan.cannot_tell(&NO_ROOM_FOR_RESTART, zone);
     }
     if let Some((_, reason)) = unfenced.first() {
         scan.found(

@@ -18,7 +18,7 @@ use crate::cloud::{ACCOUNT, Cloud, Fault, ZONE};
 use crate::disks::Rules;
 
 /// Creates an idle cloud whose networks span its hosts.
-fn overlay_cloud(seed: u64, hosts: u8) -> Cloud {
+pub(crate) fn overlay_cloud(seed: u64, hosts: u8) -> Cloud {
     let mut cloud = Cloud::with_pools(seed, hosts, 1, Rules::ALL);
     cloud.set(NetworkSetting::Overlay(true));
     cloud.settle();
@@ -26,7 +26,7 @@ fn overlay_cloud(seed: u64, hosts: u8) -> Cloud {
 }
 
 /// Creates an isolated network with a public address, and a load balancer with `members` running VMs.
-fn balanced_cloud(seed: u64, hosts: u8, members: usize) -> (Cloud, NetworkId, PublicAddressId) {
+pub(crate) fn balanced_cloud(seed: u64, hosts: u8, members: usize) -> (Cloud, NetworkId, PublicAddressId) {
     let mut cloud = overlay_cloud(seed, hosts);
     let network = cloud.create_network(ACCOUNT);
     let (address, _) = cloud.associate(network);
@@ -95,7 +95,7 @@ fn random_step_with_drains(cloud: &mut Cloud) -> Result<(), &'static str> {
 
 impl Cloud {
     /// Returns the index of the first host that runs a gateway.
-    fn gateway_host(&self) -> usize {
+    pub(crate) fn gateway_host(&self) -> usize {
         self.hosts.values().position(|host| !host.networking.kernel.gateways.is_empty()).unwrap()
     }
 
