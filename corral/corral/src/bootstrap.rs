@@ -166,12 +166,25 @@ fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created
         .create(path::user(id), &user)
 }
 
-/// Reads the cloud's key from a private file. Generates and saves one if the file is missing or empty.
-pub(crate) fn load_or_create_key(file: &Path) -> Result<CloudKey, Failure> {
+/// Returns whether a data directory holds a cloud's state or belongs to one of its hosts.
+pub(crate) fn has_cloud(data: &Path) -> bool {
+    data.join("records").exists() || data.join("host.id").exists()
+}
+
+/// Reads the cloud's key from the data directory. Generates and saves one if the directory has neither a key nor a cloud.
+pub(crate) fn load_or_create_key(data: &Path) -> Result<CloudKey, Failure> {
+    let file = &data.join("corral.key");
     match fs::read_to_string(file) {
         Ok(text) if !text.trim().is_empty() => return Ok(CloudKey::new(text.trim().to_owned())),
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(Failure::file("read", file)(error)),
         _ => {}
+    }
+    if has_cloud(data) {
+        return Err(Failure::Local(format!(
+            "the key file {} is missing or empty, but the data directory already belongs to a cloud; restore the file from \
+             a backup or from another host, or pass the cloud's key with --key. For a new cloud, choose another --data",
+            file.display()
+        )));
     }
     let key = CloudKey::generate();
     write_private(file, key.expose())?;
@@ -187,4 +200,24 @@ fn secret() -> String {
             text
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_is_generated_only_for_a_data_directory_without_a_cloud() {
+        for trace in ["records", "host.id"] {
+            let data = tempfile::tempdir().unwrap();
+            let (data, file) = (data.path(), data.path().join("corral.key"));
+            let key = load_or_create_key(data).unwrap();
+            fs::write(data.join(trace), "").unwrap();
+            assert_eq!(load_or_create_key(data).unwrap().expose(), key.expose());
+            fs::remove_file(&file).unwrap();
+            let refusal = load_or_create_key(data).err().unwrap().to_string();
+            assert!(refusal.contains("is missing") && refusal.contains("restore the file"), "{refusal}");
+            assert!(!file.exists());
+        }
+    }
 }

@@ -108,7 +108,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
             }
             CloudKey::new(text.trim().into())
         }
-        None => load_or_create_key(&data.join("corral.key"))?,
+        None => load_or_create_key(data)?,
     };
     let records = Ensemble::open(data, &options.hosts, &key).await?;
     if options.hosts.has_role(HostRole::Storage) && records.address.is_none() {

@@ -128,6 +128,8 @@ pub(super) struct KeyFile {
     pub(super) state: KeyState,
     /// Whether `--key` names the file. Otherwise `corral up` generates a missing key.
     pub(super) is_named: bool,
+    /// Whether the data directory already belongs to a cloud.
+    pub(super) has_cloud: bool,
     /// Whether other hosts must have the same key.
     pub(super) is_shared: bool,
     pub(super) is_exposed: bool,

@@ -165,6 +165,7 @@ fn key_file(data: &Path, options: &Up) -> KeyFile {
     KeyFile {
         state,
         is_named: hosts.key.is_some(),
+        has_cloud: crate::bootstrap::has_cloud(data),
         is_shared: hosts.hosts.len() > 1 || !hosts.join.is_empty(),
         is_exposed: is_exposed(&path),
         must_be_private: hosts.key.is_some() && options.config.is_some(),

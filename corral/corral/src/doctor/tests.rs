@@ -37,6 +37,7 @@ fn healthy() -> Facts {
             path: "/k".into(),
             state: KeyState::Strong,
             is_named: true,
+            has_cloud: false,
             is_shared: true,
             is_exposed: false,
             must_be_private: true,
@@ -226,6 +227,11 @@ fn key_must_exist_and_be_private() {
     check(|it| it.key.state = KeyState::Missing, "error key", "copy the cloud's key");
     check(|it| (it.key.state, it.key.is_shared) = (KeyState::Empty, false), "error key", "umask 077");
     check(|it| (it.key.state, it.key.is_shared, it.key.is_named) = (KeyState::Missing, false, false), "", "");
+    check(
+        |it| (it.key.state, it.key.is_shared, it.key.has_cloud) = (KeyState::Missing, false, true),
+        "error key",
+        "backup",
+    );
     check(|it| it.key.state = KeyState::Unreadable("HINT".into()), "error key", "HINT");
     check(|it| it.key.state = KeyState::Weak, "warning key", "guessed");
     check(|it| it.key.is_exposed = true, "error key", "chmod 600 /k");

@@ -458,6 +458,10 @@ fn key(key: &KeyFile) -> Verdict {
             format!("there is no key in {path}, and all hosts need the same key"),
             "copy the cloud's key file to this host, and name it with --key. For a new cloud, `corral key` prints a key",
         ),
+        KeyState::Missing | KeyState::Empty if key.has_cloud => Status::Error.because(
+            format!("there is no key in {path}, but the data directory belongs to a cloud"),
+            "restore the file from a backup or from another host",
+        ),
         KeyState::Missing | KeyState::Empty if key.is_named => Status::Error.because(
             format!("there is no key in {path}"),
             format!("restore the file, or for a new cloud run `(umask 077; corral key > {path})`"),
