@@ -39,7 +39,7 @@ fn length(len: usize) -> String {
     format!("{FORM}Content-Length: {len}\r\n")
 }
 
-fn post(user: &User, path: &str, body: &str) -> (u16, String) {
+pub(crate) fn post(user: &User, path: &str, body: &str) -> (u16, String) {
     response(send(user, path, &length(body.len()), body))
 }
 

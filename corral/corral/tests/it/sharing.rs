@@ -164,6 +164,25 @@ fn check_read_only_role(admin: &User, ada: &User, vm: &str) {
     }
     auditor.refused(&format!("startVirtualMachine id={vm}"), 432, "not available");
     auditor.refused(&format!("getVirtualMachineUserData virtualmachineid={vm}"), 432, "not available");
+    for kind in ["vnc", "serial", "log"] {
+        auditor.refused(
+            &format!("createConsoleEndpoint virtualmachineid={vm} type={kind}"),
+            432,
+            "not available",
+        );
+    }
+    let through_console = |command: &str, parameter: &str| {
+        let body = serde_json::json!({ "command": command, "parameters": { parameter: vm } });
+        crate::http_limits::post(&auditor, "/client/v1/command", &body.to_string())
+    };
+    let (status, body) = through_console("listVirtualMachines", "id");
+    assert!(status == 200 && body.contains(vm), "{status} {body}");
+    for (command, parameter) in
+        [("destroyVirtualMachine", "id"), ("createConsoleEndpoint", "virtualmachineid")]
+    {
+        let (status, body) = through_console(command, parameter);
+        assert!(status == 432 && body.contains("not available"), "{command}: {status} {body}");
+    }
 }
 
 fn check_events(cloud: &Cloud, admin: &User, ada: &User, vm: &str) {
