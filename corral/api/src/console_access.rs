@@ -49,6 +49,19 @@ fn verify(sealer: &Sealer, token: &str, now_ms: i64) -> Option<ConsoleTicket> {
     (now_ms <= ticket.expires_ms.saturating_add(EXPIRY_GRACE_MS)).then_some(ticket)
 }
 
+/// The entry point of the fuzz target. Must not panic.
+///
+/// A fuzzer cannot forge a signature, so the input is tried as a token, and then as the contents of a signed token.
+pub fn fuzz_console_ticket(bytes: &[u8]) {
+    let sealer = &Sealer::new("key");
+    assert_eq!(verify(sealer, &String::from_utf8_lossy(bytes), 0), None, "a forged token was accepted");
+    let body = URL_SAFE_NO_PAD.encode(bytes);
+    let signature = URL_SAFE_NO_PAD.encode(mac(sealer, &body).finalize().into_bytes());
+    if let Some(ticket) = verify(sealer, &format!("{body}.{signature}"), 0) {
+        assert_eq!(verify(sealer, &sign(sealer, &ticket), 0), Some(ticket));
+    }
+}
+
 /// Returns the ticket's user, if that user may use the VM's consoles.
 fn holder(world: &World, ticket: &ConsoleTicket) -> Option<Caller> {
     let (caller, vm) = (Caller::new(world, ticket.user).ok()?, world.vms.spec(ticket.vm)?);
@@ -148,6 +161,8 @@ mod tests {
             let (mut changed, at) = (token.clone(), at.index(token.len()));
             changed.replace_range(at..=at, &text);
             prop_assert_eq!(verify(&sealer, &changed, 0).is_some(), changed == token);
+            fuzz_console_ticket(&serde_json::to_vec(&ticket()).unwrap());
+            fuzz_console_ticket(text.as_bytes());
         }
     }
 }

@@ -58,6 +58,8 @@ pub use api::Api;
 #[doc(hidden)]
 pub use byte_range::fuzz_byte_range;
 pub use byte_range::parse_range;
+#[doc(hidden)]
+pub use console_access::fuzz_console_ticket;
 pub use console_access::{CONSOLE_PATH, ConsoleGrant};
 pub use fields::domain_path;
 #[doc(hidden)]
