@@ -16,7 +16,6 @@ use crate::id::HostId;
 use crate::resource::{Directory, Managed, Resource};
 use crate::secret::{Purpose, Secret};
 use crate::target::JobCommand;
-use crate::world::World;
 
 /// A host's power management as an operator has configured it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,33 +189,4 @@ pub struct PowerCommand {
 
 impl JobCommand for PowerCommand {
     type Target = HostId;
-}
-
-impl World {
-    /// Returns the current absence of a host, or `None` if its agent is connected.
-    pub fn absence(&self, host: HostId) -> Option<Absence> {
-        let entry = self.hosts.get(&host).filter(|entry| !entry.alive)?;
-        Some(Absence { facts: entry.facts.as_ref()?.version, report: entry.report.as_ref()?.version })
-    }
-
-    /// Returns whether an operator has declared that a host is off, and the host has not connected since.
-    pub fn is_declared_off(&self, host: HostId) -> bool {
-        self.power
-            .spec(host)
-            .and_then(|spec| spec.declared_off)
-            .is_some_and(|it| self.absence(host) == Some(it))
-    }
-
-    /// Returns whether a host's power was read as off, and the host has not connected since.
-    pub fn was_seen_off(&self, host: HostId) -> bool {
-        self.power
-            .status(host)
-            .and_then(|status| status.seen_off)
-            .is_some_and(|it| self.absence(host) == Some(it))
-    }
-
-    /// Returns whether a host is known to run no VMs, because its BMC or an operator says that it has lost power.
-    pub fn is_known_off(&self, host: HostId) -> bool {
-        self.was_seen_off(host) || self.is_declared_off(host)
-    }
 }
