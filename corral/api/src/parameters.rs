@@ -197,6 +197,19 @@ impl Parameters {
         }
     }
 
+    /// Rejects parameters that are present but empty. Use this where omitting a parameter widens a change, because an
+    /// empty value usually comes from an unset variable in a script.
+    pub(crate) fn reject_empty(&self, names: &[&str]) -> Result<(), ApiError> {
+        let is_empty = |name: &str| match self.values.get(name) {
+            Some(given) => given.value.chars().all(|it| it == ',' || it.is_whitespace()),
+            None => false,
+        };
+        match names.iter().find(|name| is_empty(name)) {
+            Some(name) => Err(ApiError::parameter(format_args!("{name} is empty; pass a value or omit it"))),
+            None => Ok(()),
+        }
+    }
+
     /// Rejects unsupported parameters that would change the meaning of the request. Other unknown parameters
     /// are ignored, as in CloudStack.
     pub(crate) fn reject_unsupported(&self, names: &[&str]) -> Result<(), ApiError> {
@@ -236,6 +249,13 @@ mod tests {
         for wrong in ["tags[x].key", "tags[0]key", "tags[0].", "tags[", "tags[0"] {
             assert_eq!(parameters(&[(wrong, "a")]).pairs("tags").unwrap_err().code, 430, "{wrong}");
         }
+    }
+
+    #[test]
+    fn blank_value_and_list_without_items_count_as_empty() {
+        let sent = parameters(&[("a", ""), ("B", " "), ("c", ", ,"), ("d", "x,")]);
+        let is_empty = ["a", "b", "c", "d", "e"].map(|name| sent.reject_empty(&[name]).is_err());
+        assert_eq!(is_empty, [true, true, true, false, false]);
     }
 
     #[test]

@@ -38,8 +38,11 @@ struct FirstAttempt {
 
 /// Fails if the request has a request ID that its command cannot honour. Reads can be repeated anyway.
 pub(crate) fn check(command: &Command, parameters: &Parameters) -> Result<(), ApiError> {
-    let is_repeatable =
-        command.is_reading || matches!(command.action, Action::Change(_)) && !command.is_granting;
+    if command.is_reading {
+        return Ok(());
+    }
+    parameters.reject_empty(&[PARAMETER])?;
+    let is_repeatable = matches!(command.action, Action::Change(_)) && !command.is_granting;
     if is_repeatable || parameters.text(PARAMETER)?.is_none() {
         return Ok(());
     }

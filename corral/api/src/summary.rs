@@ -38,6 +38,7 @@ pub(crate) fn acting(command: &Command, caller: Caller, parameters: &Parameters)
             let value = parameters.text(parameter.name).ok()??;
             match parameter.name {
                 "password" => Some("password=(hidden)".into()),
+                "value" if !is_safe(parameter, value, parameters) => Some("value=(hidden)".into()),
                 name => is_safe(parameter, value, parameters).then(|| format!("{name}={value}")),
             }
         });
@@ -54,7 +55,7 @@ fn is_safe(parameter: &Parameter, value: &str, parameters: &Parameters) -> bool 
         (_, "value") => {
             let setting = parameters.text("name").ok().flatten().and_then(settings::find);
             setting.is_some_and(|setting| !setting.is_secret)
-                && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
+                && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte))
         }
         _ => false,
     }

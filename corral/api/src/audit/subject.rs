@@ -28,9 +28,11 @@ impl<'a> Subject<'a> {
             worlds[0].jobs.contains_key(&(*id).into()) || worlds[0].receipts.contains_key(&(*id).into())
         };
         let id = acting.subject.into_iter().chain(written).find(|id| !is_job(id))?;
-        worlds.into_iter().find_map(|world| Self::find(world, id)).or_else(|| {
-            Some(Self { kind: kinds::resource_type(acting.command)?, id, name: None, owner: None })
-        })
+        let expected = kinds::resource_type(acting.command);
+        let found = worlds.into_iter().find_map(|world| Self::find(world, id));
+        // The cloud's settings are stored under the zone's ID, but a change to them is not about the zone.
+        let found = found.filter(|it| it.kind != "Zone" || expected == Some("Zone"));
+        found.or_else(|| Some(Self { kind: expected?, id, name: None, owner: None }))
     }
 
     fn find(world: &'a World, id: Uuid) -> Option<Self> {

@@ -90,6 +90,7 @@ fn alerts(request: &Request<'_>, is_listed: fn(&Alert) -> bool) -> Result<Answer
 /// Returns the alerts that the parameters of `archiveAlerts` or `deleteAlerts` select.
 fn selected<'a>(request: &Request<'a>) -> Result<Vec<(AlertId, &'a Versioned<Alert>)>, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
+    parameters.reject_empty(&["ids", "type", "startdate", "enddate"])?;
     let (ids, wanted) = (parameters.ids::<AlertId>("ids", CHANGED_MAX)?, parameters.text("type")?);
     let (has_start, has_end) = (parameters.is_set("startdate"), parameters.is_set("enddate"));
     if has_start && !has_end {

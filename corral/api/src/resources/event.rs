@@ -215,6 +215,10 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 /// Rewrites the selected events. A derived event gets an entry, which then takes its place.
 fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
+    parameters.reject_empty(&["ids", "type", "startdate", "enddate"])?;
+    if parameters.is_set("startdate") && !parameters.is_set("enddate") {
+        return Err(ApiError::parameter("startdate requires enddate"));
+    }
     let ids: BTreeSet<Uuid> = parameters.ids("ids", SELECTED_MAX)?.into_iter().collect();
     let (kind, period) = (parameters.text("type")?, period(parameters)?);
     if ids.is_empty() && kind.is_none() && !parameters.is_set("enddate") {

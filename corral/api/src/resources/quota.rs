@@ -101,6 +101,7 @@ fn count(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
     world.require_format_3("quotas").map_err(ApiError::parameter)?;
+    parameters.reject_empty(&["account", "domainid", "max"])?;
     let kind = chosen_types(request)?[0];
     let holder =
         holder(request)?.ok_or_else(|| ApiError::parameter("pass domainid, or account and domainid"))?;

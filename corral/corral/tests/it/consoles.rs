@@ -47,6 +47,7 @@ fn only_the_owner_and_administrators_open_consoles_and_reset_keys() {
     assert!(error(&["log", "web"]).contains("web has no serial log"));
     let events = ann.ok("listEvents", &[("type", "VM.CONSOLE.OPEN")]);
     assert_eq!((&events["count"], text(&events["event"][0]["username"])), (&1.into(), "ann"));
+    assert!(text(&events["event"][0]["description"]).starts_with("issued a ticket"));
     assert!(error(&["vnc", "web"]).contains("web is simulated and has no screen"));
     let log = "0123456789\n".repeat(20_000);
     std::fs::write(data.path().join(format!("logs/{id}.log")), &log).unwrap();
@@ -85,5 +86,7 @@ fn only_the_owner_and_administrators_open_consoles_and_reset_keys() {
     let by_name = [("id", id), ("keypair", "laptop")];
     assert_eq!(ben.call("resetSSHKeyForVirtualMachine", &by_name).unwrap_err().0, 531);
     assert_eq!(admin.ok("resetSSHKeyForVirtualMachine", &by_name)["virtualmachine"]["keypairs"], "laptop");
+    let repeated = ann.ok("resetSSHKeyForVirtualMachine", &[("id", id), ("keypairs", "laptop,laptop")]);
+    assert_eq!(repeated["virtualmachine"]["keypairs"], "laptop");
     assert_eq!(ann.call("resetSSHKeyForVirtualMachine", &by_name[..1]).unwrap_err().0, 431);
 }

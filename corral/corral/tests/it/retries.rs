@@ -54,6 +54,7 @@ fn repeated_request_gets_the_first_answer_and_changes_nothing() {
     let first = cloud.line_ok(&request);
     assert_eq!(cloud.line_ok(&request), first);
     assert!(cloud.line_err(&format!("{deploy} name=db corralrequestid=1")).contains("already used"));
+    assert!(cloud.line_err(&format!("{deploy} corralrequestid=")).contains("is empty"));
 
     // A request that is refused does not use up its ID.
     assert!(cloud.line_err(&format!("{deploy} name=web corralrequestid=2")).contains("already exists"));

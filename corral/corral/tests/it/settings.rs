@@ -76,11 +76,22 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
         (format!("listConfigurations accountid={host}"), "does not exist"),
         ("updateConfiguration name=failover.delay value=-1".into(), "from 0 to"),
         ("updateConfiguration name=cloud.format.version value=2".into(), "cannot be lowered"),
+        (format!("updateConfiguration {factor} value=2 hostid="), "hostid is empty"),
+        ("updateConfiguration name=vm.restart.limit value=2 accountid=".into(), "accountid is empty"),
+        (format!("resetConfiguration {factor} clusterid="), "clusterid is empty"),
+        ("archiveAlerts ids= enddate=2100-01-01".into(), "ids is empty"),
         ("resetConfiguration name=storage.volumes".into(), "cannot be reset"),
         ("resetConfiguration name=network.encryption.status".into(), "read-only"),
     ] {
         admin.refused(&line, 431, said);
     }
+    admin.send(&format!("updateConfiguration {factor} value=4 zoneid= clusterid="));
+    let set = |value| admin.call("updateConfiguration", &[("name", "vm.restart.limit"), ("value", value)]);
+    assert!(set("7\r").unwrap_err().1.contains("line break"));
+    set("+7").unwrap();
+    let events = admin.send("listEvents keyword=+7");
+    assert_eq!(events["event"][0]["description"], "updateConfiguration: name=vm.restart.limit, value=+7");
+    admin.send("resetConfiguration name=vm.restart.limit");
 }
 
 fn outside_client_can_only_read(admin: &User, data: &Path, server: &str, host: &str) {

@@ -46,6 +46,8 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     let ada = boss.create_account_with("ada", &format!("domainid={web}"));
     cloud.run_ok(&["quota", "set", "vms", "3", "--domain", "acme"]);
     check_who_may_set_quotas(&admin, &boss, &ada, [&acme, &web]);
+    let unset = format!("updateResourceLimit resourcetype=0 max=0 domainid={web} account=");
+    admin.refused(&unset, 431, "account is empty");
     let vm = check_quotas(&boss, &ada, &web);
     let shown = cloud.run_ok(&["quota", "--account", "ada", "--domain", "acme/web"]);
     assert!(shown.lines().any(|line| line.split_whitespace().eq(["ips", "1", "1"])), "{shown}");
@@ -207,6 +209,8 @@ fn check_events(cloud: &Cloud, admin: &User, ada: &User, vm: &str) {
 
     let event = |user: &User, kind| id(&user.send(&format!("listEvents type={kind}"))["event"][0]);
     ada.refused(&format!("archiveEvents ids={}", event(admin, "DOMAIN.CREATE")), 431, "does not exist");
+    admin.refused("deleteEvents ids= type=VM.STOP", 431, "ids is empty");
+    ada.refused("archiveEvents startdate=2020-01-01", 431, "requires enddate");
     let stop = event(ada, "VM.STOP");
     ada.send(&format!("archiveEvents ids={stop}"));
     let counts =

@@ -24,6 +24,13 @@ fn pods_and_clusters_group_hosts_and_decide_where_vms_start() {
     assert!(cloud.line_err("pod rm rack").contains("still has the cluster fast"));
     let fast = admin.send("listClusters name=fast")["cluster"][0].clone();
     let (fast, rack) = (id(&fast), text(&fast["podid"]));
+    admin.refused(&format!("createPod name=Rack zoneid={zone}"), 431, "rack already exists");
+    admin.refused(&format!("updateCluster id={home} clustername=Fast"), 431, "fast already exists");
+    let padded = admin.call("updateCluster", &[("id", home), ("clustername", " fast")]);
+    assert!(padded.unwrap_err().1.contains("with a space"));
+    for name in ["Fast", "fast"] {
+        admin.send(&format!("updateCluster id={fast} clustername={name}"));
+    }
     let vm = id(&admin.deploy(&[("name", "web"), ("startvm", "false")]));
     let job = admin.call("startVirtualMachine", &[("id", &vm), ("clusterid", &fast)]).unwrap();
     let failure = crate::user::until("the job fails", || {

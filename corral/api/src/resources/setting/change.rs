@@ -31,13 +31,25 @@ const UPLINK: &str = NETWORK_UPLINK.definition.name;
 const VOLUMES: &str = STORAGE_VOLUMES.definition.name;
 const FORMAT: &str = CLOUD_FORMAT_VERSION.definition.name;
 
+/// The parameters without which a change applies to the whole cloud.
+const NARROW_SCOPES: &[&str] = &["clusterid", "hostid", "storageid", "domainid", "accountid"];
+
 pub(super) fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     // An empty value clears a setting, but a missing one is a mistake.
     if !request.parameters.has("value") {
         request.parameters.require("value")?;
     }
     let (setting, scope) = target(request)?;
+    // The first release had these settings, and accepted CloudStack's scope parameters if they were empty.
+    let is_released = [CPU_FACTOR, MEMORY_FACTOR, BALANCE, STRATEGY].contains(&setting.name);
+    request.parameters.reject_empty(if is_released { &["hostid"] } else { NARROW_SCOPES })?;
     let text = request.parameters.long_text("value", TEXT_MAX)?.unwrap_or_default();
+    if text.ends_with(['\r', '\n']) {
+        return Err(ApiError::parameter(format_args!(
+            "the value of {} ends with a line break (CR or LF); remove it",
+            setting.name
+        )));
+    }
     let mut text = setting.normalize(text).map_err(ApiError::parameter)?;
     if setting.is_secret && !text.is_empty() {
         text = request.sealer.seal(Purpose::new(setting.name), &text).as_stored().into();
@@ -48,6 +60,7 @@ pub(super) fn update(request: &Request<'_>) -> Result<Change, ApiError> {
 
 pub(super) fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     let (setting, scope) = target(request)?;
+    request.parameters.reject_empty(NARROW_SCOPES)?;
     // This refuses a read-only setting.
     setting.normalize(setting.default).map_err(ApiError::parameter)?;
     if [VOLUMES, FORMAT].contains(&setting.name) {

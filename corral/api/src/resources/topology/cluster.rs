@@ -5,7 +5,9 @@ use corral_model::{Area, Cluster, ClusterId, Pod, PodId, Resource as _, Role, Sc
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::{allocation_state, check_count, is_disabled, name_path, require_format, reserve_name};
+use super::{
+    allocation_state, check_count, check_name, is_disabled, name_path, require_format, reserve_name,
+};
 use crate::answer::Answer;
 use crate::change::Change;
 use crate::command::{Command, PAGE, flag, id, text};
@@ -108,9 +110,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn store(request: &Request<'_>, id: ClusterId, cluster: &Cluster) -> Result<Transaction, ApiError> {
-    if request.world.all_clusters().any(|(other, known)| other != id && known.name == cluster.name) {
-        return Err(ApiError::parameter(format_args!("a cluster named {} already exists", cluster.name)));
-    }
+    let others = request.world.all_clusters().filter(|(other, _)| *other != id);
+    check_name("cluster", &cluster.name, others.map(|(_, known)| known.name.clone()))?;
     let stored = request.world.clusters.get(&id);
     let transaction = reserve_name(KIND, &id, stored.map(|stored| stored.name.as_str()), &cluster.name);
     Ok(transaction.put(Cluster::path(request.zone()?.0, id), stored, cluster))

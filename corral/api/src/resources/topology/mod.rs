@@ -69,9 +69,23 @@ fn check_count(kind: &str, count: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Checks that `name` cannot be mistaken for another name. `others` are the names of the other pods or clusters.
+fn check_name(noun: &str, name: &str, mut others: impl Iterator<Item = String>) -> Result<(), ApiError> {
+    if name.trim() != name || name.contains(char::is_control) {
+        return Err(ApiError::parameter(format_args!(
+            "the {noun} name {name:?} must not begin or end with a space, or contain control characters"
+        )));
+    }
+    let folded = name.to_lowercase();
+    match others.find(|other| other.to_lowercase() == folded) {
+        Some(other) => Err(ApiError::parameter(format_args!("a {noun} named {other} already exists"))),
+        None => Ok(()),
+    }
+}
+
 /// Returns a transaction that moves the reservation of a name from `stored` to `name`.
 fn reserve_name(kind: &str, id: &impl Serialize, stored: Option<&str>, name: &str) -> Transaction {
-    if stored == Some(name) {
+    if stored.is_some_and(|stored| name_path(kind, stored) == name_path(kind, name)) {
         return Transaction::default();
     }
     let released = stored.map(|stored| name_path(kind, stored));
@@ -79,7 +93,7 @@ fn reserve_name(kind: &str, id: &impl Serialize, stored: Option<&str>, name: &st
 }
 
 fn name_path(kind: &str, name: &str) -> String {
-    path::catalog_name(kind, "all", name)
+    path::catalog_name(kind, "all", &name.to_lowercase())
 }
 
 /// The response fields that name the pod and the cluster of a host.

@@ -6,7 +6,9 @@ use corral_model::{Area, Pod, PodId, PublicRange, Resource as _, Role, Transacti
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::{allocation_state, check_count, is_disabled, name_path, require_format, reserve_name};
+use super::{
+    allocation_state, check_count, check_name, is_disabled, name_path, require_format, reserve_name,
+};
 use crate::addressing;
 use crate::answer::Answer;
 use crate::change::Change;
@@ -81,9 +83,8 @@ fn store(request: &Request<'_>, id: PodId, before: Pod) -> Result<Change, ApiErr
         is_disabled: is_disabled(parameters)?.unwrap_or(before.is_disabled),
         range: range(parameters, before.range)?,
     };
-    if world.all_pods().any(|(other, known)| other != id && known.name == pod.name) {
-        return Err(ApiError::parameter(format_args!("a pod named {} already exists", pod.name)));
-    }
+    let others = world.all_pods().filter(|(other, _)| *other != id);
+    check_name("pod", &pod.name, others.map(|(_, known)| known.name.clone()))?;
     let stored = world.pods.get(&id);
     let transaction = reserve_name(KIND, &id, stored.map(|stored| stored.name.as_str()), &pod.name);
     Ok(Change {

@@ -51,9 +51,9 @@ fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
             }
         };
         let console = match (ticket.kind, ticket.is_forced) {
-            (ConsoleKind::Vnc, _) => Some("opened the VNC console"),
-            (ConsoleKind::Serial, false) => Some("opened the serial console"),
-            (ConsoleKind::Serial, true) => Some("took over the serial console"),
+            (ConsoleKind::Vnc, _) => Some("issued a ticket for the VNC console"),
+            (ConsoleKind::Serial, false) => Some("issued a ticket for the serial console"),
+            (ConsoleKind::Serial, true) => Some("issued a ticket to take over the serial console"),
             // Scripts poll the log, and reading it gives no control over the VM.
             (ConsoleKind::Log, _) => None,
         };

@@ -274,7 +274,9 @@ pub(super) fn groups(request: &Request<'_>, account: AccountId) -> Result<BTreeS
 /// Resolves the requested SSH key pairs by name.
 pub(super) fn keys(request: &Request<'_>, account: AccountId) -> Result<Vec<SshKey>, ApiError> {
     let mut names = request.parameters.list("keypairs");
-    names.extend(request.parameters.text("keypair")?.filter(|name| !names.contains(name)));
+    names.extend(request.parameters.text("keypair")?);
+    let mut seen = BTreeSet::new();
+    names.retain(|name| seen.insert(*name));
     let pairs = &request.world.key_pairs;
     let key = |name: &str| {
         let pair = pairs.values().find(|pair| pair.account == account && pair.name == name);
