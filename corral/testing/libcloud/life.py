@@ -83,9 +83,9 @@ def others(cloud):
         cloud.ex_list_security_groups,
         cloud.ex_list_vpc_offerings,
         cloud.ex_list_vpcs,
-        cloud.ex_limits,
     ]:
         assert not nothing(), nothing
+    assert cloud.ex_limits()["max_instances"] == -1
     assert {it.name: it.size for it in cloud.ex_list_disk_offerings()}["small"] == 5
 
 

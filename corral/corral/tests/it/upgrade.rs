@@ -306,9 +306,12 @@ fn upgraded_cloud_switches_to_encryption_while_its_vms_run() {
 #[ignore = "needs the binary of an earlier release"]
 fn new_ensemble_host_without_data_forms_a_quorum_with_a_host_running_an_earlier_release() {
     let site = TestCloud::new(3);
+    // The earlier release creates the cloud, because it could not read one that this version had created.
+    let [_old, founder] = [site.spawn(Old, "1", "api"), site.spawn(Old, "2", "api")].map(Cloud::ready);
+    drop(founder);
     // The two hosts have a quorum only together.
-    let hosts = [site.spawn(New, "0", "api"), site.spawn(Old, "1", "api")].map(Cloud::ready);
-    assert!(answers_plaintext(&site.members[0]), "{}", hosts[0].greeting);
+    let new = site.spawn(New, "0", "api").ready();
+    assert!(answers_plaintext(&site.members[0]), "{}", new.greeting);
 }
 
 #[test]
