@@ -296,6 +296,7 @@ pub(crate) struct Setup {
 
 /// Accepts a value that fits on one line of the configuration file, and that needs no escapes there.
 fn plain_value(text: &str) -> Result<String, String> {
+    let text = text.trim();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".:-_[]".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) {
         Ok(text.to_owned())

@@ -131,6 +131,7 @@ fn read(data: &Path) -> Result<Value, Failure> {
             "this user may not read the API keys in {}: use sudo, or set CLOUDSTACK_ENDPOINT, CLOUDSTACK_KEY and CLOUDSTACK_SECRET",
             data.display()
         )),
+        std::io::ErrorKind::NotADirectory => Failure::not_a_directory(data),
         _ if is_locked(data) => Failure::Local(format!(
             "Corral is still starting in {}, and may be waiting for other hosts; see its log, such as `journalctl -u corral`",
             data.display()
@@ -149,7 +150,7 @@ fn is_locked(data: &Path) -> bool {
 }
 
 /// Quotes `text` for a POSIX shell if it contains special characters.
-fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
@@ -157,17 +158,28 @@ fn shell_word(text: &str) -> String {
 impl Client {
     /// Creates a client from the `CLOUDSTACK_*` environment variables, or else for the local cloud.
     pub(crate) fn find(data: &Path) -> Result<Self, Failure> {
-        let variable = |name: &str| std::env::var(format!("CLOUDSTACK_{name}")).ok();
-        if let (Some(endpoint), Some(key), Some(secret)) =
-            (variable("ENDPOINT"), variable("KEY"), variable("SECRET"))
-        {
-            let authority = match variable("VERIFY") {
-                Some(word) if ["", "true"].contains(&&*word.to_ascii_lowercase()) => None,
-                file => file.map(PathBuf::from),
-            };
-            return Ok(Self { access: Access { endpoint, authority, direct: None }, key, secret });
-        }
-        Self::from_data_dir(data)
+        let named = Self::from_variables(|name| std::env::var(format!("CLOUDSTACK_{name}")).ok())?;
+        named.map_or_else(|| Self::from_data_dir(data), Ok)
+    }
+
+    /// Returns `None` if no endpoint is set. An empty variable counts as unset.
+    fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, Failure> {
+        let variable = |name: &str| lookup(name).filter(|value| !value.is_empty());
+        let Some(endpoint) = variable("ENDPOINT") else { return Ok(None) };
+        // Falling back to the local cloud would run the command in another cloud, as its administrator.
+        let missing = match (variable("KEY"), variable("SECRET")) {
+            (Some(key), Some(secret)) => {
+                let authority =
+                    variable("VERIFY").filter(|word| !word.eq_ignore_ascii_case("true")).map(PathBuf::from);
+                return Ok(Some(Self { access: Access { endpoint, authority, direct: None }, key, secret }));
+            }
+            (Some(_), None) => "CLOUDSTACK_SECRET",
+            (None, Some(_)) => "CLOUDSTACK_KEY",
+            (None, None) => "CLOUDSTACK_KEY and CLOUDSTACK_SECRET",
+        };
+        Err(Failure::Local(format!(
+            "CLOUDSTACK_ENDPOINT is set without {missing}; set all three variables, or unset CLOUDSTACK_ENDPOINT to use the local cloud"
+        )))
     }
 
     /// Creates a client for the local cloud in `data`.
@@ -347,5 +359,22 @@ pub(crate) fn poll<T>(mut check: impl FnMut() -> Result<Option<T>, Failure>) -> 
             Some(value) => return Ok(value),
             None => std::thread::sleep(POLL_INTERVAL),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoint_without_both_keys_never_selects_the_local_cloud() {
+        let find = |values: [&str; 3]| {
+            let position = |name: &str| ["ENDPOINT", "KEY", "SECRET"].iter().position(|it| *it == name);
+            Client::from_variables(|name| Some(values[position(name)?].to_owned()))
+        };
+        assert_eq!(find(["e", "k", "s"]).unwrap().unwrap().endpoint(), "e");
+        assert!(find(["", "k", "s"]).unwrap().is_none());
+        assert!(find(["e", "k", ""]).unwrap_err().to_string().contains("without CLOUDSTACK_SECRET;"));
+        assert!(find(["e", "", "s"]).unwrap_err().to_string().contains("without CLOUDSTACK_KEY;"));
     }
 }

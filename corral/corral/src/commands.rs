@@ -8,7 +8,7 @@ use crate::encryption_status;
 use crate::failure::Failure;
 use crate::image;
 use crate::key_pair;
-use crate::lookup::{all, field, find, find_machine};
+use crate::lookup::{all, field, find, find_machine, require_root_admin};
 use crate::network::{address, balancer, group, net, rule};
 use crate::output::{print_notice, print_table};
 use crate::run::print_row;
@@ -18,6 +18,15 @@ use crate::vm_console::{attach, log, vnc};
 
 /// Runs a command and prints its output.
 pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), Failure> {
+    match &command {
+        Command::Alerts(_) => require_root_admin(client, "alerts")?,
+        Command::Cluster(_) => require_root_admin(client, "cluster")?,
+        Command::Host(_) => require_root_admin(client, "host")?,
+        Command::Hosts { .. } => require_root_admin(client, "hosts")?,
+        Command::Pod(_) => require_root_admin(client, "pod")?,
+        Command::Rebalance(_) => require_root_admin(client, "rebalance")?,
+        _ => {}
+    }
     match command {
         Command::Up(_)
         | Command::Doctor { .. }
@@ -88,6 +97,9 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             let pools = if json { Vec::new() } else { all(client, "listStoragePools", "storagepool", &[])? };
             if !json && hosts.len() + pools.len() > 1 {
                 encryption_status::warn_about_plaintext(client);
+            }
+            if !json {
+                crate::topology::print_disabled(client, &hosts);
             }
             for pool in pools {
                 let [name, address] = ["name", "ipaddress"].map(|field| pool[field].as_str().unwrap_or("-"));

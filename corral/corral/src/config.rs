@@ -90,8 +90,8 @@ fn read(file: &Path) -> Result<Properties, String> {
 fn to_argument(option: &Arg, Entry { key, value, .. }: &Entry) -> Result<Option<OsString>, &'static str> {
     let is_path = option.get_value_names().is_some_and(|names| names[0] == "FILE" || names[0] == "DIR");
     match (option.get_action().takes_values(), value.as_str()) {
-        (false, "true") => Ok(Some(format!("--{key}").into())),
-        (false, "false") => Ok(None),
+        (false, word) if word.trim().eq_ignore_ascii_case("true") => Ok(Some(format!("--{key}").into())),
+        (false, word) if word.trim().eq_ignore_ascii_case("false") => Ok(None),
         (false, _) => Err("must be true or false"),
         (true, "") => Err("has no value"),
         // The file is read as ISO-8859-1, so a path in UTF-8 would silently become another path.
@@ -101,6 +101,10 @@ fn to_argument(option: &Arg, Entry { key, value, .. }: &Entry) -> Result<Option<
         }
         // The service and `corral doctor` have different working directories.
         (true, _) if is_path && !value.starts_with('/') => Err("must be an absolute path"),
+        (true, _) if option.get_value_delimiter().is_some() => {
+            let items: Vec<_> = value.split(',').map(str::trim).collect();
+            Ok(Some(format!("--{key}={}", items.join(",")).into()))
+        }
         (true, _) => Ok(Some(format!("--{key}={value}").into())),
     }
 }
@@ -136,12 +140,14 @@ mod tests {
 
     #[test]
     fn command_line_takes_precedence_over_the_file() {
-        let text = "# comment\ndata = /d\nport=1\njoin=a,b\nkvm=true\nno-encryption=false\nonly=storage\n";
+        let text =
+            "# comment\ndata = /d\nport=1\njoin=a, b\nkvm=True\nno-encryption=false\nonly=api, storage\n";
         let up = options("up --config FILE", text);
         assert!(up.kvm && !up.hosts.no_encryption && up.hosts.has_role(HostRole::Storage));
         assert_eq!((up.port, up.hosts.join), (1, vec!["a".into(), "b".into()]));
         let up = options("up --config FILE --port 2 --join c --kvm", text);
         assert_eq!((up.port, up.hosts.join), (2, vec!["c".into()]));
+        assert_eq!(options("up --hosts a,\tb", "").hosts.hosts, ["a", "b"]);
         assert_eq!(parsed("--data /e up --config FILE", text).unwrap().0, Path::new("/e"));
     }
 

@@ -50,11 +50,11 @@ const WRONG_KEY: &str = "access to the cluster state was denied because the stat
 pub(crate) struct ClusterOptions {
     /// The hosts that store the cluster state (1, 3 or 5), as comma-separated ADDRESS or ADDRESS:PORT. Pass
     /// the same list on each
-    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', conflicts_with_all = ["join", "ensemble"])]
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', value_parser = list_item, conflicts_with_all = ["join", "ensemble"])]
     pub(crate) hosts: Vec<String>,
     /// Joins an existing cloud. Pass the same list of addresses that was passed to --hosts when the cloud was
     /// started
-    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', conflicts_with = "ensemble")]
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', value_parser = list_item, conflicts_with = "ensemble")]
     pub(crate) join: Vec<String>,
     /// Stores the cluster state in an external Apache ZooKeeper or Zabra ensemble: HOST:PORT,.../PATH
     #[arg(long, value_name = "SERVERS")]
@@ -86,6 +86,11 @@ pub(crate) struct ClusterOptions {
     /// The roles of this host (default: all except storage)
     #[arg(long, value_name = "PARTS", value_delimiter = ',')]
     pub(crate) only: Vec<HostRole>,
+}
+
+/// Accepts blanks around the commas of a list of addresses.
+fn list_item(text: &str) -> Result<String, &'static str> {
+    Some(text.trim()).filter(|it| !it.is_empty()).map(str::to_owned).ok_or("the list has an empty address")
 }
 
 /// A role that a host can have.
@@ -215,9 +220,9 @@ impl Ensemble {
         };
         tokio::select! {
             connected = Store::connect_with(client, &self.servers, &self.root, key.expose()) => {
-                connected.map_err(connect_failure)
+                connected.map_err(|error| connect_failure(error, key))
             }
-            () = self.until_key_is_refused() => Err(Failure::Local(WRONG_KEY.into())),
+            () = self.until_key_is_refused() => Err(wrong_key(key)),
             Err(failure) = self.adapt_to_plaintext_servers() => Err(failure),
             never = self.explain_waiting() => match never {},
         }
@@ -385,11 +390,16 @@ fn is_loopback(servers: &str) -> bool {
 
 /// Converts an error from connecting to the ensemble into a `Failure`. If access was denied, the message
 /// advises passing the same `--key` file as on the other hosts.
-fn connect_failure(error: corral_store::Error) -> Failure {
+fn connect_failure(error: corral_store::Error, key: &CloudKey) -> Failure {
     if error.is_denied() {
-        return Failure::Local(WRONG_KEY.into());
+        return wrong_key(key);
     }
     error.into()
+}
+
+fn wrong_key(key: &CloudKey) -> Failure {
+    let hint = ". This host's key file begins with a byte-order mark, which counts as part of the key";
+    Failure::Local(format!("{WRONG_KEY}{}", if key.has_byte_order_mark() { hint } else { "" }))
 }
 
 /// Returns this machine's index in `members`, the list of ensemble server addresses.

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::lookup::find_machine;
+use crate::lookup::{all, field, id_by_name};
 use crate::output::print_table;
 
 /// The API's largest page.
@@ -13,7 +13,7 @@ const PAGE_MAX: usize = 500;
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Shows only the events of this resource: a VM's name, or any ID
+    /// Shows only the events of this resource: the name of a VM, which may be deleted, or any ID
     resource: Option<String>,
     /// Shows only this type of event, such as VM.STOP
     #[arg(long = "type", value_name = "TYPE")]
@@ -44,7 +44,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
     let find = |name: &String| match uuid::Uuid::try_parse(name) {
         Ok(_) => Ok(name.clone()),
-        Err(_) => find_machine(client, name),
+        Err(_) => find_vm(client, name, arguments),
     };
     let (resource, size) = (arguments.resource.as_ref().map(find).transpose()?, PAGE_MAX.to_string());
     let optional = [
@@ -70,8 +70,37 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
             break;
         }
     }
+    if let Some(kind) = arguments.kind.as_deref().filter(|kind| events.is_empty() || kind.is_empty()) {
+        require_known_type(client, kind)?;
+    }
     events.truncate(arguments.count);
     events.reverse();
     print_table(&events, arguments.json, &["created", "level", "type", "username", "account", "description"]);
     Ok(())
+}
+
+/// Returns the ID of the caller's VM with this name, or else of the VM that had the name in the newest event.
+fn find_vm(client: &Client, name: &str, arguments: &Arguments) -> Result<String, Failure> {
+    let vms = all(client, "listVirtualMachines", "virtualmachine", &[])?;
+    if !vms.iter().any(|vm| vm["name"] == name) {
+        let mut filters = vec![("resourcetype", "VirtualMachine")];
+        filters.extend(arguments.all.then_some(("listall", "true")));
+        filters.extend(arguments.archived.then_some(("archived", "true")));
+        let events = all(client, "listEvents", "event", &filters)?;
+        if let Some(event) = events.iter().find(|event| event["resourcename"] == name) {
+            return Ok(field(event, "resourceid").to_owned());
+        }
+    }
+    id_by_name(&vms, "virtualmachine", name)
+}
+
+fn require_known_type(client: &Client, kind: &str) -> Result<(), Failure> {
+    let listed = client.call("listEventTypes", &[])?;
+    let mut types = listed["eventtype"].as_array().into_iter().flatten();
+    if types.any(|row| field(row, "name").eq_ignore_ascii_case(kind)) {
+        return Ok(());
+    }
+    Err(Failure::Refused(format!(
+        "{kind:?} is not a type of event; `corral api listEventTypes` lists the types"
+    )))
 }

@@ -1,7 +1,7 @@
 //! The error type of the command line.
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// The reason why a command failed.
@@ -36,6 +36,11 @@ impl Failure {
             return Self::NotHttp(endpoint.to_owned());
         }
         Self::Unreachable { endpoint: endpoint.to_owned(), reason }
+    }
+
+    /// Describes a data directory that is a file, or lies below one.
+    pub(crate) fn not_a_directory(data: &Path) -> Self {
+        Self::Local(format!("{} is not a directory; name a directory with --data", data.display()))
     }
 
     /// Wraps a local error, including its chain of causes.

@@ -11,8 +11,20 @@ use crate::lookup;
 /// Converts the `--key` argument, which is a public key file or a key pair name, to the name of a registered
 /// SSH key pair. Registers the file's public key if it is not registered yet.
 pub(crate) fn name(client: &Client, key: &str) -> Result<String, Failure> {
+    resolve(client, key, &mut Vec::new())
+}
+
+/// Like [`name`], and adds the name of a key pair that it registers to `registered`.
+fn resolve(client: &Client, key: &str, registered: &mut Vec<String>) -> Result<String, Failure> {
     let file = Path::new(key);
     if !file.is_file() {
+        if key.contains('/') || file.extension().is_some_and(|it| it == "pub") {
+            let known = lookup::all(client, "listSSHKeyPairs", "sshkeypair", &[("listall", "true")])?;
+            if !known.iter().any(|pair| pair["name"] == key) {
+                let problem = if file.exists() { "is not a regular file" } else { "does not exist" };
+                return Err(Failure::Refused(format!("the public key file {key} {problem}")));
+            }
+        }
         return Ok(key.to_owned());
     }
     let bytes = std::fs::read(file).map_err(Failure::file("read", file))?;
@@ -34,14 +46,25 @@ pub(crate) fn name(client: &Client, key: &str) -> Result<String, Failure> {
         name = format!("{stem}-{number}");
     }
     client.call("registerSSHKeyPair", &[("name", &name), ("publickey", &key.to_string())])?;
+    registered.push(name.clone());
     Ok(name)
 }
 
 /// Replaces the SSH keys of a stopped VM.
 pub(crate) fn reset(client: &Client, machine: &str, keys: &[String]) -> Result<(), Failure> {
     let id = lookup::find_machine(client, machine)?;
-    let names = keys.iter().map(|key| name(client, key)).collect::<Result<Vec<_>, _>>()?.join(",");
-    client.wait("resetSSHKeyForVirtualMachine", &[("id", &id), ("keypairs", &names)])?;
-    say!("{machine}  {names}");
+    let mut registered = Vec::new();
+    let names: Result<Vec<_>, _> = keys.iter().map(|key| resolve(client, key, &mut registered)).collect();
+    let done = names.map(|names| names.join(",")).and_then(|names| {
+        client.wait("resetSSHKeyForVirtualMachine", &[("id", &id), ("keypairs", &names)])?;
+        Ok(names)
+    });
+    // After a lost connection, the reset may still happen.
+    if matches!(done, Err(Failure::Refused(_) | Failure::Local(_))) {
+        for name in &registered {
+            let _ = client.call("deleteSSHKeyPair", &[("name", name)]);
+        }
+    }
+    say!("{machine}  {}", done?);
     Ok(())
 }

@@ -74,6 +74,14 @@ pub(crate) fn find_machine(client: &Client, name: &str) -> Result<String, Failur
     find(client, "listVirtualMachines", "virtualmachine", name, by_id.as_slice())
 }
 
+/// Fails unless the caller is a root administrator. For other callers, some lists are empty instead of refused.
+pub(crate) fn require_root_admin(client: &Client, command: &str) -> Result<(), Failure> {
+    if client.call("listApis", &[("name", "listHosts")])?["api"][0].is_object() {
+        return Ok(());
+    }
+    Err(Failure::Refused(format!("`corral {command}` needs the API keys of a root administrator")))
+}
+
 /// Returns the ID of the cloud's zone.
 pub(crate) fn zone(client: &Client) -> Result<String, Failure> {
     Ok(field(&client.call("listZones", &[])?["zone"][0], "id").to_owned())

@@ -16,6 +16,7 @@ use zabra_client::ClientBuilder;
 
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::input::{read_secret, read_text};
 
 /// The session timeout, after which a standby replaces a leader that has crashed.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -92,7 +93,7 @@ fn identities(flag: &str, values: &[String]) -> Result<Vec<Identity>, Failure> {
     let mut all = Vec::new();
     for value in values {
         let text = match value.strip_prefix('@') {
-            Some(file) => std::fs::read_to_string(file).map_err(Failure::file("read", file))?,
+            Some(file) => read_text(Path::new(file))?,
             None => value.clone(),
         };
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -146,11 +147,10 @@ impl Arguments {
 }
 
 fn read_login(file: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(file).map_err(Failure::file("read", file))?;
-    let login = text.trim_end_matches(['\r', '\n']);
+    let login = read_secret(file)?;
     match login.split_once(':') {
         Some((user, password)) if !user.is_empty() && !password.is_empty() && !login.contains('\n') => {
-            Ok(login.into())
+            Ok(login)
         }
         _ => Err(Failure::Refused(format!("{} must contain one line, USER:PASSWORD", file.display()))),
     }
@@ -241,6 +241,7 @@ pub(crate) fn run(client: Client, arguments: &Arguments) -> Result<(), Failure> 
         .with_writer(std::io::stderr);
     // Unlike `init`, this leaves out the records of the `log` crate, in which the HTTP client dumps its traffic.
     tracing::subscriber::set_global_default(subscriber.finish()).map_err(Failure::local)?;
+    tracing::info!(target: "corral_mirror", endpoint = transport.client.endpoint(), "mirroring the cloud");
 
     let runtime = tokio::runtime::Runtime::new().map_err(Failure::local)?;
     let ended = runtime.block_on(async {

@@ -1,7 +1,5 @@
 //! The commands for the power of hosts: `corral host power` and `corral host off`.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -9,12 +7,10 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::input::read_secret;
 use crate::lookup::{all, field, find};
 use crate::output::{print_notice, print_table};
 use crate::terminal::escape_value;
-
-/// The maximum number of bytes that are read from a password file.
-const PASSWORD_FILE_MAX: u64 = 1024;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -87,9 +83,11 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
                 &[&this[..], &bmc, &[("driver", "ipmitool")]].concat(),
             )?;
             client.wait("enableOutOfBandManagementForHost", &this)?;
-            if issue(client, &host, &id, "STATUS")? == "Off" && describe(client, &id)?["state"] == "Up" {
+            if let Err(failure) = test_bmc(client, &host, &id, &address) {
+                let is_on = describe(client, &id).is_ok_and(|it| it["hostha"]["haenable"] == true);
+                let ha = if is_on { "HA stays on, as it was before" } else { "HA is off" };
                 return Err(Failure::Refused(format!(
-                    "the BMC reports the power as off, but {host} is connected; check that {address} is its BMC"
+                    "{failure}. The BMC's settings were stored, and {ha}. Correct them, and run the command again"
                 )));
             }
             if ha {
@@ -107,6 +105,17 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Ha { host, state } => set_ha(client, &host, state == "on"),
         Command::Enable { host } => set_enabled(client, &host, "enable"),
         Command::Disable { host } => set_enabled(client, &host, "disable"),
+    }
+}
+
+/// Fails unless the BMC reports a power state that fits the host's state.
+fn test_bmc(client: &Client, host: &str, id: &str, address: &str) -> Result<(), Failure> {
+    match &*issue(client, host, id, "STATUS")? {
+        "Off" if describe(client, id)?["state"] == "Up" => Err(Failure::Refused(format!(
+            "the BMC reports the power as off, but {host} is connected; check that {address} is its BMC"
+        ))),
+        "On" | "Off" => Ok(()),
+        _ => Err(Failure::Refused(format!("the BMC at {address} did not report a power state"))),
     }
 }
 
@@ -212,12 +221,7 @@ fn list(client: &Client, json: bool) -> Result<(), Failure> {
 
 /// Reads the first line of a file. The password is not an argument, because other users could read it in the process list.
 fn read_password(file: &Path) -> Result<String, Failure> {
-    let source: Box<dyn Read> = if file == Path::new("-") {
-        Box::new(io::stdin())
-    } else {
-        Box::new(File::open(file).map_err(Failure::file("read", file))?)
-    };
-    let text = io::read_to_string(source.take(PASSWORD_FILE_MAX)).map_err(Failure::file("read", file))?;
+    let text = read_secret(file)?;
     let password = text.lines().next().filter(|line| !line.is_empty());
     password.map(Into::into).ok_or_else(|| Failure::Refused(format!("{} holds no password", file.display())))
 }

@@ -7,13 +7,15 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field};
 use crate::output::{aligned, print_table};
+use crate::scope::Holder;
+use crate::size;
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The account (default: your own, unless --domain is given)
     #[arg(long, global = true, value_name = "NAME")]
     account: Option<String>,
-    /// The domain, by path such as acme/web, or by ID. With --account, the account's domain
+    /// The domain, by path such as acme/web, unique name or ID. With --account, the account's domain
     #[arg(long, global = true, value_name = "PATH")]
     domain: Option<String>,
     /// Prints JSON instead of a table
@@ -29,6 +31,7 @@ enum Command {
     Set {
         resource: Resource,
         /// A number, a size such as 64G for memory and storage, unlimited, or default
+        #[arg(allow_negative_numbers = true)]
         limit: String,
     },
 }
@@ -61,24 +64,24 @@ impl Resource {
     /// Converts a limit as typed to the API's parameter.
     fn parse(self, text: &str) -> Result<(&'static str, String), String> {
         let text = text.trim().to_ascii_lowercase();
-        let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-        let given_mib = match unit.trim_start().trim_end_matches("ib") {
-            "m" => Some(1),
-            "g" => Some(1 << 10),
-            "t" => Some(1 << 20),
-            _ => None,
-        };
-        let limit = match (&*text, digits.parse::<u32>().map(u64::from), self.unit_mib(), given_mib) {
-            ("default", ..) => return Ok(("corralreset", "true".into())),
-            ("unlimited", ..) => return Ok(("max", "-1".into())),
-            ("0", ..) => 0,
-            (_, Ok(number), None, _) if unit.is_empty() => number,
-            (_, Ok(number), Some(api), Some(given)) if (number * given).is_multiple_of(api) => {
-                number * given / api
+        let limit = match (&*text, self.unit_mib()) {
+            ("default", _) => return Ok(("corralreset", "true".into())),
+            ("unlimited" | "-1", _) => return Ok(("max", "-1".into())),
+            ("0", _) => 0,
+            (_, None) => {
+                text.parse::<u32>().map_err(|_| "the limit must be a number, unlimited or default")?
             }
-            (_, _, None, _) => return Err("the limit must be a number, unlimited or default".into()),
-            (_, Ok(_), _, Some(_)) => return Err("a limit on storage must be a whole number of GiB".into()),
-            _ => return Err("the limit must be a size with a unit such as 64G, unlimited or default".into()),
+            (_, Some(unit)) => {
+                let gib = size::to_gib(&text).filter(|_| text.ends_with(char::is_alphabetic));
+                let gib =
+                    gib.ok_or("the limit must be a size with a unit such as 64G, unlimited or default")?;
+                match gib * 1024.0 / unit as f64 {
+                    amount if amount > f64::from(u32::MAX) => return Err("the limit is too large".into()),
+                    amount if amount.fract() == 0.0 => amount as u32,
+                    _ if unit == 1 => return Err("a limit on memory must be a whole number of MiB".into()),
+                    _ => return Err("a limit on storage must be a whole number of GiB".into()),
+                }
+            }
         };
         Ok(("max", limit.to_string()))
     }
@@ -86,26 +89,33 @@ impl Resource {
     fn show(self, amount: &Value) -> String {
         match (amount.as_u64(), self.unit_mib()) {
             (None, _) => "unlimited".into(),
-            (Some(amount), Some(unit)) => crate::size::show(&amount.saturating_mul(unit << 20).into()),
+            (Some(amount), Some(unit)) => size::show(&amount.saturating_mul(unit << 20).into()),
             (Some(amount), None) => amount.to_string(),
         }
     }
 }
 
 pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
-    let domain = arguments.domain.as_deref().map(|path| find_domain(client, path)).transpose()?;
-    let mut holder = Vec::new();
-    holder.extend(arguments.account.as_deref().map(|name| ("account", name)));
-    holder.extend(domain.as_deref().map(|id| ("domainid", id)));
+    let named = Holder::find(client, arguments.account.as_deref(), arguments.domain.as_deref())?;
+    let holder = match &named {
+        Some(Holder::Account(row)) => {
+            vec![("account", field(row, "name")), ("domainid", field(row, "domainid"))]
+        }
+        Some(Holder::Domain(row)) => vec![("domainid", field(row, "id"))],
+        None => Vec::new(),
+    };
     let mut shown = Resource::value_variants();
     if let Some(Command::Set { resource, limit }) = &arguments.command {
-        if holder.is_empty() {
+        let Some(named) = &named else {
             return Err(Failure::Refused("name the quota's holder with --account or --domain".into()));
-        }
+        };
         let (name, value) = resource.parse(limit).map_err(Failure::Refused)?;
         let number = (*resource as u8).to_string();
         let change = [("resourcetype", number.as_str()), (name, value.as_str())];
         client.call("updateResourceLimit", &[&holder[..], &change[..]].concat())?;
+        if !arguments.json {
+            say!("Changed the quota of the {}.", named.describe());
+        }
         shown = std::slice::from_ref(resource);
     }
     let limits = all(client, "listResourceLimits", "resourcelimit", &holder)?;
@@ -125,20 +135,6 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     Ok(())
 }
 
-/// Returns the ID of the domain with this path or ID. The path may begin with `ROOT`.
-fn find_domain(client: &Client, path: &str) -> Result<String, Failure> {
-    let domains = all(client, "listDomains", "domain", &[("listall", "true")])?;
-    let wanted = path.trim_matches('/');
-    let is_it = |row: &&Value| {
-        let full = field(row, "path");
-        [full, field(row, "id"), full.trim_start_matches("ROOT").trim_start_matches('/')].contains(&wanted)
-    };
-    domains.iter().find(is_it).map(|row| field(row, "id").to_owned()).ok_or_else(|| {
-        let paths: Vec<_> = domains.iter().map(|row| field(row, "path")).collect();
-        Failure::Refused(format!("no domain has the path {path}; available: {}", paths.join(", ")))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::Resource::*;
@@ -149,6 +145,9 @@ mod tests {
             (Vms, "10", "10"),
             (Vms, "Unlimited", "-1"),
             (Memory, "64G", "65536"),
+            (Vms, "-1", "-1"),
+            (Memory, "64GB", "65536"),
+            (Memory, "1.5G", "1536"),
             (Memory, "512 MiB", "512"),
             (PrimaryStorage, "2T", "2048"),
             (PrimaryStorage, "0", "0"),
@@ -156,7 +155,7 @@ mod tests {
             assert_eq!(resource.parse(text), Ok(("max", max.into())), "{text}");
         }
         for (resource, text) in
-            [(Vms, "1G"), (Vms, ""), (Memory, "64"), (Memory, "1.5G"), (PrimaryStorage, "100M")]
+            [(Vms, "1G"), (Vms, ""), (Memory, "64"), (Memory, "1.1G"), (PrimaryStorage, "100M")]
         {
             assert!(resource.parse(text).is_err(), "{text}");
         }

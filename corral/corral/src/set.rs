@@ -1,16 +1,17 @@
 //! `corral set`: lists, changes and resets settings, and shows their history.
 
-use std::io::Read as _;
+use std::path::Path;
 
 use clap::{ArgGroup, Args};
-use corral_model::settings::TEXT_MAX;
 use serde_json::Value;
 
 use crate::client::Client;
 use crate::encryption_status;
 use crate::failure::Failure;
+use crate::input::{STDIN, read_secret};
 use crate::lookup::{all, field, find};
 use crate::output::print_table;
+use crate::scope::Holder;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("action"), group = ArgGroup::new("scope"))]
@@ -42,8 +43,8 @@ pub(crate) struct Arguments {
     /// Applies to one storage pool
     #[arg(long, group = "scope", value_name = "NAME")]
     pool: Option<String>,
-    /// Applies to a domain, its subdomains and their accounts
-    #[arg(long, group = "scope", value_name = "NAME")]
+    /// Applies to a domain, its subdomains and their accounts. Takes a path such as acme/web, a unique name or an ID. With --account, the account's domain
+    #[arg(long, conflicts_with_all = ["cluster", "host", "pool"], value_name = "NAME")]
     domain: Option<String>,
     /// Applies to one account
     #[arg(long, group = "scope", value_name = "NAME")]
@@ -56,32 +57,35 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Returns the API parameter that selects the scope, and its value.
     fn scope(&self, client: &Client) -> Result<Option<(&'static str, String)>, Failure> {
-        let everyone = [("listall", "true")];
-        let options: [(_, _, _, _, &[_]); 5] = [
+        let options: [(_, _, _, _, &[_]); 3] = [
             (&self.cluster, "clusterid", "listClusters", "cluster", &[]),
             (&self.host, "hostid", "listHosts", "host", &[]),
             (&self.pool, "storageid", "listStoragePools", "storagepool", &[("scope", "ZONE")]),
-            (&self.domain, "domainid", "listDomains", "domain", &everyone),
-            (&self.account, "accountid", "listAccounts", "account", &everyone),
         ];
         for (name, parameter, command, key, filters) in options {
             if let Some(name) = name {
                 return Ok(Some((parameter, find(client, command, key, name, filters)?)));
             }
         }
-        Ok(None)
+        Ok(Holder::find(client, self.account.as_deref(), self.domain.as_deref())?.map(
+            |holder| match holder {
+                Holder::Account(row) => ("accountid", field(&row, "id").to_owned()),
+                Holder::Domain(row) => ("domainid", field(&row, "id").to_owned()),
+            },
+        ))
     }
 }
 
 pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
     let (scope, json) = (arguments.scope(client)?, arguments.json);
     let mut parameters: Vec<_> = scope.iter().map(|(name, id)| (*name, id.as_str())).collect();
-    parameters.extend(arguments.name.as_deref().map(|name| ("name", name)));
+    let name = arguments.name.as_deref().map(|name| listed_name(client, name)).transpose()?;
+    parameters.extend(name.as_deref().map(|name| ("name", name)));
     if arguments.history {
         print_history(all(client, "listConfigurationHistory", "configurationchange", &parameters)?, json);
         return Ok(());
     }
-    let Some(name) = &arguments.name else {
+    let Some(name) = &name else {
         print_list(all(client, "listConfigurations", "configuration", &parameters)?, scope.is_some(), json);
         return Ok(());
     };
@@ -97,7 +101,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         }
         return Ok(());
     }
-    let value = if arguments.stdin { Some(read_value()?) } else { arguments.value.clone() };
+    let value = if arguments.stdin { Some(read_secret(Path::new(STDIN))?) } else { arguments.value.clone() };
     parameters.extend(value.as_deref().map(|value| ("value", value)));
     let command = if arguments.reset { "resetConfiguration" } else { "updateConfiguration" };
     let row = &client.call(command, &parameters)?["configuration"];
@@ -112,13 +116,14 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     Ok(())
 }
 
-/// Reads a value from stdin, without its final line break.
-fn read_value() -> Result<String, Failure> {
-    let mut text = String::new();
-    // The API refuses a value that is too long, so it is enough to read a little more than the limit.
-    let read = std::io::stdin().take(2 * TEXT_MAX as u64).read_to_string(&mut text);
-    read.map_err(|error| Failure::Local(format!("cannot read the value from standard input: {error}")))?;
-    Ok(text.trim_end_matches(['\r', '\n']).into())
+/// Returns the name of the setting that differs from `name` only in case, or else `name`.
+fn listed_name(client: &Client, name: &str) -> Result<String, Failure> {
+    if !name.contains(char::is_uppercase) {
+        return Ok(name.to_owned());
+    }
+    let rows = all(client, "listConfigurations", "configuration", &[])?;
+    let listed = rows.iter().map(|row| field(row, "name")).find(|it| it.eq_ignore_ascii_case(name));
+    Ok(listed.unwrap_or(name).to_owned())
 }
 
 fn shown_value(row: &Value) -> &str {

@@ -23,8 +23,8 @@ pub(crate) fn parse_capacity_gib(text: &str) -> Result<u64, String> {
     if text.trim() == "0" || text.trim().eq_ignore_ascii_case("auto") { Ok(0) } else { parse_gib(text) }
 }
 
-/// Parses a size such as `20`, `20G`, `20 GiB` or `1.5T` into GiB, the unit of the API.
-fn parse_gib(text: &str) -> Result<u64, String> {
+/// Converts a size such as `20`, `512M`, `20 GiB` or `1.5T` to GiB.
+pub(crate) fn to_gib(text: &str) -> Option<f64> {
     let text = text.trim().to_ascii_lowercase();
     let (number, unit) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
@@ -32,15 +32,18 @@ fn parse_gib(text: &str) -> Result<u64, String> {
         "m" | "mb" | "mi" | "mib" => 1.0 / 1024.0,
         "" | "g" | "gb" | "gi" | "gib" => 1.0,
         "t" | "tb" | "ti" | "tib" => 1024.0,
-        _ => f64::NAN,
+        _ => return None,
     };
-    match number.parse::<f64>().map(|number| number * unit_gib) {
-        Ok(gib) if gib > f64::from(u32::MAX) => Err("the size is too large".into()),
-        Ok(gib) if gib >= 1.0 && gib.fract() == 0.0 => Ok(gib as u64),
-        Ok(gib) if !gib.is_nan() => {
-            Err(format!("the size must be a whole number of GiB, such as {}G", gib.ceil().max(1.0)))
-        }
-        _ => Err("write the size like 20G or 2T".into()),
+    Some(number.parse::<f64>().ok()? * unit_gib)
+}
+
+/// Parses a size into a whole number of GiB, the unit of the API.
+fn parse_gib(text: &str) -> Result<u64, String> {
+    match to_gib(text) {
+        Some(gib) if gib > f64::from(u32::MAX) => Err("the size is too large".into()),
+        Some(gib) if gib >= 1.0 && gib.fract() == 0.0 => Ok(gib as u64),
+        Some(gib) => Err(format!("the size must be a whole number of GiB, such as {}G", gib.ceil().max(1.0))),
+        None => Err("write the size like 20G or 2T".into()),
     }
 }
 

@@ -7,6 +7,7 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find, id_by_name, zone};
 use crate::output::print_table;
+use crate::terminal::escape_value;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PodCommand {
@@ -161,6 +162,21 @@ fn run_common(client: &Client, kind: &Kind, command: CommonCommand) -> Result<()
             client.call(kind.delete, &[("id", &find(client, kind.list, kind.key, &name, &[])?)])?;
             say!("{name}  gone");
             Ok(())
+        }
+    }
+}
+
+/// Prints the disabled pods and clusters that contain any of `hosts`.
+pub(crate) fn print_disabled(client: &Client, hosts: &[Value]) {
+    for kind in [POD, CLUSTER] {
+        // A server of an earlier release may lack the list.
+        for group in all(client, kind.list, kind.key, &[]).unwrap_or_default() {
+            let members = hosts.iter().filter(|host| host[kind.host_field] == group["id"]);
+            let names = members.map(|host| field(host, "name")).collect::<Vec<_>>().join(", ");
+            if group["allocationstate"] == "Disabled" && !names.is_empty() {
+                let (name, names) = (escape_value(field(&group, "name")), escape_value(&names));
+                say!("{} {name} is disabled, so no new VMs are placed on {names}", kind.key);
+            }
         }
     }
 }

@@ -74,6 +74,9 @@ pub(crate) fn run(data: &Path, options: &Up) -> Result<(), Failure> {
 }
 
 async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
+    if data.is_file() {
+        return Err(Failure::not_a_directory(data));
+    }
     std::fs::create_dir_all(data).map_err(Failure::file("create", data))?;
     // Set the umask only after creating the data directory, which the hypervisor must be able to access. The
     // umask makes new files private, including those that qemu-img writes.

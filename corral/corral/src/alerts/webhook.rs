@@ -1,7 +1,5 @@
 //! `corral alerts webhook`: manages webhooks and shows their deliveries.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -12,15 +10,13 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::client::{Client, poll};
 use crate::failure::Failure;
+use crate::input::{STDIN, read_secret};
 use crate::lookup::{all, field, find};
 use crate::output::{print_notice, print_table};
 use crate::terminal::escape_value;
 
 /// How long `test` waits. The test may have to wait for one other attempt, and for the election of an alerter.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The maximum number of bytes that are read from a file with a URL or a secret.
-const FILE_MAX: u64 = 4096;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -61,9 +57,9 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     let id_of = |name: &str| find(client, "listAlertWebhooks", "webhook", name, &[]);
     match command {
         Command::Add { name, url, secret_file, replace } => {
-            let url = if url == "-" { read(io::stdin(), Path::new("standard input"))? } else { url };
+            let url = if url == STDIN { read_secret(Path::new(STDIN))?.trim().to_owned() } else { url };
             let secret = match &secret_file {
-                Some(file) => read(File::open(file).map_err(Failure::file("read", file))?, file)?,
+                Some(file) => read_secret(file)?.trim().to_owned(),
                 None => new_secret()?,
             };
             let replace = replace.to_string();
@@ -95,10 +91,6 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-fn read(source: impl Read, name: &Path) -> Result<String, Failure> {
-    Ok(io::read_to_string(source.take(FILE_MAX)).map_err(Failure::file("read", name))?.trim().to_owned())
 }
 
 fn new_secret() -> Result<String, Failure> {

@@ -12,6 +12,8 @@ use serde_json::Value;
 pub(super) struct Facts {
     /// This host's address and base port if the cloud has several hosts, or why it cannot be determined.
     pub(super) address: Result<Option<SocketAddr>, String>,
+    /// The number of addresses in `--hosts`.
+    pub(super) founders: usize,
     /// `None` if VMs are simulated.
     pub(super) real: Option<RealHost>,
     pub(super) data: DataDirectory,
@@ -111,6 +113,8 @@ pub(super) struct DataDirectory {
     pub(super) path: PathBuf,
     /// The reason why this user cannot create or write the directory.
     pub(super) write_problem: Option<String>,
+    /// Whether a file is in the way of the directory.
+    pub(super) is_blocked: bool,
     pub(super) is_world_writable: bool,
     /// The outermost directory on the path that other users cannot enter.
     pub(super) closed_directory: Option<PathBuf>,
@@ -142,6 +146,9 @@ pub(super) enum KeyState {
     Missing,
     Unreadable(String),
     Empty,
+    Utf16,
+    /// The key begins with a byte-order mark.
+    Marked,
     Weak,
     Strong,
 }

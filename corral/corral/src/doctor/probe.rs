@@ -23,6 +23,7 @@ use crate::encryption::needs_tunnel;
 use crate::ensemble::HostRole;
 use crate::files::is_exposed;
 use crate::hypervisor::{self, MissingDependency};
+use crate::input::is_utf16;
 use crate::keys::CloudKey;
 use crate::up::libvirt_failure;
 use crate::vm_console::channel;
@@ -39,6 +40,7 @@ pub(super) async fn collect(data: &Path, options: &Up) -> Facts {
     Facts {
         ports: ports(options, own, real.as_ref()),
         address,
+        founders: options.hosts.hosts.len(),
         real,
         data: data_directory(data),
         key: key_file(data, options),
@@ -137,6 +139,7 @@ fn data_directory(data: &Path) -> DataDirectory {
     DataDirectory {
         path: resolved.iter().chain(data.iter().skip(existing.iter().count())).collect(),
         write_problem,
+        is_blocked: !resolved.is_dir(),
         is_world_writable: mode(data).is_some_and(|mode| mode & 0o002 != 0),
         closed_directory: closed.map(Path::to_owned),
         free_bytes: statvfs(&resolved).ok().map(|system| system.f_bavail.saturating_mul(system.f_frsize)),
@@ -155,11 +158,13 @@ fn key_file(data: &Path, options: &Up) -> KeyFile {
     let path = hosts.key.clone().unwrap_or_else(|| data.join("corral.key"));
     let state = match fs::read_to_string(&path) {
         Ok(text) if text.trim().is_empty() => KeyState::Empty,
+        Ok(text) if CloudKey::new(text.trim().into()).has_byte_order_mark() => KeyState::Marked,
         Ok(text) if CloudKey::new(text.trim().into()).is_weak() => KeyState::Weak,
         Ok(_) => KeyState::Strong,
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             KeyState::Missing
         }
+        Err(_) if fs::read(&path).is_ok_and(|bytes| is_utf16(&bytes)) => KeyState::Utf16,
         Err(error) => KeyState::Unreadable(error.to_string()),
     };
     KeyFile {

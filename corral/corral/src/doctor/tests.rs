@@ -16,6 +16,7 @@ fn healthy() -> Facts {
     let survey = LibvirtSurvey { version: [9, 0, 0], qemu_version: [10, 0, 2], ..LibvirtSurvey::default() };
     Facts {
         address: Ok(Some(([10, 0, 0, 1], 8091).into())),
+        founders: 3,
         real: Some(RealHost {
             runs_vms: true,
             wants_kvm: true,
@@ -114,6 +115,18 @@ fn hints_of_the_agent_are_passed_on_with_the_severity_of_the_lost_feature() {
     check(|it| it.address = Err("HINT".into()), "error address", "HINT");
     let unusable = Libvirt::Unusable("HINT".into());
     check(|it| real(it).libvirt = unusable, "error libvirt, skipped kvm, skipped uefi", "HINT");
+}
+
+#[test]
+fn slips_in_the_options_get_their_own_advice() {
+    check(|it| it.founders = 2, "warning address", "1, 3 or 5");
+    check(|it| it.key.state = KeyState::Marked, "warning key", "byte-order mark");
+    check(|it| it.key.state = KeyState::Utf16, "error key", "UTF-16");
+    check(
+        |it| (it.data.write_problem, it.data.is_blocked) = (hint(), true),
+        "error data",
+        "name a directory",
+    );
 }
 
 #[test]

@@ -116,6 +116,18 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
     all.extend(vm_host.map(|host| ("apparmor", apparmor(&host.apparmor, &facts.data))));
     all.extend(match &facts.address {
         Ok(None) => None,
+        Ok(Some(address)) if facts.founders > 0 && facts.founders.is_multiple_of(2) => {
+            let count = facts.founders;
+            let summary =
+                format!("other hosts reach this one at {address}, but the {count} hosts in --hosts survive no more failures than {} would", count - 1);
+            Some((
+                "address",
+                Status::Warning.because(
+                    summary,
+                    "for a new cloud, list 1, 3 or 5 hosts, and add the others with --join",
+                ),
+            ))
+        }
         Ok(Some(address)) => Some(("address", ok(format!("other hosts reach this one at {address}")))),
         Err(problem) => Some(("address", Status::Error.because("this host's address is unknown", problem))),
     });
@@ -410,6 +422,9 @@ fn firewall(chains: &Result<Value, String>, ports: &[Port], has_vms: bool) -> Ve
 fn data(data: &DataDirectory, has_vms: bool) -> Verdict {
     let path = data.path.display();
     if let Some(problem) = &data.write_problem {
+        if data.is_blocked {
+            return Status::Error.because(problem, "name a directory with --data");
+        }
         return Status::Error
             .because(problem, "run Corral and this check as root, or choose another directory with --data");
     }
@@ -454,6 +469,7 @@ fn key(key: &KeyFile) -> Verdict {
         KeyState::Unreadable(error) => {
             Status::Error.because(format!("{path} cannot be read: {error}"), "run Corral and this check as the file's owner")
         }
+        KeyState::Utf16 => Status::Error.because(format!("{path} is in UTF-16"), "save the file as UTF-8 without a byte-order mark"),
         KeyState::Missing | KeyState::Empty if key.is_shared => Status::Error.because(
             format!("there is no key in {path}, and all hosts need the same key"),
             "copy the cloud's key file to this host, and name it with --key. For a new cloud, `corral key` prints a key",
@@ -469,6 +485,10 @@ fn key(key: &KeyFile) -> Verdict {
         KeyState::Missing | KeyState::Empty => ok(format!("`corral up` will generate {path}")),
         _ if key.is_exposed => Status::error_if(key.must_be_private)
             .because(format!("other users have access to {path}"), format!("run `sudo chmod 600 {path}`")),
+        KeyState::Marked => Status::Warning.because(
+            format!("{path} begins with a byte-order mark, which counts as part of the key"),
+            "remove the mark, unless the cloud was created with it",
+        ),
         KeyState::Weak => Status::Warning.because(
             format!("the key in {path} is short enough to be guessed"),
             "use a key from `corral key` for a new cloud; an existing cloud must keep its key",

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::discovery::{PortKind, Target};
 use super::routes::{AUTHORITY, METRICS, TARGETS};
-use crate::client::Client;
+use crate::client::{Client, shell_word};
 use crate::failure::Failure;
 use crate::files::write_private;
 use crate::keys::CloudKey;
@@ -114,11 +114,12 @@ fn set_up(client: &Client, directory: &Path, account: &str) -> Result<(), Failur
     )?;
     write("corral-rules.yml", RULES)?;
     write("corral-dashboard.json", DASHBOARD)?;
+    let configuration = shell_word(&directory.join("prometheus.yml").to_string_lossy());
     let directory = directory.display();
     say!(
         "Prometheus logs in as the read-only account {account}. Its secret key is in {directory}/corral-secret."
     );
-    say!("Start Prometheus:     prometheus --config.file {directory}/prometheus.yml");
+    say!("Start Prometheus:     prometheus --config.file {configuration}");
     say!("Import into Grafana:  {directory}/corral-dashboard.json");
     Ok(())
 }

@@ -1,7 +1,5 @@
 //! `corral pool`: storage pools.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -10,13 +8,11 @@ use serde_json::Value;
 
 use crate::client::{Client, poll};
 use crate::failure::Failure;
+use crate::input::read_secret;
 use crate::lookup::{all, field, id_by_name, zone};
 use crate::output::{print_notice, print_table};
 use crate::terminal::escape_value;
 use crate::{image, size};
-
-/// The maximum size of a key file in bytes.
-const KEY_FILE_MAX: u64 = 64 * 1024;
 
 /// How long `corral pool rm` waits for deleted disks to be erased.
 const ERASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -232,12 +228,7 @@ pub(super) fn find_location(client: &Client, name: &str) -> Result<String, Failu
 /// users of the machine could read it in the process list.
 fn with_key(url: &str, file: &Path) -> Result<String, Failure> {
     let (user, rest) = split_url(url).map_err(|text| Failure::Refused(text.into()))?;
-    let source: Box<dyn Read> = if file == Path::new("-") {
-        Box::new(io::stdin())
-    } else {
-        Box::new(File::open(file).map_err(Failure::file("read", file))?)
-    };
-    let text = io::read_to_string(source.take(KEY_FILE_MAX)).map_err(Failure::file("read", file))?;
+    let text = read_secret(file)?;
     let key = key_of(&text, user).ok_or_else(|| {
         let file = file.display();
         Failure::Refused(format!(

@@ -14,7 +14,7 @@ use self::frame::{Frame, Order};
 use self::screen::Screen;
 use crate::client::{Client, accept_stale_responses};
 use crate::failure::Failure;
-use crate::lookup::{all, find};
+use crate::lookup::{all, find, require_root_admin};
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -62,6 +62,9 @@ enum Event {
 
 pub(crate) fn run(client: Client, options: &Options) -> Result<(), Failure> {
     let has_hosts = client.call("listApis", &[("name", "listHostsMetrics")])?["api"][0].is_object();
+    if options.host.is_some() {
+        require_root_admin(&client, "top --host")?;
+    }
     let host =
         options.host.as_deref().map(|name| find(&client, "listHosts", "host", name, &[])).transpose()?;
     let source = Source { client, host, has_hosts };

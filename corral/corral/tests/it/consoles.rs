@@ -67,6 +67,8 @@ fn only_the_owner_and_administrators_open_consoles_and_reset_keys() {
     std::fs::write(&key, KEY).unwrap();
     let reset = ["reset-key", "web", key.to_str().unwrap()];
     assert!(error(&reset).contains("stop it first"));
+    assert!(ann.ok("listSSHKeyPairs", &[("name", "laptop")])["sshkeypair"][0].is_null());
+    assert!(error(&["reset-key", "web", "nope.pub"]).contains("file nope.pub does not exist"));
     let (unused, (_, _, mut held)) = (url(), open(&url()));
     let account = [("account", "ann"), ("domainid", text(&vm["domainid"])), ("lock", "true")];
     admin.ok("disableAccount", &account);

@@ -57,7 +57,10 @@ fn doctor_finds_this_host_in_the_list_of_hosts() {
     assert!(code == 1 && address["advice"].as_str().unwrap().contains("--address"), "{address}");
     let (_, address) =
         doctor(data.path(), &[&hosts[..], &["--address", "127.0.0.1:25011"]].concat(), "address");
-    assert_eq!(address["summary"], "other hosts reach this one at 127.0.0.1:25011");
+    assert_eq!(
+        address["summary"],
+        "other hosts reach this one at 127.0.0.1:25011, but the 2 hosts in --hosts survive no more failures than 1 would"
+    );
 }
 
 #[test]

@@ -124,6 +124,9 @@ fn host_is_configured_fenced_declared_off_and_removed() {
     assert!(cloud.line_err(&format!("host off {host}")).contains("only a disconnected host"));
     site.write("long", &"x".repeat(21));
     assert!(cloud.line_err(&site.setup_line(host, 1, "long")).contains("at most 20 bytes"));
+    site.write("typo", "typo");
+    assert!(cloud.line_err(&site.setup_line(host, 1, "typo")).contains("were stored, and HA is off"));
+    assert_eq!(describe(&cloud, host)["hostha"]["haenable"], false);
     assert!(cloud.line_ok(&site.setup_line(host, 1, "password")).contains("HA Available"));
     assert!(cloud.line_err(&format!("host power off {host}")).contains("--force"));
     assert_eq!(cloud.api(&["listHosts", "outofbandmanagementpowerstate=On"])["count"], 1);

@@ -44,7 +44,20 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     let web = id(&admin.send(&format!("createDomain name=web parentdomainid={acme}"))["domain"]);
     let boss = admin.create_account_with("boss", &format!("accounttype=2 domainid={acme}"));
     let ada = boss.create_account_with("ada", &format!("domainid={web}"));
+    for scope in [&["--account", "", "--domain", "acme"][..], &["--domain", ""]] {
+        assert!(
+            cloud.run_err(&[&["quota", "set", "vms", "1"], scope].concat()).contains("must not be empty")
+        );
+    }
+    assert!(cloud.line_ok("quota set vms -1 --domain web").contains("of the domain ROOT/acme/web."));
+    cloud.line_ok("quota set vms default --domain web");
     cloud.run_ok(&["quota", "set", "vms", "3", "--domain", "acme"]);
+    for words in [&["rebalance"][..], &["pod", "rm", "default"], &["cluster", "ls"], &["alerts"]] {
+        assert!(
+            String::from_utf8(boss.run(words).stderr).unwrap().contains("root administrator"),
+            "{words:?}"
+        );
+    }
     check_who_may_set_quotas(&admin, &boss, &ada, [&acme, &web]);
     let unset = format!("updateResourceLimit resourcetype=0 max=0 domainid={web} account=");
     admin.refused(&unset, 431, "account is empty");
@@ -54,6 +67,15 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     check_read_only_role(&admin, &ada, &vm);
     check_events(&cloud, &admin, &ada, &vm);
     check_root_administrator_in_subdomain(&admin, &boss, &acme);
+
+    assert_eq!(
+        cloud.line_ok("set VM.Restart.Limit 7 --account ada --domain acme/web"),
+        "vm.restart.limit  7\n"
+    );
+    cloud.line_ok("run hello --name brief --size tiny");
+    cloud.line_ok("rm brief");
+    assert!(cloud.line_ok("events brief").contains("VM.CREATE"));
+    assert!(cloud.line_err("events --type VM.STOPP").contains("listEventTypes"));
 }
 
 /// The administrator of a domain must not learn what a root administrator in that domain does elsewhere.

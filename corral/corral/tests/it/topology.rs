@@ -64,6 +64,7 @@ fn pods_and_clusters_group_hosts_and_decide_where_vms_start() {
     for (kind, name) in [("pod", "rack"), ("cluster", "fast"), ("host", host_id.as_str())] {
         assert!(cloud.line_ok(&format!("{kind} disable {name}")).contains("Disabled"));
         assert!(cloud.line_err("run hello").contains("1 host is disabled"), "{kind}");
+        assert_eq!(cloud.line_ok("hosts").contains(&format!("{kind} {name} is disabled")), kind != "host");
         // The VM's disk is on the host, so the VM may still start there.
         admin.send(&format!("stopVirtualMachine id={vm}"));
         admin.send(&format!("startVirtualMachine id={vm}"));

@@ -9,9 +9,7 @@ pub enum Error {
     #[error("{0} holds data that is not from this version of `corral mirror`; choose an empty or new root")]
     ForeignRoot(String),
     /// The ensemble rejected the mirror's identity or ACLs.
-    #[error(
-        "the ensemble refused access: {0}. Check that all mirrors log in as the same user, and that the ensemble supports the schemes of the readers and writers"
-    )]
+    #[error("the ensemble refused access: {0}. {advice}", advice = advice_on(.0))]
     Denied(ClientError),
     /// This mirror's znode in the election no longer exists.
     #[error("this mirror is no longer the leader")]
@@ -22,6 +20,15 @@ pub enum Error {
     /// The election or the watch on the requests failed.
     #[error("{0}")]
     Recipe(zabra_recipes::Error),
+}
+
+fn advice_on(denial: &ClientError) -> &'static str {
+    match denial.keeper() {
+        Some(KeeperError::InvalidAcl) => {
+            "Check that the ensemble supports the scheme and the ID of each --reader and --writer, and that the mirror has logged in"
+        }
+        _ => "Check that all mirrors log in as the same user",
+    }
 }
 
 impl Error {

@@ -1,0 +1,85 @@
+//! Reads secrets and other short texts from files that any editor may have written.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::failure::Failure;
+
+/// The maximum size of an input in bytes.
+const INPUT_MAX: usize = 1 << 20;
+
+/// The file name that stands for standard input.
+pub(crate) const STDIN: &str = "-";
+
+/// The byte-order mark.
+pub(crate) const BOM: char = '\u{feff}';
+
+/// Reads a file or [`STDIN`] as UTF-8 or UTF-16, without its byte-order mark and its final line break.
+pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
+    let source: Box<dyn Read> = if file == Path::new(STDIN) {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(file).map_err(Failure::file("read", file))?)
+    };
+    let mut bytes = Vec::new();
+    source.take(INPUT_MAX as u64 + 1).read_to_end(&mut bytes).map_err(Failure::file("read", name(file)))?;
+    decode(&bytes).map_err(|problem| Failure::Local(format!("{} {problem}", name(file))))
+}
+
+/// Like [`read_text`], but refuses an empty input.
+pub(crate) fn read_secret(file: &Path) -> Result<String, Failure> {
+    let text = read_text(file)?;
+    if text.is_empty() { Err(Failure::Refused(format!("{} is empty", name(file)))) } else { Ok(text) }
+}
+
+/// Returns whether `bytes` begin with a byte-order mark of UTF-16.
+pub(crate) const fn is_utf16(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+}
+
+fn name(file: &Path) -> String {
+    if file == Path::new(STDIN) { "standard input".into() } else { file.display().to_string() }
+}
+
+fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+    if bytes.len() > INPUT_MAX {
+        return Err("is larger than 1 MiB");
+    }
+    let text = if is_utf16(bytes) {
+        let unit = if bytes[0] == 0xff { u16::from_le_bytes } else { u16::from_be_bytes };
+        let (pairs, rest) = bytes.as_chunks::<2>();
+        let units: Vec<_> = pairs.iter().copied().map(unit).collect();
+        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+    } else {
+        String::from_utf8(bytes.to_vec()).ok()
+    };
+    match text {
+        Some(text) if !text.contains('\0') => {
+            Ok(text.trim_start_matches(BOM).trim_end_matches(['\r', '\n']).to_owned())
+        }
+        _ => {
+            Err("is binary, or is in an encoding such as UTF-16 without a byte-order mark; save it as UTF-8")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_order_mark_and_line_end_are_not_part_of_a_secret() {
+        let text = "\u{feff} pä:ss \r\n";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+        for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(decode(&bytes).as_deref(), Ok(" pä:ss "));
+        }
+        for bytes in [&b"a\0b\0"[..], b"\xff\xfea", b"\xe4"] {
+            assert!(decode(bytes).unwrap_err().contains("UTF-16"));
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}\r\n").unwrap();
+        assert!(read_secret(file.path()).unwrap_err().to_string().ends_with(" is empty"));
+    }
+}
