@@ -12,8 +12,8 @@ use crate::{layers, links, product, quick_start};
 pub(crate) struct Args {
     /// Run only these steps.
     steps: Vec<Step>,
-    /// Run clippy and rustdoc in the background, in the CPU time that the tests leave unused. The whole check
-    /// finishes sooner, but reports their errors last.
+    /// Run clippy, rustdoc and the simulator in the background, in the CPU time that the tests leave unused. The
+    /// whole check finishes sooner, but reports their errors last.
     #[arg(long)]
     overlap: bool,
 }
@@ -62,6 +62,7 @@ const WORKSPACES: [&str; 4] = [".", "bindings/python", "fuzz", "testing/clients"
 
 const CLIPPY: &str = "cargo clippy --locked --workspace --all-targets --all-features -- -D warnings";
 const RUSTDOC: &str = "cargo doc --locked --workspace --no-deps";
+const SIM: &str = "cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300";
 
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     // Fix the property test seed, so that a failure is caused by the commit rather than by new random cases.
@@ -78,6 +79,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
             Step::Rustdoc if args.overlap => {
                 started.push((step, Background::start(&deny_doc_warnings(&aside), RUSTDOC)?));
             }
+            Step::Sim if args.overlap => started.push((step, Background::start(&aside, SIM)?)),
             _ if steps.run(&name_of(step), || step.run(&workspace)) => {}
             _ => return steps.finish("check"),
         }
@@ -108,7 +110,7 @@ impl Step {
             Self::Security => product::debug(workspace)?
                 .run("cargo nextest run --locked --run-ignored=only secure:: sasl::"),
             Self::Compatibility => harness(workspace, "zabra-promises -- --except rust"),
-            Self::Sim => workspace.run("cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300"),
+            Self::Sim => workspace.run(SIM),
             Self::Differential => harness(workspace, "zabra-differential -- --seeds 1 --ops 2000"),
             Self::Mixed => harness(workspace, "zabra-ensemble -- mixed --course whole --only z-zg-g"),
             Self::Chaos => harness(
