@@ -148,7 +148,7 @@ pub(super) struct HaAnswer {
     haprovider: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<bool>,
-    /// What is known about the power of a silent host; an extension to CloudStack's response.
+    /// The power fencing status of a disconnected host. This field is an extension to CloudStack's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     corralwhy: Option<String>,
 }

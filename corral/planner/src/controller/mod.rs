@@ -81,7 +81,7 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     event_log::plan,
 ];
 
-/// What the controller must leave alone when planning: resources and addresses whose znodes are corrupt, and hosts
+/// The exclusions from a planning round: resources and addresses whose znodes are corrupt, and hosts
 /// that may still return.
 #[derive(Clone, Debug, Default)]
 pub struct Exclusions {
