@@ -1,37 +1,62 @@
-// Corral's console: its pages, and who may see them.
+// Corral's console: its pages, and the health that the frame shows on all of them.
 
-import { get, login, post, settings } from "./api.js";
-import { showCloud } from "./cloud.js";
-import { openEntrance } from "./entrance.js";
+import { openAccounts } from "./accounts.js";
+import { openActivity } from "./activity.js";
+import { openAlerts } from "./alerts.js";
+import { get, settings, statusOf } from "./api.js";
+import { openBalancers } from "./balancers.js";
+import { may, me } from "./commands.js";
+import { enter, openUserDialog } from "./entrance.js";
+import { counted } from "./format.js";
 import { startFrame } from "./frame.js";
-import { showJobs } from "./jobs.js";
-import { showMachines } from "./machines.js";
+import { openHome } from "./home.js";
+import { openHosts } from "./hosts.js";
+import { openImages } from "./images.js";
+import { openKeys } from "./keys.js";
+import { openMachines } from "./machines.js";
+import { openNetworks } from "./networks.js";
+import { openSettings } from "./settings.js";
+import { openStorage } from "./storage.js";
+import { badge } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Row} Row */
+
+/** @returns {Promise<import("./frame.js").Health>} */
+async function loadHealth() {
+  const summary = await get("summary").catch((error) => {
+    // The session has ended, and the reloaded page shows the login form.
+    if (statusOf(error) === 401) location.reload();
+    throw error;
+  });
+  const place = [summary.isSimulated ? badge("Simulated", "info") : null, me.isReadOnly ? badge("Read-only") : null];
+  if (summary.isStale) {
+    const banner = "This server cannot reach the cluster state. The data may be out of date, and no changes are possible. VMs keep running.";
+    return { level: "bad", label: "No quorum", href: "#/", place, banner };
+  }
+  const has = (/** @type {string} */ severity) => summary.problems.some((/** @type {Row} */ problem) => problem.severity === severity);
+  const level = has("error") ? "bad" : has("warning") ? "warn" : "good";
+  return { level, label: level === "good" ? "Healthy" : counted(summary.problemCount, "problem"), href: "#/", place };
+}
 
 settings.base = "v1/";
-
-// `corral console` prints an address with a ticket behind the #, which lets one browser in, once.
-const ticketIn = (hash) => /^#ticket=(\w+)$/.exec(hash)?.[1];
-const ticket = ticketIn(location.hash);
-if (ticket) {
-  history.replaceState(null, "", "#/");
-  login.forget();
-  // One that was used or is too old lets nobody in; then the login opens.
-  await post("enter", { ticket }).catch(() => {});
-}
-window.addEventListener("hashchange", () => {
-  if (ticketIn(location.hash)) location.reload();
-});
-
+await enter();
 await startFrame({
   product: "Corral",
   pages: [
-    { name: "", title: "Cloud", open: showCloud },
-    { name: "machines", title: "VMs", open: showMachines },
-    { name: "jobs", title: "Jobs", open: showJobs },
+    { name: "", title: "Overview", icon: "overview", open: openHome },
+    { name: "machines", title: "VMs", icon: "vm", open: openMachines, group: "Compute" },
+    { name: "hosts", title: "Hosts", icon: "host", open: openHosts, group: "Compute", visible: () => me.isAdministrator },
+    { name: "images", title: "Images and sizes", icon: "image", open: openImages, group: "Compute" },
+    { name: "keys", title: "SSH keys", icon: "key", open: openKeys, group: "Compute" },
+    { name: "networks", title: "Networks", icon: "network", open: openNetworks, group: "Resources" },
+    { name: "balancers", title: "Load balancers", icon: "balancer", open: openBalancers, group: "Resources" },
+    { name: "storage", title: "Storage", icon: "volume", open: openStorage, group: "Resources" },
+    { name: "alerts", title: "Alerts", icon: "bell", open: openAlerts, group: "Operations", visible: () => may("listAlerts") },
+    { name: "jobs", title: "Jobs and events", icon: "jobs", open: openActivity, group: "Operations" },
+    { name: "accounts", title: "Accounts", icon: "users", open: openAccounts, group: "Operations" },
+    { name: "settings", title: "Settings", icon: "settings", open: openSettings, group: "Operations", visible: () => may("listConfigurations") },
   ],
-  identify: async () => {
-    const { user } = await get("cloud");
-    return { isLoggedIn: true, user };
-  },
-  openLogin: openEntrance,
+  identify: async () => ({ isLoggedIn: true, user: me.user, mayChange: !me.isReadOnly }),
+  openLogin: openUserDialog,
+  health: { interval: 5000, load: loadHealth },
 });

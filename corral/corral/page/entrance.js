@@ -1,56 +1,88 @@
-// The login: a user's name and password, or both keys.
+// Logging in and out. Without a session, the console shows only the login form.
 
-import { get, login } from "./api.js";
-import { h, openDialog } from "./dom.js";
+import { login, messageOf, post, statusOf } from "./api.js";
+import { loadSession, me } from "./commands.js";
+import { dialogFooter, openDialog } from "./dialog.js";
+import { h } from "./dom.js";
+import { field } from "./form.js";
+import { button, facts } from "./widgets.js";
 
-/** What `corral env` prints as keys. */
+/** An API key, as `corral env` prints it. */
 const KEY = /^[0-9a-f]{64}$/;
 
+/** `corral console` prints an address with a one-time ticket in the fragment. */
+const ticketInAddress = () => /^#ticket=(\w+)$/.exec(location.hash)?.[1];
+
+/** @param {string} user @param {string} password @param {string} domain */
 async function logIn(user, password, domain) {
-  if (KEY.test(user)) {
-    login.set(`Basic ${btoa(`${user}:${password}`)}`);
-    return;
-  }
   login.forget();
-  const form = new URLSearchParams({ command: "login", response: "json", username: user, password, domain });
-  const response = await fetch("api", { method: "POST", body: form });
-  const answer = Object.values(await response.json().catch(() => ({})))[0];
-  if (!response.ok) throw new Error(answer?.errortext ?? `The server returned HTTP status ${response.status}.`);
+  if (KEY.test(user)) {
+    login.set(`Basic ${btoa(`${user}:${encodeURIComponent(password.trim())}`)}`);
+  } else {
+    const body = new URLSearchParams({ command: "login", response: "json", username: user, password, domain });
+    const response = await fetch("api", { method: "POST", body });
+    const answer = Object.values(await response.json().catch(() => ({})))[0];
+    if (!response.ok) throw new Error(answer?.errortext ?? `The server returned HTTP status ${response.status}.`);
+  }
+  await loadSession();
 }
 
-/** Asks for a login. `done` is called when there is one, or none any more. */
-export function openEntrance(done, state) {
-  const note = h("p", { class: "error", role: "alert" });
-  const user = h("input", { name: "user", autocomplete: "username", required: true, autofocus: true, spellcheck: "false" });
-  const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
-  const domain = h("input", { name: "domain", spellcheck: "false", placeholder: "/" });
-  const leave = async () => {
+/** Shows the login form until a login succeeds. @param {string} problem @returns {Promise<void>} */
+function askForLogin(problem) {
+  const note = h("p", { class: "error", role: "alert" }, problem);
+  const user = h("input", { autocomplete: "username", required: true, spellcheck: "false", autocapitalize: "none" });
+  const password = h("input", { type: "password", autocomplete: "current-password", required: true });
+  const domain = h("input", { spellcheck: "false", placeholder: "/" });
+  return new Promise((resolve) => {
+    const submit = async (/** @type {Event} */ event) => {
+      event.preventDefault();
+      note.textContent = "";
+      try {
+        await logIn(user.value.trim(), password.value, domain.value.trim());
+        document.body.replaceChildren();
+        resolve();
+      } catch (error) {
+        login.forget();
+        note.textContent = statusOf(error) === 401 ? "The API key or the secret key is wrong." : messageOf(error);
+      }
+    };
+    document.body.replaceChildren(h("main", { class: "entrance" }, h("form", { class: "card form", onsubmit: submit },
+      h("h1", null, h("img", { src: "icon.svg", alt: "", width: 36, height: 36 }), "Corral"),
+      field("User name or API key", user),
+      field("Password or secret key", password),
+      field("Domain", domain, "Leave empty for the root domain."),
+      note,
+      h("button", { class: "primary" }, "Log in"),
+      h("p", { class: "hint" }, "For a one-time login link, run ", h("code", null, "corral console"), " on a host."))));
+    user.focus();
+  });
+}
+
+/** Returns once the user is logged in. */
+export async function enter() {
+  window.addEventListener("hashchange", () => ticketInAddress() && location.reload());
+  let problem = "";
+  const ticket = ticketInAddress();
+  if (ticket) {
+    history.replaceState(null, "", "#/");
+    login.forget();
+    await post("enter", { ticket }).catch((error) => (problem = messageOf(error).replaceAll("`", "")));
+  }
+  try {
+    await loadSession();
+  } catch (error) {
+    await askForLogin(statusOf(error) === 401 ? problem : messageOf(error));
+  }
+}
+
+/** Shows who is logged in, with a button to log out. */
+export function openUserDialog() {
+  const logOut = async () => {
     login.forget();
     await fetch("api?command=logout&response=json", { method: "POST" }).catch(() => {});
-    close();
-    done();
+    location.reload();
   };
-  const enter = async (event) => {
-    event.preventDefault();
-    note.textContent = "";
-    try {
-      await logIn(user.value.trim(), password.value.trim(), domain.value.trim());
-      await get("cloud");
-      close();
-      done();
-    } catch (error) {
-      login.forget();
-      note.textContent = error.message;
-    }
-  };
-  const close = openDialog("Log in",
-    h("form", { onsubmit: enter },
-      h("p", { class: "hint" }, "To get a one-time login link, run ", h("code", null, "corral console"), " on a Corral host."),
-      h("label", null, "User name or API key", user),
-      h("label", null, "Password or secret key", password),
-      h("label", null, "Domain", domain),
-      note,
-      h("footer", null,
-        state?.isLoggedIn ? h("button", { type: "button", onclick: leave }, "Log out") : null,
-        h("button", { class: "main" }, "Log in"))));
+  const close = openDialog({ title: "Your login" },
+    facts([["User", me.user], ["Account", h("a", { href: `#/accounts/${me.accountId}`, onclick: () => close() }, me.account)], me.isReadOnly ? ["Access", "Read-only"] : null]),
+    dialogFooter(button("Log out", logOut, { kind: "primary" })));
 }

@@ -1,137 +1,184 @@
-// Machines: a list, one of them with its life, and what can be done with them.
+// The page with all VMs, and the page of one VM.
 
-import { get, live } from "./api.js";
-import { command, openForm, stateBadge, tellFailure } from "./cloud.js";
-import { h, openDialog, own, show, table } from "./dom.js";
-import { ago, bytes, counted, moment, timeOfDay } from "./format.js";
+import { actionButtons, actionMenu, confirmed, deletion, withForm } from "./actions.js";
+import { eventList, timeline } from "./activity.js";
+import { get, statusOf } from "./api.js";
+import { choice, networkLabel, options, usableNetworks } from "./choices.js";
+import { first, may, me, ownerOf } from "./commands.js";
+import { serialConsole, serialLog, vncDetails } from "./consoles.js";
+import { h } from "./dom.js";
+import { bytes, counted, moment, percent } from "./format.js";
+import { explainedState, link, mib, size, stateOf, toneOf } from "./labels.js";
+import { actionColumn, commandList, timeColumn } from "./lists.js";
+import { configurationActions, migration, stateActions } from "./machine-actions.js";
+import { hostLink, isRoutine, machineList } from "./machine-list.js";
+import { newMachine } from "./new-machine.js";
+import { usagePlots } from "./usage.js";
+import { notFound, page, tabbed } from "./views.js";
+import { attachExisting, newVolume, volumeList } from "./volumes.js";
+import { badge, card, facts, figures, named, notice, pageHeader, section } from "./widgets.js";
 
-const MIB = 2 ** 20;
-const HEADS = ["VM", { text: "State", kind: "short" }, "Details", { text: "Address", kind: "short" }, "Size", "Image", "Host", "Account"];
+/** @typedef {import("./commands.js").Row} Row */
+/** @typedef {(vm: Row, record: Row, life: Row[]) => Promise<import("./dom.js").Child>} Tab Gets the VM from both APIs, and its history. */
 
-const size = ({ cpus, asked }) => `${counted(cpus, "CPU")}, ${bytes(asked.memoryMib * MIB)}`;
+const BACK = { href: "#/machines", title: "VMs" };
 
-function row(machine) {
-  return {
-    key: machine.id,
-    cells: [
-      h("a", { href: `#/machines/${machine.id}`, "data-row": true }, machine.name), stateBadge(machine.state), machine.why ?? "", machine.address ?? "–",
-      size(machine), machine.image ?? "–", machine.host ?? "–", machine.account ?? "–",
+/** @param {Row[]} life */
+const historyOf = (life) => timeline(life.map((step) => ({ time: step.time, text: step.what })), "Nothing has happened since this server started.");
+
+/** @param {Row[] | undefined} rows */
+const names = (rows) => rows?.map((row) => row.name).join(", ") || "None";
+
+/** @param {string} id @returns {Tab} */
+function summary(id) {
+  const usage = usagePlots("listVirtualMachinesUsageHistory", id);
+  return async (vm, record, life) => {
+    const cpu = parseFloat(record.cpuused) / 100;
+    const rate = (/** @type {string} */ field) => (record[field] === undefined ? "–" : `${bytes(record[field])}/s`);
+    return [
+      Number.isNaN(cpu) ? null : figures([
+        { label: "CPU usage", icon: "cpu", value: percent(cpu), share: cpu, detail: `of ${counted(vm.cpus, "CPU")}` },
+        { label: "Memory", icon: "memory", value: mib(record.memory), detail: record.corralmemoryresidentkbs ? `${bytes(record.corralmemoryresidentkbs * 1024)} resident` : undefined },
+        { label: "Network received", icon: "network", value: rate("corralnetworkreadrate"), detail: `${rate("corralnetworkwriterate")} sent` },
+        { label: "Disk read", icon: "volume", value: rate("corraldiskreadrate"), detail: `${rate("corraldiskwriterate")} written` },
+      ]),
+      await usage(),
+      h("div", { class: "columns", key: "facts" },
+        card({ title: "Details" }, facts([
+          ["Addresses", record.nic?.map((/** @type {Row} */ nic) => `${nic.ipaddress} (${nic.networkname})`).join(", ") || "None"],
+          ["Size", `${record.serviceofferingname}: ${size(vm.cpus, record.memory)}`],
+          ["Image", vm.image ?? "Deleted"],
+          me.isAdministrator ? ["Host", hostLink(vm)] : null,
+          ["Root volume", mib(vm.asked.diskMib) + (vm.storageHost ? ` in the pool ${vm.storageHost}` : "")],
+          ["Firmware", record.boottype?.toUpperCase() ?? "BIOS"],
+          ["SSH keys", record.keypairs || "None"],
+          record.securitygroup?.length ? ["Security groups", names(record.securitygroup)] : null,
+          record.affinitygroup?.length ? ["Affinity groups", names(record.affinitygroup)] : null,
+          ["High availability", record.haenable ? "On" : "Off"],
+          ["Account", vm.account ?? "–"],
+          ["Created", moment(vm.created)],
+          ["ID", h("span", { class: "mono" }, id)],
+        ])),
+        card({ title: "Recent history", actions: h("a", { href: `#/machines/${id}/history` }, "Full history") }, historyOf(life.slice(0, 12)))),
+    ];
+  };
+}
+
+/** @param {string} id @returns {Tab} */
+function volumes(id) {
+  const attached = volumeList({ virtualmachineid: id });
+  return (_, record) => attached([attachExisting(record), newVolume(record)]);
+}
+
+/** @param {string} id @returns {Tab} */
+function snapshots(id) {
+  const taken = commandList({
+    label: "VM snapshots",
+    command: "listVMSnapshot",
+    parameters: { virtualmachineid: id },
+    empty: { icon: "snapshot", title: "No VM snapshots", text: "A VM snapshot saves all of the VM's volumes, but not its memory." },
+    columns: [
+      { title: "Snapshot", value: (row) => row.displayname, cell: (row) => named(row.displayname, { detail: row.description }) },
+      { title: "State", narrow: "aside", value: (row) => row.state, cell: (row) => explainedState(row.state, row.corralreason) },
+      { ...timeColumn(), narrow: "line" },
+      actionColumn((row) => [
+        confirmed({
+          label: "Revert", icon: "undo", danger: true, command: "revertToVMSnapshot", parameters: { vmsnapshotid: row.id }, title: `Revert to ${row.displayname}`,
+          done: `Reverted to ${row.displayname}`, text: "Everything that the VM has written since the snapshot is lost. The VM must be stopped.",
+        }),
+        deletion("deleteVMSnapshot", { name: row.displayname }, "The snapshot is deleted permanently.", { parameters: { vmsnapshotid: row.id } }),
+      ], (row) => row.displayname),
     ],
-  };
-}
-
-/** The `accounttype` of the cloud's administrators. */
-const ADMIN = 1;
-
-/** Any account can publish an image under any name, so images show their owner unless that is an administrator. */
-const labelOf = (row) => (row.account && row.accounttype !== ADMIN ? `${row.account}: ${row.name}` : row.name);
-
-/** Rows of a list command, as `[id, label]`. */
-async function choices(name, key, parameters = {}) {
-  const answer = await command(name, parameters);
-  return (answer[key] ?? []).map((each) => [each.id, labelOf(each)]);
-}
-
-const select = (label, options) => h("select", { "aria-label": label, required: true }, options.map(([id, name]) => h("option", { value: id }, name)));
-
-/** Makes a machine. */
-async function make(done) {
-  const [zones, images, sizes] = await Promise.all([
-    choices("listZones", "zone"), choices("listTemplates", "template", { templatefilter: "executable" }), choices("listServiceOfferings", "serviceoffering"),
-  ]);
-  if (images.length === 0) {
-    openDialog("New VM", h("p", null, "No images yet. Run ", h("code", null, "corral image add NAME FILE-OR-URL"), " to add one."));
-    return;
-  }
-  const name = h("input", { autofocus: true, spellcheck: "false", placeholder: "Generated if left empty" });
-  const [image, offering] = [select("Image", images), select("Size", sizes)];
-  openForm({
-    title: "New VM",
-    content: [h("label", null, "Name", name), h("label", null, "Image", image), h("label", null, "Size", offering)],
-    button: "Create",
-    act: () => command("deployVirtualMachine", {
-      zoneid: zones[0][0], templateid: image.value, serviceofferingid: offering.value, ...(name.value ? { name: name.value } : {}),
-    }).then(done),
   });
+  return (vm) => taken([withForm({
+    label: "Take snapshot", icon: "snapshot", primary: true, command: "createVMSnapshot", parameters: { virtualmachineid: id }, title: `Snapshot of ${vm.name}`,
+    done: `Took a snapshot of ${vm.name}`, text: "A VM with data volumes must be stopped.",
+    fields: [{ name: "name", label: "Name", required: true }, { name: "description", label: "Description" }],
+  })]);
 }
 
-const ACTIONS = {
-  Running: [["Stop", "stopVirtualMachine"], ["Reboot", "rebootVirtualMachine"]],
-  Starting: [["Stop", "stopVirtualMachine"]],
-  Stopping: [["Force stop", "stopVirtualMachine", { forced: "true" }]],
-  Stopped: [["Start", "startVirtualMachine"]],
-  Destroyed: [["Recover", "recoverVirtualMachine"]],
-};
-
-/** Asks before something is done, as it may stop what people use. */
-function confirm(machine, title, name, parameters, done) {
-  const words = {
-    Stop: "The VM receives a shutdown request. If it is still running after a minute, it is powered off.",
-    Reboot: "The VM receives a shutdown request and then starts again.",
-    "Force stop": "The VM is powered off immediately, without a clean shutdown. Unsaved data may be lost.",
-    Destroy: "The VM is stopped and marked as destroyed. You can recover it until it is expunged.",
-  };
-  openForm({
-    title: `${title} ${machine.name}`,
-    content: h("p", null, words[title] ?? ""),
-    button: title,
-    act: () => command(name, { id: machine.id, ...parameters }).then(done),
+/** @param {string} id @returns {Tab} */
+function nics(id) {
+  const attached = commandList({
+    label: "NICs",
+    command: "listNics",
+    parameters: { virtualmachineid: id },
+    empty: { icon: "network", title: "No NICs" },
+    columns: [
+      { title: "Address", value: (nic) => nic.ipaddress, cell: (nic) => [nic.ipaddress, nic.isdefault ? [" ", badge("Default")] : null] },
+      { title: "Network", narrow: "aside", value: (nic) => nic.networkname, cell: (nic) => link("networks", nic.networkid, nic.networkname) },
+      { title: "MAC address", narrow: "line", cell: (nic) => h("span", { class: "mono" }, nic.macaddress) },
+      { title: "Gateway", cell: (nic) => nic.gateway },
+      actionColumn((nic) => [!nic.isdefault && confirmed({
+        label: "Remove", icon: "trash", danger: true, command: "removeNicFromVirtualMachine", parameters: { virtualmachineid: id, nicid: nic.id },
+        title: `Remove the NIC in ${nic.networkname}`, done: "Removed the NIC", text: `The VM loses the address ${nic.ipaddress} and its connections in this network.`,
+      })], (nic) => nic.ipaddress),
+    ],
   });
-}
-
-function details({ machine, life }, again) {
-  const actions = [...ACTIONS[machine.state] ?? [], ...["Destroyed", "Expunging"].includes(machine.state) ? [] : [["Destroy", "destroyVirtualMachine"]]];
-  const run = ([title, name, parameters = {}]) => async () => {
-    if (["Start", "Recover"].includes(title)) {
-      await command(name, { id: machine.id }).catch(tellFailure(`${title} ${machine.name}`));
-      again();
-    } else confirm(machine, title, name, parameters, again);
-  };
-  const facts = [
-    ["Address", machine.address ?? "not assigned yet"], ["Size", `${size(machine)}, ${bytes(machine.asked.diskMib * MIB)} of disk`], ["Image", machine.image ?? "deleted"],
-    ["Host", machine.host ?? "–"], ["Disk", machine.storageHost ? `on the storage host ${machine.storageHost}` : "local to the host"],
-    ["Account", machine.account ?? "–"], ["Created", `${ago(machine.created)}, started ${counted(machine.starts, "time")}`],
-  ];
-  return [
-    h("header", { class: "bar", key: "head" }, h("h1", null, machine.name, " ", stateBadge(machine.state)),
-      h("a", { href: "#/machines", "data-parent": true }, "All VMs")),
-    h("p", { class: "why", key: "why" }, machine.why ?? (machine.state === "Running" ? "The VM is running normally." : "")),
-    h("div", { class: "actions", key: "actions" }, actions.map((action) => h("button", { type: "button", key: action[0], onclick: run(action) }, action[0]))),
-    h("dl", { class: "facts", key: "facts" }, facts.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value)))),
-    h("section", { key: "life" }, h("h2", null, "History"),
-      h("ol", { class: "changes" }, life.map((step, index) => h("li", { key: `${step.time} ${index} ${step.what}` },
-        h("time", { title: moment(step.time) }, timeOfDay(step.time)),
-        h("span", { class: `dot ${step.state ? step.state.toLowerCase() : "asked"}` }), ` ${step.what}`)))),
-  ];
-}
-
-export function showMachines(main, [id, state]) {
-  let text = state ?? "";
-  const field = h("input", {
-    type: "search", placeholder: "Name, state, address, host", "aria-label": "Filter VMs", spellcheck: "false", value: text,
-    oninput: () => {
-      text = field.value;
-      end.again();
+  return (vm, record) => attached([withForm({
+    label: "Add NIC", icon: "plus", primary: true, command: "addNicToVirtualMachine", parameters: { virtualmachineid: id }, title: `Add a NIC to ${vm.name}`, done: "Added the NIC",
+    fields: async () => {
+      const others = (await usableNetworks(ownerOf(record))).filter((network) => !record.nic.some((/** @type {Row} */ nic) => nic.networkid === network.id));
+      return [
+        choice("networkid", "Network", options(others, networkLabel), "The VM is already in every network of its account."),
+        { name: "ipaddress", label: "Address", placeholder: "Chosen by Corral" },
+      ];
     },
-  });
-  const again = () => end.again();
-  const one = async () => {
-    try {
-      show(main, details(await get("machine", { id }), again));
-    } catch (error) {
-      if (error.status !== 404) throw error;
-      show(main, h("p", { class: "empty" }, error.message), h("p", null, h("a", { href: "#/machines" }, "All VMs")));
-    }
-  };
-  const all = async () => {
-    const { total, machines } = await get("machines", { text });
-    show(main,
-      h("header", { class: "bar", key: "bar" }, h("h1", null, counted(total, "VM")),
-        h("button", { type: "button", class: "main", onclick: () => make(again).catch(tellFailure("New VM")) }, "New VM"),
-        machines.length < total ? h("span", { class: "hint" }, `showing the first ${machines.length}`) : null,
-        h("span", { class: "filter", key: "filter" }, own(field))),
-      table("VMs", HEADS, machines.map(row), text ? "No VMs match the filter." : "No VMs yet."));
-  };
-  const end = live(1500, id ? one : all);
-  return end;
+  })]);
 }
+
+/** @param {string} id @returns {Tab} */
+function history(id) {
+  const events = eventList({ resourceid: id, resourcetype: "VirtualMachine" });
+  return async (_vm, _record, life) => [
+    card({ title: "State changes", hint: "As this server has observed them since it started" }, historyOf(life)),
+    section({ title: "Events" }, await events()),
+  ];
+}
+
+/** @param {string} id @param {string | undefined} tab @param {AbortSignal} closed @returns {import("./views.js").View} */
+function machinePage(id, tab, closed) {
+  const hidden = !may("createConsoleEndpoint");
+  /** @type {Tab} */
+  const content = tabbed(`#/machines/${id}`, tab, [
+    { name: "", title: "Summary", create: () => summary(id) },
+    {
+      name: "console", title: "Console", hidden,
+      create: () => {
+        const terminal = serialConsole(id, closed);
+        return async (vm) => [terminal(vm), vncDetails(vm)];
+      },
+    },
+    { name: "log", title: "Serial log", hidden, create: () => serialLog(id, closed) },
+    { name: "volumes", title: "Volumes", create: () => volumes(id) },
+    { name: "snapshots", title: "Snapshots", create: () => snapshots(id) },
+    { name: "nics", title: "NICs", create: () => nics(id) },
+    { name: "history", title: "History", create: () => history(id) },
+  ]);
+  return async () => {
+    const details = await get("machine", { id }).catch((error) => (statusOf(error) === 404 ? null : Promise.reject(error)));
+    const record = details && await first(tab ? "listVirtualMachines" : "listVirtualMachinesMetrics", { id });
+    if (!record) return notFound("VM", BACK);
+    const { machine: vm, life } = details;
+    const changes = stateActions(vm);
+    const waits = record.details?.waits;
+    return [
+      pageHeader({
+        title: vm.name, back: BACK, badges: [stateOf(vm.state), record.deleteprotection ? badge("Protected") : null],
+        actions: [
+          actionButtons([...changes.filter((action) => !action.danger), vm.state === "Running" && migration(vm)]),
+          actionMenu(vm.name, [...configurationActions(vm), ...changes.filter((action) => action.danger)], "More"),
+        ],
+      }),
+      isRoutine(vm) ? null : notice(toneOf(vm.state) === "bad" ? "bad" : "warn", vm.why),
+      waits ? notice("info", "The current job is waiting.", waits) : null,
+      await content(vm, record, life),
+    ];
+  };
+}
+
+export const openMachines = page(([id, part], closed) => {
+  if (id) return machinePage(id, part, closed);
+  const machines = machineList({ state: part });
+  return async () => [pageHeader({ title: "VMs", actions: actionButtons([newMachine]) }), await machines()];
+});

@@ -7,18 +7,44 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
-use zabra_console::files::{self, File, HTML, SCRIPT};
+use zabra_console::files::{self, CSS, File, HTML, SCRIPT, SVG};
 
 /// The console's URL path.
 const PAGE: &str = "/client/";
 
 static FILES: &[File] = zabra_console::files! {
-    "index.html": HTML,
+    "accounts.js": SCRIPT,
+    "actions.js": SCRIPT,
+    "activity.js": SCRIPT,
+    "alerts.js": SCRIPT,
+    "balancers.js": SCRIPT,
+    "choices.js": SCRIPT,
+    "commands.js": SCRIPT,
+    "consoles.js": SCRIPT,
+    "corral.css": CSS,
     "corral.js": SCRIPT,
-    "cloud.js": SCRIPT,
     "entrance.js": SCRIPT,
-    "jobs.js": SCRIPT,
+    "home.js": SCRIPT,
+    "host-parts.js": SCRIPT,
+    "hosts.js": SCRIPT,
+    "icon.svg": SVG,
+    "images.js": SCRIPT,
+    "index.html": HTML,
+    "keys.js": SCRIPT,
+    "labels.js": SCRIPT,
+    "lists.js": SCRIPT,
+    "machine-actions.js": SCRIPT,
+    "machine-list.js": SCRIPT,
     "machines.js": SCRIPT,
+    "networks.js": SCRIPT,
+    "new-machine.js": SCRIPT,
+    "rules.js": SCRIPT,
+    "screen.js": SCRIPT,
+    "settings.js": SCRIPT,
+    "storage.js": SCRIPT,
+    "usage.js": SCRIPT,
+    "views.js": SCRIPT,
+    "volumes.js": SCRIPT,
 };
 
 /// Adds the console's routes to the API router.

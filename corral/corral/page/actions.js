@@ -1,0 +1,114 @@
+// Actions: the buttons and menu entries that run commands. An action is hidden from roles that may not run its command.
+
+import { messageOf } from "./api.js";
+import { command, filled, finish, may } from "./commands.js";
+import { confirmAction } from "./dialog.js";
+import { openForm } from "./form.js";
+import { menu } from "./menu.js";
+import { toast } from "./toast.js";
+import { refresh } from "./views.js";
+import { button } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Parameters} Parameters */
+/** @typedef {import("./commands.js").Row} Row */
+/** @typedef {import("./form.js").Field} Field */
+/**
+ * @typedef {object} Basics
+ * @property {string} label
+ * @property {string} command
+ * @property {string} [icon]
+ * @property {boolean} [danger]
+ * @property {boolean} [primary]
+ * @property {boolean} [disabled]
+ */
+/** @typedef {Basics & {run: () => Promise<unknown>}} Action */
+/** @typedef {(Action | false | null | undefined)[]} Actions */
+/**
+ * @typedef {object} Request
+ * @property {string} title The dialog's title, such as "Stop web".
+ * @property {string} done The message after success.
+ * @property {Parameters} [parameters]
+ * @property {string} [text]
+ * @property {string} [submit] The label of the dialog's button. The default is the action's label.
+ * @property {string} [next] The address to open after success.
+ */
+
+/** How long a dialog stays open for its job, so that it can show an early failure beside the user's input. */
+const DIALOG_WAIT = 2000;
+
+/**
+ * Sends a command and returns the message for the user. A slow job continues in the background and reports its own end.
+ * @param {string} name
+ * @param {Parameters | undefined} parameters
+ * @param {Request} request
+ */
+export async function perform(name, parameters, { title, done, next }) {
+  const job = finish(await command(name, parameters)).finally(refresh);
+  refresh();
+  const hasEnded = await Promise.race([job.then(() => true), new Promise((resolve) => setTimeout(resolve, DIALOG_WAIT, false))]);
+  if (next) location.hash = next;
+  if (hasEnded) return done;
+  job.then(() => toast(done), (error) => toast(`${title}: ${messageOf(error)}`, "bad"));
+  return `${title}: in progress`;
+}
+
+/** An action that is harmless enough to need no confirmation. @param {Basics & Request} action @returns {Action} */
+export const immediate = (action) => ({ ...action, run: async () => toast(await perform(action.command, action.parameters, action)) });
+
+/** An action that the user confirms. @param {Basics & Request & {text: string, typeToConfirm?: string}} action @returns {Action} */
+export const confirmed = (action) => ({
+  ...action,
+  run: () => confirmAction({
+    title: action.title,
+    text: action.text,
+    confirm: action.submit ?? action.label,
+    danger: action.danger,
+    typeToConfirm: action.typeToConfirm,
+    run: () => perform(action.command, action.parameters, action),
+  }),
+});
+
+/**
+ * A red, confirmed action that deletes a resource by its `id`.
+ * @param {string} name The command.
+ * @param {Row} row
+ * @param {string} text
+ * @param {Partial<Basics & Request & {typeToConfirm: string}>} [more]
+ */
+export const deletion = (name, row, text, more) => confirmed({
+  label: "Delete", icon: "trash", danger: true, command: name, parameters: { id: row.id }, title: `Delete ${row.name}`, done: `Deleted ${row.name}`, text, ...more,
+});
+
+/**
+ * An action with a form. By default, the fields that are not empty become parameters of the same name.
+ * @param {Basics & Request & {fields: Field[] | (() => Promise<Field[]>), convert?: (values: Row) => Parameters | Promise<Parameters>}} action
+ * @returns {Action}
+ */
+export const withForm = (action) => ({
+  ...action,
+  run: async () => openForm({
+    title: action.title,
+    text: action.text,
+    fields: Array.isArray(action.fields) ? action.fields : await action.fields(),
+    submit: action.submit ?? action.label,
+    danger: action.danger,
+    run: async (values) => perform(action.command, { ...action.parameters, ...await (action.convert ?? filled)(values) }, action),
+  }),
+});
+
+/** @param {Actions} actions */
+const allowed = (actions) => actions.flatMap((action) => (action && may(action.command) ? [action] : []));
+
+/** @param {Action} action */
+const starter = (action) => () => action.run().catch((error) => toast(`${action.label}: ${messageOf(error)}`, "bad"));
+
+/** @param {Actions} actions @param {boolean} [small] */
+export const actionButtons = (actions, small) => allowed(actions).map((action) => button(action.label, starter(action), {
+  icon: action.icon, disabled: action.disabled, small, kind: action.danger ? "danger" : action.primary ? "primary" : undefined,
+}));
+
+/** @param {string} name The resource's name. @param {Actions} actions @param {string} [text] */
+export function actionMenu(name, actions, text) {
+  const entries = allowed(actions).map((action) => ({ label: action.label, icon: action.icon, danger: action.danger, disabled: action.disabled, run: starter(action) }));
+  return entries.length > 0 ? menu(`Actions for ${name}`, entries, { text }) : null;
+}

@@ -1,0 +1,80 @@
+// Form fields in which the user chooses an existing resource.
+
+import { list, listPage } from "./commands.js";
+import { offeringSize } from "./labels.js";
+
+/** @typedef {import("./commands.js").Parameters} Parameters */
+/** @typedef {import("./commands.js").Row} Row */
+/** @typedef {import("./form.js").Field} Field */
+
+/** The `accounttype` of root administrators. */
+const ADMINISTRATOR = 1;
+
+/** @param {Row[]} rows @param {(row: Row) => string} [label] */
+export const options = (rows, label = (row) => row.name) => rows.map((row) => ({ value: String(row.id), label: label(row) }));
+
+/** @param {string[]} words */
+export const wordOptions = (words) => words.map((word) => ({ value: word, label: word }));
+
+/**
+ * A required choice. Fails with the message `ifNone` if there is nothing to choose from.
+ * @param {string} name
+ * @param {string} label
+ * @param {{value: string, label: string}[]} choices
+ * @param {string} ifNone
+ * @returns {Field}
+ */
+export function choice(name, label, choices, ifNone) {
+  if (choices.length === 0) throw new Error(ifNone);
+  return { name, label, type: "select", options: choices, required: true };
+}
+
+/** Any account can publish an image under any name, so an image shows its owner unless that is an administrator. @param {Row} image */
+export const imageName = (image) => (image.account && image.accounttype !== ADMINISTRATOR ? `${image.account}: ${image.name}` : image.name);
+
+export async function imageField() {
+  const images = await list("listTemplates", { templatefilter: "executable" });
+  return choice("templateid", "Image", options(images, imageName), "No image is ready. Add one on the Images page.");
+}
+
+/** @param {string} [current] The ID of the size to select. @returns {Promise<Field>} */
+export async function sizeField(current) {
+  const sizes = await list("listServiceOfferings");
+  const field = choice("serviceofferingid", "Size", options(sizes, (size) => `${size.name}: ${offeringSize(size)}`), "This cloud has no sizes.");
+  return { ...field, value: (sizes.find((size) => size.id === current) ?? sizes.find((size) => size.name === "small"))?.id };
+}
+
+/** The networks that an account's VMs can join. @param {Parameters} [owner] */
+export const usableNetworks = (owner) => list("listNetworks", { ...owner, canusefordeploy: true });
+
+/** @param {Row} network */
+export const networkLabel = (network) => `${network.name} (${network.cidr})`;
+
+/**
+ * A field for the VMs that match `filter`: a list, or a text field for the name if there are too many. Pass its value to `machineId`.
+ * @param {Parameters} filter
+ * @returns {Promise<Field>}
+ */
+export async function machineField(filter) {
+  const { total, rows } = await listPage("listVirtualMachines", { ...filter, state: "Present", pagesize: 100 });
+  if (total > rows.length) return { name: "machine", label: "VM", required: true, placeholder: "The VM's name" };
+  return choice("machine", "VM", wordOptions(rows.map((vm) => vm.name).sort()), "There is no suitable VM. It must belong to the same account, and be in the same network.");
+}
+
+/** @param {Parameters} filter @param {string} name @returns {Promise<string>} */
+export async function machineId(filter, name) {
+  const found = (await list("listVirtualMachines", { ...filter, state: "Present", name })).find((vm) => vm.state !== "Error");
+  if (!found) throw new Error(`There is no suitable VM named ${name}.`);
+  return found.id;
+}
+
+/** The fields for the offering and the size of a volume. @returns {Promise<Field[]>} */
+export async function volumeSizeFields() {
+  const offerings = await list("listDiskOfferings");
+  const custom = offerings.filter((offering) => offering.iscustomized).map((offering) => offering.id);
+  const label = (/** @type {Row} */ offering) => `${offering.name}: ${offering.iscustomized ? "any size" : `${offering.disksize} GiB`}, ${offering.storagetype} storage`;
+  return [
+    { ...choice("diskofferingid", "Disk offering", options(offerings, label), "This cloud has no disk offerings."), value: custom[0] },
+    { name: "size", label: "Size in GiB", type: "number", min: 1, value: "10", required: true, when: (values) => custom.includes(values.diskofferingid) },
+  ];
+}

@@ -1,0 +1,86 @@
+// Commands of the CloudStack API, and the user who may run them.
+
+import { get, post } from "./api.js";
+
+/** @typedef {Record<string, any>} Row An object in a response of the API. */
+/** @typedef {Record<string, string | number | boolean | string[] | null | undefined>} Parameters */
+/**
+ * @typedef {object} Session
+ * @property {string} user
+ * @property {string} userId
+ * @property {string} account
+ * @property {string} accountId
+ * @property {string} domainId
+ * @property {string | null} zoneId
+ * @property {boolean} isAdministrator
+ * @property {boolean} isReadOnly
+ * @property {string[]} commands
+ */
+
+/** The most rows that a list command returns at once. */
+export const PAGE_MAX = 500;
+
+/** The logged-in user. Another login reloads the page. */
+export const me = /** @type {Session} */ ({});
+
+export async function loadSession() {
+  Object.assign(me, await get("session"));
+}
+
+/** Whether the user's role allows a command. @param {string} name */
+export const may = (name) => me.commands.includes(name);
+
+/**
+ * Sends a command. Null and undefined parameters are left out.
+ * @param {string} name
+ * @param {Parameters} [parameters]
+ * @returns {Promise<Row>}
+ */
+export function command(name, parameters = {}) {
+  const given = Object.entries(parameters).filter(([, value]) => value !== null && value !== undefined);
+  return post("command", { command: name, parameters: Object.fromEntries(given.map(([key, value]) => [key, String(value)])) });
+}
+
+/** Leaves out the fields of a form that the user did not fill in. @param {Parameters} values @returns {Parameters} */
+export const filled = (values) => Object.fromEntries(Object.entries(values).filter(([, value]) => String(value) !== ""));
+
+/**
+ * Waits for the job in a command's response, if it has one. Returns the job's result.
+ * @param {Row} answer
+ * @returns {Promise<Row>}
+ */
+export async function finish(answer) {
+  if (!answer.jobid) return answer;
+  for (let pause = 100; ; pause = Math.min(2 * pause, 2000)) {
+    const { jobstatus, jobresult } = await command("queryAsyncJobResult", { jobid: answer.jobid });
+    if (jobstatus === 1) return jobresult;
+    if (jobstatus === 2) throw new Error(jobresult.errortext);
+    await new Promise((resolve) => setTimeout(resolve, pause));
+  }
+}
+
+/** Runs a command to its end. @param {string} name @param {Parameters} [parameters] */
+export const run = async (name, parameters) => finish(await command(name, parameters));
+
+/**
+ * Returns one page of a list command, by default the first 500 rows.
+ * @param {string} name
+ * @param {Parameters} [parameters]
+ * @returns {Promise<{total: number, rows: Row[]}>}
+ */
+export async function listPage(name, parameters) {
+  const answer = await command(name, { page: 1, pagesize: PAGE_MAX, ...parameters });
+  return { total: answer.count ?? 0, rows: Object.values(answer).find(Array.isArray) ?? [] };
+}
+
+/** @param {string} name @param {Parameters} [parameters] */
+export const list = async (name, parameters) => (await listPage(name, parameters)).rows;
+
+/** @param {string} name @param {Parameters} parameters @returns {Promise<Row | undefined>} */
+export const first = async (name, parameters) => (await list(name, parameters))[0];
+
+/** The parameters that name the account of a resource. @param {Row} row */
+export const ownerOf = ({ account, domainid }) => ({ account, domainid });
+
+/** Converts a timestamp of the CloudStack API to milliseconds. @param {string} text */
+export const parseTime = (text) => Date.parse(text.replace(/(\d\d)(\d\d)$/, "$1:$2"));

@@ -1,0 +1,91 @@
+// The overview: totals, problems, hosts with their VMs, and recent activity.
+
+import { actionButtons } from "./actions.js";
+import { jobState, jobVerb, timeline } from "./activity.js";
+import { get } from "./api.js";
+import { first, me } from "./commands.js";
+import { h } from "./dom.js";
+import { count, counted, percent } from "./format.js";
+import { hostTiles } from "./host-parts.js";
+import { link, mib } from "./labels.js";
+import { machineList } from "./machine-list.js";
+import { newMachine } from "./new-machine.js";
+import { page } from "./views.js";
+import { card, figures, notice, pageHeader, section } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Row} Row */
+
+const TILES_MAX = 12;
+const PROBLEMS_MAX = 5;
+const RECENT_MAX = 6;
+
+/** @type {Record<string, import("./widgets.js").Tone>} */
+const SEVERITIES = { error: "bad", warning: "warn", notice: "info" };
+
+/** What an account uses, with its quotas. @param {Row} account */
+function accountFigures(account) {
+  /** @type {(label: string, icon: string, field: string, format: (amount: number) => string) => import("./widgets.js").Figure} */
+  const figure = (label, icon, field, format) => {
+    const [used, limit] = [account[`${field}total`], Number(account[`${field}limit`])];
+    const quota = limit >= 0 ? { share: limit > 0 ? used / limit : 1, detail: `of ${format(limit)}` } : { detail: "no quota" };
+    return { label, icon, href: `#/accounts/${account.id}`, value: format(used), ...quota };
+  };
+  return [figure("CPUs", "cpu", "cpu", count), figure("Memory", "memory", "memory", mib), figure("Volume storage", "volume", "primarystorage", (gib) => mib(gib * 1024))];
+}
+
+/** @param {Row} summary @param {Row | undefined} account The user's account, unless the user is a root administrator. */
+function totals({ machines, hosts, openJobs }, account) {
+  /** @type {{state: string, count: number}[]} */
+  const states = machines;
+  const others = states.filter(({ state }) => state !== "Running").map((each) => `${count(each.count)} ${each.state.toLowerCase()}`);
+  const running = states.find(({ state }) => state === "Running")?.count ?? 0;
+  const vms = { label: "Running VMs", icon: "vm", href: "#/machines", value: count(running), detail: others.join(", ") || "none stopped" };
+  const jobs = { label: "Jobs in progress", icon: "jobs", href: "#/jobs", value: count(openJobs) };
+  if (!hosts) return figures([vms, ...account ? accountFigures(account) : [], jobs]);
+  const { total, up, maintenance, room, allocated } = hosts;
+  const share = (/** @type {string} */ what) => (room[what] ? allocated[what] / room[what] : 0);
+  const remarks = [up < total && `${count(total - up)} down`, maintenance > 0 && `${count(maintenance)} in maintenance`].filter(Boolean);
+  return figures([
+    vms,
+    { label: "Hosts up", icon: "host", href: "#/hosts", value: `${count(up)} of ${count(total)}`, detail: remarks.join(", ") || "none down", tone: up < total ? "bad" : undefined },
+    { label: "CPU allocated", icon: "cpu", value: percent(share("mhz")), share: share("mhz"), detail: "with overprovisioning" },
+    { label: "Memory allocated", icon: "memory", value: percent(share("memoryMib")), share: share("memoryMib"), detail: `${mib(allocated.memoryMib)} of ${mib(room.memoryMib)}` },
+    jobs,
+  ]);
+}
+
+/** @param {Row} summary */
+function problemList({ problems, problemCount }) {
+  if (problemCount === 0) return null;
+  const more = problemCount - PROBLEMS_MAX;
+  return section({ title: "Problems", actions: me.isAdministrator ? h("a", { href: "#/alerts" }, "All alerts") : null },
+    h("div", { class: "problem-list" }, problems.slice(0, PROBLEMS_MAX).map((/** @type {Row} */ problem) => notice(SEVERITIES[problem.severity], problem.what, problem.advice))),
+    more > 0 ? h("p", { class: "hint" }, `And ${counted(more, "more problem")}.`) : null);
+}
+
+/** Hosts that are down or accept no VMs come first, so that they are among the tiles of a large cloud. */
+async function hostSection() {
+  const { total, hosts } = await get("hosts", { sort: "state", limit: TILES_MAX });
+  return section({ title: "Hosts", actions: total > TILES_MAX ? h("a", { href: "#/hosts" }, `All ${count(total)} hosts`) : null }, hostTiles(hosts));
+}
+
+export const openHome = page(() => {
+  const machines = me.isAdministrator ? null : machineList({});
+  return async () => {
+    const [summary, { jobs }, resources, account] = await Promise.all([
+      get("summary"), get("jobs", { limit: RECENT_MAX }), machines ? machines().then((list) => section({ title: "VMs" }, list)) : hostSection(),
+      me.isAdministrator ? undefined : first("listAccounts", { id: me.accountId }),
+    ]);
+    const recentJobs = jobs.map((/** @type {Row} */ job) => ({ time: job.asked, text: [`${jobVerb(job)} `, link("machines", job.machine, job.name)], aside: jobState(job) }));
+    const moves = summary.moves.slice(0, RECENT_MAX).map((/** @type {Row} */ move) => ({ time: move.time, text: [link("machines", move.machine, move.name), `: ${move.what}`] }));
+    return [
+      pageHeader({ title: "Overview", subtitle: summary.isSimulated ? "This cloud is simulated: its VMs have states and addresses, but run nothing." : undefined, actions: actionButtons([newMachine]) }),
+      totals(summary, account),
+      problemList(summary),
+      resources,
+      h("div", { class: "columns", key: "recent" },
+        card({ title: "Recent jobs", actions: h("a", { href: "#/jobs" }, "All jobs") }, timeline(recentJobs, "No jobs in the last 24 hours.")),
+        card({ title: "Migrations and failovers" }, timeline(moves, "No VM has moved since this server started."))),
+    ];
+  };
+});

@@ -1,0 +1,79 @@
+// A host's state, allocation and actions, and the tile that shows them with the host's VMs.
+
+import { actionMenu, confirmed, deletion, immediate, withForm } from "./actions.js";
+import { h } from "./dom.js";
+import { count, counted, percent } from "./format.js";
+import { space, stateOf, toneOf } from "./labels.js";
+import { emptyState, meter, tile, tiles } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Row} Row */
+
+/** @param {Row} entry A row of the route `hosts`. */
+export function hostState({ host, isDisabled }) {
+  if (host.presence === "silent") return "Down";
+  if (host.presence === "resting") return "Agent stopped";
+  return host.maintenance ? "Maintenance" : isDisabled ? "Disabled" : "Up";
+}
+
+/** @param {Row} entry @returns {import("./actions.js").Action} */
+export const maintenanceAction = ({ host: { id, name, maintenance } }) => (maintenance
+  ? immediate({ label: "End maintenance", icon: "undo", command: "cancelHostMaintenance", parameters: { id }, title: `End maintenance of ${name}`, done: `${name} accepts VMs again` })
+  : confirmed({
+    label: "Drain", icon: "migrate", command: "prepareHostForMaintenance", parameters: { id }, title: `Drain ${name}`, done: `${name} is in maintenance`,
+    text: "The host enters maintenance and gets no new VMs. Its VMs are live-migrated to other hosts, except those with local disks.",
+  }));
+
+/** @param {Row} entry @returns {import("./actions.js").Actions} */
+export function hostActions({ host, isDisabled }) {
+  const { id, name } = host;
+  const isUp = host.presence === "up";
+  return [
+    isDisabled
+      ? immediate({ label: "Enable", icon: "check", command: "updateHost", parameters: { id, allocationstate: "Enable" }, title: `Enable ${name}`, done: `Enabled ${name}` })
+      : confirmed({
+        label: "Disable", icon: "minus", command: "updateHost", parameters: { id, allocationstate: "Disable" }, title: `Disable ${name}`, done: `Disabled ${name}`,
+        text: "The host keeps its VMs, but gets no new ones.",
+      }),
+    withForm({
+      label: "Edit tags", icon: "edit", command: "updateHost", parameters: { id }, title: `Tags of ${name}`, submit: "Save", done: `Saved the tags of ${name}`,
+      fields: [{ name: "hosttags", label: "Tags", value: host.labels.join(","), hint: "Separated by commas. A size can require hosts with certain tags." }],
+      convert: (values) => values,
+    }),
+    isUp && confirmed({
+      label: "Reconnect", icon: "reload", command: "reconnectHost", parameters: { id }, title: `Reconnect ${name}`, done: `${name} is reconnecting`,
+      text: "The host's agent reconnects. Its VMs keep running.",
+    }),
+    !isUp && deletion("deleteHost", host, "Remove a host only if it will not return. Corral refuses while the host has VMs or disks; to give those up, run corral host rm --force.", {
+      label: "Remove", title: `Remove ${name}`, done: `Removed ${name}`, typeToConfirm: name, next: "#/hosts",
+    }),
+  ];
+}
+
+/** @param {Row} host */
+export const cpuMeter = ({ room, allocated }) => (room?.mhz ? meter(allocated.mhz / room.mhz, percent(allocated.mhz / room.mhz)) : "–");
+
+/** @param {Row} host */
+export const memoryMeter = ({ room, allocated }) => space(allocated.memoryMib, room?.memoryMib);
+
+/** @param {Row} entry */
+function hostTile(entry) {
+  const { host, guests } = entry;
+  const state = hostState(entry);
+  const more = host.machines - guests.length;
+  const guest = (/** @type {Row} */ vm) => h("li", { key: vm.id },
+    h("a", { href: `#/machines/${vm.id}`, "data-tone": host.presence === "silent" ? "bad" : toneOf(vm.state), title: `${vm.name}: ${vm.state}` }, vm.name));
+  return tile({
+    key: host.id, title: host.name, href: `#/hosts/${host.id}`, icon: "host", subtitle: [host.address, counted(host.machines, "VM")].filter(Boolean).join(" · "),
+    badge: stateOf(state), tone: state === "Up" ? undefined : toneOf(state), actions: actionMenu(host.name, [maintenanceAction(entry), ...hostActions(entry)]),
+  },
+  host.presence === "silent"
+    ? h("p", { class: "hint" }, "The host is not responding.")
+    : h("dl", { class: "allocation" }, h("dt", null, "CPU"), h("dd", null, cpuMeter(host)), h("dt", null, "Memory"), h("dd", null, memoryMeter(host))),
+  guests.length === 0 ? null : h("ul", { class: "guests", "aria-label": `VMs on ${host.name}` }, guests.map(guest),
+    more > 0 ? h("li", { key: "more" }, h("a", { href: `#/hosts/${host.id}/machines` }, `${count(more)} more`)) : null));
+}
+
+export const NO_HOSTS = { icon: "host", title: "No hosts", text: "Run corral up --join on a machine to add it to this cloud." };
+
+/** @param {Row[]} entries */
+export const hostTiles = (entries) => (entries.length > 0 ? tiles(entries.map(hostTile)) : emptyState(NO_HOSTS));

@@ -1,0 +1,145 @@
+// The list of hosts, and the page of one host.
+
+import { actionButtons, actionMenu, confirmed, withForm } from "./actions.js";
+import { eventList } from "./activity.js";
+import { get } from "./api.js";
+import { first } from "./commands.js";
+import { h } from "./dom.js";
+import { bytes, count, counted, percent } from "./format.js";
+import { NO_HOSTS, cpuMeter, hostActions, hostState, hostTiles, maintenanceAction, memoryMeter } from "./host-parts.js";
+import { mib, space, stateOf } from "./labels.js";
+import { Cursor, actionColumn, toolbar } from "./lists.js";
+import { machineList } from "./machine-list.js";
+import { settingList } from "./settings.js";
+import { createTable } from "./table.js";
+import { usagePlots } from "./usage.js";
+import { isId, notFound, page, refresh, tabbed, titled } from "./views.js";
+import { badge, card, facts, figures, named, notice, pageHeader, segmented } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Row} Row */
+
+const BACK = { href: "#/hosts", title: "Hosts" };
+/** @type {Record<string, string>} */
+const ORDERS = { Host: "name", State: "state", "Memory allocated": "memory" };
+
+let layout = "tiles";
+
+function hostList() {
+  const cursor = new Cursor("Name, address or tag", 48);
+  let order = { by: "Host", descending: false };
+  const table = createTable({
+    label: "Hosts",
+    key: (/** @type {Row} */ entry) => entry.host.id,
+    sort: order,
+    onSort: (chosen) => {
+      order = chosen;
+      cursor.moveTo(0);
+    },
+    tone: ({ host }) => (host.presence === "silent" ? "bad" : null),
+    columns: [
+      { title: "Host", value: ({ host }) => host.name, cell: ({ host }) => named(host.name, { href: `#/hosts/${host.id}`, detail: host.address }) },
+      { title: "State", narrow: "aside", value: hostState, cell: (entry) => stateOf(hostState(entry)) },
+      { title: "VMs", kind: "number", narrow: "line", unit: "VMs", cell: ({ host }) => count(host.machines) },
+      { title: "CPU allocated", cell: ({ host }) => (host.presence === "silent" ? "–" : cpuMeter(host)) },
+      { title: "Memory allocated", value: ({ host }) => host.allocated.memoryMib, cell: ({ host }) => (host.presence === "silent" ? "–" : memoryMeter(host)) },
+      { title: "Tags", cell: ({ host }) => host.labels.map((/** @type {string} */ label) => badge(label)) },
+      actionColumn((entry) => [maintenanceAction(entry), ...hostActions(entry)], ({ host }) => host.name),
+    ],
+  });
+  const choose = (/** @type {string} */ chosen) => {
+    layout = chosen;
+    refresh();
+  };
+  return async () => {
+    const { total, hosts } = await cursor.load(() =>
+      get("hosts", { text: cursor.text, sort: ORDERS[order.by], descending: order.descending, offset: cursor.offset, limit: cursor.limit }));
+    return h("div", { class: "list" },
+      toolbar(cursor.search, segmented("Layout", [{ value: "tiles", title: "Tiles" }, { value: "table", title: "Table" }], layout, choose)),
+      layout === "tiles" && total > 0 ? hostTiles(hosts) : table(hosts, cursor.empty(NO_HOSTS)),
+      cursor.pager(total));
+  };
+}
+
+/** @param {Row} host @param {Row} record The host in the CloudStack API. @returns {import("./actions.js").Actions} */
+function powerActions({ id, name, presence, maintenance }, record) {
+  const isBusy = presence === "up" && !maintenance;
+  const choices = [["ON", "Power on"], ["SOFT", "Shut down"], ["OFF", "Power off"], ["CYCLE", "Power cycle"]];
+  return [
+    record.outofbandmanagement?.enabled && withForm({
+      label: "Switch power", icon: "power", danger: true, command: "issueOutOfBandManagementPowerAction", parameters: { hostid: id },
+      title: `Switch the power of ${name}`, done: `Switched the power of ${name}`,
+      text: isBusy ? "The host is up and not drained. Cutting its power crashes its VMs." : "The command goes to the host's BMC.",
+      fields: [{ name: "action", label: "Action", type: "select", options: choices.map(([value, label]) => ({ value, label })) }],
+    }),
+    presence !== "up" && (record.resourcestate === "Degraded"
+      ? confirmed({
+        label: "Withdraw “powered off”", icon: "undo", command: "cancelHostAsDegraded", parameters: { id }, title: `Withdraw the declaration for ${name}`, submit: "Withdraw",
+        done: `${name} no longer counts as powered off`, text: "Corral assumes again that the host's VMs may still be running.",
+      })
+      : confirmed({
+        label: "Declare powered off", icon: "power", danger: true, command: "declareHostAsDegraded", parameters: { id }, title: `Declare ${name} powered off`,
+        done: `${name} counts as powered off`, text: "Do this only if you know that the host has no power. Failover then skips its delays, and VMs with local disks can be stopped.",
+      })),
+  ];
+}
+
+/** @param {string} id */
+function hostSummary(id) {
+  const usage = usagePlots("listHostsUsageHistory", id);
+  return async (/** @type {Row} */ host, /** @type {Row} */ record) => {
+    const cpu = parseFloat(record.cpuused) / 100;
+    const hasUsage = record.memoryused !== undefined;
+    const power = record.outofbandmanagement;
+    return [
+      figures([
+        { label: "VMs", icon: "vm", value: count(host.machines), href: `#/hosts/${id}/machines` },
+        { label: "CPU usage", icon: "cpu", value: hasUsage ? percent(cpu) : "–", share: hasUsage ? cpu : undefined, detail: `of ${counted(record.cpunumber, "CPU")}` },
+        { label: "Memory usage", icon: "memory", value: bytes(record.memoryused), share: hasUsage ? record.memoryused / record.memorytotal : undefined, detail: `of ${bytes(record.memorytotal)}` },
+        { label: "Load average", icon: "gauge", value: record.cpuloadaverage?.toFixed(2) ?? "–" },
+      ]),
+      await usage(),
+      h("div", { class: "columns", key: "facts" },
+        card({ title: "Details" }, facts([
+          ["Address", host.address ?? "–"],
+          ["Hypervisor", host.hypervisor === "pretended" ? "Simulated" : host.hypervisor ?? "–"],
+          ["CPUs", record.cpunumber ? `${count(record.cpunumber)} at ${record.cpuspeed / 1000} GHz` : "–"],
+          ["Cluster", `${record.clustername} in the pod ${record.podname}`],
+          ["Tags", host.labels.join(", ") || "None"],
+          ["Power (BMC)", power?.enabled ? power.powerstate : "Not set up"],
+          ["Host HA", record.hostha?.hastate ?? "Disabled"],
+          ["ID", h("span", { class: "mono" }, id)],
+        ])),
+        card({ title: "Allocated to VMs" },
+          facts([["CPU", cpuMeter(host)], ["Memory", memoryMeter(host)], ["Local disk", space(record.disksizeallocated / 2 ** 20 || 0, host.room?.diskMib)]]),
+          h("p", { class: "hint" }, `Capacity includes the overprovisioning factors. The VMs that should run here need ${mib(host.asked.memoryMib)} of memory.`))),
+    ];
+  };
+}
+
+/** @param {string} id @param {string | undefined} tab @returns {import("./views.js").View} */
+function hostPage(id, tab) {
+  /** @type {(host: Row, record: Row) => Promise<import("./dom.js").Child>} */
+  const content = tabbed(`#/hosts/${id}`, tab, [
+    { name: "", title: "Summary", create: () => hostSummary(id) },
+    { name: "machines", title: "VMs", create: () => machineList({ host: id }) },
+    { name: "settings", title: "Settings", create: () => settingList("host", { hostid: id }) },
+    { name: "events", title: "Events", create: () => eventList({ resourceid: id, resourcetype: "Host" }) },
+  ]);
+  return async () => {
+    if (!isId(id)) return notFound("Host", BACK);
+    const [entry] = (await get("hosts", { id })).hosts;
+    const record = entry && await first("listHostsMetrics", { id });
+    if (!record) return notFound("Host", BACK);
+    const { host } = entry;
+    return [
+      pageHeader({
+        title: host.name, back: BACK, badges: stateOf(hostState(entry)),
+        actions: [actionButtons([maintenanceAction(entry)]), actionMenu(host.name, [...hostActions(entry), ...powerActions(host, record)], "More")],
+      }),
+      host.presence === "silent" ? notice("bad", "This host is not responding.", "Its VMs restart on other hosts if their disks are in a storage pool.") : null,
+      await content(host, record),
+    ];
+  };
+}
+
+export const openHosts = page(([id, tab]) => (id ? hostPage(id, tab) : titled("Hosts", hostList())));

@@ -1,0 +1,105 @@
+// Images and sizes, which the CloudStack API calls templates and service offerings.
+
+import { confirmed, deletion, withForm } from "./actions.js";
+import { imageName, wordOptions } from "./choices.js";
+import { filled, me } from "./commands.js";
+import { count } from "./format.js";
+import { explainedState, mib, stateOf } from "./labels.js";
+import { accountColumn, actionColumn, commandList, timeColumn } from "./lists.js";
+import { page, tabbed, titled } from "./views.js";
+import { named } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Row} Row */
+
+/** @param {Row} image */
+function imageState({ isready, status }) {
+  if (isready) return stateOf("Ready");
+  return ["Downloading", "Creating"].includes(status) ? stateOf(status) : explainedState("Failed", status);
+}
+
+/** @param {Row} image @returns {import("./actions.js").Actions} */
+function imageActions(image) {
+  const { id, name, ispublic } = image;
+  if (!me.isAdministrator && image.accountid !== me.accountId) return [];
+  return [
+    withForm({
+      label: "Rename", icon: "edit", command: "updateTemplate", parameters: { id }, title: `Rename ${name}`, done: `Renamed ${name}`,
+      fields: [{ name: "name", label: "Name", value: name, required: true }],
+      // The description defaults to the name, and would otherwise keep the old one.
+      convert: (values) => ({ ...values, displaytext: image.displaytext === name ? values.name : null }),
+    }),
+    confirmed({
+      label: ispublic ? "Make private" : "Make public", icon: "eye", command: "updateTemplatePermissions", parameters: { id, ispublic: !ispublic },
+      title: `Make ${name} ${ispublic ? "private" : "public"}`, done: `${name} is ${ispublic ? "private" : "public"}`,
+      text: ispublic ? "Only its own account can create VMs from the image." : "Every account can create VMs from the image, and so read all data in it.",
+    }),
+    deletion("deleteTemplate", image, "No new VMs can be created from the image. Existing VMs keep their disks."),
+  ];
+}
+
+const addImage = withForm({
+  label: "Add image", icon: "plus", primary: true, command: "registerTemplate", title: "Add an image", submit: "Add", done: "The image is being downloaded",
+  fields: [
+    { name: "name", label: "Name", required: true },
+    { name: "url", label: "URL", required: true, placeholder: "https://…/image.qcow2", hint: "A host downloads the image. To add a local file, run corral image add." },
+    { name: "format", label: "Format", type: "select", options: wordOptions(["QCOW2", "RAW"]) },
+    { name: "checksum", label: "Checksum", placeholder: "{SHA-256}…" },
+    { name: "ispublic", label: "Every account may use it", type: "checkbox" },
+    { name: "uefi", label: "Boot with UEFI", type: "checkbox" },
+  ],
+  convert: ({ uefi, ...values }) => ({ ...filled(values), hypervisor: "KVM", "details[0].UEFI": uefi ? "LEGACY" : null }),
+});
+
+/** @param {string} templatefilter */
+function images(templatefilter) {
+  const columns = /** @type {import("./lists.js").Column[]} */ ([
+    { title: "Image", value: imageName, cell: (image) => named(imageName(image), { detail: image.displaytext === image.name ? undefined : image.displaytext }) },
+    { title: "State", narrow: "aside", value: (image) => image.status, cell: imageState },
+    { title: "Size", kind: "number", narrow: "line", value: (image) => image.size, cell: (image) => (image.size ? mib(image.size / 2 ** 20) : "–") },
+    { title: "Access", narrow: "line", value: (image) => (image.ispublic ? "Public" : "Private") },
+    ...accountColumn(),
+    timeColumn(),
+    actionColumn(imageActions),
+  ]);
+  const empty = { icon: "image", title: "No images", text: "An image is the disk that a new VM starts with." };
+  const all = commandList({ label: "Images", command: "listTemplates", parameters: { templatefilter }, search: "Search images", empty, columns });
+  return () => all([addImage]);
+}
+
+const newSize = withForm({
+  label: "New size", icon: "plus", primary: true, command: "createServiceOffering", title: "New size", submit: "Create", done: "Created the size",
+  fields: [
+    { name: "name", label: "Name", required: true },
+    { name: "cpunumber", label: "CPUs", type: "number", min: 1, value: "2", required: true, half: true },
+    { name: "memory", label: "Memory in MiB", type: "number", min: 32, value: "4096", required: true, half: true },
+    { name: "cpuspeed", label: "MHz allocated for each CPU", type: "number", min: 1, value: "500", required: true, half: true },
+    { name: "rootdisksize", label: "Root volume in GiB", type: "number", min: 1, placeholder: "From the image", half: true },
+    { name: "hosttags", label: "Required host tags", placeholder: "None" },
+    { name: "offerha", label: "Restart VMs after a crash or the loss of their host", type: "checkbox", value: true },
+  ],
+});
+
+function sizes() {
+  const all = commandList({
+    label: "Sizes",
+    command: "listServiceOfferings",
+    empty: { icon: "cpu", title: "No sizes" },
+    columns: [
+      { title: "Size", value: (size) => size.name, cell: (size) => named(size.name) },
+      { title: "CPUs", kind: "number", narrow: "line", unit: "CPUs", value: (size) => size.cpunumber, cell: (size) => count(size.cpunumber) },
+      { title: "Memory", kind: "number", narrow: "aside", value: (size) => size.memory, cell: (size) => mib(size.memory) },
+      { title: "Root volume", cell: (size) => (size.rootdisksize ? `${size.rootdisksize} GiB` : "From the image") },
+      { title: "High availability", cell: (size) => (size.offerha ? "On" : "Off") },
+      { title: "Host tags", cell: (size) => size.hosttags || "–" },
+      actionColumn((size) => [deletion("deleteServiceOffering", size, "No new VMs can have this size. Existing VMs are not changed.")]),
+    ],
+  });
+  return () => all([newSize]);
+}
+
+export const openImages = page(([tab]) => titled("Images and sizes", tabbed("#/images", tab, [
+  { name: "", title: "Images", create: () => images(me.isAdministrator ? "all" : "executable") },
+  // Only this list of a user has the images that are still downloading or have failed.
+  { name: "own", title: "Your images", create: () => images("self"), hidden: me.isAdministrator },
+  { name: "sizes", title: "Sizes", create: sizes },
+])));

@@ -1,0 +1,56 @@
+// How states, sizes and links to resources look on every page.
+
+import { parseTime } from "./commands.js";
+import { h } from "./dom.js";
+import { bytes, counted } from "./format.js";
+import { meter, status, timeAgo } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Row} Row */
+/** @typedef {import("./widgets.js").Tone} Tone */
+
+/** @type {[Tone, string[]][]} */
+const TONES = [
+  ["good", ["running", "up", "ready", "active", "enabled", "implemented", "backedup", "done"]],
+  ["info", ["starting", "stopping", "migrating", "creating", "uploading", "downloading", "add", "initialized", "in progress", "reverting"]],
+  ["warn", ["draining", "maintenance", "disabled", "locked", "destroyed", "destroy", "expunging", "warning", "agent stopped"]],
+  ["bad", ["error", "down", "failed", "uploaderror", "critical"]],
+];
+
+/** @param {string} state @returns {Tone} */
+export const toneOf = (state) => TONES.find(([, states]) => states.includes(state.toLowerCase()))?.[0] ?? "neutral";
+
+/** A state of the API, such as `BackedUp`, with its colour. @param {string} state */
+export function stateOf(state) {
+  const words = state.replace(/(?<=[a-z])(?=[A-Z])/g, " ").toLowerCase();
+  return status(words[0].toUpperCase() + words.slice(1), toneOf(state));
+}
+
+/** A state with the reason for it. @param {string} state @param {string | null | undefined} reason */
+export const explainedState = (state, reason) => [stateOf(state), reason ? h("span", { class: "hint reason" }, reason) : null];
+
+/** @param {number} amount */
+export const mib = (amount) => bytes(amount * 2 ** 20).replace(".0 ", " ");
+
+/** @param {number} cpus @param {number} memoryMib */
+export const size = (cpus, memoryMib) => `${counted(cpus, "CPU")}, ${mib(memoryMib)}`;
+
+/** @param {Row} offering */
+export const offeringSize = (offering) => size(offering.cpunumber, offering.memory) + (offering.rootdisksize ? `, ${offering.rootdisksize} GiB disk` : "");
+
+/** A meter for an amount in MiB. @param {number} used @param {number | undefined} total */
+export const space = (used, total) => (total ? meter(used / total, `${mib(used)} of ${mib(total)}`) : mib(used));
+
+/** A link to a resource's page. @param {string} page @param {string | undefined} id @param {string | undefined} name */
+export const link = (page, id, name) => (id ? h("a", { href: `#/${page}/${id}` }, name ?? id) : "–");
+
+/** @param {string | undefined} time A timestamp of the CloudStack API. */
+export const since = (time) => (time ? timeAgo(parseTime(time)) : "–");
+
+/** The protocol and ports of a firewall or security group rule. @param {Row} rule */
+export function traffic({ protocol, startport, endport }) {
+  if (protocol === "all") return "All traffic";
+  return `${protocol.toUpperCase()} ${startport ? ports(startport, endport) : ""}`.trim();
+}
+
+/** @param {string | number} start @param {string | number | undefined} end */
+export const ports = (start, end) => (end && end !== start ? `${start}–${end}` : String(start));

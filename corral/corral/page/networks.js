@@ -1,0 +1,225 @@
+// Networks, public addresses and security groups.
+
+import { actionButtons, actionMenu, confirmed, deletion, withForm } from "./actions.js";
+import { choice, machineField, machineId, networkLabel, options, usableNetworks } from "./choices.js";
+import { first, list, me } from "./commands.js";
+import { h } from "./dom.js";
+import { count } from "./format.js";
+import { explainedState, link, stateOf } from "./labels.js";
+import { accountColumn, actionColumn, commandList } from "./lists.js";
+import { egressRules, firewallRules, forwardingRules, groupRules, machinesBehind } from "./rules.js";
+import { isId, notFound, page, tabbed, titled } from "./views.js";
+import { card, facts, named, pageHeader, section } from "./widgets.js";
+
+/** @typedef {import("./actions.js").Actions} Actions */
+/** @typedef {import("./commands.js").Row} Row */
+/** @typedef {import("./views.js").View} View */
+
+/** @param {Row} network */
+const networkState = ({ state, corralreason }) => explainedState(corralreason ? "Not ready" : state === "Implemented" ? "Ready" : state, corralreason);
+
+/** Converts a range such as 10.1.0.0/24 to the parameters of `createNetwork`. @param {string} range */
+function subnet(range) {
+  const [, address, bits] = /^(\d{1,3}(?:\.\d{1,3}){3})\/(1[6-9]|2\d)$/.exec(range) ?? [];
+  const parts = address?.split(".").map(Number) ?? [256];
+  const [start, size] = [parts.reduce((sum, part) => sum * 256 + part), 2 ** (32 - Number(bits))];
+  if (parts.some((part) => part > 255) || start % size !== 0) throw new Error("Enter a range from /16 to /29 by its first address, such as 10.1.0.0/24.");
+  const dotted = (/** @type {number} */ value) => [24, 16, 8, 0].map((shift) => (value >>> shift) & 255).join(".");
+  return { gateway: dotted(start + 1), netmask: dotted(2 ** 32 - size) };
+}
+
+const newNetwork = withForm({
+  label: "New network", icon: "plus", primary: true, command: "createNetwork", title: "New isolated network", submit: "Create", done: "Created the network",
+  fields: async () => {
+    const offerings = (await list("listNetworkOfferings", { guestiptype: "Isolated" })).sort((a, b) => b.egressdefaultpolicy - a.egressdefaultpolicy);
+    const label = (/** @type {Row} */ offering) => (offering.egressdefaultpolicy ? "Allowed, unless a rule blocks them" : "Blocked, unless a rule allows them");
+    return [
+      { name: "name", label: "Name", required: true },
+      { name: "range", label: "Address range", placeholder: "Chosen by Corral, such as 10.1.1.0/24" },
+      choice("networkofferingid", "Outgoing connections", options(offerings, label), "Isolated networks need the setting network.overlay."),
+    ];
+  },
+  convert: ({ range, ...values }) => ({ ...values, zoneid: me.zoneId, ...range && subnet(range) }),
+});
+
+/** @param {Row} network @returns {Actions} */
+const networkActions = (network) => (network.type === "Shared" ? [] : [
+  withForm({
+    label: "Rename", icon: "edit", command: "updateNetwork", parameters: { id: network.id }, title: `Rename ${network.name}`, done: `Renamed ${network.name}`,
+    fields: [{ name: "name", label: "Name", value: network.name, required: true }],
+  }),
+  confirmed({
+    label: "Restart", icon: "reload", command: "restartNetwork", parameters: { id: network.id }, title: `Restart ${network.name}`, done: `Restarted ${network.name}`,
+    text: "Corral rebuilds the network's gateway. Connections through the gateway break.",
+  }),
+  deletion("deleteNetwork", network, "The network must have no VMs. Its public addresses are released, and their rules are deleted.", { next: "#/networks" }),
+]);
+
+function networks() {
+  const all = commandList({
+    label: "Networks",
+    command: "listNetworks",
+    search: "Search networks",
+    empty: { icon: "network", title: "No networks" },
+    columns: [
+      { title: "Network", value: (network) => network.name, cell: (network) => named(network.name, { href: `#/networks/${network.id}`, detail: network.type }) },
+      { title: "State", narrow: "aside", cell: networkState },
+      { title: "Range", narrow: "line", value: (network) => network.cidr },
+      { title: "Gateway", cell: (network) => network.gateway },
+      ...accountColumn(),
+      actionColumn(networkActions),
+    ],
+  });
+  return () => all([newNetwork]);
+}
+
+/** @param {string} id @returns {View} */
+function networkPage(id) {
+  const back = { href: "#/networks", title: "Networks" };
+  const egress = egressRules(id);
+  const addresses = addressList({ associatednetworkid: id });
+  const machines = commandList({
+    label: "VMs",
+    isSection: true,
+    command: "listVirtualMachines",
+    parameters: { networkid: id },
+    pageSize: 20,
+    empty: { icon: "vm", title: "No VMs in this network" },
+    columns: [
+      { title: "VM", value: (vm) => vm.name, cell: (vm) => named(vm.name, { href: `#/machines/${vm.id}` }) },
+      { title: "State", narrow: "aside", value: (vm) => vm.state, cell: (vm) => stateOf(vm.state) },
+      { title: "Address", narrow: "line", cell: (vm) => vm.nic.find((/** @type {Row} */ nic) => nic.networkid === id)?.ipaddress ?? "–" },
+      ...accountColumn(),
+    ],
+  });
+  return async () => {
+    const network = isId(id) && await first("listNetworks", { id });
+    if (!network) return notFound("Network", back);
+    return [
+      pageHeader({ title: network.name, back, actions: actionMenu(network.name, networkActions(network), "Actions") }),
+      card({ title: "Details" }, facts([
+        ["State", networkState(network)], ["Type", network.type], ["Range", network.cidr], ["DNS suffix", network.networkdomain ?? "–"],
+        ["Gateway", network.gateway + (network.gatewayhostname ? ` on the host ${network.gatewayhostname}` : "")], network.account ? ["Account", network.account] : null,
+      ])),
+      await Promise.all([machines(), addresses([acquireAddress(network)]), network.type === "Isolated" ? egress(network) : null]),
+    ];
+  };
+}
+
+/** @param {Row} [network] */
+function acquireAddress(network) {
+  const action = { label: "Acquire address", icon: "plus", command: "associateIpAddress", title: "Acquire a public address", submit: "Acquire", done: "Acquired an address" };
+  if (network) return confirmed({ ...action, parameters: { networkid: network.id }, text: "All ports of the new address are closed until a rule opens them." });
+  return withForm({ ...action, primary: true, fields: async () => [choice("networkid", "Network", options(await usableNetworks(), networkLabel), "There is no network.")] });
+}
+
+/** @param {Row} address */
+const addressUse = (address) => (address.isstaticnat
+  ? ["Static NAT to ", link("machines", address.virtualmachineid, address.virtualmachinename)]
+  : address.issourcenat ? "Outgoing connections" : address.hasrules ? "Port rules or load balancers" : "Unused");
+
+/** @param {Row} address @returns {Actions} */
+function addressActions(address) {
+  const { id, ipaddress } = address;
+  return [
+    address.isstaticnat && confirmed({
+      label: "Disable static NAT", icon: "minus", danger: true, command: "disableStaticNat", parameters: { ipaddressid: id }, title: `Disable static NAT on ${ipaddress}`,
+      done: "Disabled static NAT", text: "The address no longer leads to the VM, and its firewall rules are deleted.",
+    }),
+    !address.isstaticnat && !address.issourcenat && withForm({
+      label: "Enable static NAT", icon: "link", command: "enableStaticNat", parameters: { ipaddressid: id }, title: `Static NAT on ${ipaddress}`, done: "Enabled static NAT",
+      text: "The VM gets all traffic that the address's firewall rules allow.",
+      fields: async () => [await machineField(machinesBehind(address))],
+      convert: async ({ machine }) => ({ virtualmachineid: await machineId(machinesBehind(address), machine) }),
+    }),
+    !address.issourcenat && deletion("disassociateIpAddress", address, "The address's rules and load balancers are deleted, and another account may get the address.", {
+      label: "Release", title: `Release ${ipaddress}`, done: `Released ${ipaddress}`, next: "#/networks/addresses",
+    }),
+  ];
+}
+
+/** @param {{associatednetworkid?: string}} parameters */
+const addressList = (parameters) => commandList({
+  label: "Public addresses",
+  command: "listPublicIpAddresses",
+  parameters,
+  ...parameters.associatednetworkid ? { isSection: true } : { search: "Search addresses" },
+  empty: { icon: "network", title: "No public addresses", text: "A public address makes VMs reachable through forwarded ports, static NAT or a load balancer." },
+  columns: [
+    { title: "Address", value: (address) => address.ipaddress, cell: (address) => named(address.ipaddress, { href: `#/networks/addresses/${address.id}` }) },
+    { title: "Use", narrow: "line", cell: addressUse },
+    { title: "Network", narrow: "aside", value: (address) => address.associatednetworkname, cell: (address) => link("networks", address.associatednetworkid, address.associatednetworkname) },
+    ...accountColumn(),
+    actionColumn(addressActions, (address) => address.ipaddress),
+  ],
+});
+
+/** @param {string} id @returns {View} */
+function addressPage(id) {
+  const back = { href: "#/networks/addresses", title: "Public addresses" };
+  const [firewall, forwarding] = [firewallRules(id), forwardingRules(id)];
+  return async () => {
+    const address = isId(id) && await first("listPublicIpAddresses", { id });
+    if (!address) return notFound("Address", back);
+    return [
+      pageHeader({ title: address.ipaddress, back, actions: actionButtons(addressActions(address)) }),
+      card({ title: "Details" }, facts([["Use", addressUse(address)], ["Network", link("networks", address.associatednetworkid, address.associatednetworkname)], ["Account", address.account]])),
+      await Promise.all([forwarding(address), firewall()]),
+    ];
+  };
+}
+
+/** @param {Row} group */
+const deleteGroup = (group) => deletion("deleteSecurityGroup", group, "The group must have no VMs.", { next: "#/networks/groups" });
+
+function groups() {
+  const all = commandList({
+    label: "Security groups",
+    command: "listSecurityGroups",
+    search: "Search groups",
+    empty: { icon: "shield", title: "No security groups", text: "A security group filters the traffic of its VMs in the network guests." },
+    columns: [
+      { title: "Group", value: (group) => group.name, cell: (group) => named(group.name, { href: `#/networks/groups/${group.id}`, detail: group.description }) },
+      { title: "Rules", kind: "number", narrow: "line", unit: "rules", value: (group) => (group.ingressrule?.length ?? 0) + (group.egressrule?.length ?? 0) },
+      { title: "VMs", kind: "number", narrow: "line", unit: "VMs", value: (group) => group.virtualmachinecount, cell: (group) => count(group.virtualmachinecount) },
+      ...accountColumn(),
+      actionColumn((group) => [deleteGroup(group)]),
+    ],
+  });
+  return () => all([withForm({
+    label: "New security group", icon: "plus", primary: true, command: "createSecurityGroup", title: "New security group", submit: "Create", done: "Created the security group",
+    fields: [{ name: "name", label: "Name", required: true }, { name: "description", label: "Description" }],
+  })]);
+}
+
+/** @param {string} id @returns {View} */
+function groupPage(id) {
+  const back = { href: "#/networks/groups", title: "Security groups" };
+  const directions = [{ title: "Incoming traffic", rules: groupRules("Ingress") }, { title: "Outgoing traffic", rules: groupRules("Egress") }];
+  return async () => {
+    const group = isId(id) && await first("listSecurityGroups", { id });
+    if (!group) return notFound("Security group", back);
+    return [
+      pageHeader({ title: group.name, subtitle: group.description, back, actions: actionButtons([deleteGroup(group)]) }),
+      directions.map(({ title, rules }) => {
+        const { table, add } = rules(group);
+        return section({ title, actions: actionButtons([add]) }, h("div", { class: "list" }, table));
+      }),
+    ];
+  };
+}
+
+export const openNetworks = page(([part, id]) => {
+  if (part === "addresses" && id) return addressPage(id);
+  if (part === "groups" && id) return groupPage(id);
+  if (part && !["addresses", "groups"].includes(part)) return networkPage(part);
+  const addresses = () => {
+    const all = addressList({});
+    return () => all([acquireAddress()]);
+  };
+  return titled("Networks", tabbed("#/networks", part, [
+    { name: "", title: "Networks", create: networks },
+    { name: "addresses", title: "Public addresses", create: addresses },
+    { name: "groups", title: "Security groups", create: groups },
+  ]));
+});

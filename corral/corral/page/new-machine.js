@@ -1,0 +1,101 @@
+// The form for new VMs. It has the options of `corral run`.
+
+import { perform } from "./actions.js";
+import { messageOf } from "./api.js";
+import { imageField, networkLabel, options, sizeField, usableNetworks, wordOptions } from "./choices.js";
+import { command, filled, first, list, me, run } from "./commands.js";
+import { openForm } from "./form.js";
+import { checkPublicKey } from "./keys.js";
+import { reportJobs } from "./machine-actions.js";
+
+/** @typedef {import("./commands.js").Parameters} Parameters */
+/** @typedef {import("./commands.js").Row} Row */
+/** @typedef {import("./form.js").Field} Field */
+
+const ANTI_AFFINITY = "host anti-affinity";
+
+/** @param {Uint8Array} data */
+const base64 = (data) => btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(""));
+
+/** @param {Row[]} networks @returns {Promise<Field[]>} */
+async function fields(networks) {
+  const [image, size, keys, groups] = await Promise.all([imageField(), sizeField(), list("listSSHKeyPairs"), list("listSecurityGroups")]);
+  const shared = networks.find((network) => network.type === "Shared")?.id;
+  /** @type {(Field | false)[]} */
+  const all = [
+    { name: "name", label: "Name", placeholder: "Generated if empty", half: true },
+    { name: "count", label: "Number of VMs", type: "number", value: "1", min: 1, max: 1000, required: true, half: true },
+    { ...image, half: true },
+    { ...size, half: true },
+    keys.length > 0 && { name: "keypairs", label: "SSH keys", type: "checkboxes", options: wordOptions(keys.map((key) => key.name)) },
+    { name: "publickey", label: "New SSH public key", placeholder: "ssh-ed25519 AAAA…", hint: "The key is also added to your SSH keys." },
+    { name: "networks", label: "Networks", type: "checkboxes", options: options(networks, networkLabel), value: shared ? [shared] : [], hint: "The first checked network gets the default NIC." },
+    groups.length > 0 && { name: "securitygroupids", label: "Security groups", type: "checkboxes", options: options(groups), when: (values) => values.networks.includes(shared) },
+    { name: "userdata", label: "User data", type: "textarea", advanced: true, placeholder: "#cloud-config", hint: "A script or a configuration for cloud-init, up to 32 KiB." },
+    { name: "rootdisksize", label: "Root volume in GiB", type: "number", min: 1, advanced: true, half: true, placeholder: "From the size or the image" },
+    { name: "spread", label: "Anti-affinity group", advanced: true, half: true, placeholder: "None", hint: "VMs of one group never share a host." },
+    ...networks.map((network) => /** @type {Field} */ ({
+      name: `address-${network.id}`, label: `Address in ${network.name}`, advanced: true, placeholder: "Chosen by Corral",
+      when: (values) => values.networks.includes(network.id) && Number(values.count) === 1,
+    })),
+    { name: "uefi", label: "Boot with UEFI", type: "checkbox", advanced: true },
+  ];
+  return all.flatMap((field) => (field ? [field] : []));
+}
+
+/** Returns the name of a key pair with this public key, and registers one if necessary. @param {string} publickey */
+async function keyName(publickey) {
+  checkPublicKey(publickey);
+  const [, data, comment] = publickey.trim().split(/\s+/);
+  // The same key always gets the same name, so a corrected form or a second VM finds the earlier key pair.
+  const name = `${(comment ?? "key").replace(/[^\w@.-]/g, "-")}-${data.replace(/[^A-Za-z0-9]/g, "").slice(-8)}`;
+  if (!await first("listSSHKeyPairs", { name })) await command("registerSSHKeyPair", { name, publickey });
+  return name;
+}
+
+/** Returns the ID of an anti-affinity group, and creates the group if necessary. @param {string} name */
+async function groupId(name) {
+  const group = await first("listAffinityGroups", { name }) ?? (await run("createAffinityGroup", { name, type: ANTI_AFFINITY })).affinitygroup;
+  if (group.type !== ANTI_AFFINITY) throw new Error(`The group ${name} has the type ${group.type}. Choose another name.`);
+  return group.id;
+}
+
+/** @param {Row} values @returns {Promise<Parameters>} */
+async function parametersOf(values) {
+  /** @type {string[]} */
+  const networks = values.networks;
+  if (networks.length === 0) throw new Error("Choose at least one network.");
+  const keys = new Set([...values.keypairs ?? [], ...values.publickey ? [await keyName(values.publickey)] : []]);
+  const nics = networks.flatMap((id, index) => [[`iptonetworklist[${index}].networkid`, id], [`iptonetworklist[${index}].ip`, values[`address-${id}`]]]);
+  return filled({
+    zoneid: me.zoneId, templateid: values.templateid, serviceofferingid: values.serviceofferingid, rootdisksize: values.rootdisksize,
+    keypairs: [...keys], securitygroupids: values.securitygroupids, userdata: base64(new TextEncoder().encode(values.userdata)),
+    affinitygroupids: values.spread && await groupId(values.spread), ...Object.fromEntries(nics), ...values.uefi && { boottype: "UEFI", bootmode: "LEGACY" },
+  });
+}
+
+/** @param {Row} values */
+async function create(values) {
+  const [name, count] = [values.name, Number(values.count)];
+  if (count > 1 && !name) throw new Error("Enter a name. The VMs are named NAME-1, NAME-2 and so on.");
+  const parameters = await parametersOf(values);
+  if (count === 1) return perform("deployVirtualMachine", { ...parameters, name: name || null }, { title: `Create ${name || "a VM"}`, done: `Created ${name || "a VM"}` });
+  const [jobs, refusals] = [/** @type {{name: string, answer: Row}[]} */ ([]), /** @type {string[]} */ ([])];
+  for (let number = 1; number <= count; number += 1) {
+    const numbered = `${name}-${number}`;
+    try {
+      jobs.push({ name: numbered, answer: await command("deployVirtualMachine", { ...parameters, name: numbered }) });
+    } catch (error) {
+      if (number === 1) throw error;
+      refusals.push(`${numbered}: ${messageOf(error)}`);
+    }
+  }
+  reportJobs("Created", jobs, refusals);
+  return undefined;
+}
+
+/** @type {import("./actions.js").Action} */
+export const newMachine = {
+  label: "New VM", icon: "plus", primary: true, command: "deployVirtualMachine",
+  run: async () => openForm({ title: "New VM", submit: "Create", fields: await fields(await usableNetworks()), run: create }),
+};

@@ -1,0 +1,137 @@
+// The rules of public addresses, networks and security groups.
+
+import { confirmed, deletion, withForm } from "./actions.js";
+import { machineField, machineId } from "./choices.js";
+import { filled, ownerOf } from "./commands.js";
+import { link, ports, stateOf, traffic } from "./labels.js";
+import { actionColumn, commandList } from "./lists.js";
+import { createTable } from "./table.js";
+import { emptyState } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Parameters} Parameters */
+/** @typedef {import("./commands.js").Row} Row */
+
+const PORT = /** @type {const} */ ({ type: "number", min: 1, max: 65535, half: true });
+
+/** @param {string[]} protocols */
+const protocolOptions = (protocols) => protocols.map((value) => ({ value, label: value === "all" ? "All" : value.toUpperCase() }));
+
+/** @param {Row} rule */
+const ruleState = (rule) => stateOf(rule.state === "Add" ? "In progress" : rule.state);
+
+/**
+ * The form for a rule with a protocol, ports and address ranges.
+ * @param {{label: string, command: string, parameters: Parameters, ranges: string, rangesLabel: string, protocols: string[]}} rule
+ */
+function newRule({ label, command, parameters, ranges, rangesLabel, protocols }) {
+  const when = (/** @type {Row} */ values) => ["tcp", "udp"].includes(values.protocol);
+  return withForm({
+    label, icon: "plus", command, parameters, title: label, submit: "Add", done: "Added the rule",
+    fields: [
+      { name: "protocol", label: "Protocol", type: "select", options: protocolOptions(protocols) },
+      { ...PORT, name: "startport", label: "First port", required: true, when },
+      { ...PORT, name: "endport", label: "Last port", placeholder: "The first port", when },
+      { name: ranges, label: rangesLabel, value: "0.0.0.0/0", required: true, hint: "Address ranges in CIDR notation, separated by commas." },
+    ],
+    convert: (values) => filled({ ...values, endport: values.endport || values.startport, ...values.protocol === "icmp" && { icmptype: -1, icmpcode: -1 } }),
+  });
+}
+
+/** The VMs to which an address can lead. @param {Row} address */
+export const machinesBehind = (address) => ({ ...ownerOf(address), networkid: address.associatednetworkid });
+
+/** @param {string} id The ID of a public address. */
+export function firewallRules(id) {
+  const rules = commandList({
+    label: "Firewall rules",
+    isSection: true,
+    command: "listFirewallRules",
+    parameters: { ipaddressid: id },
+    empty: { icon: "shield", title: "No firewall rules", text: "All ports of this address are closed." },
+    columns: [
+      { title: "Allows", value: traffic },
+      { title: "From", narrow: "line", value: (rule) => rule.cidrlist },
+      { title: "State", narrow: "aside", cell: ruleState },
+      actionColumn((rule) => [deletion("deleteFirewallRule", { id: rule.id, name: `the rule for ${traffic(rule)}` }, "The address no longer accepts this traffic.")], traffic),
+    ],
+  });
+  return () => rules([newRule({
+    label: "Add firewall rule", command: "createFirewallRule", parameters: { ipaddressid: id }, ranges: "cidrlist", rangesLabel: "From", protocols: ["tcp", "udp", "icmp"],
+  })]);
+}
+
+/** @param {string} id The ID of a public address. */
+export function forwardingRules(id) {
+  const name = (/** @type {Row} */ rule) => `${rule.protocol.toUpperCase()} ${ports(rule.publicport, rule.publicendport)}`;
+  const rules = commandList({
+    label: "Forwarded ports",
+    isSection: true,
+    command: "listPortForwardingRules",
+    parameters: { ipaddressid: id },
+    empty: { icon: "network", title: "No forwarded ports" },
+    columns: [
+      { title: "Public port", value: name },
+      { title: "Destination", narrow: "line", cell: (rule) => [link("machines", rule.virtualmachineid, rule.virtualmachinename), `, port ${ports(rule.privateport, rule.privateendport)}`] },
+      { title: "State", narrow: "aside", cell: ruleState },
+      actionColumn((rule) => [deletion("deletePortForwardingRule", { id: rule.id, name: `the forwarding of ${name(rule)}` }, "Its firewall rule is deleted too.")], (rule) => `forwarded ${name(rule)}`),
+    ],
+  });
+  return (/** @type {Row} */ address) => rules([withForm({
+    label: "Forward a port", icon: "plus", command: "createPortForwardingRule", parameters: { ipaddressid: id }, title: "Forward a port", submit: "Add", done: "Added the rule",
+    disabled: address.isstaticnat,
+    fields: async () => [
+      await machineField(machinesBehind(address)),
+      { name: "protocol", label: "Protocol", type: "select", options: protocolOptions(["tcp", "udp"]) },
+      { ...PORT, name: "publicport", label: "Public port", required: true },
+      { ...PORT, name: "privateport", label: "Port on the VM", required: true },
+      { name: "openfirewall", label: "Open the port in the firewall for everyone", type: "checkbox", value: true },
+    ],
+    convert: async ({ machine, ...values }) => ({ ...values, virtualmachineid: await machineId(machinesBehind(address), machine) }),
+  })]);
+}
+
+/** @param {string} id The ID of an isolated network. */
+export function egressRules(id) {
+  const rules = commandList({
+    label: "Egress rules",
+    isSection: true,
+    command: "listEgressFirewallRules",
+    parameters: { networkid: id },
+    empty: { icon: "shield", title: "No egress rules" },
+    columns: [
+      { title: "Traffic", value: traffic },
+      { title: "To", narrow: "line", value: (rule) => rule.destcidrlist || "0.0.0.0/0" },
+      { title: "State", narrow: "aside", cell: ruleState },
+      actionColumn((rule) => [deletion("deleteEgressFirewallRule", { id: rule.id, name: `the rule for ${traffic(rule)}` }, "The network's default applies to this traffic again.")], traffic),
+    ],
+  });
+  const add = newRule({
+    label: "Add egress rule", command: "createEgressFirewallRule", parameters: { networkid: id }, ranges: "destcidrlist", rangesLabel: "To", protocols: ["tcp", "udp", "icmp", "all"],
+  });
+  return (/** @type {Row} */ network) =>
+    rules([add], network.egressdefaultpolicy ? "Outgoing connections are allowed, unless a rule blocks them." : "Outgoing connections are blocked, unless a rule allows them.");
+}
+
+/** The rules of a security group in one direction. @param {"Ingress" | "Egress"} direction */
+export function groupRules(direction) {
+  const peer = direction === "Ingress" ? "From" : "To";
+  const table = createTable({
+    label: `${direction} rules`,
+    key: (/** @type {Row} */ rule) => rule.ruleid,
+    columns: [
+      { title: "Allows", value: traffic },
+      { title: peer, narrow: "line", value: (rule) => rule.cidr ?? `The group ${rule.securitygroupname}` },
+      actionColumn((rule) => [confirmed({
+        label: "Delete", icon: "trash", danger: true, command: `revokeSecurityGroup${direction}`, parameters: { id: rule.ruleid },
+        title: `Delete the rule for ${traffic(rule)}`, done: "Deleted the rule", text: "The change applies to all VMs of the group.",
+      })], traffic),
+    ],
+  });
+  return (/** @type {Row} */ group) => ({
+    table: table(group[`${direction.toLowerCase()}rule`] ?? [], emptyState({ icon: "shield", title: `No ${direction.toLowerCase()} rules` })),
+    add: newRule({
+      label: `Add ${direction.toLowerCase()} rule`, command: `authorizeSecurityGroup${direction}`, parameters: { securitygroupid: group.id },
+      ranges: "cidrlist", rangesLabel: peer, protocols: ["tcp", "udp", "icmp", "all"],
+    }),
+  });
+}

@@ -1,0 +1,81 @@
+// Settings, and the history of their changes.
+
+import { confirmed, withForm } from "./actions.js";
+import { wordOptions } from "./choices.js";
+import { h } from "./dom.js";
+import { actionColumn, commandList, timeColumn } from "./lists.js";
+import { page, tabbed, titled } from "./views.js";
+import { badge, named } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Parameters} Parameters */
+/** @typedef {import("./commands.js").Row} Row */
+
+/** @param {string | undefined} value */
+const valueOf = (value) => (value ? h("span", { class: "mono setting-value" }, value) : h("span", { class: "hint" }, value === undefined ? "hidden" : "empty"));
+
+/** @param {Row} setting @returns {import("./form.js").Field} */
+function valueField({ type, value, options, corralaccepts, defaultvalue }) {
+  const words = type === "Boolean" ? ["true", "false"] : options?.split(",");
+  const field = { name: "value", label: "Value", value, hint: `Accepts ${corralaccepts}. The default is ${defaultvalue || "empty"}.` };
+  return words ? { ...field, type: "select", options: wordOptions(words) } : { ...field, type: type === "Password" ? "password" : "text" };
+}
+
+/**
+ * The settings of one scope.
+ * @param {"cloud" | "host" | "account"} scope
+ * @param {Parameters} parameters Names the host or the account.
+ * @returns {import("./views.js").View}
+ */
+export function settingList(scope, parameters) {
+  const actions = (/** @type {Row} */ setting) => {
+    const { name } = setting;
+    return [
+      withForm({
+        label: "Change", icon: "edit", command: "updateConfiguration", parameters: { ...parameters, name }, title: `Change ${name}`, submit: "Save", done: `Changed ${name}`,
+        text: setting.description, fields: [valueField(setting)], convert: (values) => values,
+      }),
+      setting.corralsource === scope && confirmed({
+        label: "Reset", icon: "undo", command: "resetConfiguration", parameters: { ...parameters, name }, title: `Reset ${name}`, done: `Reset ${name}`,
+        text: scope === "cloud" ? `The setting returns to its default, which is ${setting.defaultvalue || "empty"}.` : `The ${scope} inherits the value again.`,
+      }),
+    ];
+  };
+  const source = (/** @type {Row} */ { corralsource }) =>
+    (corralsource === scope ? badge("Changed", "accent") : h("span", { class: "hint" }, corralsource === "default" ? "Default" : `From the ${corralsource}`));
+  const all = commandList({
+    label: "Settings",
+    command: "listConfigurations",
+    parameters,
+    key: (setting) => setting.name,
+    pageSize: 100,
+    search: "Search settings",
+    empty: { icon: "settings", title: "No settings" },
+    columns: [
+      { title: "Setting", value: (setting) => setting.name, cell: (setting) => [named(setting.name), h("span", { class: "hint description" }, setting.description)] },
+      { title: "Value", narrow: "aside", cell: (setting) => valueOf(setting.value) },
+      { title: "Source", kind: "nowrap", value: (setting) => setting.corralsource, cell: source },
+      actionColumn(actions),
+    ],
+  });
+  return () => all();
+}
+
+const history = () => commandList({
+  label: "Changes",
+  command: "listConfigurationHistory",
+  key: (change) => JSON.stringify(change),
+  search: "Search by name",
+  empty: { icon: "history", title: "No changes", text: "Every setting that somebody changes or resets appears here." },
+  columns: [
+    { title: "Setting", value: (change) => change.name, cell: (change) => named(change.name, { detail: change.scopename && `${change.scope} ${change.scopename}` }) },
+    { title: "Old value", cell: (change) => (change.oldvalue === undefined ? "–" : valueOf(change.oldvalue)) },
+    { title: "New value", narrow: "aside", cell: (change) => (change.isreset ? badge("Reset") : valueOf(change.value)) },
+    { title: "User", narrow: "line", value: (change) => change.username },
+    { ...timeColumn("Time"), narrow: "line" },
+  ],
+});
+
+export const openSettings = page(([tab]) => titled("Settings", tabbed("#/settings", tab, [
+  { name: "", title: "Cloud", create: () => settingList("cloud", {}) },
+  { name: "history", title: "History", create: history },
+])));

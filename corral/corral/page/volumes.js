@@ -1,0 +1,101 @@
+// Lists of volumes, and what can be done with a volume.
+
+import { confirmed, deletion, immediate, withForm } from "./actions.js";
+import { choice, machineField, machineId, options, volumeSizeFields } from "./choices.js";
+import { filled, list, me, ownerOf } from "./commands.js";
+import { explainedState, link, mib } from "./labels.js";
+import { accountColumn, actionColumn, commandList } from "./lists.js";
+import { named } from "./widgets.js";
+
+/** @typedef {import("./commands.js").Row} Row */
+
+const GIB = 2 ** 30;
+
+/** @param {Row} [vm] The VM to attach the volume to. */
+export const newVolume = (vm) => withForm({
+  label: "New volume", icon: "plus", primary: true, command: "createVolume", title: "New volume", submit: "Create", done: "Created the volume",
+  parameters: { zoneid: me.zoneId, ...vm && { virtualmachineid: vm.id, ...ownerOf(vm) } },
+  fields: async () => [{ name: "name", label: "Name", required: true }, ...await volumeSizeFields()],
+});
+
+/** @param {Row} vm */
+export const attachExisting = (vm) => withForm({
+  label: "Attach volume", icon: "link", command: "attachVolume", parameters: { virtualmachineid: vm.id }, title: `Attach a volume to ${vm.name}`, submit: "Attach",
+  done: "Attached the volume",
+  fields: async () => {
+    const free = (await list("listVolumes", { ...ownerOf(vm), type: "DATADISK" })).filter((volume) => !volume.virtualmachineid && !volume.destroyed);
+    return [choice("id", "Volume", options(free, (volume) => `${volume.name} (${mib(volume.size / 2 ** 20)})`), "The VM's account has no detached volume.")];
+  },
+});
+
+/** @param {Row} volume @returns {import("./actions.js").Actions} */
+function volumeActions(volume) {
+  const { id, name, virtualmachineid } = volume;
+  const [isData, gib] = [volume.type === "DATADISK", Math.ceil(volume.size / GIB)];
+  const erase = deletion("deleteVolume", volume, "The volume and all data on it are deleted permanently.", { typeToConfirm: name });
+  if (volume.state === "Destroy") {
+    return isData ? [immediate({ label: "Recover", icon: "undo", command: "recoverVolume", parameters: { id }, title: `Recover ${name}`, done: `Recovered ${name}` }), erase] : [];
+  }
+  return [
+    isData && !virtualmachineid && withForm({
+      label: "Attach", icon: "link", command: "attachVolume", parameters: { id }, title: `Attach ${name}`, done: `Attached ${name}`,
+      fields: async () => [await machineField(ownerOf(volume))],
+      convert: async ({ machine }) => ({ virtualmachineid: await machineId(ownerOf(volume), machine) }),
+    }),
+    isData && virtualmachineid && confirmed({
+      label: "Detach", icon: "minus", command: "detachVolume", parameters: { id }, title: `Detach ${name}`, done: `Detached ${name}`,
+      text: `Unmount the volume in ${volume.vmname} first, or unwritten data may be lost.`,
+    }),
+    withForm({
+      label: "Resize", icon: "expand", command: "resizeVolume", parameters: { id }, title: `Resize ${name}`, done: `Resized ${name}`,
+      text: "A volume can grow, but never shrink. On a storage host, it cannot grow while its VM runs. Afterwards, grow the file system in the guest.",
+      fields: [{ name: "size", label: "Size in GiB", type: "number", min: gib, value: String(gib), required: true }],
+      convert: async (values) => {
+        // A volume with a fixed-size offering needs an offering that allows any size, on the same kind of storage.
+        const offerings = isData ? await list("listDiskOfferings") : [];
+        const own = offerings.find((offering) => offering.id === volume.diskofferingid);
+        const custom = own && !own.iscustomized ? offerings.find((offering) => offering.iscustomized && offering.storagetype === own.storagetype) : undefined;
+        return { ...filled(values), diskofferingid: custom?.id };
+      },
+    }),
+    withForm({
+      label: "Take snapshot", icon: "snapshot", command: "createSnapshot", parameters: { volumeid: id }, title: `Snapshot of ${name}`, done: `Took a snapshot of ${name}`,
+      disabled: volume.state !== "Ready", text: "The snapshot stays in the volume's storage, so it is not a backup.",
+      fields: [{ name: "name", label: "Name", placeholder: "Generated if empty" }],
+    }),
+    withForm({
+      label: "Move", icon: "migrate", command: "migrateVolume", parameters: { volumeid: id, livemigrate: true }, title: `Move ${name}`, done: `Moved ${name}`,
+      disabled: volume.state !== "Ready",
+      fields: async () => {
+        const pools = (await list("findStoragePoolsForMigration", { id })).filter((pool) => pool.suitableformigration);
+        return [choice("storageid", "Destination", options(pools), "No other storage can take this volume.")];
+      },
+    }),
+    isData && !virtualmachineid && erase,
+  ];
+}
+
+/** @param {{virtualmachineid?: string}} parameters */
+export const volumeList = (parameters) => commandList({
+  label: "Volumes",
+  command: "listVolumes",
+  parameters,
+  search: parameters.virtualmachineid ? undefined : "Search volumes",
+  empty: { icon: "volume", title: "No volumes", text: "Every VM has a root volume. Data volumes can be attached to any VM of their account." },
+  columns: [
+    { title: "Volume", value: (volume) => volume.name, cell: (volume) => named(volume.name, { detail: volume.type === "ROOT" ? "Root volume" : "Data volume" }) },
+    {
+      title: "State", narrow: "aside", value: (volume) => volume.state,
+      cell: (volume) => explainedState(volume.state === "Destroy" ? "Destroyed" : volume.state, volume.state === "UploadError" ? volume.status : null),
+    },
+    { title: "Size", kind: "number", narrow: "line", value: (volume) => volume.size, cell: (volume) => mib((volume.size ?? 0) / 2 ** 20) },
+    { title: "Storage", value: (volume) => volume.storage ?? volume.storagetype ?? "–" },
+    ...parameters.virtualmachineid ? [] : [
+      /** @type {import("./lists.js").Column} */ ({
+        title: "VM", narrow: "line", value: (volume) => volume.vmname ?? "", cell: (volume) => link("machines", volume.virtualmachineid, volume.vmname),
+      }),
+      ...accountColumn(),
+    ],
+    actionColumn(volumeActions),
+  ],
+});
