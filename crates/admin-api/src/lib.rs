@@ -17,6 +17,7 @@ mod integrity;
 mod login;
 #[cfg(feature = "schema")]
 pub mod openapi;
+mod past;
 pub mod peers;
 pub mod queues;
 mod reload;
@@ -35,6 +36,10 @@ pub use groups::{Group, GroupKind, GroupMember, Groups};
 pub use history::{History, Latency, Resolution, Sample, Series, ServerSeries};
 pub use integrity::{Agreement, Integrity};
 pub use login::{Failure, Login};
+pub use past::{
+    Author, Coverage, DeletedNode, DeletedNodes, NodeChange, NodeHistory, NodeOperation, NodeVersion,
+    PlannedChange, Restore, RestorePlan, Restored,
+};
 pub use queues::{Contender, Queue, Queues};
 pub use reload::{ReloadReport, SettingChange};
 pub use server::{Contents, Counters, Disk, Resources, Role, ServerStatus};
@@ -44,7 +49,7 @@ pub use sessions::{
 pub use traffic::{BusyClient, BusyPath, Traffic};
 pub use tree::{
     AclEntry, Child, ChildDetails, Children, Create, Data, Deleted, Export, Found, Import, Imported, Match,
-    Node, NodeKind, Permissions, SavedNode, SetAcl, SetData, Stat, Written,
+    Node, NodeKind, Permissions, ProposedAcl, SavedNode, SetAcl, SetData, Stat, Written,
 };
 
 /// The path of the console's page on the admin server.

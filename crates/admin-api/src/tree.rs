@@ -282,6 +282,14 @@ pub struct SetAcl {
     pub version: i32,
 }
 
+/// An ACL to evaluate for the caller before it is set.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ProposedAcl {
+    /// The entries. An `auth` entry stands for the caller's login.
+    pub acl: Vec<AclEntry>,
+}
+
 /// The result of creating or changing a znode.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -5,17 +5,21 @@
 mod archived;
 mod changes;
 mod counters;
+mod joined;
 mod local;
 mod rebuild;
 mod replayer;
 mod source;
 #[cfg(test)]
 mod tests;
+mod window;
 
 pub use archived::Archived;
 pub use changes::{Change, ChangeKind, Event, NodeState, Selection, changes};
 pub use counters::later_counters;
+pub use joined::Joined;
 pub use local::LocalFiles;
 pub use rebuild::{Until, rebuild};
 pub use replayer::{Replayed, Replayer, walk};
 pub use source::{Base, Entry, ReplayError, Source, Visit};
+pub use window::{Deletions, Excerpt, Limits, Window};

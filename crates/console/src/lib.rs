@@ -11,6 +11,7 @@ mod ensemble;
 mod fallback;
 pub mod files;
 mod health;
+mod past;
 mod peers;
 mod problems;
 mod response;
@@ -42,6 +43,7 @@ struct Console {
     peers: Arc<Peers>,
     monitor: EnsembleMonitor,
     budget: Budget,
+    past: past::Past,
 }
 
 /// Returns the console's routes, for [`Server::start_with_pages`](zabra_server::Server::start_with_pages).
@@ -68,6 +70,7 @@ fn router(inspector: Inspector) -> Router {
         inspector,
         monitor: EnsembleMonitor::default(),
         budget: Budget::default(),
+        past: past::Past::default(),
     });
     let page = any(async |request: Request| files::answer(PAGE, &[files::OWN, files::SHARED], &request));
     router

@@ -8,7 +8,6 @@
 
 mod admin;
 pub mod archive;
-pub mod archive_settings;
 pub mod ask;
 pub mod backup;
 pub mod bench;

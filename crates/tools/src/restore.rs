@@ -1,9 +1,8 @@
 //! `zabra restore`: puts old data into a running server or ensemble, into one subtree, or into a new directory.
 
-mod apply;
+mod live;
 mod online;
 mod origin;
-mod plan;
 mod subtree;
 
 use std::path::PathBuf;

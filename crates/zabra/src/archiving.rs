@@ -12,8 +12,8 @@ use zabra_archive::{
 };
 use zabra_cli::exit::{Code, Failure};
 use zabra_config::{Config, Mode};
+use zabra_restore::store_of;
 use zabra_server::{ArchiveProgress, ArchiveState, ArchiveStatus, Feed, FeedEntry, FeedRole, FeedSnapshot};
-use zabra_tools::archive_settings::store_of;
 use zabra_types::{OwnerRules, Zxid};
 
 /// The file in `dataDir` with the generated signing key.
@@ -36,7 +36,7 @@ impl Archiving {
     /// if archiving is off.
     pub(crate) fn prepare(config: &Config) -> Result<Option<Self>, Failure> {
         let settings = &config.archive;
-        let Some(store) = store_of(settings).map_err(|error| invalid("archive.url", error))? else {
+        let Some(store) = store_of(settings, None).map_err(|error| invalid("archive.url", error))? else {
             return Ok(None);
         };
         let recipients = settings.recipients.iter().map(|key| key.parse()).collect::<Result<Vec<_>, _>>();

@@ -2,7 +2,7 @@
 //! history with a gap at each restore.
 
 use zabra_proto::FieldLimit;
-use zabra_storage::{LoadedSnapshot, read_snapshot};
+use zabra_storage::{LoadedSnapshot, SnapshotFilter, read_snapshot_part};
 use zabra_tree::{Tree, TreeOptions};
 use zabra_types::{Epoch, OwnerRules, WallTime, Zxid};
 
@@ -88,17 +88,23 @@ impl Source for Archived {
         &self.bases
     }
 
-    fn load(&self, index: usize) -> Result<LoadedSnapshot, ReplayError> {
+    fn load_part(
+        &self,
+        index: usize,
+        filter: &mut dyn SnapshotFilter,
+    ) -> Result<LoadedSnapshot, ReplayError> {
         let base = self.stored.get(index).ok_or(ReplayError::NoBase)?;
         let reader = self.archive.read_base(base).map_err(unreadable)?;
         let options = TreeOptions { owner_rules: base.owner_rules, ..TreeOptions::default() };
-        let mut loaded = read_snapshot(reader, Some(base.zxid), options, FieldLimit(i32::MAX as usize))
-            .map_err(|(offset, problem)| {
+        let limit = FieldLimit(i32::MAX as usize);
+        let mut loaded = read_snapshot_part(reader, Some(base.zxid), options, limit, filter).map_err(
+            |(offset, problem)| {
                 let zxid = base.zxid;
                 ReplayError::Unreadable(format!(
                     "cannot read the snapshot at {zxid}, at byte {offset}: {problem}"
                 ))
-            })?;
+            },
+        )?;
         loaded.last_zxid = loaded.last_zxid.max(Some(base.last_zxid));
         Ok(loaded)
     }

@@ -6,8 +6,8 @@ use std::time::UNIX_EPOCH;
 
 use zabra_proto::FieldLimit;
 use zabra_storage::{
-    DataDirs, LoadedSnapshot, LogNotice, LogReader, NamedFile, RealDisk, list_logs, load_snapshot,
-    valid_snapshots,
+    DataDirs, LoadedSnapshot, LogNotice, LogReader, NamedFile, RealDisk, SnapshotFilter, list_logs,
+    load_snapshot, load_snapshot_part, valid_snapshots,
 };
 use zabra_tree::TreeOptions;
 use zabra_types::{OwnerRules, WallTime, Zxid, chain};
@@ -53,6 +53,10 @@ impl LocalFiles {
         Ok(Self { dirs, owner_rules, snapshots, bases, end_warning: Mutex::default() })
     }
 
+    fn options(&self) -> TreeOptions {
+        TreeOptions { owner_rules: self.owner_rules, ..TreeOptions::default() }
+    }
+
     fn reader(&self, after: Zxid) -> Result<LogReader, ReplayError> {
         LogReader::open(Arc::new(RealDisk), &self.dirs.logs, after, ANY_LEN).map_err(unreadable)
     }
@@ -87,8 +91,16 @@ impl Source for LocalFiles {
 
     fn load(&self, index: usize) -> Result<LoadedSnapshot, ReplayError> {
         let file = self.snapshots.get(index).ok_or(ReplayError::NoBase)?;
-        let options = TreeOptions { owner_rules: self.owner_rules, ..TreeOptions::default() };
-        load_snapshot(&RealDisk, &file.path, options, ANY_LEN).map_err(unreadable)
+        load_snapshot(&RealDisk, &file.path, self.options(), ANY_LEN).map_err(unreadable)
+    }
+
+    fn load_part(
+        &self,
+        index: usize,
+        filter: &mut dyn SnapshotFilter,
+    ) -> Result<LoadedSnapshot, ReplayError> {
+        let file = self.snapshots.get(index).ok_or(ReplayError::NoBase)?;
+        load_snapshot_part(&RealDisk, &file.path, self.options(), ANY_LEN, filter).map_err(unreadable)
     }
 
     fn read(&self, after: Zxid, visit: &mut Visit<'_>) -> Result<(), ReplayError> {

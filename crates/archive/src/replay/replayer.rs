@@ -30,10 +30,7 @@ pub struct Replayer {
 impl Replayer {
     /// Creates a replayer that starts from the snapshot `base`.
     pub fn new(base: LoadedSnapshot) -> Self {
-        // The start of an epoch is not a transaction, so no log can reach it.
-        let ends = [base.last_zxid, base.digest.map(|(zxid, _)| zxid)].into_iter().flatten();
-        let end = ends.map(|end| if end.counter() == 0 { base.zxid } else { end.max(base.zxid) }).max();
-        Self { tree: base.tree, end, last_write: None, first_mismatch: None }
+        Self { end: fuzzy_end(&base), tree: base.tree, last_write: None, first_mismatch: None }
     }
 
     /// Returns the earliest zxid that can be rebuilt exactly from this fuzzy snapshot.
@@ -84,6 +81,13 @@ impl Replayer {
             warnings: mismatch.into_iter().collect(),
         })
     }
+}
+
+/// Returns the last zxid that a snapshot may reflect, if the snapshot records it.
+pub(super) fn fuzzy_end(base: &LoadedSnapshot) -> Option<Zxid> {
+    // The start of an epoch is not a transaction, so no log can reach it.
+    let ends = [base.last_zxid, base.digest.map(|(zxid, _)| zxid)].into_iter().flatten();
+    ends.map(|end| if end.counter() == 0 { base.zxid } else { end.max(base.zxid) }).max()
 }
 
 /// Returns the highest zxid in any Stat. The system znodes are left out, because servers change them without

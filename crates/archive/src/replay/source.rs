@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use thiserror::Error;
 use zabra_proto::{Txn, TxnDigest, TxnHeader, decode_txn};
-use zabra_storage::LoadedSnapshot;
+use zabra_storage::{LoadedSnapshot, SnapshotFilter};
 use zabra_types::{WallTime, Zxid};
 
 use crate::Actor;
@@ -49,7 +49,16 @@ pub trait Source {
     ///
     /// # Errors
     /// Fails if the snapshot is damaged or cannot be read.
-    fn load(&self, index: usize) -> Result<LoadedSnapshot, ReplayError>;
+    fn load(&self, index: usize) -> Result<LoadedSnapshot, ReplayError> {
+        self.load_part(index, &mut ())
+    }
+
+    /// Like [`Source::load`], but loads only the znodes that `filter` keeps.
+    ///
+    /// # Errors
+    /// Fails if the snapshot is damaged or cannot be read, or if the filter is exhausted.
+    fn load_part(&self, index: usize, filter: &mut dyn SnapshotFilter)
+    -> Result<LoadedSnapshot, ReplayError>;
 
     /// Passes the transactions that follow `after` to `visit`, in order.
     ///
@@ -78,6 +87,12 @@ pub enum ReplayError {
     /// The source has no snapshot.
     #[error("there is no snapshot to start from when replaying the transactions")]
     NoBase,
+    /// A limited replay has reached its deadline.
+    #[error("the replay has exceeded its time limit")]
+    TimeLimit,
+    /// A limited replay needs more memory than it may use.
+    #[error("the replay has exceeded its memory limit")]
+    MemoryLimit,
     /// Transactions are missing or damaged.
     #[error("the transactions after {last} cannot be read: {reason}")]
     Interrupted {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::ops::ControlFlow::Continue;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -268,4 +269,83 @@ fn znode_history_includes_multi_operations_and_ephemeral_nodes_but_omits_failed_
             "Reaped /app None 3>",
         ]
     );
+}
+
+fn limits(last: Zxid, memory_max: usize) -> Limits {
+    Limits { last, deadline: Instant::now() + Duration::from_secs(3600), memory_max }
+}
+
+#[test]
+fn an_excerpt_needs_memory_only_for_its_own_znodes() {
+    let mut server = Server::new();
+    server.create("/small", b"kept", false);
+    let mut last = server.create("/large", b"", false);
+    for n in 0..40 {
+        last = server.create(&format!("/large/{n}"), &[0; 5000], false);
+        if n == 19 {
+            server.snapshot();
+        }
+    }
+    let (files, in_snapshot) = (server.files(), server.digests[21].0);
+    let rebuilt = |first, root: &str, with_data, until| {
+        let includes = |path: &str| path.starts_with(root);
+        let excerpt = Window::new(&files, first, limits(last, 50_000)).excerpt(&includes, with_data);
+        rebuild(&excerpt, Until::Zxid(until), &|| ()).map(|replayed| replayed.tree)
+    };
+    let small = rebuilt(1, "/small", true, last).unwrap();
+    assert!(small.get("/small").unwrap().data() == Some(b"kept") && small.get("/large").is_none());
+    // The first exceeds the limit in the snapshot, and the second in the log.
+    assert!(matches!(rebuilt(1, "/large", true, in_snapshot), Err(ReplayError::MemoryLimit)));
+    assert!(matches!(rebuilt(0, "/large", true, server.digests[20].0), Err(ReplayError::MemoryLimit)));
+    assert_eq!(rebuilt(1, "/large", false, last).unwrap().get("/large").unwrap().num_children(), 40);
+}
+
+#[test]
+fn a_window_ends_at_its_last_zxid_and_its_deadline() {
+    let mut server = Server::new();
+    let committed = server.create("/a", b"", false);
+    server.create("/uncommitted", b"", false);
+    let (files, limits) = (server.files(), limits(committed, 1 << 20));
+    assert_eq!(
+        rebuild(&Window::new(&files, 0, limits), Until::End, &|| ()).unwrap().tree.last_zxid(),
+        committed
+    );
+    let late = Window::new(&files, 0, Limits { deadline: Instant::now(), ..limits });
+    assert!(matches!(late.load(0), Err(ReplayError::TimeLimit)));
+    assert!(matches!(late.deletions(&|_| true), Err(ReplayError::TimeLimit)));
+}
+
+#[test]
+fn a_window_lists_the_newest_deletions_that_fit_and_skips_ephemeral_znodes() {
+    let mut server = Server::new();
+    for (path, ephemeral) in [("/a", false), ("/b", false), ("/c", false), ("/lock", true)] {
+        server.create(path, b"", ephemeral);
+        server.commit(TxnType::Delete, &Txn::Delete { path: path.into() });
+    }
+    let (files, last) = (server.files(), server.tree.last_zxid());
+    let deletions = Window::new(&files, 0, limits(last, 2500)).deletions(&|_| true).unwrap();
+    assert_eq!(deletions.paths, ["/b", "/c"]);
+    assert_eq!(deletions.cut.unwrap().0, server.digests[1].0);
+}
+
+#[test]
+fn an_excerpt_tells_which_transactions_its_fuzzy_snapshot_may_contain() {
+    let mut server = Server::new();
+    (0..8).for_each(|choice| server.step(choice));
+    let (dir, busy) = (server.dirs.snapshots.clone(), Busy(server.into(), 0));
+    write_snapshot(&RealDisk, &dir, &busy, SnapshotOptions { sync: false, ..SnapshotOptions::default() })
+        .unwrap();
+    let mut server = busy.0.into_inner();
+    let last = server.create("/after", b"", false);
+    let files = server.files();
+    let excerpt = Window::new(&files, 1, limits(last, 1 << 20)).excerpt(&|_| true, false);
+    let mut settled = Vec::new();
+    changes(&excerpt, Selection { path: "/", recursive: true, since: None }, &mut |event| {
+        if let Event::Change(change) = event {
+            settled.push(excerpt.is_after_snapshot(change.header));
+        }
+        Continue(())
+    })
+    .unwrap();
+    assert_eq!((settled.first(), settled.last()), (Some(&false), Some(&true)));
 }

@@ -265,6 +265,8 @@ pub(super) async fn connect(console: &Console, call: &ApiRequest) -> Result<(Cli
     // Link the session to the HTTP caller's address before logging in, so that the audit log records the
     // login under that address too.
     let attribution = console.inspector.attribute(client.session_id(), call.caller.address);
+    let names = call.caller.identities.iter().map(|identity| console.inspector.name_of(identity));
+    console.past.authors.remember(client.session_id(), call.caller.address, names);
     if let Some((scheme, proof)) = call.caller.login.as_ref().filter(|(_, proof)| !proof.is_empty()) {
         let accepted = timeout(CONNECT_MAX, client.add_auth(scheme, proof)).await;
         accepted
@@ -345,7 +347,7 @@ fn saved_acl(node: &SavedNode) -> Result<Vec<Acl>, ApiError> {
     node.acl.as_ref().map_or_else(|| Ok(vec![Acl::world(Perms::ALL)]), |acl| acl_of(acl))
 }
 
-fn acl_of(entries: &[AclEntry]) -> Result<Vec<Acl>, ApiError> {
+pub(super) fn acl_of(entries: &[AclEntry]) -> Result<Vec<Acl>, ApiError> {
     let entry = |entry: &AclEntry| {
         let perms = entry.perms.chars().try_fold(Perms::default(), |perms, letter| {
             let all = [Perms::CREATE, Perms::DELETE, Perms::READ, Perms::WRITE, Perms::ADMIN];

@@ -7,6 +7,8 @@ mod budget;
 mod change;
 #[cfg(test)]
 mod openapi;
+mod past;
+mod permissions;
 mod read;
 
 use std::pin::Pin;
@@ -74,6 +76,8 @@ enum Handler {
     Read(fn(&Console, &ApiRequest) -> ApiResult),
     /// A handler that queries the other ensemble members for their status.
     Probe(for<'a> fn(&'a Console) -> HandlerFuture<'a>),
+    /// Searches the history, which has its own limits on time, memory and concurrency.
+    Scan(AsyncHandler),
     /// Changes znodes through a client session.
     Change(AsyncHandler),
     /// Takes an action that needs a verified login. The name is that of the operation in the audit log.
@@ -198,6 +202,27 @@ static ROUTES: &[Route] = &[
         path: "/api/v1/import",
         run: Handler::Change(|console, call| Box::pin(change::import(console, call))),
     },
+    Route { method: Method::POST, path: "/api/v1/permissions", run: Handler::Read(permissions::evaluate) },
+    Route {
+        method: Method::GET,
+        path: "/api/v1/node-history",
+        run: Handler::Scan(|console, call| Box::pin(past::history(console, call))),
+    },
+    Route {
+        method: Method::GET,
+        path: "/api/v1/deleted",
+        run: Handler::Scan(|console, call| Box::pin(past::deleted(console, call))),
+    },
+    Route {
+        method: Method::GET,
+        path: "/api/v1/restore",
+        run: Handler::Scan(|console, call| Box::pin(past::preview(console, call))),
+    },
+    Route {
+        method: Method::POST,
+        path: "/api/v1/restore",
+        run: Handler::Change(|console, call| Box::pin(past::restore(console, call))),
+    },
 ];
 
 /// Handles an API request.
@@ -256,6 +281,10 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
     match handler {
         // The ensemble status is cached and shared by all callers, so no memory is reserved for it.
         Handler::Probe(run) => run(&console).await,
+        Handler::Scan(run) => {
+            let answer = run(&console, &call).await?;
+            Ok(budget.responses.hold(answer, Instant::now() + WAIT_MAX).await?)
+        }
         Handler::Change(run) | Handler::Act(_, run) => {
             let packet_max = console.inspector.config().requests.packet_max as usize;
             let listing = if call.is_set("recursive") { READ_COST } else { 0 };

@@ -5,9 +5,9 @@ use schemars::generate::SchemaSettings;
 use serde_json::Value;
 use zabra_admin_api::openapi::{self, ApiInfo, Parameter, RouteDescription, schema};
 use zabra_admin_api::{
-    Children, ClosedSession, Create, Deleted, Ensemble, Export, Found, Groups, History, Import, Imported,
-    Login, LostConnections, Node, Queues, ServerStatus, SessionDetails, Sessions, SetAcl, SetData, Traffic,
-    Written,
+    Children, ClosedSession, Create, Deleted, DeletedNodes, Ensemble, Export, Found, Groups, History, Import,
+    Imported, Login, LostConnections, Node, NodeHistory, Permissions, ProposedAcl, Queues, Restore,
+    RestorePlan, Restored, ServerStatus, SessionDetails, Sessions, SetAcl, SetData, Traffic, Written,
 };
 use zabra_admin_api::{Limits, Outcomes, ReleasedLock, Reload, Reloaded, Series, SetLimit};
 
@@ -85,6 +85,35 @@ fn described(schemas: &mut SchemaGenerator) -> Vec<RouteDescription> {
         schema::<Found>(schemas),
     );
     get("/api/v1/export", "Exports a subtree, one page at a time", &[PATH, AFTER], schema::<Export>(schemas));
+    get(
+        "/api/v1/node-history",
+        "Returns the changes of a znode that the caller may see, newest first",
+        &[
+            PATH,
+            (
+                "before",
+                false,
+                "Return only changes before this zxid: the `before` value of the previous response.",
+            ),
+        ],
+        schema::<NodeHistory>(schemas),
+    );
+    get(
+        "/api/v1/deleted",
+        "Lists the recently deleted znodes of a subtree",
+        &[PATH],
+        schema::<DeletedNodes>(schemas),
+    );
+    get(
+        "/api/v1/restore",
+        "Previews the restore of a znode or subtree",
+        &[
+            PATH,
+            ("zxid", true, "The zxid of the state to restore, such as `0x100000012`."),
+            ("recursive", false, "`true` to also restore all descendants."),
+        ],
+        schema::<RestorePlan>(schemas),
+    );
     get(
         "/api/v1/sessions",
         "Lists sessions with their connections, busiest first",
@@ -189,6 +218,16 @@ fn described(schemas: &mut SchemaGenerator) -> Vec<RouteDescription> {
     );
     let (import, imported) = (Some(schema::<Import>(schemas)), schema::<Imported>(schemas));
     change("POST", "/api/v1/import", "Imports up to 500 znodes from an export", &[], import, imported);
+    let (restore, restored) = (Some(schema::<Restore>(schemas)), schema::<Restored>(schemas));
+    change("POST", "/api/v1/restore", "Makes the writes of a previewed restore", &[], restore, restored);
+    change(
+        "POST",
+        "/api/v1/permissions",
+        "Returns the permissions that an ACL would give the caller, and changes nothing",
+        &[],
+        Some(schema::<ProposedAcl>(schemas)),
+        schema::<Permissions>(schemas),
+    );
     all
 }
 

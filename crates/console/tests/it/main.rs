@@ -5,6 +5,7 @@
 mod access;
 mod connections;
 mod memory;
+mod past;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

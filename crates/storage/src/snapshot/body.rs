@@ -6,6 +6,7 @@ use zabra_types::{SessionId, StatPersisted, Zxid};
 
 use super::END_PATH;
 use super::build::Builder;
+use super::filter::{Keep, SnapshotFilter};
 
 /// The number of znodes read from a snapshot after which the loader moves tree building to a separate thread.
 const BUILDER_THREAD_NODES_MIN: u64 = 4096;
@@ -70,6 +71,15 @@ impl Body {
     /// the input holds only part of the record, nothing changes and the call can be retried with more data.
     /// An invalid tree structure may be reported a few znodes late.
     pub(super) fn next(&mut self, reader: &mut Reader<'_>) -> Result<Result<bool, LoadError>, DecodeError> {
+        self.next_filtered(reader, &mut ())
+    }
+
+    /// Like [`Body::next`], but loads only what `filter` keeps.
+    pub(super) fn next_filtered(
+        &mut self,
+        reader: &mut Reader<'_>,
+        filter: &mut (impl SnapshotFilter + ?Sized),
+    ) -> Result<Result<bool, LoadError>, DecodeError> {
         self.next = match self.next {
             NextRecord::SessionCount => sessions(count(reader, "sessions")?),
             NextRecord::Session { left } => {
@@ -82,7 +92,9 @@ impl Body {
             NextRecord::AclCount => acls(count(reader, "acls")?),
             NextRecord::Acl { left } => {
                 let id = reader.i64("acl id")?;
+                let before = reader.rest().len();
                 let list = AclList::decode(reader)?;
+                filter.acl(id, before - reader.rest().len());
                 if self.builds {
                     self.loader.acl(id, list);
                 }
@@ -98,8 +110,10 @@ impl Body {
                     let acl = reader.i64("acl")?;
                     let stat = get_persisted(reader)?;
                     self.nodes_len += (before - reader.rest().len()) as u64;
+                    let keep = filter.node(&path, acl, data.map_or(0, <[u8]>::len));
                     if self.builds
-                        && let Err(error) = self.node(&path, data, acl, stat)
+                        && keep != Keep::Nothing
+                        && let Err(error) = self.node(&path, data.filter(|_| keep == Keep::All), acl, stat)
                     {
                         return Ok(Err(error));
                     }

@@ -3,6 +3,7 @@
 mod body;
 mod build;
 mod cap;
+mod filter;
 mod read;
 mod spool;
 mod stream;
@@ -10,10 +11,11 @@ mod valid;
 mod wire;
 mod write;
 
+pub use filter::{Keep, SnapshotFilter};
 pub(crate) use read::verify_snapshot;
 pub use read::{
     LoadSnapshotError, LoadedSnapshot, SnapshotDamage, SnapshotProblem, load_snapshot, load_snapshot_as,
-    read_compressed_snapshot, read_snapshot,
+    load_snapshot_part, read_compressed_snapshot, read_snapshot, read_snapshot_part,
 };
 pub use spool::{Spool, SpooledFile};
 pub use valid::{SnapshotCandidate, candidates, valid_snapshots};

@@ -12,6 +12,7 @@ use zabra_types::Zxid;
 use super::FILE_HEADER;
 use super::body::Body;
 use super::cap::Cap;
+use super::filter::SnapshotFilter;
 use super::stream::{FileSource, SNAPPY_MAGIC, decompress};
 use crate::error::{DiskOperation, IoContext, StorageError};
 use crate::{Compression, Disk, snapshot_zxid};
@@ -157,6 +158,24 @@ pub fn load_snapshot_as(
         .map_err(|(offset, problem)| file_error(path, offset, problem))
 }
 
+/// Like [`load_snapshot`], but loads only the znodes that `filter` keeps.
+///
+/// # Errors
+/// Same as [`load_snapshot`]. An exhausted filter is reported as [`SnapshotProblem::TooLong`].
+pub fn load_snapshot_part(
+    disk: &dyn Disk,
+    path: &Path,
+    options: TreeOptions,
+    limit: FieldLimit,
+    filter: &mut dyn SnapshotFilter,
+) -> Result<LoadedSnapshot, LoadSnapshotError> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let file = disk.open(path).io_context(DiskOperation::Open, path)?;
+    let input = decompress(Compression::of_name(&name), FileSource::new(file));
+    read_snapshot_part(input, snapshot_zxid(&name), options, limit, filter)
+        .map_err(|(offset, problem)| file_error(path, offset, problem))
+}
+
 /// Checks a snapshot file's structure and checksums without building a tree. `pace` receives the length of each
 /// record, and ends the check early by returning false.
 pub(crate) fn verify_snapshot(
@@ -208,6 +227,21 @@ pub fn read_snapshot(
     read_sized(input, None, zxid, options, limit)
 }
 
+/// Like [`read_snapshot`], but loads only the znodes that `filter` keeps.
+///
+/// # Errors
+/// Same as [`read_snapshot`]. An exhausted filter is reported as [`SnapshotProblem::TooLong`].
+pub fn read_snapshot_part(
+    input: impl Read,
+    zxid: Option<Zxid>,
+    options: TreeOptions,
+    limit: FieldLimit,
+    filter: &mut dyn SnapshotFilter,
+) -> Result<LoadedSnapshot, (u64, SnapshotProblem)> {
+    let mut source = RecordSource::new(input, limit);
+    load(&mut source, None, zxid, options, filter).map_err(|problem| (source.offset(), problem))
+}
+
 /// Like [`read_snapshot`], but faster if the stream's length `len` is known.
 fn read_sized(
     input: impl Read,
@@ -217,7 +251,7 @@ fn read_sized(
     limit: FieldLimit,
 ) -> Result<LoadedSnapshot, (u64, SnapshotProblem)> {
     let mut source = RecordSource::new(input, limit);
-    load(&mut source, len, zxid, options).map_err(|problem| (source.offset(), problem))
+    load(&mut source, len, zxid, options, &mut ()).map_err(|problem| (source.offset(), problem))
 }
 
 /// Reads a snapshot that an administrator is restoring, detecting the compression from the first bytes. Its
@@ -255,10 +289,15 @@ fn load(
     len: Option<u64>,
     zxid: Option<Zxid>,
     options: TreeOptions,
+    filter: &mut (impl SnapshotFilter + ?Sized),
 ) -> Result<LoadedSnapshot, SnapshotProblem> {
     read_header(source)?;
     let mut body = Body::new(options, len);
-    while !source.record(|reader| body.next(reader))?? {}
+    while !source.record(|reader| body.next_filtered(reader, filter))?? {
+        if filter.is_exhausted() {
+            return Err(SnapshotProblem::TooLong);
+        }
+    }
     let nodes = body.nodes();
     let sections = Sections::read(source)?;
     let zxid = zxid.or(sections.last_zxid).ok_or(SnapshotProblem::NoZxid)?;

@@ -4,14 +4,14 @@ use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{BufferedStdout, print_stderr};
 use zabra_client::Client;
+use zabra_restore::{Plan, Stopped, Write, acl_of, ancestors, is_ephemeral, is_within};
 use zabra_tree::{Tree, ZOOKEEPER_PATH};
 
-use super::apply::apply;
-use super::plan::{Plan, Write, acl_of, ancestors, is_ephemeral, is_within, read_failure, read_live};
+use super::live::{advice, read_failure, read_live};
 use super::{Report, RestoreArguments};
 use crate::confirm::confirm;
-use crate::diff;
 use crate::remote::Remote;
+use crate::{diff, progress};
 
 /// The maximum number of planned writes that are printed. A dry run prints all of them.
 const WRITES_SHOWN_MAX: usize = 200;
@@ -115,19 +115,32 @@ async fn add_ancestors<'a>(
     let mut missing = Vec::new();
     for ancestor in ancestors(path) {
         if client.exists(ancestor).await.map_err(read_failure)?.is_none() {
-            let node = old.get(ancestor).filter(|node| !is_ephemeral(old, *node)).ok_or_else(|| {
-                Failure::new(
-                    Code::Invocation,
-                    format!("nothing was changed: {ancestor} does not exist; create it first"),
-                )
-            })?;
-            missing.push((ancestor.to_owned(), Write::Create(node)));
-            if node.cversion() > 1 {
-                plan.counters.push((ancestor.to_owned(), node.cversion()));
-            }
+            missing.push(ancestor);
         }
     }
-    plan.writes.splice(..0, missing);
+    plan.add_ancestors(old, &missing).map_err(|ancestor| {
+        Failure::new(
+            Code::Invocation,
+            format!("nothing was changed: {ancestor} does not exist; create it first"),
+        )
+    })
+}
+
+/// Applies the plan with a progress bar, and warns about sequence counters that stay too low.
+async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
+    let bar = progress::items("restoring", (plan.writes.len() + plan.counters.len()) as u64);
+    let applied = zabra_restore::apply(client, plan, |steps| bar.inc(steps)).await;
+    drop(bar);
+    let low_counters = applied.map_err(|Stopped { done, error }| {
+        let (all, advice) = (plan.writes.len(), advice(&error));
+        let text = format!(
+            "stopped after {done} of {all} changes: {error}{advice}. Run the command again to continue"
+        );
+        Failure::new(Code::Unexpected, text)
+    })?;
+    for low in low_counters {
+        print_stderr(&format!("warning: {low}{}", low.error.as_ref().map_or("", advice)));
+    }
     Ok(())
 }
 

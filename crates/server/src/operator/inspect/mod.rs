@@ -12,6 +12,7 @@ mod ephemerals;
 mod groups;
 mod history;
 mod members;
+mod past;
 mod questions;
 mod queues;
 mod rates;
@@ -41,8 +42,9 @@ pub use actions::DatabaseCopy;
 use ephemerals::EphemeralsCache;
 use history::Recorder;
 pub use members::KnownMember;
+pub use past::CurrentNode;
 use rates::Rates;
-pub use tree::stat_of;
+pub use tree::{acl_entry, data_of, stat_of};
 use zabra_config::{ClientAuth, Config, ConsoleMode};
 use zabra_net::Peer;
 

@@ -172,7 +172,7 @@ impl Inspector {
         self.core.conns.all().iter().map(|conn| (conn.session(), conn.remote().to_string())).collect()
     }
 
-    fn connections(&self) -> Vec<(Arc<Conn>, Connection)> {
+    pub(super) fn connections(&self) -> Vec<(Arc<Conn>, Connection)> {
         let (conns, now) = (self.core.conns.all(), Instant::now());
         let mut rates = self.rates.lock();
         rates.refresh(&conns, now);

@@ -243,7 +243,7 @@ fn saved(path: &str, node: NodeRef<'_>, may_administrate: bool) -> SavedNode {
 }
 
 /// Converts znode data to its JSON form: text if it is UTF-8, otherwise Base64.
-pub(super) fn data_of(data: Option<&[u8]>) -> Data {
+pub fn data_of(data: Option<&[u8]>) -> Data {
     match data.map(|data| str::from_utf8(data).map_err(|_| data)) {
         None => Data::default(),
         Some(Ok(text)) => Data { data: Some(text.to_owned()), data_base64: None },
@@ -279,18 +279,21 @@ pub fn stat_of(stat: &zabra_types::Stat) -> Stat {
 /// Converts a znode's ACL to its JSON form. As with `getAcl`, password hashes are masked for callers without
 /// the ADMIN permission.
 fn acl_of(node: NodeRef<'_>, may_administrate: bool) -> Vec<AclEntry> {
-    let entry = |perms: Perms, scheme: &str, id: &str| {
-        let id = match id.split_once(':') {
-            Some((user, _)) if scheme == "digest" && !may_administrate => format!("{user}:x"),
-            _ => id.to_owned(),
-        };
-        AclEntry { scheme: scheme.to_owned(), id, perms: perms.to_string() }
-    };
+    let entry = |perms, scheme, id| acl_entry(perms, scheme, id, may_administrate);
     match node.acl() {
         NodeAcl::Open => vec![entry(Perms::ALL, "world", "anyone")],
         NodeAcl::List(list) => list.iter().map(|(perms, scheme, id)| entry(perms, scheme, id)).collect(),
         NodeAcl::Dangling => Vec::new(),
     }
+}
+
+/// Converts an ACL entry to its JSON form. A password hash is masked unless `shows_hash` is set.
+pub fn acl_entry(perms: Perms, scheme: &str, id: &str, shows_hash: bool) -> AclEntry {
+    let id = match id.split_once(':') {
+        Some((user, _)) if scheme == "digest" && !shows_hash => format!("{user}:x"),
+        _ => id.to_owned(),
+    };
+    AclEntry { scheme: scheme.to_owned(), id, perms: perms.to_string() }
 }
 
 #[cfg(test)]

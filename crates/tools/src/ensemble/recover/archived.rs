@@ -5,6 +5,7 @@ use zabra_archive::replay::{self, Archived, LocalFiles, Source as _, Until};
 use zabra_archive::{Archive, Error, Identities};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
+use zabra_restore::store_of;
 use zabra_storage::Timeline;
 use zabra_system::chain;
 use zabra_tree::Tree;
@@ -14,7 +15,6 @@ use super::arguments::RecoverArguments;
 use super::files::ServerFiles;
 use super::survey::{Database, DirContents, Medium, Survivor};
 use crate::archive::failure;
-use crate::archive_settings::store_of;
 use crate::ensemble::super_user;
 use crate::progress;
 use crate::source::{State, USUAL_RULES, parse_members};
@@ -54,7 +54,7 @@ impl SurvivingArchive {
                     .then(|| Self { name: "archive.url".to_owned(), opened: Err(chain(&error)) });
             }
         };
-        let store = store_of(&settings).transpose()?;
+        let store = store_of(&settings, None).transpose()?;
         let opened = match store.and_then(|store| Archive::open(store, identities)) {
             Ok(archive) => list(archive).map(Some),
             Err(Error::NotAnArchive { .. }) => Ok(None),

@@ -3,6 +3,7 @@
 mod actions;
 mod console;
 mod ensemble;
+mod history;
 mod limits;
 mod monitoring;
 mod reload;

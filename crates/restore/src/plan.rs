@@ -1,56 +1,56 @@
 //! Plans a subtree restore: compares a backed-up subtree with the data on a running server, and lists the
 //! writes that make the server match the backup.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use hyper::body::Bytes;
+use bytes::Bytes;
 use zabra_archive::replay::walk;
-use zabra_cli::exit::{Code, Failure};
-use zabra_client::{Client, Error, KeeperError, Stat};
 use zabra_tree::{NodeAcl, NodeRef, Tree, ZOOKEEPER_PATH};
-use zabra_types::{Acl, EphemeralOwner, Perms, SessionId};
-
-use crate::progress;
-
-/// The number of znodes that are read concurrently.
-const READ_WINDOW: usize = 128;
+use zabra_types::{Acl, EphemeralOwner, Perms, SessionId, Stat};
 
 /// A znode as it currently exists on the running server.
 #[derive(Clone, Debug)]
-pub(super) struct LiveNode {
-    pub(super) data: Option<Bytes>,
-    pub(super) acl: Vec<Acl>,
-    pub(super) stat: Stat,
+pub struct LiveNode {
+    /// The data, or `None` if it is null.
+    pub data: Option<Bytes>,
+    /// The ACL.
+    pub acl: Vec<Acl>,
+    /// The Stat.
+    pub stat: Stat,
 }
 
 /// The znodes of the running server, by path. A path sorts after all of its ancestors.
-pub(super) type LiveTree = BTreeMap<String, LiveNode>;
+pub type LiveTree = BTreeMap<String, LiveNode>;
 
 /// One planned write of a subtree restore. Updates and deletions succeed only if the znode still has the
 /// version that was read during planning.
 #[derive(Debug)]
-pub(super) enum Write<'a> {
+pub enum Write<'a> {
+    /// Deletes a live znode.
     Delete(&'a LiveNode),
+    /// Creates a copy of an old znode.
     Create(NodeRef<'a>),
+    /// Gives a live znode the ACL of an old one.
     SetAcl(&'a LiveNode, NodeRef<'a>),
+    /// Gives a live znode the data of an old one.
     SetData(&'a LiveNode, NodeRef<'a>),
 }
 
 /// The writes of a subtree restore.
 #[derive(Debug, Default)]
-pub(super) struct Plan<'a> {
+pub struct Plan<'a> {
     /// The writes in the order in which they must be made.
-    pub(super) writes: Vec<(String, Write<'a>)>,
+    pub writes: Vec<(String, Write<'a>)>,
     /// The znodes whose counter for numbering sequential children must be raised after the writes, each with
     /// the required value.
-    pub(super) counters: Vec<(String, i32)>,
+    pub counters: Vec<(String, i32)>,
     /// The paths that the restore leaves unchanged although they differ from the backup, because the live
     /// znode is ephemeral or has an ephemeral descendant.
-    pub(super) kept: Vec<String>,
+    pub kept: Vec<String>,
 }
 
 /// Returns the ACL of a znode in the restored tree, or an empty list if the snapshot lacks that ACL.
-pub(super) fn acl_of(node: NodeRef<'_>) -> Vec<Acl> {
+pub fn acl_of(node: NodeRef<'_>) -> Vec<Acl> {
     match node.acl() {
         NodeAcl::Open => vec![Acl::world(Perms::ALL)],
         NodeAcl::List(list) => list.to_acls(),
@@ -60,72 +60,24 @@ pub(super) fn acl_of(node: NodeRef<'_>) -> Vec<Acl> {
 
 /// Returns the number of children that were ever created under a znode. The server does not expose this
 /// count, so it is derived from `cversion`, which is `2 * count - children`.
-pub(super) fn sequence_counter(stat: &Stat) -> i32 {
+pub(crate) fn sequence_counter(stat: &Stat) -> i32 {
     (stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2).cast_signed()
 }
 
 /// Returns whether `path` is `root` or one of its descendants.
-pub(super) fn is_within(path: &str, root: &str) -> bool {
+pub fn is_within(path: &str, root: &str) -> bool {
     root == "/" || path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Returns the ancestors of `path` other than `/`, outermost first.
-pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).map(|(end, _)| &path[..end])
-}
-
-/// Reads the subtree at `root` from the running server, skipping ZooKeeper's system znodes.
-pub(super) async fn read_live(client: &Client, root: &str) -> Result<LiveTree, Failure> {
-    client.sync("/").await.map_err(read_failure)?;
-    let bar = progress::counter("reading the current znodes");
-    let (mut tree, mut unread, mut asked) = (LiveTree::new(), vec![root.to_owned()], VecDeque::new());
-    loop {
-        while asked.len() < READ_WINDOW
-            && let Some(path) = unread.pop()
-        {
-            let reads =
-                (client.get(&path).or_null().send(), client.acl(&path).send(), client.children(&path).send());
-            asked.push_back((path, reads));
-        }
-        let Some((path, (data, acl, children))) = asked.pop_front() else { return Ok(tree) };
-        let ((data, stat), (acl, _), children) =
-            match async { Ok((data.await?, acl.await?, children.await?)) }.await {
-                Ok(node) => node,
-                Err(Error::Keeper { error: KeeperError::NoNode, .. }) => continue,
-                Err(error) => return Err(read_failure(error)),
-            };
-        let children = children.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/')));
-        unread.extend(children.filter(|child| child != ZOOKEEPER_PATH));
-        tree.insert(path, LiveNode { data, acl, stat });
-        bar.inc(1);
-    }
-}
-
-pub(super) fn read_failure(error: Error) -> Failure {
-    Failure::new(Code::Unexpected, format!("nothing was changed: {error}{}", advice(&error)))
-}
-
-/// Returns advice to append to the message of a server error. The text starts with a full stop, which ends
-/// the preceding sentence.
-pub(super) fn advice(error: &Error) -> &'static str {
-    let code = match error {
-        Error::Keeper { error, .. } => *error,
-        Error::Multi(multi) => multi.error,
-        _ => return "",
-    };
-    match code {
-        KeeperError::NoAuth => ". Authenticate as the super user, with ZABRA_AUTH or --client-configuration",
-        KeeperError::BadVersion | KeeperError::NodeExists | KeeperError::NoNode | KeeperError::NotEmpty => {
-            ". Another client changed the subtree in the meantime"
-        }
-        _ => "",
-    }
 }
 
 impl<'a> Plan<'a> {
     /// Plans the writes that restore a subtree. `from` is its path in the backed-up tree `old`, `to` is the
     /// destination path, and `live` holds the znodes currently at the destination.
-    pub(super) fn new(old: &'a Tree, from: &str, live: &'a LiveTree, to: &str) -> Self {
+    pub fn new(old: &'a Tree, from: &str, live: &'a LiveTree, to: &str) -> Self {
         let mut plan = Self::default();
         let mut wanted = BTreeSet::new();
         let mut counters = BTreeMap::new();
@@ -173,6 +125,24 @@ impl<'a> Plan<'a> {
         plan
     }
 
+    /// Prepends the writes that create the `missing` ancestors of the destination, outermost first, as copies
+    /// from the backed-up tree.
+    ///
+    /// # Errors
+    /// Returns the first of the ancestors that `old` lacks.
+    pub fn add_ancestors<'p>(&mut self, old: &'a Tree, missing: &[&'p str]) -> Result<(), &'p str> {
+        let mut writes = Vec::new();
+        for &ancestor in missing {
+            let node = old.get(ancestor).filter(|node| !is_ephemeral(old, *node)).ok_or(ancestor)?;
+            writes.push((ancestor.to_owned(), Write::Create(node)));
+            if node.cversion() > 1 {
+                self.counters.push((ancestor.to_owned(), node.cversion()));
+            }
+        }
+        self.writes.splice(..0, writes);
+        Ok(())
+    }
+
     /// Plans the deletion of live znodes that are not in `wanted`, children first. Deletions come before all
     /// other writes, because they may free quota that those writes need.
     fn delete_unwanted(&mut self, live: &'a LiveTree, wanted: &BTreeSet<String>) {
@@ -191,7 +161,8 @@ impl<'a> Plan<'a> {
     }
 }
 
-pub(super) fn is_ephemeral(tree: &Tree, node: NodeRef<'_>) -> bool {
+/// Returns whether a znode of `tree` belongs to a session.
+pub fn is_ephemeral(tree: &Tree, node: NodeRef<'_>) -> bool {
     // The sessions of server 255 look like TTLs.
     let owner = SessionId::from_raw(node.persisted().ephemeral_owner);
     matches!(node.owner(), EphemeralOwner::Session(_)) || tree.session_timeout(owner).is_some()

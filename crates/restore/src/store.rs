@@ -1,14 +1,17 @@
 //! Opens the backup archive specified in a server's configuration.
 
+use std::time::Duration;
+
 use zabra_archive::{Store, StoreOptions};
 use zabra_config::{Archive, Secret};
 
 /// Opens the storage location given by `archive.url`, without contacting it. Returns `None` if archiving is
 /// disabled. S3 settings that are missing from the configuration are read from the AWS environment variables.
+/// `timeout` replaces the default timeout of each request.
 ///
 /// # Errors
 /// Fails if the location is invalid, or if S3 credentials are missing.
-pub fn store_of(settings: &Archive) -> zabra_archive::Result<Option<Store>> {
+pub fn store_of(settings: &Archive, timeout: Option<Duration>) -> zabra_archive::Result<Option<Store>> {
     let Some(url) = &settings.url else { return Ok(None) };
     let s3 = &settings.s3;
     let exposed = |secret: &Option<Secret>| secret.as_ref().map(|secret| secret.expose().to_owned());
@@ -20,7 +23,7 @@ pub fn store_of(settings: &Archive) -> zabra_archive::Result<Option<Store>> {
         session_token: exposed(&s3.session_token),
         ca_file: s3.ca_file.clone(),
         instance_credentials: s3.instance_credentials,
-        timeout: None,
+        timeout,
     };
     Store::open(url, &options.or_env()).map(Some)
 }

@@ -1,14 +1,12 @@
 //! Applies the planned writes of a subtree restore through an ordinary client session.
 
+use std::fmt;
 use std::time::Duration;
 
-use zabra_cli::exit::{Code, Failure};
-use zabra_cli::stdio::print_stderr;
 use zabra_client::{Client, CreateMode, Error, Transaction};
 use zabra_types::{Acl, EphemeralOwner, Perms, SEQUENCE_MARKER};
 
-use super::plan::{Plan, Write, acl_of, advice, sequence_counter};
-use crate::progress;
+use crate::plan::{Plan, Write, acl_of, sequence_counter};
 
 /// The maximum number of operations in one multi. Together with the size limit, it keeps a request far below
 /// the default `jute.maxbuffer`.
@@ -19,10 +17,52 @@ const BATCH_LEN_MAX: usize = 256 << 10;
 /// deleting a child. This method is used when the server cannot set the counter directly.
 const STEPS_MAX: i32 = 100_000;
 
+/// A write of a restore has failed.
+#[derive(Debug)]
+pub struct Stopped {
+    /// The number of writes that were made before it.
+    pub done: usize,
+    /// The failure.
+    pub error: Error,
+}
+
+/// A sequence counter that could not be raised, so the names of sequential znodes can repeat.
+#[derive(Debug)]
+pub struct LowCounter {
+    /// The parent of the sequential znodes.
+    pub path: String,
+    /// The value that the counter should have.
+    pub needed: i32,
+    /// The error of the request, or `None` if too many requests would be needed.
+    pub error: Option<Error>,
+}
+
+impl fmt::Display for LowCounter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { path, needed, error } = self;
+        write!(
+            f,
+            "the sequence counter of {path} is below {needed}, so the names of sequential znodes can repeat. The counter could not be raised: "
+        )?;
+        match error {
+            Some(error) => write!(f, "{error}"),
+            None => f.write_str(
+                "only the super user can raise a sequence counter by more than 100,000, and only if the leader runs Zabra",
+            ),
+        }
+    }
+}
+
 /// Applies the planned writes in size-limited multi requests, and then raises the counters that number
-/// sequential znodes.
-pub(super) async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
-    let bar = progress::items("restoring", (plan.writes.len() + plan.counters.len()) as u64);
+/// sequential znodes. `progress` receives the number of writes or counters that each step has finished.
+///
+/// # Errors
+/// Fails at the first write that the server rejects.
+pub async fn apply(
+    client: &Client,
+    plan: &Plan<'_>,
+    progress: impl Fn(u64),
+) -> Result<Vec<LowCounter>, Stopped> {
     let mut rest = &plan.writes[..];
     while !rest.is_empty() {
         let (batch, after) = rest.split_at(batch_len(rest));
@@ -34,34 +74,19 @@ pub(super) async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failur
                 multi.commit().await.map(drop)
             }
         };
-        written.map_err(|error| {
-            let (done, all, advice) = (plan.writes.len() - rest.len(), plan.writes.len(), advice(&error));
-            let text = format!(
-                "stopped after {done} of {all} changes: {error}{advice}. Run the command again to continue"
-            );
-            Failure::new(Code::Unexpected, text)
-        })?;
-        bar.inc(batch.len() as u64);
+        written.map_err(|error| Stopped { done: plan.writes.len() - rest.len(), error })?;
+        progress(batch.len() as u64);
         rest = after;
     }
+    let mut low = Vec::new();
     for (path, needed) in &plan.counters {
-        let problem = match raise_counter(client, path, *needed).await {
-            Ok(true) => None,
-            Ok(false) => Some(
-                "only the super user can raise a sequence counter by more than 100,000, and only if the leader runs Zabra".to_owned(),
-            ),
-            Err(error) => Some(format!("{error}{}", advice(&error))),
-        };
-        if let Some(problem) = problem {
-            bar.suspend(|| {
-                print_stderr(&format!(
-                    "warning: the sequence counter of {path} is below {needed}, so the names of sequential znodes can repeat. The counter could not be raised: {problem}"
-                ));
-            });
+        match raise_counter(client, path, *needed).await {
+            Ok(true) => {}
+            failed => low.push(LowCounter { path: path.clone(), needed: *needed, error: failed.err() }),
         }
-        bar.inc(1);
+        progress(1);
     }
-    Ok(())
+    Ok(low)
 }
 
 /// Returns how many writes from the start of `writes` fit into one multi request. An ACL change is always

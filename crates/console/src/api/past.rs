@@ -1,0 +1,92 @@
+//! Handlers for a znode's history, deleted znodes, and restores.
+
+use zabra_admin_api::{Restore, RestorePlan, Restored};
+use zabra_restore::{Stopped, apply};
+use zabra_types::{KeeperError, Zxid, validate_path};
+
+use super::change::{connect, finish};
+use super::{ApiError, ApiRequest, ApiResult, to_json};
+use crate::Console;
+
+pub(super) async fn history(console: &Console, call: &ApiRequest) -> ApiResult {
+    let (path, before) = (valid(call.path())?, call.parameter("before").map(zxid_of).transpose()?);
+    let search = console.past.search(&console.inspector, &call.caller.identities, move |search| {
+        to_json(&search.history(&path, before)?)
+    });
+    Ok(search.await?.0)
+}
+
+pub(super) async fn deleted(console: &Console, call: &ApiRequest) -> ApiResult {
+    let path = valid(call.path())?;
+    let search = console
+        .past
+        .search(&console.inspector, &call.caller.identities, move |search| to_json(&search.deleted(&path)?));
+    Ok(search.await?.0)
+}
+
+pub(super) async fn preview(console: &Console, call: &ApiRequest) -> ApiResult {
+    let (path, zxid) = (valid(call.path())?, zxid_of(call.parameter("zxid").unwrap_or_default())?);
+    let recursive = call.is_set("recursive");
+    let search = console.past.search(&console.inspector, &call.caller.identities, move |search| {
+        to_json(&search.prepare(&path, zxid, recursive)?.plan()?.1)
+    });
+    Ok(search.await?.0)
+}
+
+pub(super) async fn restore(console: &Console, call: &ApiRequest) -> ApiResult {
+    let Restore { path, zxid, recursive, token } = call.body()?;
+    let (path, zxid) = (valid(&path)?, zxid_of(&zxid)?);
+    let (client, attribution) = connect(console, call).await?;
+    let (session, runtime) = (client.clone(), tokio::runtime::Handle::current());
+    // The search's thread also makes the writes, so that they are not abandoned halfway if the caller disconnects.
+    let search = console.past.search(&console.inspector, &call.caller.identities, move |search| {
+        let _attribution = attribution;
+        let prepared = search.prepare(&path, zxid, recursive)?;
+        let (plan, preview) = prepared.plan()?;
+        check(&preview, &token)?;
+        let RestorePlan { created, changed, deleted, mut warnings, .. } = preview;
+        runtime.block_on(async {
+            let (done, applied) = match apply(&session, &plan, |_| ()).await {
+                Ok(low_counters) => (0, Ok(low_counters)),
+                Err(Stopped { done, error }) => (done, Err(error)),
+            };
+            let low_counters = finish(&session, applied).await.map_err(|refusal| {
+                let all = plan.writes.len();
+                refusal.and(&format!(
+                    " The restore stopped after {done} of {all} changes. Restore again to continue."
+                ))
+            })?;
+            warnings.extend(low_counters.first().map(|low| format!("The data was restored, but {low}.")));
+            to_json(&Restored { created, changed, deleted, warnings })
+        })
+    });
+    let restored = search.await;
+    // If closing fails, the session is closed already or will expire.
+    let _ = client.close().await;
+    Ok(restored?.0)
+}
+
+/// Checks that the caller may make the planned writes, and has seen exactly these.
+fn check(preview: &RestorePlan, token: &str) -> Result<(), ApiError> {
+    if let Some(why_not) = &preview.why_not {
+        return Err(ApiError::keeper(KeeperError::NoAuth, format!("Nothing was restored. {why_not}")));
+    }
+    if preview.token != token {
+        let text = "Nothing was restored, because the znodes have changed since the preview. Review the restore again.";
+        return Err(ApiError::keeper(KeeperError::BadVersion, text));
+    }
+    Ok(())
+}
+
+fn valid(path: &str) -> Result<String, ApiError> {
+    validate_path(path)
+        .map_err(|error| ApiError::bad_request(format!("{path:?} is not a valid path: {error}.")))?;
+    Ok(path.to_owned())
+}
+
+fn zxid_of(text: &str) -> Result<Zxid, ApiError> {
+    let raw = text.strip_prefix("0x").and_then(|digits| i64::from_str_radix(digits, 16).ok());
+    raw.filter(|raw| *raw >= 0).map(Zxid::from_raw).ok_or_else(|| {
+        ApiError::bad_request(format!("{text:?} is not a zxid. Expected a value such as 0x100000012."))
+    })
+}

@@ -1,0 +1,35 @@
+//! Evaluates an ACL for the caller, so that an editor can warn before it locks its user out.
+
+use axum::http::StatusCode;
+use zabra_admin_api::{Permissions, ProposedAcl};
+use zabra_types::{Acl, Perms};
+
+use super::change::acl_of;
+use super::{ApiError, ApiRequest, ApiResult, READ_COST, body, to_json};
+use crate::Console;
+
+pub(super) fn evaluate(console: &Console, call: &ApiRequest) -> ApiResult {
+    let packet_max = console.inspector.config().requests.packet_max as usize;
+    if body::cost(&call.body.bytes, packet_max)? > READ_COST {
+        return Err(ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "The ACL is too large. Send fewer entries.",
+        ));
+    }
+    let ProposedAcl { acl } = call.body()?;
+    let who = &call.caller.identities;
+    let (logins, mut entries): (Vec<_>, Vec<_>) =
+        acl_of(&acl)?.into_iter().partition(|entry| entry.scheme == "auth");
+    // The server replaces `auth` with the identities that a client has logged in with. An address is not one.
+    let granted = logins.iter().fold(Perms::default(), |all, entry| all | entry.perms);
+    let own = who.iter().filter(|identity| identity.scheme != "ip");
+    entries.extend(own.map(|identity| Acl::new(granted, &identity.scheme, &identity.id)));
+    let may = |want| console.inspector.permits(&entries, want, who);
+    to_json(&Permissions {
+        read: may(Perms::READ),
+        write: may(Perms::WRITE),
+        create: may(Perms::CREATE),
+        delete: may(Perms::DELETE),
+        admin: may(Perms::ADMIN),
+    })
+}

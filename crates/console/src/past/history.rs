@@ -1,0 +1,120 @@
+//! The history of one znode.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow::Continue;
+
+use zabra_admin_api::{NodeChange, NodeHistory, NodeOperation};
+use zabra_archive::replay::{Change, ChangeKind, Event, NodeState, Selection, changes};
+use zabra_net::budget::MIB;
+use zabra_restore::is_within;
+use zabra_types::{EphemeralOwner, KeeperError, SessionId, Zxid};
+
+use super::authors::unknown;
+use super::search::{Search, Start, preceding, size_of_version, version_of};
+use crate::response::ApiError;
+
+/// The maximum number of changes in one page.
+const CHANGES_MAX: usize = 50;
+/// The maximum size of the data and ACLs in one page, unless a single change is larger.
+const PAGE_SIZE_MAX: usize = 4 * MIB;
+
+/// The newest of the changes found so far, oldest first.
+#[derive(Default)]
+struct Page {
+    changes: VecDeque<(Zxid, SessionId, NodeChange)>,
+    size: usize,
+    has_older: bool,
+}
+
+fn size_of(change: &NodeChange) -> usize {
+    size_of_version(change.before.as_ref()) + size_of_version(change.after.as_ref())
+}
+
+impl Page {
+    fn push(&mut self, zxid: Zxid, session: SessionId, change: NodeChange) {
+        self.size += size_of(&change);
+        self.changes.push_back((zxid, session, change));
+        let mut dropped = None;
+        while let Some(&(oldest, ..)) = self.changes.front().filter(|_| self.changes.len() > 1) {
+            // The cursor is a zxid, so the parts of a multi must stay on one page if they can.
+            let is_rest_of_multi = dropped == Some(oldest) && oldest != zxid;
+            if self.changes.len() <= CHANGES_MAX && self.size <= PAGE_SIZE_MAX && !is_rest_of_multi {
+                break;
+            }
+            self.size -= self.changes.pop_front().map_or(0, |(_, _, change)| size_of(&change));
+            (dropped, self.has_older) = (Some(oldest), true);
+        }
+    }
+}
+
+impl Search {
+    /// Returns the newest changes of the znode at `path` that precede the transaction `before`.
+    pub(crate) fn history(&self, path: &str, before: Option<Zxid>) -> Result<NodeHistory, ApiError> {
+        let check_now = || match self.is_closed_now(path) {
+            true => Err(ApiError::of_node(KeeperError::NoAuth, path)),
+            false => Ok(()),
+        };
+        check_now()?;
+        let includes = |other: &str| is_within(path, other);
+        let (page, coverage) = self.widen(|window| {
+            let excerpt = window.excerpt(&includes, true);
+            let (mut page, mut start) = (Page::default(), Start::Window);
+            changes(&excerpt, Selection { path, recursive: false, since: None }, &mut |event| {
+                match event {
+                    Event::Start(_) => {}
+                    Event::Gap { resumes, .. } => (page, start) = (Page::default(), Start::Gap(resumes)),
+                    Event::Change(change) => {
+                        let header = change.header;
+                        let [could_read, may_read] = self.may_read(&change);
+                        if !could_read || !may_read {
+                            page = Page::default();
+                        }
+                        let is_visible = may_read && (could_read || change.after.is_some());
+                        let is_wanted = before.is_none_or(|before| header.zxid < before);
+                        if is_visible && is_wanted && excerpt.is_after_snapshot(header) {
+                            page.push(header.zxid, header.session, describe(&change, could_read));
+                        }
+                    }
+                }
+                Continue(())
+            })?;
+            let start = if page.has_older && start == Start::Window { Start::Enough } else { start };
+            Ok((page, start))
+        })?;
+        // The ACL may have changed during the search.
+        check_now()?;
+        let before = page.changes.front().filter(|_| page.has_older).map(|(zxid, ..)| zxid.to_string());
+        let author = self.author_finder();
+        let changes = page.changes.into_iter().rev();
+        let changes =
+            changes.map(|(zxid, session, change)| NodeChange { author: author(session, zxid), ..change });
+        Ok(NodeHistory { changes: changes.collect(), before, coverage })
+    }
+}
+
+fn describe(change: &Change<'_>, shows_before: bool) -> NodeChange {
+    let version = |state: &NodeState| {
+        Some(version_of(state.data.as_ref()?.as_deref(), state.version?, state.acl.as_ref()?))
+    };
+    let (operation, cause) = match change.kind {
+        ChangeKind::Create => (NodeOperation::Create, None),
+        ChangeKind::SetData => (NodeOperation::Set, None),
+        ChangeKind::SetAcl => (NodeOperation::SetAcl, None),
+        ChangeKind::Delete => (NodeOperation::Delete, None),
+        ChangeKind::SessionEnded => (NodeOperation::Delete, Some("session ended")),
+        ChangeKind::Reaped => (NodeOperation::Delete, Some("empty container or expired TTL")),
+    };
+    let zxid = change.header.zxid;
+    let owner = change.after.or(change.before).and_then(|state| state.owner);
+    NodeChange {
+        zxid: zxid.to_string(),
+        time: change.header.time.millis(),
+        operation,
+        cause: cause.map(str::to_owned),
+        is_ephemeral: matches!(owner, Some(EphemeralOwner::Session(_))),
+        author: unknown(change.header.session),
+        before: change.before.filter(|_| shows_before).and_then(version),
+        after: change.after.and_then(version),
+        restore_zxid: if change.after.is_some() { zxid } else { preceding(zxid) }.to_string(),
+    }
+}

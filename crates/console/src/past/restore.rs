@@ -1,0 +1,262 @@
+//! Prepares the restore of a znode or subtree: rebuilds the old znodes, copies the current ones, and checks the
+//! caller's permissions on both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::ControlFlow::Continue;
+
+use axum::http::StatusCode;
+use zabra_admin_api::{NodeOperation, NodeVersion, PlannedChange, RestorePlan};
+use zabra_archive::replay::{
+    ChangeKind, Event, ReplayError, Selection, Source, Until, changes, rebuild, walk,
+};
+use zabra_net::budget::MIB;
+use zabra_restore::{LiveNode, LiveTree, Plan, Write, acl_of, ancestors, is_ephemeral, is_within};
+use zabra_server::inspect::{CurrentNode, Inspector};
+use zabra_tree::{NodeRef, Tree, ZOOKEEPER_PATH};
+use zabra_types::{Acl, Identity, KeeperError, Perms, Zxid, parent_of};
+
+use super::search::{MEMORY_MAX, Search, failure, size_of_version, version_of};
+use crate::response::{ApiError, shorten};
+
+/// The maximum number of writes that a preview lists.
+const LISTED_MAX: usize = 200;
+/// The size of the paths, data and ACLs after which a preview shows no more of them.
+const PREVIEW_SIZE_MAX: usize = 2 * MIB;
+/// The maximum number of warnings of each kind.
+const WARNINGS_MAX: usize = 10;
+
+/// The old and the current znodes of a restore.
+pub(crate) struct Prepared {
+    inspector: Inspector,
+    who: Vec<Identity>,
+    path: String,
+    zxid: Zxid,
+    old: Tree,
+    live: LiveTree,
+    /// The ancestors that must be created first, outermost first.
+    missing: Vec<String>,
+    /// The topmost old znodes that the caller may not see. They and their descendants are left alone.
+    hidden: BTreeSet<String>,
+}
+
+impl Search {
+    /// Prepares restoring the znode at `path` to its state at `zxid`.
+    pub(crate) fn prepare(&self, path: &str, zxid: Zxid, recursive: bool) -> Result<Prepared, ApiError> {
+        if is_within(path, ZOOKEEPER_PATH) {
+            return Err(ApiError::bad_request(format!(
+                "The servers maintain the {ZOOKEEPER_PATH} subtree, so it cannot be restored."
+            )));
+        }
+        let missing: Vec<_> = ancestors(path).skip_while(|ancestor| self.exists_now(ancestor)).collect();
+        let includes = |other: &str| is_within(path, other) || recursive && is_within(other, path);
+        let rebuilt = rebuild(&self.window(0).excerpt(&includes, true), Until::Zxid(zxid), &|| ());
+        let old = rebuilt.map_err(|error| failure(&error))?.tree;
+        let closed_later = self.closed_after(zxid, &includes, &old)?;
+        let is_visible = |path: &str, node: NodeRef<'_>| {
+            self.may(Perms::READ, &acl_of(node)) && !closed_later.contains(path)
+        };
+        // One message for both cases, so that it does not reveal which names existed.
+        let needed = |at: &str| {
+            old.get(at).filter(|node| is_visible(at, *node)).ok_or_else(|| {
+                let text =
+                    format!("{path} did not exist at {zxid}, or you may not read it or a deleted ancestor.");
+                ApiError::keeper(KeeperError::NoNode, text)
+            })
+        };
+        missing.iter().try_for_each(|ancestor| needed(ancestor).map(drop))?;
+        if is_ephemeral(&old, needed(path)?) {
+            return Err(ApiError::bad_request(format!(
+                "{path} was ephemeral, so only the client that owned it can create it again."
+            )));
+        }
+        let mut hidden = BTreeSet::new();
+        walk(&old, path, |at, node| {
+            let is_restored = at != ZOOKEEPER_PATH && !is_ephemeral(&old, node);
+            if is_restored && !is_visible(at, node) {
+                hidden.insert(at.to_owned());
+                return false;
+            }
+            is_restored
+        });
+        let live = self.live(path, recursive)?;
+        let (inspector, who) = (self.inspector.clone(), self.who.clone());
+        let missing = missing.into_iter().map(str::to_owned).collect();
+        Ok(Prepared { inspector, who, path: path.to_owned(), zxid, old, live, missing, hidden })
+    }
+
+    /// Returns the paths of `old` at which a transaction after `zxid` set an ACL that the caller cannot read.
+    fn closed_after(
+        &self,
+        zxid: Zxid,
+        includes: &dyn Fn(&str) -> bool,
+        old: &Tree,
+    ) -> Result<BTreeSet<String>, ApiError> {
+        let first = self.window(0).bases().iter().rposition(|base| base.zxid <= zxid).unwrap_or(0);
+        let was_there = |path: &str| includes(path) && old.get(path).is_some();
+        let excerpt = self.window(first).excerpt(&was_there, false);
+        let (mut closed, mut has_gap) = (BTreeSet::new(), false);
+        let read = changes(&excerpt, Selection { path: "/", recursive: true, since: None }, &mut |event| {
+            match event {
+                Event::Gap { .. } => has_gap = true,
+                Event::Change(change) if change.header.zxid > zxid => {
+                    let sets_acl = matches!(change.kind, ChangeKind::Create | ChangeKind::SetAcl);
+                    let [_, may_read] = self.may_read(&change);
+                    if sets_acl && !may_read {
+                        closed.insert(change.path.to_owned());
+                    }
+                }
+                Event::Start(_) | Event::Change(_) => {}
+            }
+            Continue(())
+        });
+        read.map_err(|error| failure(&error))?;
+        if has_gap {
+            let text = format!(
+                "The history is interrupted after {zxid}, so the console cannot check your permissions. Use zabra restore."
+            );
+            return Err(ApiError::new(StatusCode::CONFLICT, text));
+        }
+        Ok(closed)
+    }
+
+    fn live(&self, path: &str, recursive: bool) -> Result<LiveTree, ApiError> {
+        let nodes = match self.inspector.current_nodes(path, recursive, MEMORY_MAX / 2, &self.who) {
+            Ok(Some(nodes)) => nodes,
+            Ok(None) => return Err(failure(&ReplayError::MemoryLimit)),
+            Err(KeeperError::NoNode) => Vec::new(),
+            Err(error) => {
+                let text =
+                    format!("You may not read all current znodes at {path}, so you cannot replace them.");
+                return Err(ApiError::keeper(error, text));
+            }
+        };
+        let entry = |CurrentNode { path, data, acl, stat }| {
+            (path, LiveNode { data: data.map(Into::into), acl, stat })
+        };
+        Ok(nodes.into_iter().map(entry).collect())
+    }
+}
+
+impl Prepared {
+    /// Returns the writes of the restore, and their preview.
+    pub(crate) fn plan(&self) -> Result<(Plan<'_>, RestorePlan), ApiError> {
+        let mut plan = Plan::new(&self.old, &self.path, &self.live, &self.path);
+        let missing: Vec<_> = self.missing.iter().map(String::as_str).collect();
+        plan.add_ancestors(&self.old, &missing).map_err(|at| ApiError::of_node(KeeperError::NoNode, at))?;
+        let is_hidden = |path: &str| ancestors(path).chain([path]).any(|at| self.hidden.contains(at));
+        plan.writes.retain(|(path, _)| !is_hidden(path));
+        plan.counters.retain(|(path, _)| !is_hidden(path));
+
+        let mut rights = Rights { prepared: self, restored: BTreeMap::new() };
+        let why_not = plan.writes.iter().find_map(|(path, write)| rights.refusal(path, write));
+        let (counters, refused): (Vec<_>, Vec<_>) = std::mem::take(&mut plan.counters)
+            .into_iter()
+            .partition(|(path, _)| rights.has(path, Perms::CREATE) && rights.has(path, Perms::DELETE));
+        plan.counters = counters;
+        let warnings = [
+            warnings(self.hidden.iter(), "is left out with its descendants, because you may not read it."),
+            warnings(
+                plan.kept.iter(),
+                "stays as it is, because it is ephemeral or has ephemeral descendants.",
+            ),
+            warnings(
+                refused.iter().map(|(path, _)| path),
+                "may reuse the names of sequential children, because you may not create and delete children there.",
+            ),
+        ];
+        let count = |wanted: &[NodeOperation]| {
+            plan.writes.iter().filter(|(_, write)| wanted.contains(&parts(write).0)).count() as u64
+        };
+        let preview = RestorePlan {
+            changes: listed(&plan),
+            created: count(&[NodeOperation::Create]),
+            changed: count(&[NodeOperation::Set, NodeOperation::SetAcl]),
+            deleted: count(&[NodeOperation::Delete]),
+            warnings: warnings.concat(),
+            why_not,
+            token: self.token(&plan),
+        };
+        Ok((plan, preview))
+    }
+
+    /// Hashes the writes and the identity and versions of the znodes that they replace. The hash only detects
+    /// concurrent changes; it grants nothing.
+    fn token(&self, plan: &Plan<'_>) -> String {
+        let mut hasher = DefaultHasher::new();
+        self.zxid.raw().hash(&mut hasher);
+        for (path, write) in &plan.writes {
+            let (operation, live, _) = parts(write);
+            let versions = live.map(|live| (live.stat.czxid, live.stat.mzxid, live.stat.aversion));
+            (path, operation as u8, versions).hash(&mut hasher);
+        }
+        format!("{:016x}", hasher.finish())
+    }
+}
+
+/// The caller's permissions while the writes of a plan are made in order. The server checks each write too, but
+/// it sees the console's address instead of the caller's, and would stop a restore halfway.
+struct Rights<'a> {
+    prepared: &'a Prepared,
+    /// The old znodes whose ACL the writes so far have put in force.
+    restored: BTreeMap<&'a str, NodeRef<'a>>,
+}
+
+impl<'a> Rights<'a> {
+    fn has(&self, path: &str, want: Perms) -> bool {
+        let Prepared { inspector, who, .. } = self.prepared;
+        match self.restored.get(path) {
+            Some(node) => inspector.permits(&acl_of(*node), want, who),
+            None => inspector.check(path, want, who).is_ok(),
+        }
+    }
+
+    /// Notes a write, and explains why the caller may not make it.
+    fn refusal(&mut self, path: &'a str, write: &Write<'a>) -> Option<String> {
+        let parent = parent_of(path).unwrap_or("/");
+        let (at, want, action) = match write {
+            Write::Create(_) => (parent, Perms::CREATE, "create children of"),
+            Write::Delete(_) => (parent, Perms::DELETE, "delete children of"),
+            Write::SetAcl(..) => (path, Perms::ADMIN, "change the ACL of"),
+            Write::SetData(..) => (path, Perms::WRITE, "write"),
+        };
+        let refusal =
+            (!self.has(at, want)).then(|| shorten(format!("You do not have permission to {action} {at}.")));
+        if let Write::Create(node) | Write::SetAcl(_, node) = write {
+            self.restored.insert(path, *node);
+        }
+        refusal
+    }
+}
+
+/// Returns a write's kind, the current znode that it changes, and the old znode that it copies.
+fn parts<'a>(write: &Write<'a>) -> (NodeOperation, Option<&'a LiveNode>, Option<NodeRef<'a>>) {
+    match *write {
+        Write::Create(node) => (NodeOperation::Create, None, Some(node)),
+        Write::SetData(live, node) => (NodeOperation::Set, Some(live), Some(node)),
+        Write::SetAcl(live, node) => (NodeOperation::SetAcl, Some(live), Some(node)),
+        Write::Delete(live) => (NodeOperation::Delete, Some(live), None),
+    }
+}
+
+fn listed(plan: &Plan<'_>) -> Vec<PlannedChange> {
+    let mut size = 0;
+    let change = |(path, write): &(String, Write<'_>)| {
+        let (operation, live, old) = parts(write);
+        let has_room = size < PREVIEW_SIZE_MAX;
+        let shown = |data: Option<&[u8]>, version: i32, acl: &[Acl]| -> Option<NodeVersion> {
+            has_room.then(|| version_of(data, version, acl))
+        };
+        let before = live.and_then(|live| shown(live.data.as_deref(), live.stat.version, &live.acl));
+        let after = old.and_then(|old| shown(old.data(), old.version(), &acl_of(old)));
+        size += size_of_version(before.as_ref()) + size_of_version(after.as_ref());
+        PlannedChange { path: shorten(path.clone()), operation, before, after }
+    };
+    plan.writes.iter().take(LISTED_MAX).map(change).collect()
+}
+
+fn warnings<'a>(paths: impl ExactSizeIterator<Item = &'a String>, text: &str) -> Vec<String> {
+    let more = paths.len().saturating_sub(WARNINGS_MAX);
+    let more = (more > 0).then(|| format!("The same applies to {more} more znodes."));
+    paths.take(WARNINGS_MAX).map(|path| shorten(format!("{path} {text}"))).chain(more).collect()
+}

@@ -1,0 +1,100 @@
+//! The console's history with an archive and with missing files, and the audit trail of a restore.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use zabra_proto::OpCode;
+use zabra_testkit::{RawClient, RawRequest};
+
+use super::{Server, TEST_TIMEOUT};
+
+const ANN: &str = "Authorization: digest ann:secret\r\n";
+const SMALL_FILES: &str = "snapCount=20\npreAllocSize=64\nforceSync=no";
+
+fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_done() {
+        assert!(began.elapsed() < TEST_TIMEOUT, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Returns the names in `dir` that contain `text`.
+fn names(dir: &Path, text: &str) -> Vec<String> {
+    let names = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().file_name());
+    names.map(|name| name.into_string().unwrap()).filter(|name| name.contains(text)).collect()
+}
+
+impl Server {
+    /// Creates `/a`, and then writes to another znode until the first log file is no longer needed for recovery.
+    fn write_past_two_snapshots(&self) {
+        let (mut client, _) = RawClient::connect(self.clients, 60_000).unwrap();
+        client.call(&RawRequest::create("/a", b"first", 0)).unwrap();
+        wait_until("snapshots", || {
+            for _ in 0..10 {
+                client.call(&RawRequest::create("/other-", b"", 2)).unwrap();
+            }
+            names(&self.dir.path().join("version-2"), "snapshot.").len() > 3
+        });
+        client.call(&RawRequest::set_data("/a", Some(b"second"), -1)).unwrap();
+        client.call(&RawRequest::bare(OpCode::CloseSession)).unwrap();
+    }
+
+    fn history(&self) -> Value {
+        self.request("GET /api/v1/node-history?path=/a", "", "").json()
+    }
+
+    fn remove(&self, name: &str) {
+        fs::remove_file(self.dir.path().join("version-2").join(name)).unwrap();
+    }
+}
+
+#[test]
+fn history_continues_in_the_archive_and_names_the_client_from_it() {
+    let archive = TempDir::new().unwrap();
+    let url = format!("file://{}", archive.path().display());
+    let server = Server::start("", &format!("{SMALL_FILES}\narchive.url={url}\narchive.interval=100ms"));
+    wait_until("the first base", || !names(&archive.path().join("0000000000/base"), ".manifest").is_empty());
+    server.write_past_two_snapshots();
+    let has_address = |history: Value| history["changes"][0]["author"]["address"].is_string();
+    wait_until("the archived author", || has_address(server.history()));
+    server.remove("snapshot.0");
+    server.remove("log.1");
+    let history = server.history();
+    assert_eq!(history["changes"][1]["after"]["data"], "first", "{history}");
+    let zxid = history["changes"][1]["restoreZxid"].as_str().unwrap();
+    let preview = server.request(&format!("GET /api/v1/restore?path=/a&zxid={zxid}"), "", "").json();
+    assert_eq!(preview["changes"][0]["after"]["data"], "first", "{preview}");
+}
+
+#[test]
+fn nothing_before_a_gap_is_shown_or_restored_because_the_gap_could_hide_an_acl() {
+    let server = Server::start("", SMALL_FILES);
+    server.write_past_two_snapshots();
+    let zxid = server.history()["changes"][1]["restoreZxid"].as_str().unwrap().to_owned();
+    let mut logs = names(&server.dir.path().join("version-2"), "log.");
+    logs.sort_by_key(|name| u64::from_str_radix(&name["log.".len()..], 16).unwrap());
+    server.remove(&logs[1]);
+    let history = server.history();
+    assert_eq!(history["changes"].as_array().unwrap().len(), 1, "{history}");
+    assert!(history["coverage"]["limitedBecause"].as_str().unwrap().contains("missing"), "{history}");
+    assert_eq!(server.request(&format!("GET /api/v1/restore?path=/a&zxid={zxid}"), "", "").status, 409);
+}
+
+#[test]
+fn restore_through_the_console_is_audited_with_the_user() {
+    let server = Server::start("", "audit.enable=true");
+    let (mut client, _) = RawClient::connect(server.clients, 60_000).unwrap();
+    client.call(&RawRequest::create("/a", b"first", 0)).unwrap();
+    client.call(&RawRequest::set_data("/a", Some(b"second"), -1)).unwrap();
+    let zxid = server.history()["changes"][1]["restoreZxid"].as_str().unwrap().to_owned();
+    let preview = server.request(&format!("GET /api/v1/restore?path=/a&zxid={zxid}"), "", "").json();
+    let request = json!({ "path": "/a", "zxid": zxid, "token": preview["token"] });
+    assert_eq!(server.request("POST /api/v1/restore", ANN, &request.to_string()).json()["changed"], 1);
+    assert!(server.wait_for_log_line("/api/v1/restore").contains("digest:ann"));
+    let is_write_by_ann = |line: &str| line.contains("operation=setData\tznode=/a\t") && line.contains("ann");
+    wait_until("the audit line", || server.log().lines().any(is_write_by_ann));
+}
