@@ -86,6 +86,7 @@ function accountList() {
   const all = commandList({
     label: "Accounts",
     command: "listAccounts",
+    sortBy: "Account",
     search: "Search accounts",
     empty: { icon: "users", title: "No accounts" },
     columns: [

@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { span } from "./format.js";
-import { link, stateOf } from "./labels.js";
+import { link, stateOf, withCode } from "./labels.js";
 import { Cursor, accountColumn, commandList, timeColumn } from "./lists.js";
 import { createTable } from "./table.js";
 import { page, refresh, tabbed, titled } from "./views.js";
@@ -45,7 +45,7 @@ function jobList() {
       { title: "Requested", kind: "nowrap", narrow: "line", cell: (job) => timeAgo(job.asked) },
       { title: "Duration", kind: "number", cell: (job) => (job.ended ? job.ended - job.asked < 1000 ? "< 1 s" : span(job.ended - job.asked) : "–") },
       { title: "Account", narrow: "line", cell: (job) => job.account ?? "–" },
-      { title: "Details", cell: (job) => job.why ?? "" },
+      { title: "Details", cell: (job) => withCode(job.why) },
     ],
   });
   return async () => {
@@ -65,7 +65,7 @@ export function eventList(parameters) {
     search: "Search events",
     empty: { icon: "history", title: "No events", text: "An event records who changed what, and when." },
     columns: [
-      { title: "Event", cell: (event) => named(capitalized(event.description), { detail: event.type }) },
+      { title: "Event", cell: (event) => named(event.description, { detail: event.type }) },
       { title: "Level", narrow: "aside", value: (event) => event.level, cell: (event) => status(...LEVELS[event.level] ?? LEVELS.INFO) },
       ...parameters ? [] : [{
         title: "Resource",

@@ -28,7 +28,7 @@ async function loadHealth() {
     if (statusOf(error) === 401) location.reload();
     throw error;
   });
-  const place = [summary.isSimulated ? badge("Simulated", "info") : null, me.isReadOnly ? badge("Read-only") : null];
+  const place = [summary.isSimulated ? badge("Simulated", "info") : null, " ", me.isReadOnly ? badge("Read-only") : null];
   if (summary.isStale) {
     const banner = "This server cannot reach the cluster state. The data may be out of date, and no changes are possible. VMs keep running.";
     return { level: "bad", label: "No quorum", href: "#/", place, banner };
@@ -46,7 +46,7 @@ await startFrame({
     { name: "", title: "Overview", icon: "overview", open: openHome },
     { name: "machines", title: "VMs", icon: "vm", open: openMachines, group: "Compute" },
     { name: "hosts", title: "Hosts", icon: "host", open: openHosts, group: "Compute", visible: () => me.isAdministrator },
-    { name: "images", title: "Images and sizes", icon: "image", open: openImages, group: "Compute" },
+    { name: "images", title: "Images", icon: "image", open: openImages, group: "Compute" },
     { name: "keys", title: "SSH keys", icon: "key", open: openKeys, group: "Compute" },
     { name: "networks", title: "Networks", icon: "network", open: openNetworks, group: "Resources" },
     { name: "balancers", title: "Load balancers", icon: "balancer", open: openBalancers, group: "Resources" },

@@ -7,7 +7,7 @@ import { first, me } from "./commands.js";
 import { h } from "./dom.js";
 import { count, counted, percent } from "./format.js";
 import { hostTiles } from "./host-parts.js";
-import { link, mib } from "./labels.js";
+import { link, mib, withCode } from "./labels.js";
 import { machineList } from "./machine-list.js";
 import { newMachine } from "./new-machine.js";
 import { page } from "./views.js";
@@ -59,14 +59,15 @@ function problemList({ problems, problemCount }) {
   if (problemCount === 0) return null;
   const more = problemCount - PROBLEMS_MAX;
   return section({ title: "Problems", actions: me.isAdministrator ? h("a", { href: "#/alerts" }, "All alerts") : null },
-    h("div", { class: "problem-list" }, problems.slice(0, PROBLEMS_MAX).map((/** @type {Row} */ problem) => notice(SEVERITIES[problem.severity], problem.what, problem.advice))),
+    h("div", { class: "problem-list" }, problems.slice(0, PROBLEMS_MAX).map((/** @type {Row} */ problem) => notice(SEVERITIES[problem.severity], problem.what, withCode(problem.advice)))),
     more > 0 ? h("p", { class: "hint" }, `And ${counted(more, "more problem")}.`) : null);
 }
 
 /** Hosts that are down or accept no VMs come first, so that they are among the tiles of a large cloud. */
 async function hostSection() {
   const { total, hosts } = await get("hosts", { sort: "state", limit: TILES_MAX });
-  return section({ title: "Hosts", actions: total > TILES_MAX ? h("a", { href: "#/hosts" }, `All ${count(total)} hosts`) : null }, hostTiles(hosts));
+  const actions = total > TILES_MAX ? h("a", { href: "#/hosts" }, `All ${count(total)} hosts`) : null;
+  return section({ title: "Hosts", actions }, hostTiles(hosts));
 }
 
 export const openHome = page(() => {
@@ -77,7 +78,9 @@ export const openHome = page(() => {
       me.isAdministrator ? undefined : first("listAccounts", { id: me.accountId }),
     ]);
     const recentJobs = jobs.map((/** @type {Row} */ job) => ({ time: job.asked, text: [`${jobVerb(job)} `, link("machines", job.machine, job.name)], aside: jobState(job) }));
-    const moves = summary.moves.slice(0, RECENT_MAX).map((/** @type {Row} */ move) => ({ time: move.time, text: [link("machines", move.machine, move.name), `: ${move.what}`] }));
+    // After a host's failure, all moves have the same explanation. The VM's history has it in full.
+    const moves = summary.moves.slice(0, RECENT_MAX)
+      .map((/** @type {Row} */ move) => ({ time: move.time, text: [link("machines", move.machine, move.name), ` · ${move.what.split(/(?<=\.) /)[0]}`] }));
     return [
       pageHeader({ title: "Overview", subtitle: summary.isSimulated ? "This cloud is simulated: its VMs have states and addresses, but run nothing." : undefined, actions: actionButtons([newMachine]) }),
       totals(summary, account),

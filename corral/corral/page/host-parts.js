@@ -49,8 +49,8 @@ export function hostActions({ host, isDisabled }) {
   ];
 }
 
-/** @param {Row} host */
-export const cpuMeter = ({ room, allocated }) => (room?.mhz ? meter(allocated.mhz / room.mhz, percent(allocated.mhz / room.mhz)) : "–");
+/** @param {Row} host @param {string} [suffix] */
+export const cpuMeter = ({ room, allocated }, suffix = "") => (room?.mhz ? meter(allocated.mhz / room.mhz, percent(allocated.mhz / room.mhz) + suffix) : "–");
 
 /** @param {Row} host */
 export const memoryMeter = ({ room, allocated }) => space(allocated.memoryMib, room?.memoryMib);
@@ -68,7 +68,7 @@ function hostTile(entry) {
   },
   host.presence === "silent"
     ? h("p", { class: "hint" }, "The host is not responding.")
-    : h("dl", { class: "allocation" }, h("dt", null, "CPU"), h("dd", null, cpuMeter(host)), h("dt", null, "Memory"), h("dd", null, memoryMeter(host))),
+    : h("dl", { class: "allocation" }, h("dt", null, "CPU"), h("dd", null, cpuMeter(host, " allocated")), h("dt", null, "Memory"), h("dd", null, memoryMeter(host))),
   guests.length === 0 ? null : h("ul", { class: "guests", "aria-label": `VMs on ${host.name}` }, guests.map(guest),
     more > 0 ? h("li", { key: "more" }, h("a", { href: `#/hosts/${host.id}/machines` }, `${count(more)} more`)) : null));
 }

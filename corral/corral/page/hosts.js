@@ -7,7 +7,7 @@ import { first } from "./commands.js";
 import { h } from "./dom.js";
 import { bytes, count, counted, percent } from "./format.js";
 import { NO_HOSTS, cpuMeter, hostActions, hostState, hostTiles, maintenanceAction, memoryMeter } from "./host-parts.js";
-import { mib, space, stateOf } from "./labels.js";
+import { space, stateOf } from "./labels.js";
 import { Cursor, actionColumn, toolbar } from "./lists.js";
 import { machineList } from "./machine-list.js";
 import { settingList } from "./settings.js";
@@ -39,10 +39,10 @@ function hostList() {
     columns: [
       { title: "Host", value: ({ host }) => host.name, cell: ({ host }) => named(host.name, { href: `#/hosts/${host.id}`, detail: host.address }) },
       { title: "State", narrow: "aside", value: hostState, cell: (entry) => stateOf(hostState(entry)) },
-      { title: "VMs", kind: "number", narrow: "line", unit: "VMs", cell: ({ host }) => count(host.machines) },
+      { title: "VMs", kind: "number", narrow: "line", cell: ({ host }) => counted(host.machines, "VM") },
       { title: "CPU allocated", cell: ({ host }) => (host.presence === "silent" ? "–" : cpuMeter(host)) },
       { title: "Memory allocated", value: ({ host }) => host.allocated.memoryMib, cell: ({ host }) => (host.presence === "silent" ? "–" : memoryMeter(host)) },
-      { title: "Tags", cell: ({ host }) => host.labels.map((/** @type {string} */ label) => badge(label)) },
+      { title: "Tags", cell: ({ host }) => host.labels.map((/** @type {string} */ label) => [badge(label), " "]) },
       actionColumn((entry) => [maintenanceAction(entry), ...hostActions(entry)], ({ host }) => host.name),
     ],
   });
@@ -90,6 +90,18 @@ function hostSummary(id) {
     const cpu = parseFloat(record.cpuused) / 100;
     const hasUsage = record.memoryused !== undefined;
     const power = record.outofbandmanagement;
+    const details = card({ title: "Details" }, facts([
+      ["Address", host.address ?? "–"],
+      ["Hypervisor", host.hypervisor === "pretended" ? "Simulated" : host.hypervisor ?? "–"],
+      ["CPUs", record.cpunumber ? `${count(record.cpunumber)} at ${record.cpuspeed / 1000} GHz` : "–"],
+      ["Cluster", `${record.clustername} in the pod ${record.podname}`],
+      ["Tags", host.labels.join(", ") || "None"],
+      ["Power (BMC)", power?.enabled ? power.powerstate : "Not set up"],
+      ["Host HA", record.hostha?.hastate ?? "Disabled"],
+      ["ID", h("span", { class: "mono" }, id)],
+    ]));
+    // A host that is down reports no usage, and its last allocation would mislead.
+    if (host.presence === "silent") return details;
     return [
       figures([
         { label: "VMs", icon: "vm", value: count(host.machines), href: `#/hosts/${id}/machines` },
@@ -99,19 +111,10 @@ function hostSummary(id) {
       ]),
       await usage(),
       h("div", { class: "columns", key: "facts" },
-        card({ title: "Details" }, facts([
-          ["Address", host.address ?? "–"],
-          ["Hypervisor", host.hypervisor === "pretended" ? "Simulated" : host.hypervisor ?? "–"],
-          ["CPUs", record.cpunumber ? `${count(record.cpunumber)} at ${record.cpuspeed / 1000} GHz` : "–"],
-          ["Cluster", `${record.clustername} in the pod ${record.podname}`],
-          ["Tags", host.labels.join(", ") || "None"],
-          ["Power (BMC)", power?.enabled ? power.powerstate : "Not set up"],
-          ["Host HA", record.hostha?.hastate ?? "Disabled"],
-          ["ID", h("span", { class: "mono" }, id)],
-        ])),
+        details,
         card({ title: "Allocated to VMs" },
           facts([["CPU", cpuMeter(host)], ["Memory", memoryMeter(host)], ["Local disk", space(record.disksizeallocated / 2 ** 20 || 0, host.room?.diskMib)]]),
-          h("p", { class: "hint" }, `Capacity includes the overprovisioning factors. The VMs that should run here need ${mib(host.asked.memoryMib)} of memory.`))),
+          h("p", { class: "hint" }, "Capacity includes the overprovisioning factors."))),
     ];
   };
 }

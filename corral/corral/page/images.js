@@ -3,7 +3,7 @@
 import { confirmed, deletion, withForm } from "./actions.js";
 import { imageName, wordOptions } from "./choices.js";
 import { filled, me } from "./commands.js";
-import { count } from "./format.js";
+import { counted } from "./format.js";
 import { explainedState, mib, stateOf } from "./labels.js";
 import { accountColumn, actionColumn, commandList, timeColumn } from "./lists.js";
 import { page, tabbed, titled } from "./views.js";
@@ -86,7 +86,7 @@ function sizes() {
     empty: { icon: "cpu", title: "No sizes" },
     columns: [
       { title: "Size", value: (size) => size.name, cell: (size) => named(size.name) },
-      { title: "CPUs", kind: "number", narrow: "line", unit: "CPUs", value: (size) => size.cpunumber, cell: (size) => count(size.cpunumber) },
+      { title: "CPUs", kind: "number", narrow: "line", value: (size) => size.cpunumber, cell: (size) => counted(size.cpunumber, "CPU") },
       { title: "Memory", kind: "number", narrow: "aside", value: (size) => size.memory, cell: (size) => mib(size.memory) },
       { title: "Root volume", cell: (size) => (size.rootdisksize ? `${size.rootdisksize} GiB` : "From the image") },
       { title: "High availability", cell: (size) => (size.offerha ? "On" : "Off") },

@@ -30,11 +30,12 @@ export const openKeys = page(() => {
   const keys = commandList({
     label: "SSH keys",
     command: "listSSHKeyPairs",
+    sortBy: "Key",
     search: "Search keys",
     empty: { icon: "key", title: "No SSH keys", text: "Add your public key to log in to new VMs with it." },
     columns: [
       { title: "Key", value: (key) => key.name, cell: (key) => named(key.name) },
-      { title: "Fingerprint", narrow: "line", cell: (key) => h("span", { class: "mono" }, key.fingerprint) },
+      { title: "Fingerprint", cell: (key) => h("span", { class: "mono" }, key.fingerprint) },
       ...accountColumn(),
       actionColumn((key) => [deletion("deleteSSHKeyPair", key, "VMs that already have the key keep it.", { parameters: { name: key.name, ...ownerOf(key) } })]),
     ],

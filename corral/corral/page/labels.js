@@ -25,8 +25,11 @@ export function stateOf(state) {
   return status(words[0].toUpperCase() + words.slice(1), toneOf(state));
 }
 
+/** Shows the `quoted` parts of the server's advice as code. @param {string | null | undefined} text */
+export const withCode = (text) => text?.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? h("code", null, part) : part));
+
 /** A state with the reason for it. @param {string} state @param {string | null | undefined} reason */
-export const explainedState = (state, reason) => [stateOf(state), reason ? h("span", { class: "hint reason" }, reason) : null];
+export const explainedState = (state, reason) => [stateOf(state), reason ? h("span", { class: "hint reason" }, withCode(reason)) : null];
 
 /** @param {number} amount */
 export const mib = (amount) => bytes(amount * 2 ** 20).replace(".0 ", " ");
@@ -42,6 +45,9 @@ export const space = (used, total) => (total ? meter(used / total, `${mib(used)}
 
 /** A link to a resource's page. @param {string} page @param {string | undefined} id @param {string | undefined} name */
 export const link = (page, id, name) => (id ? h("a", { href: `#/${page}/${id}` }, name ?? id) : "–");
+
+/** A link to a VM within a sentence, where colour alone would not mark it. @param {Row} rule A rule or an address that leads to the VM. */
+export const targetLink = (rule) => h("a", { class: "in-text", href: `#/machines/${rule.virtualmachineid}` }, rule.virtualmachinename);
 
 /** @param {string | undefined} time A timestamp of the CloudStack API. */
 export const since = (time) => (time ? timeAgo(parseTime(time)) : "–");

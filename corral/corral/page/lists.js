@@ -88,14 +88,15 @@ export const timeColumn = (title = "Created", field = "created") => ({ title, ki
  * @param {Empty} list.empty
  * @param {string} [list.search] The placeholder of the search field.
  * @param {boolean} [list.isSection] The label is a heading, with the actions beside it. Such a list has a hint instead of filters.
+ * @param {string} [list.sortBy] The title of the column to sort by at first. The default is the API's order.
  * @param {number} [list.pageSize]
  * @param {(row: Row) => string} [list.key]
  * @param {(row: Row) => Promise<Row>} [list.extend] Loads more about a row on the current page.
  * @returns {(actions?: Actions, filters?: Child, parameters?: Parameters) => Promise<Child>}
  */
-export function commandList({ label, command, parameters, columns, empty, search, isSection, pageSize, key = (row) => row.id, extend }) {
+export function commandList({ label, command, parameters, columns, empty, search, isSection, sortBy, pageSize, key = (row) => row.id, extend }) {
   const cursor = new Cursor(search, pageSize);
-  const sortable = createTable({ label, key, columns, pageSize: cursor.limit });
+  const sortable = createTable({ label, key, columns, sort: sortBy ? { by: sortBy } : undefined, pageSize: cursor.limit });
   const fixed = createTable({ label, key, columns: columns.map(({ value, ...column }) => ({ cell: value, ...column })), pageSize: cursor.limit });
   return async (actions = [], filters = null, more = {}) => {
     const { total, rows } = await cursor.load(() => listPage(command, {

@@ -8,7 +8,7 @@ import { first, may, me, ownerOf } from "./commands.js";
 import { serialConsole, serialLog, vncDetails } from "./consoles.js";
 import { h } from "./dom.js";
 import { bytes, counted, moment, percent } from "./format.js";
-import { explainedState, link, mib, size, stateOf, toneOf } from "./labels.js";
+import { explainedState, link, mib, size, stateOf, toneOf, withCode } from "./labels.js";
 import { actionColumn, commandList, timeColumn } from "./lists.js";
 import { configurationActions, migration, stateActions } from "./machine-actions.js";
 import { hostLink, isRoutine, machineList } from "./machine-list.js";
@@ -160,7 +160,8 @@ function machinePage(id, tab, closed) {
     const record = details && await first(tab ? "listVirtualMachines" : "listVirtualMachinesMetrics", { id });
     if (!record) return notFound("VM", BACK);
     const { machine: vm, life } = details;
-    const changes = stateActions(vm);
+    const changes = stateActions(vm).map((action) =>
+      (record.deleteprotection && action.command === "destroyVirtualMachine" ? { ...action, label: "Destroy (the VM is protected)", disabled: true } : action));
     const waits = record.details?.waits;
     return [
       pageHeader({
@@ -170,8 +171,8 @@ function machinePage(id, tab, closed) {
           actionMenu(vm.name, [...configurationActions(vm), ...changes.filter((action) => action.danger)], "More"),
         ],
       }),
-      isRoutine(vm) ? null : notice(toneOf(vm.state) === "bad" ? "bad" : "warn", vm.why),
-      waits ? notice("info", "The current job is waiting.", waits) : null,
+      isRoutine(vm) ? null : notice(toneOf(vm.state) === "bad" ? "bad" : "warn", withCode(vm.why)),
+      waits ? notice("info", "The current job is waiting.", withCode(waits)) : null,
       await content(vm, record, life),
     ];
   };

@@ -4,8 +4,8 @@ import { actionButtons, actionMenu, confirmed, deletion, withForm } from "./acti
 import { choice, machineField, machineId, networkLabel, options, usableNetworks } from "./choices.js";
 import { first, list, me } from "./commands.js";
 import { h } from "./dom.js";
-import { count } from "./format.js";
-import { explainedState, link, stateOf } from "./labels.js";
+import { counted } from "./format.js";
+import { explainedState, link, stateOf, targetLink } from "./labels.js";
 import { accountColumn, actionColumn, commandList } from "./lists.js";
 import { egressRules, firewallRules, forwardingRules, groupRules, machinesBehind } from "./rules.js";
 import { isId, notFound, page, tabbed, titled } from "./views.js";
@@ -82,6 +82,7 @@ function networkPage(id) {
     label: "VMs",
     isSection: true,
     command: "listVirtualMachines",
+    sortBy: "VM",
     parameters: { networkid: id },
     pageSize: 20,
     empty: { icon: "vm", title: "No VMs in this network" },
@@ -99,7 +100,7 @@ function networkPage(id) {
       pageHeader({ title: network.name, back, actions: actionMenu(network.name, networkActions(network), "Actions") }),
       card({ title: "Details" }, facts([
         ["State", networkState(network)], ["Type", network.type], ["Range", network.cidr], ["DNS suffix", network.networkdomain ?? "–"],
-        ["Gateway", network.gateway + (network.gatewayhostname ? ` on the host ${network.gatewayhostname}` : "")], network.account ? ["Account", network.account] : null,
+        ["Gateway", network.gateway + (network.gatewayhostname ? ` on ${network.gatewayhostname}` : "")], network.account ? ["Account", network.account] : null,
       ])),
       await Promise.all([machines(), addresses([acquireAddress(network)]), network.type === "Isolated" ? egress(network) : null]),
     ];
@@ -115,7 +116,7 @@ function acquireAddress(network) {
 
 /** @param {Row} address */
 const addressUse = (address) => (address.isstaticnat
-  ? ["Static NAT to ", link("machines", address.virtualmachineid, address.virtualmachinename)]
+  ? ["Static NAT to ", targetLink(address)]
   : address.issourcenat ? "Outgoing connections" : address.hasrules ? "Port rules or load balancers" : "Unused");
 
 /** @param {Row} address @returns {Actions} */
@@ -142,6 +143,7 @@ function addressActions(address) {
 const addressList = (parameters) => commandList({
   label: "Public addresses",
   command: "listPublicIpAddresses",
+  sortBy: "Address",
   parameters,
   ...parameters.associatednetworkid ? { isSection: true } : { search: "Search addresses" },
   empty: { icon: "network", title: "No public addresses", text: "A public address makes VMs reachable through forwarded ports, static NAT or a load balancer." },
@@ -172,16 +174,20 @@ function addressPage(id) {
 /** @param {Row} group */
 const deleteGroup = (group) => deletion("deleteSecurityGroup", group, "The group must have no VMs.", { next: "#/networks/groups" });
 
+/** @param {Row} group */
+const ruleCount = (group) => (group.ingressrule?.length ?? 0) + (group.egressrule?.length ?? 0);
+
 function groups() {
   const all = commandList({
     label: "Security groups",
     command: "listSecurityGroups",
+    sortBy: "Group",
     search: "Search groups",
     empty: { icon: "shield", title: "No security groups", text: "A security group filters the traffic of its VMs in the network guests." },
     columns: [
       { title: "Group", value: (group) => group.name, cell: (group) => named(group.name, { href: `#/networks/groups/${group.id}`, detail: group.description }) },
-      { title: "Rules", kind: "number", narrow: "line", unit: "rules", value: (group) => (group.ingressrule?.length ?? 0) + (group.egressrule?.length ?? 0) },
-      { title: "VMs", kind: "number", narrow: "line", unit: "VMs", value: (group) => group.virtualmachinecount, cell: (group) => count(group.virtualmachinecount) },
+      { title: "Rules", kind: "number", narrow: "line", value: ruleCount, cell: (group) => counted(ruleCount(group), "rule") },
+      { title: "VMs", kind: "number", narrow: "line", value: (group) => group.virtualmachinecount, cell: (group) => counted(group.virtualmachinecount, "VM") },
       ...accountColumn(),
       actionColumn((group) => [deleteGroup(group)]),
     ],

@@ -25,8 +25,8 @@ async function fields(networks) {
   const all = [
     { name: "name", label: "Name", placeholder: "Generated if empty", half: true },
     { name: "count", label: "Number of VMs", type: "number", value: "1", min: 1, max: 1000, required: true, half: true },
-    { ...image, half: true },
-    { ...size, half: true },
+    image,
+    size,
     keys.length > 0 && { name: "keypairs", label: "SSH keys", type: "checkboxes", options: wordOptions(keys.map((key) => key.name)) },
     { name: "publickey", label: "New SSH public key", placeholder: "ssh-ed25519 AAAA…", hint: "The key is also added to your SSH keys." },
     { name: "networks", label: "Networks", type: "checkboxes", options: options(networks, networkLabel), value: shared ? [shared] : [], hint: "The first checked network gets the default NIC." },

@@ -3,7 +3,7 @@
 import { confirmed, deletion, withForm } from "./actions.js";
 import { machineField, machineId } from "./choices.js";
 import { filled, ownerOf } from "./commands.js";
-import { link, ports, stateOf, traffic } from "./labels.js";
+import { ports, stateOf, targetLink, traffic } from "./labels.js";
 import { actionColumn, commandList } from "./lists.js";
 import { createTable } from "./table.js";
 import { emptyState } from "./widgets.js";
@@ -71,7 +71,7 @@ export function forwardingRules(id) {
     empty: { icon: "network", title: "No forwarded ports" },
     columns: [
       { title: "Public port", value: name },
-      { title: "Destination", narrow: "line", cell: (rule) => [link("machines", rule.virtualmachineid, rule.virtualmachinename), `, port ${ports(rule.privateport, rule.privateendport)}`] },
+      { title: "Destination", narrow: "line", cell: (rule) => [targetLink(rule), `, port ${ports(rule.privateport, rule.privateendport)}`] },
       { title: "State", narrow: "aside", cell: ruleState },
       actionColumn((rule) => [deletion("deletePortForwardingRule", { id: rule.id, name: `the forwarding of ${name(rule)}` }, "Its firewall rule is deleted too.")], (rule) => `forwarded ${name(rule)}`),
     ],

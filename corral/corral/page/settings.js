@@ -29,6 +29,7 @@ function valueField({ type, value, options, corralaccepts, defaultvalue }) {
 export function settingList(scope, parameters) {
   const actions = (/** @type {Row} */ setting) => {
     const { name } = setting;
+    if (setting.corralaccepts === "read-only") return [];
     return [
       withForm({
         label: "Change", icon: "edit", command: "updateConfiguration", parameters: { ...parameters, name }, title: `Change ${name}`, submit: "Save", done: `Changed ${name}`,

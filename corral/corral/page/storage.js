@@ -71,6 +71,7 @@ function pools() {
   const all = commandList({
     label: "Pools",
     command: "listStoragePools",
+    sortBy: "Pool",
     empty: { icon: "backup", title: "No storage pools", text: "Without a pool, volumes are stored on their VM's host, and VMs cannot fail over." },
     columns: [
       { title: "Pool", value: (pool) => pool.name, cell: (pool) => named(pool.name, { detail: pool.ipaddress }) },

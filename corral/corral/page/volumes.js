@@ -79,6 +79,7 @@ function volumeActions(volume) {
 export const volumeList = (parameters) => commandList({
   label: "Volumes",
   command: "listVolumes",
+  sortBy: "Volume",
   parameters,
   search: parameters.virtualmachineid ? undefined : "Search volumes",
   empty: { icon: "volume", title: "No volumes", text: "Every VM has a root volume. Data volumes can be attached to any VM of their account." },

@@ -1,0 +1,123 @@
+// Networks, public addresses, security groups and load balancers.
+
+import assert from "node:assert/strict";
+
+import { MARKUP } from "../rig.mjs";
+
+export async function networks(user, cloud) {
+  await user.open("networks");
+  await user.press("New network");
+  assert.match(await user.attempt("Create", { Name: "lab", "Address range": "10.9.0.5/24" }), /by its first address/);
+  await user.submit("Create", { "Address range": "10.9.0.0/24" });
+  const { id } = await cloud.waitFor("listNetworks", {}, (network) => network.name === "lab" && network.cidr === "10.9.0.0/24");
+  await user.check("networks");
+  await user.follow("lab");
+  await user.chooseIn("Actions", "Rename");
+  await user.submit("Rename", { Name: "staging" });
+  await user.main.getByRole("heading", { name: "staging" }).waitFor();
+  await user.press("Add egress rule");
+  await user.submit("Add", { "First port": 25 });
+  await cloud.waitFor("listEgressFirewallRules", { networkid: id }, (rule) => Number(rule.startport) === 25);
+  await user.choose("TCP 25", "Delete");
+  await user.submit("Delete");
+  await user.sees("No egress rules");
+  await user.chooseIn("Actions", "Delete");
+  await user.submit("Delete");
+  await cloud.waitForNone("listNetworks", {}, (network) => network.id === id);
+
+  await user.follow("shop");
+  await user.row("web-1").waitFor();
+  await user.check("network");
+  await user.chooseIn("Actions", "Restart");
+  await user.submit("Restart");
+  await user.sees("Restarted shop");
+}
+
+export async function addresses(user, cloud) {
+  const before = (await cloud.list("listPublicIpAddresses")).map(({ id }) => id);
+  await user.open("networks/addresses");
+  await user.press("Acquire address");
+  await user.submit("Acquire", { Network: "shop" });
+  const { id, ipaddress } = await cloud.waitFor("listPublicIpAddresses", {}, (address) => !before.includes(address.id));
+  await user.check("addresses");
+  await user.follow(ipaddress);
+  await user.press("Forward a port");
+  await user.submit("Add", { VM: "db-1", "Public port": 2222, "Port on the VM": 22 });
+  await cloud.waitFor("listPortForwardingRules", { ipaddressid: id }, (rule) => rule.virtualmachinename === "db-1" && Number(rule.privateport) === 22);
+  await user.press("Add firewall rule");
+  await user.submit("Add", { Protocol: "ICMP", From: "192.0.2.0/24" });
+  await user.row("ICMP").getByText("192.0.2.0/24").waitFor();
+  await user.check("address");
+  await user.choose("ICMP", "Delete");
+  await user.submit("Delete");
+  await user.choose("forwarded TCP 2222", "Delete");
+  await user.submit("Delete");
+  await user.sees("No forwarded ports");
+  await user.sees("No firewall rules");
+  await user.press("Enable static NAT");
+  await user.submit("Enable static NAT", { VM: "db-2" });
+  await user.sees("Static NAT to db-2");
+  await user.press("Disable static NAT");
+  await user.submit("Disable static NAT");
+  await cloud.waitFor("listPublicIpAddresses", { id }, (address) => !address.isstaticnat);
+  await user.press("Release");
+  await user.submit("Release");
+  await cloud.waitForNone("listPublicIpAddresses", {}, (address) => address.id === id);
+}
+
+export async function securityGroups(user, cloud) {
+  await user.open("networks/groups");
+  await user.press("New security group");
+  await user.submit("Create", { Name: "frontend", Description: MARKUP });
+  await user.row("frontend").getByText(MARKUP).waitFor();
+  await user.check("groups");
+  await user.follow("frontend");
+  await user.press("Add ingress rule");
+  await user.submit("Add", { "First port": 8000, "Last port": 8080 });
+  await user.press("Add egress rule");
+  await user.submit("Add", { Protocol: "All", To: "10.0.0.0/8" });
+  await cloud.waitFor("listSecurityGroups", {}, (group) => group.ingressrule?.[0]?.endport === 8080 && group.egressrule?.[0]?.cidr === "10.0.0.0/8");
+  await user.check("group");
+  for (const [rule, direction] of [["TCP 8000–8080", "ingress"], ["All traffic", "egress"]]) {
+    await user.choose(rule, "Delete");
+    await user.submit("Delete");
+    await user.sees(`No ${direction} rules`);
+  }
+  await user.press("Delete");
+  await user.submit("Delete");
+  await cloud.waitForNone("listSecurityGroups", {}, (group) => group.name === "frontend");
+}
+
+export async function balancers(user, cloud) {
+  await user.open("balancers");
+  await user.row("storefront").getByText("4 of 4 up").waitFor();
+  await cloud.cli("stop", "web-4");
+  await user.row("storefront").getByText("3 of 4 up").waitFor();
+  await user.check("balancers");
+  await user.follow("storefront");
+  await user.row("web-4").getByText("Stopped").first().waitFor();
+  await user.check("balancer");
+
+  await user.follow("Load balancers");
+  await user.press("New load balancer");
+  await user.submit("Create", { Name: "replicas", "Public address": "A new address for shop", "Public port": 5432 });
+  const { id } = await cloud.waitFor("listLoadBalancerRules", { name: "replicas" }, (rule) => Number(rule.privateport) === 5432);
+  await user.press("Add member");
+  await user.submit("Add", { VM: "db-2" });
+  await user.sees("1 of 1 up");
+  await user.press("Add check");
+  await user.submit("Add", { "HTTP path": "/ready" });
+  await user.sees("/ready");
+  await user.press("Remove check");
+  await user.submit("Remove check");
+  await user.sees("A member is up while it accepts TCP connections.");
+  await user.chooseIn("Actions", "Edit");
+  await user.submit("Save", { Algorithm: "Fewest connections" });
+  await cloud.waitFor("listLoadBalancerRules", { id }, (rule) => rule.algorithm === "leastconn");
+  await user.choose("db-2", "Remove");
+  await user.submit("Remove");
+  await cloud.waitForNone("listLoadBalancerRuleInstances", { id });
+  await user.chooseIn("Actions", "Delete");
+  await user.submit("Delete");
+  await cloud.waitForNone("listLoadBalancerRules", { name: "replicas" });
+}

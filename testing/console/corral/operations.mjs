@@ -1,0 +1,161 @@
+// Hosts, settings, alerts and events, and what the console shows when parts of the cloud fail.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+
+import { MARKUP, until } from "../rig.mjs";
+import { withServer } from "./cloud.mjs";
+
+/** Stands in for `ipmitool`, and keeps the power state in a file. */
+const IPMITOOL = `#!/bin/sh
+cd "$(dirname "$0")" || exit
+case "$*" in
+*status) echo "Chassis Power is $(cat power)" ;;
+*off) printf off > power ;;
+esac
+`;
+
+const tileOf = (user, host) => user.main.getByRole("article").filter({ has: user.page.getByRole("link", { name: host.name, exact: true }) });
+
+export async function hosts(user, cloud) {
+  const host = cloud.agents[0];
+  const record = (check) => cloud.waitFor("listHosts", { id: host.id }, check);
+  const guest = await cloud.waitFor("listVirtualMachines", { hostid: host.id, state: "Running" });
+  await user.open("hosts");
+  await tileOf(user, host).getByRole("link", { name: guest.name }).waitFor();
+  await user.choose(host.name, "Edit tags");
+  await user.submit("Save", { Tags: "gpu,ssd" });
+  await record(({ hosttags }) => hosttags === "gpu,ssd");
+  await user.choose(host.name, "Disable");
+  await user.submit("Disable");
+  await tileOf(user, host).getByText("Disabled").waitFor();
+  await user.check("hosts");
+  await user.press("Table");
+  await user.choose(host.name, "Enable");
+  await user.row(host.name).getByText("Up", { exact: true }).waitFor();
+  await user.check("hosts-table");
+
+  await user.follow(host.name);
+  await user.main.getByRole("figure").first().waitFor();
+  await user.check("host");
+  await user.follow("VMs");
+  await user.row(guest.name).waitFor();
+  await user.check("host-vms");
+  await user.press("Drain");
+  await user.submit("Drain");
+  await user.sees("No VMs on this host");
+  await cloud.vm(guest.name, "Running", (vm) => vm.hostid !== host.id);
+  await record(({ resourcestate }) => resourcestate === "Maintenance");
+  await user.press("End maintenance");
+  await record(({ resourcestate }) => resourcestate === "Enabled");
+  await user.chooseIn("More", "Reconnect");
+  await user.submit("Reconnect");
+  await user.follow("Events");
+  await user.sees("HOST.RECONNECT");
+  await user.follow("Settings");
+  await user.choose("host.reserved.mem.mb", "Change");
+  await user.submit("Save", { Value: 1024 });
+  await cloud.waitFor("listConfigurations", { hostid: host.id, name: "host.reserved.mem.mb" }, ({ value }) => value === "1024");
+  await user.check("host-settings");
+}
+
+export async function settings(user, cloud) {
+  const name = "placement.strategy";
+  await user.open("settings");
+  await user.check("settings");
+  assert.equal(await user.row("secrets.status").locator("[aria-haspopup]").count(), 0, "a read-only setting has no actions");
+  await user.main.getByRole("searchbox").fill("vm.restart.limit");
+  await user.choose("vm.restart.limit", "Change");
+  assert.match(await user.attempt("Save", { Value: "many" }), /whole number/);
+  await user.page.keyboard.press("Escape");
+  await user.main.getByRole("searchbox").fill(name);
+  await user.choose(name, "Change");
+  await user.submit("Save", { Value: "pack" });
+  await cloud.waitFor("listConfigurations", { name }, ({ value }) => value === "pack");
+  await user.choose(name, "Reset");
+  await user.submit("Reset");
+  await cloud.waitFor("listConfigurations", { name }, ({ value }) => value === "spread");
+  await user.follow("History");
+  await user.row(name).filter({ hasText: "pack" }).first().waitFor();
+  await user.check("settings-history");
+
+  await user.open("jobs");
+  await user.row("Stop worker-6").getByText("Done").waitFor();
+  await user.check("jobs");
+  await user.follow("Events");
+  await user.row(name).first().waitFor();
+  await user.check("events");
+}
+
+export async function alerts(user, cloud) {
+  await user.open("alerts/webhooks");
+  await withServer(async (url, bodies) => {
+    await user.press("Add webhook");
+    await user.submit("Add", { Name: "pager", URL: url });
+    await user.choose("pager", "Send a test");
+    await until("the webhook has the test message", () => bodies.some((body) => body.includes("test")));
+    await user.check("webhooks");
+    await user.choose("pager", "Delete");
+    await user.submit("Delete");
+    await user.sees("No webhooks");
+  });
+
+  await cloud.run("generateAlert", { type: 100, name: "manual", description: MARKUP });
+  const { summary } = await cloud.waitFor("listAlerts", { type: "manual" });
+  await user.follow("Current");
+  await user.choose(summary, "Archive");
+  await user.submit("Archive");
+  await cloud.waitForNone("listAlerts", { type: "manual" });
+  await user.follow("History");
+  await user.row(MARKUP).waitFor();
+  await user.check("alert-history");
+  await user.choose(summary, "Delete");
+  await user.submit("Delete");
+  await cloud.waitForNone("listAlertHistory", { type: "manual" });
+}
+
+export async function hostFailure(user, cloud) {
+  const { hostid } = await cloud.vm("worker-3");
+  const host = cloud.agents.find(({ id }) => id === hostid);
+  cloud.file("ipmitool", IPMITOOL, 0o700);
+  const power = cloud.file("power", "on");
+  await cloud.cli("host", "power", "setup", host.id, "127.0.0.1", "--user", "admin", "--password-file", cloud.file("bmc-password", "secret"));
+  await tileOf(user, host).getByRole("link", { name: "worker-3" }).waitFor();
+
+  await host.kill();
+  await tileOf(user, host).getByText("Down", { exact: true }).waitFor();
+  await user.page.getByRole("banner").getByText(/\d+ problems?/).waitFor();
+  const moved = await cloud.vm("worker-3", "Running", (vm) => vm.hostid !== host.id);
+  await tileOf(user, cloud.agents.find(({ id }) => id === moved.hostid)).getByRole("link", { name: "worker-3" }).waitFor();
+  await user.check("overview-host-down");
+  await user.follow("All alerts");
+  await user.row("is not responding").waitFor();
+  await user.check("alerts");
+
+  await user.open(`hosts/${host.id}`);
+  await user.check("host-down");
+  await user.chooseIn("More", "Declare powered off");
+  await user.submit("Declare powered off");
+  await cloud.waitFor("listHosts", { id: host.id }, ({ resourcestate }) => resourcestate === "Degraded");
+  await user.chooseIn("More", "Withdraw “powered off”");
+  await user.submit("Withdraw");
+  await cloud.waitFor("listHosts", { id: host.id }, ({ resourcestate }) => resourcestate !== "Degraded");
+  await user.chooseIn("More", "Switch power");
+  await user.submit("Switch power", { Action: "Power off" });
+  await until("the BMC has cut the power", () => readFileSync(power, "utf8") === "off");
+  await user.chooseIn("More", "Remove");
+  await user.submitTyped("Remove", host.name);
+  await cloud.waitForNone("listHosts", {}, ({ id }) => id === host.id);
+}
+
+/** Ends the cloud, so it must be the last test. */
+export async function staleData(user, cloud) {
+  await user.open("machines");
+  await cloud.store.kill();
+  await user.sees("The data may be out of date");
+  await user.row("db-1").waitFor();
+  await user.check("stale");
+  await cloud.front.kill();
+  await user.sees("The server is not responding, so this page shows data from");
+  await user.row("db-1").waitFor();
+}
