@@ -101,6 +101,8 @@ export async function docShot(page, path) {
   const file = join(ROOT, path);
   if (!onPath("pngquant")) throw new Error("cannot find pngquant on PATH; it is needed to keep the screenshots small");
   await page.mouse.move(0, 0);
+  // The headless browser draws no scroll bar, which would leave an empty strip.
+  await page.evaluate(() => (document.documentElement.style.scrollbarGutter = "auto"));
   await page.screenshot({ path: file });
   execFileSync("pngquant", ["--force", "--strip", "--nofs", "--speed", "1", "--output", file, file]);
   step(`wrote ${path}`);

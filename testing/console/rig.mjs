@@ -94,9 +94,9 @@ export class Server {
     return body;
   }
 
-  async change(method, path, body) {
+  async change(method, path, body, headers = { Authorization: LOGIN }) {
     const answer = await until("a session for the console", async () => {
-      const given = await this.ask(method, path, body, { Authorization: LOGIN }).catch((error) => ({ body: { error } }));
+      const given = await this.ask(method, path, body, headers).catch((error) => ({ body: { error } }));
       // A busy server may be late with it, and has written nothing then.
       return !String(given.body.error).includes("cannot open a session") && given;
     });
@@ -161,6 +161,14 @@ export class Ensemble {
     const shell = this.run(["shell", "-s", server.address]);
     shell.stdin.write(`${commands.join("\n")}\n`);
     return shell;
+  }
+
+  /** Prints each server's state and the end of its log, without the audit records, to explain a failed test. */
+  report() {
+    for (const { id, home, process: { exitCode, signalCode } } of this.servers ?? []) {
+      const lines = readFileSync(join(home, "log"), "utf8").split("\n").filter((line) => !line.includes("\toperation="));
+      console.error(`server ${id} (${signalCode ?? exitCode ?? "running"}):\n${lines.slice(-12).join("\n")}`);
+    }
   }
 
   end() {

@@ -1,162 +1,369 @@
-// The pages of Zabra's console, except the tree browser.
+// The pages and actions of Zabra's console, except the tree browser.
 
 import assert from "node:assert/strict";
+import { appendFileSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { sees, shot, step, tab } from "./browser.mjs";
-import { Ensemble, PATIENCE, fill, until } from "./rig.mjs";
+import { axe, checkPage, docShot, sees, step, withTab } from "./browser.mjs";
+import { Ensemble, MARKUP, until } from "./rig.mjs";
+import { ADMIN, PASSWORD, SETTINGS, populate, startClient } from "./scene.mjs";
 
-/** Waits until the overview finds nothing wrong but, perhaps, that the disk of this machine is nearly full. */
-const isWell = (page) => until("all is well", async () => {
-  const said = await page.locator(".well, .problems li").allTextContents();
-  assert.deepEqual(said.filter((text) => !/Healthy:|The disk that holds/.test(text)), []);
-  return said.length > 0;
+const LISTS = { sessions: "Sessions", queues: "Locks", services: "Services", traffic: "Traffic", limits: "Limits", servers: "Servers", "": "Overview" };
+
+const button = (scope, name) => scope.getByRole("button", { name, exact: true });
+const dialog = (page) => page.locator("dialog[open]").last();
+const rows = (page, table) => page.getByRole("table", { name: table, exact: true }).locator("tbody tr");
+const tile = (page, path) => page.locator(`.tile[data-key="${path}"]`);
+const hasCount = (locator, count) => until(`${locator} matches ${count} elements`, async () => await locator.count() === count);
+const hasHealth = (page, label) => page.locator("#health", { hasText: label }).waitFor();
+
+/** Goes to a page of the console that is open. */
+async function open(page, address, title) {
+  await page.evaluate((hash) => (location.hash = hash), `#/${address}`);
+  await page.getByRole("heading", { level: 1, name: title }).waitFor();
+}
+
+async function choose(page, row, item) {
+  await row.getByRole("button", { name: /^Actions for/ }).click();
+  await page.getByRole("menuitem", { name: item }).click();
+}
+
+async function logIn(page, user, password) {
+  await dialog(page).getByLabel("User").fill(user);
+  await dialog(page).getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
+}
+
+/** Waits until the badge says "Healthy", or until the only problem is that this machine's disk is nearly full. */
+const isHealthy = (page) => until("the ensemble is healthy", async () => {
+  const problems = await page.locator("#problems .notice").allTextContents();
+  assert.deepEqual(problems.filter((text) => !text.includes("The disk that holds")), []);
+  return await page.locator("#health").textContent() === (problems.length === 0 ? "Healthy" : "Degraded");
 });
 
-async function overview(page, ensemble, server) {
-  await page.goto(`${server.url}/console/`);
-  await isWell(page);
-  await page.locator(".plot").nth(7).waitFor();
-  await sees(page, /This server (is the leader of epoch|follows server)/);
-  const layout = () => page.evaluate(() => ({
-    verdict: document.querySelector("[data-key=verdict]").textContent.replace(/\d/g, ""),
-    top: document.querySelector(".plots").getBoundingClientRect().top,
-  }));
-  // A server that answers late is a problem for a moment, and the words for that may move the rest.
-  const { before, after } = await until("two rounds of figures with one verdict", async () => {
-    const before = await layout();
-    for (let round = 0; round < 2; round += 1) await page.waitForResponse(/ensemble/);
-    const after = await layout();
-    return before.verdict === after.verdict && { before, after };
-  });
-  assert.equal(after.top, before.top, "figures that change must not move what is below");
-  await shot(page, "overview");
-  const leader = await ensemble.leader();
-  const elections = () => page.locator(".timeline .looking").count();
-  const earlier = await elections();
-  await leader.kill();
-  step(`killed the leader, server ${leader.id}, with the page open at server ${server.id}`);
-  await sees(page, new RegExp(`Server ${leader.id} .* is not responding`));
-  await until("another leads", async () => (await server.get("ensemble")).members.some((member) => member.role === "leader"));
-  await page.locator(".role.leader").first().waitFor();
-  await until("the election is on the time line", async () => (await elections()) > earlier);
-  await shot(page, "leader-killed");
-  leader.start();
-  await isWell(page);
-  // What a page still waits for when it is left does not come back on the next one.
-  await page.route("**/api/v1/ensemble", async (route) => {
-    await sleep(500);
-    await route.continue().catch(() => {});
-  });
-  await page.reload();
-  await sleep(200);
-  await page.getByRole("link", { name: "Locks" }).click();
+/** Waits until a server's audit log says that admin did `operation`, with `detail` in the same line. */
+const isAudited = (server, operation, detail = "") => until(`server ${server.id} has audited ${operation}`, () =>
+  readFileSync(join(server.home, "log"), "utf8").split("\n").some((line) => ["admin\tip=", `operation=${operation}`, "result=success", detail].every((part) => line.includes(part))));
+
+const sessionOf = async (server, user) => (await server.get(`sessions?server=all&text=digest:${user}`)).sessions[0];
+
+async function overview(page, { servers, leader }) {
+  await isHealthy(page);
+  await sees(page, "3 of 3 servers are up. Tolerates 1 failure.");
+  await page.locator(".member-leader", { hasText: `Server ${leader.id}` }).waitFor();
+  await hasCount(page.locator(".topology").getByText("In sync"), 2);
+  await sees(page, /was elected \(startup\)/);
+  const reads = page.locator(".plot", { hasText: "Reads per second" });
+  for (const { id } of servers) await reads.getByRole("listitem").filter({ hasText: new RegExp(`Server ${id} [1-9]`) }).waitFor();
+  await checkPage(page, "overview");
+
+  await button(page, "Enlarge Reads per second").click();
+  await checkPage(page, "plot-enlarged");
+  await page.keyboard.press("Escape");
+  await Promise.all([page.waitForResponse((response) => response.url().includes("range=86400") && response.ok()), button(page, "24 h").click()]);
+  await until("the axis covers a day", async () => (await reads.locator(".plot-x").allTextContents()).every((label) => label.endsWith(":00") && label.length === 5));
+  await button(page, "10 min").click();
+
+  // A late response for a page must not draw on the next one.
+  let leave;
+  const isLeft = new Promise((resolve) => (leave = resolve));
+  await page.route("**/api/v1/series?*", (route) => isLeft.then(() => route.continue()));
+  const late = await page.waitForRequest("**/api/v1/series?*");
+  await page.keyboard.press("4");
   await sees(page, "/locks/orders");
-  await sleep(800);
-  assert.equal(await page.locator(".plot").count(), 0, "the overview was drawn over another page");
-  await page.unroute("**/api/v1/ensemble");
+  leave();
+  await late.response();
+  await page.unroute("**/api/v1/series?*");
+  await page.waitForResponse("**/api/v1/ensemble");
+  assert.equal(await page.locator(".plot").count(), 0);
 }
 
-async function others(page, server) {
-  await page.goto(`${server.url}/console/#/queues`);
-  await sees(page, "/locks/orders");
-  await sees(page, "wait queue of the semaphore /pool");
-  assert.equal(await page.locator(".queue .holds").count(), 3, "one holds the lock, one a lease, one leads");
-  await shot(page, "locks");
-  await page.goto(`${server.url}/console/#/services`);
-  await sees(page, "10.0.0.7:8080");
-  await sees(page, "open barrier");
-  await shot(page, "services");
-  await page.goto(`${server.url}/console/#/sessions`);
-  await page.locator("[data-row]").first().waitFor();
+async function serverPages(page, { leader }) {
+  await open(page, "servers", "Servers");
+  await hasCount(rows(page, "Servers"), 3);
+  await button(page, "Server").click();
+  assert.match(await rows(page, "Servers").first().textContent(), /^Server 3/);
+  await checkPage(page, "servers");
+  await page.getByRole("link", { name: `Server ${leader.id}` }).click();
+  await sees(page, leader.home);
+  await rows(page, "Sessions").filter({ hasText: "digest:worker-3" }).waitFor();
+  await checkPage(page, "server");
+  await open(page, "servers/9", "Server 9");
+  await sees(page, "not a member of the ensemble");
+}
+
+async function clientPages(page, { servers }) {
+  await open(page, "sessions", "Sessions");
+  for (const [index, { id }] of servers.entries()) await rows(page, "Sessions").filter({ hasText: `digest:worker-${index + 1}` }).getByRole("link", { name: `Server ${id}` }).waitFor();
+  await sees(page, /getData|setData|getChildren/);
+  await checkPage(page, "sessions");
+  await page.keyboard.press("/");
+  await page.keyboard.type("worker-3");
+  await hasCount(rows(page, "Sessions"), 1);
+  await rows(page, "Sessions").getByRole("link").first().click();
+  await rows(page, "Ephemeral znodes").filter({ hasText: "/services/checkout/checkout-3" }).waitFor();
+  await rows(page, "Watched paths").filter({ hasText: "/config" }).waitFor();
+  await checkPage(page, "session");
+  await open(page, "sessions/lost", "Sessions");
   await sees(page, "closed its connection without ending the session");
-  await shot(page, "sessions");
-  await page.locator("table[data-key=Sessions] tr", { hasText: "127.0.0.1" }).getByRole("link").first().click();
-  await sees(page, "Last seen");
-  await page.goto(`${server.url}/console/#/traffic`);
-  for (const table of ["clients", "parent nodes"]) await page.locator(`table[data-key="Busiest ${table}"] a`).first().waitFor();
-  await shot(page, "traffic");
+  await checkPage(page, "lost-connections");
+
+  await open(page, "queues", "Locks");
+  const line = (path) => tile(page, path).locator("li").evaluateAll((items) => items.map((item) => `${item.querySelector(".badge").textContent} ${item.querySelector("a").textContent}`));
+  assert.deepEqual(await line("/locks/orders"), ["Holder worker-1", "Waiting worker-2", "Waiting worker-3"]);
+  assert.deepEqual(await line("/election/scheduler"), ["Leader worker-1", "Waiting worker-2", "Waiting worker-3"]);
+  assert.deepEqual(await line("/pool"), ["Holder worker-1", "Holder worker-2", "Waiting worker-3"]);
+  await checkPage(page, "locks");
+
+  await open(page, "services", "Services");
+  await tile(page, "/services/checkout").locator("li", { hasText: "10.0.0.13:8080" }).getByText(`on server ${servers[2].id}`).waitFor();
+  await sees(page, "all members have arrived");
+  await checkPage(page, "services");
+
+  await open(page, "traffic", "Traffic");
+  await rows(page, "Busiest clients").filter({ hasText: `Server ${servers[1].id}` }).getByRole("link", { name: "/services/checkout" }).waitFor();
+  await rows(page, "Busiest znodes").filter({ hasText: "/config/flags" }).waitFor();
+  await rows(page, "Busiest parents").filter({ hasText: "/config/*" }).waitFor();
+  await checkPage(page, "traffic");
 }
 
-/** Each page as somebody sees it who has a telephone, at night. */
-async function narrow(browser, server) {
-  const page = await tab(browser, { viewport: { width: 400, height: 800 }, colorScheme: "dark" });
-  const pages = {
-    "": "Recent activity", "tree/app/settings": "colours", sessions: "Lost connections", queues: "/locks/orders", services: "10.0.0.7:8080",
-    traffic: "Busiest parent nodes",
+async function markup(page, { ensemble, server }) {
+  const quoted = `'${MARKUP}'`;
+  const [lock, group] = [`/locks/${MARKUP}`, `/services/${MARKUP}`];
+  await startClient(ensemble, server, "markup", `addauth digest '${MARKUP}:secret'`, `create '${lock}'`, `create '${group}'`, `create -e '${group}/${MARKUP}' ${quoted}`,
+    ...Array.from({ length: 7 }, () => `create -e -s '${lock}/lock-' ${quoted}`));
+  const { id } = await sessionOf(server, "<img");
+  const isText = async () => {
+    await sees(page, MARKUP);
+    assert.equal(await page.locator("main img, dialog img").count(), 0);
   };
-  for (const [name, text] of Object.entries(pages)) {
-    await page.goto(`${server.url}/console/#/${name}`);
-    await sees(page, text);
-    await shot(page, `narrow-${name.split("/")[0] || "overview"}`);
-    const width = await page.evaluate(() => document.documentElement.scrollWidth);
-    assert.ok(width <= 400, `${name || "overview"} is ${width} pixels wide on a screen of 400`);
+  for (const [address, title] of [["sessions", "Sessions"], [`sessions/${id}`, "127.0.0.1"], [`sessions/${encodeURIComponent(MARKUP)}`, MARKUP], ["services", "Services"], ["queues", "Locks"]]) {
+    await open(page, address, title);
+    await isText();
   }
-  assert.deepEqual(page.complaints, []);
-  await page.context().close();
+  await button(tile(page, lock), "Show 2 more").click();
+  await hasCount(tile(page, lock).locator("li"), 7);
+  await checkPage(page, "locks-markup");
 }
 
-/** What ten open pages cost a server that has nothing else to do. */
-async function cost(browser, server) {
-  // Tabs of one window: windows of their own take the browser much longer to open.
-  const context = await browser.newContext();
-  context.setDefaultTimeout(PATIENCE);
-  const pages = await Promise.all(Array.from({ length: 10 }, () => context.newPage()));
-  await Promise.all(pages.map((page) => page.goto(`${server.url}/console/`)));
-  await Promise.all(pages.map((page) => sees(page, "Servers")));
-  await sleep(1000);
-  const [time, cpu] = [Date.now(), server.cpu()];
-  await sleep(4000);
-  const share = ((server.cpu() - cpu) / (Date.now() - time)) * 100_000;
-  step(`ten open pages take ${share.toFixed(1)} % of a processor`);
-  await context.close();
+/** An action first asks for a login, and an unverified one is not enough. */
+async function login(page, { server }) {
+  await open(page, "limits", "Limits");
+  await sees(page, "Log in to see the limits");
+  await checkPage(page, "limits-logged-out");
+  await open(page, "queues", "Locks");
+  await choose(page, tile(page, "/locks/orders").locator("li").first(), "Release…");
+  await checkPage(page, "login");
+  await logIn(page, "ann", "secret");
+  await sees(page, "This needs a verified login.");
+  await button(page, "Log in as another user").click();
+  await logIn(page, "admin", PASSWORD);
+  await sees(page, "Release this lock?");
+  await button(dialog(page), "Cancel").click();
+  assert.equal((await server.get("node?path=/locks/orders")).stat.numChildren, 3);
 }
 
-export async function test(browser) {
+async function releaseLock(page, { server }) {
+  const holder = tile(page, "/locks/orders").locator("li", { hasText: "Holder" });
+  await choose(page, holder, "Release…");
+  await sees(page, "The holder is not notified.");
+  await checkPage(page, "release-lock");
+  await button(dialog(page), "Release").click();
+  await holder.filter({ hasText: "worker-2" }).waitFor();
+  assert.equal((await server.get("node?path=/locks/orders")).stat.numChildren, 2);
+  await isAudited(server, "releaseLock", "/locks/orders/");
+}
+
+async function limitClient(page, { server, servers }) {
+  const limits = async () => (await server.ask("GET", "limits", undefined, ADMIN)).body.limits;
+  const { id } = await sessionOf(server, "worker-2");
+  await open(page, "traffic", "Traffic");
+  await choose(page, rows(page, "Busiest clients").filter({ hasText: id }), "Limit…");
+  await dialog(page).getByLabel("Requests per second").fill("2");
+  await checkPage(page, "limit-client");
+  await button(dialog(page), "Set limit").click();
+  await sees(page, `Set the limit session-${id}`);
+  await until("the client is delayed", async () => (await limits()).some((limit) => limit.server === servers[1].id && limit.delayedRequests > 0));
+  for (const each of servers) await isAudited(each, "setLimit", id);
+
+  await open(page, "limits", "Limits");
+  await button(page, "New limit").click();
+  await dialog(page).getByLabel("IP address or range").fill("nonsense");
+  await button(dialog(page), "Set limit").click();
+  await dialog(page).getByRole("alert").getByText("must be an IP address").waitFor();
+  await dialog(page).getByLabel("Applies to").selectOption("identity");
+  await dialog(page).getByLabel("Identity", { exact: true }).fill("x509:CN=batch jobs");
+  await button(dialog(page), "Set limit").click();
+  await rows(page, "Limits").filter({ hasText: "identity=x509:CN=batch%20jobs rate=100" }).waitFor();
+  await hasCount(rows(page, "Limits"), 2);
+  await checkPage(page, "limits");
+  await button(page, `Remove session-${id}`).click();
+  await button(dialog(page), "Remove limit").click();
+  await hasCount(rows(page, "Limits"), 1);
+  assert.deepEqual((await limits()).filter((limit) => limit.rule.includes(id)), []);
+  for (const each of servers) await isAudited(each, "removeLimit", id);
+}
+
+/** The session belongs to another member than the console. */
+async function closeSession(page, { server }) {
+  const { id } = await sessionOf(server, "worker-3");
+  await open(page, `sessions/${id}`, "127.0.0.1");
+  await button(page, "Close session").click();
+  await checkPage(page, "close-session");
+  await button(dialog(page), "Close session").click();
+  await sees(page, "This session does not exist");
+  assert.equal((await server.ask("GET", "node?path=/services/checkout/checkout-3")).status, 404);
+  await isAudited(server, "closeSession", id);
+}
+
+async function backUp(page, { ensemble, server }) {
+  await open(page, "", "Overview");
+  await button(page, "Back up").click();
+  await checkPage(page, "backup");
+  const [download] = await Promise.all([page.waitForEvent("download"), button(dialog(page), "Download backup").click()]);
+  const file = join(ensemble.home, download.suggestedFilename());
+  await download.saveAs(file);
+  ensemble.tells("restore", file, "--path", "/config", "--as", "/restored", "--yes", "--server", server.address);
+  assert.equal((await server.get("node?path=/restored")).stat.numChildren, 2);
+  await isAudited(server, "backup");
+}
+
+async function reload(page, { server, servers, leader }) {
+  await open(page, "servers", "Servers");
+  const hasRule = async () => (await server.ask("GET", "limits", undefined, ADMIN)).body.limits.filter((limit) => limit.name === "reports").length;
+  for (const { home } of servers) appendFileSync(join(home, "zoo.cfg"), "limit.reports=identity=sasl:reports rate=200\n");
+  appendFileSync(join(leader.home, "zoo.cfg"), "syncLimit=70\n");
+  await button(page, "Reload configuration").click();
+  await hasCount(dialog(page).getByText("limit.reports"), 3);
+  await checkPage(page, "reload");
+  assert.equal(await hasRule(), 0, "the preview must change nothing");
+  await button(dialog(page), "Reload").click();
+  await sees(page, "Some changes need a restart");
+  await dialog(page).getByText("syncLimit: 60 -> 70").waitFor();
+  await button(dialog(page), "OK").click();
+  await until("every server has the rule", async () => await hasRule() === 3);
+  for (const each of servers) await isAudited(each, "reload");
+  await open(page, "limits", "Limits");
+  await rows(page, "Limits").filter({ hasText: "reports" }).getByText("Set in zoo.cfg").waitFor();
+}
+
+async function failures(page, { server, servers, leader }) {
+  await open(page, "", "Overview");
+  await leader.kill();
+  await hasHealth(page, "Degraded");
+  await page.locator(".member-down", { hasText: `Server ${leader.id}` }).getByText(/Down since \d\d:/).waitFor();
+  await hasCount(page.locator(".events li", { hasText: `Leader changed from ${leader.id} to` }), 1);
+  await page.locator(`.plot-mark[title*="Leader changed from ${leader.id}"]`).first().waitFor({ state: "attached" });
+  await checkPage(page, "leader-killed");
+  await open(page, `servers/${leader.id}`, `Server ${leader.id}`);
+  await sees(page, /Down since \d\d:/);
+  await checkPage(page, "server-down");
+  await open(page, "sessions", "Sessions");
+  await sees(page, `Server ${leader.id} is not included`);
+  step("the leader is killed");
+
+  await servers[1].kill();
+  for (const [address, title] of Object.entries(LISTS)) {
+    await open(page, address, title);
+    await hasHealth(page, "No quorum");
+    await page.locator("#trouble", { hasText: "may be out of date" }).waitFor();
+    await (["queues", "servers", ""].includes(address) ? checkPage : axe)(page, `no-quorum-${title.toLowerCase()}`);
+  }
+  await page.locator(".member-none", { hasText: "1 of 3 voters up" }).waitFor();
+  step("the quorum is lost");
+
+  await server.kill();
+  await hasHealth(page, "Not responding");
+  await sees(page, /this page shows data from \d\d:/);
+  for (const each of servers) each.start();
+  await isHealthy(page);
+  await page.locator("#trouble").waitFor({ state: "hidden" });
+}
+
+/** A new standalone server, whose pages are all empty. */
+async function standalone(page, { server }) {
+  await page.goto(`${server.url}/console/`);
+  await sees(page, "the standalone server is up");
+  await checkPage(page, "standalone");
+  const texts = { sessions: "No clients are connected", queues: "No client holds", services: "No services are registered", traffic: "No busy clients" };
+  for (const [address, text] of Object.entries(texts)) {
+    await open(page, address, LISTS[address]);
+    await sees(page, text);
+    await (address === "traffic" ? checkPage : axe)(page, `empty-${address}`);
+  }
+  await open(page, "servers/0", "Standalone server");
+  await button(page, "Reload configuration").click();
+  await logIn(page, "admin", PASSWORD);
+  await button(dialog(page), "Reload").click();
+  await sees(page, "Reloaded the configuration of 1 server.");
+  await button(page, "admin").click();
+  await button(dialog(page), "Log out").click();
+  await button(page, "Log in").waitFor();
+}
+
+/** A user on another machine sees nothing before logging in, and nothing after logging out. */
+async function remote(page, { server }) {
+  await page.setExtraHTTPHeaders({ "X-Forwarded-For": "192.0.2.1" });
+  await page.goto(`${server.url}/console/`);
+  await logIn(page, "admin", "wrong");
+  await dialog(page).getByRole("alert").getByText(/\w/).waitFor();
+  await checkPage(page, "login-refused");
+  await logIn(page, "admin", PASSWORD);
+  await sees(page, "the standalone server is up");
+  await button(page, "admin").click();
+  await button(dialog(page), "Log out").click();
+  await page.locator(".needs-login main:empty").waitFor();
+}
+
+/** Runs `work` with a tab and `size` servers. The leader is the last of `servers`, and `server` is the first. */
+async function withEnsemble(browser, size, work) {
   const ensemble = new Ensemble();
   try {
-    await ensemble.start(3);
-    const leader = await ensemble.leader();
-    const server = ensemble.servers.find((each) => each !== leader);
-    await fill(leader, 0);
-    assert.match(await until("all answer in time", () => ensemble.tells("status", leader.url)), / leader\n/);
-    for (const [index, name] of ["anna", "ben", "<i>carl</i>"].entries()) {
-      ensemble.client(server, `create -e -s /locks/orders/lock- ${name}`, `create -e -s /election/latch- ${name}`);
-      await until("one more is in line", async () => (await server.get("node?path=/election")).stat.numChildren === index + 1);
-    }
-    const instance = JSON.stringify({ name: "shop", id: "one", address: "10.0.0.7", port: 8080 });
-    const member = "01234567-89ab-cdef-0123-456789abcdef";
-    ensemble.client(server, `create -e /services/shop/one '${instance}'`, `create -e /barrier/${member} 10.0.0.8`);
-    await until("it is registered", () => server.get("node?path=/services/shop/one"));
-    // A semaphore of kazoo's that is taken, and somebody who waits for it.
-    const lease = member.replaceAll("-", "");
-    ensemble.client(server, "create /pool", "create /pool-__lock__", `create -e /pool/${lease}`, `create -e -s /pool-__lock__/${lease}__lock__`);
-    const lost = ensemble.client(server, "create -e /lost");
-    await until("its node is there", async () => (await server.get("node?path=/lost")).stat);
-    lost.kill("SIGKILL");
-    const load = () => ensemble.run(["bench", "run", server.address, "--op", "mix", "--load", "4x1", "--rate", "300", "--warm-up", "0", "--seconds", "600"]);
-    let loaded = load();
-    const page = await tab(browser, { viewport: { width: 1280, height: 900 }, acceptDownloads: true });
-    for (const [name, check] of [["overview", () => overview(page, ensemble, server)],
-      ["locks, sessions, traffic", () => others(page, server)], ["narrow and dark", () => narrow(browser, server)]]) {
-      try {
-        await check();
-      } catch (error) {
-        await shot(page, "failed");
-        throw error;
-      }
-      assert.deepEqual(page.complaints, [], name);
-      step(name);
-      // The generator ends with its connections, when their server has no leader.
-      if (name === "overview") {
-        loaded.kill();
-        loaded = load();
-      }
-    }
-    loaded.kill();
-    await page.context().close();
-    await cost(browser, server);
+    await ensemble.start(size, SETTINGS);
+    const leader = size > 1 ? await ensemble.leader() : ensemble.servers[0];
+    const servers = [...ensemble.servers.filter((each) => each !== leader), leader];
+    await withTab(browser, (page) => work(page, { ensemble, servers, leader, server: servers[0] }));
+  } catch (error) {
+    ensemble.report();
+    throw error;
   } finally {
     ensemble.end();
   }
 }
+
+export async function test(browser) {
+  await withEnsemble(browser, 3, async (page, rig) => {
+    await populate(rig.ensemble, rig.servers);
+    await page.goto(`${rig.server.url}/console/`);
+    for (const check of [overview, serverPages, clientPages, markup, login, releaseLock, limitClient, closeSession, backUp, reload, failures]) {
+      await check(page, rig);
+      step(check.name);
+    }
+  });
+  await withEnsemble(browser, 1, async (page, rig) => {
+    await standalone(page, rig);
+    await remote(page, rig);
+  });
+}
+
+export const screenshots = (browser) => withEnsemble(browser, 3, async (page, { ensemble, servers, server, leader }) => {
+  await populate(ensemble, servers, 8);
+  // The plots need some history, with an election in it.
+  await sleep(45_000);
+  await leader.kill();
+  await until("another server leads", async () => (await server.get("ensemble")).elections.some(({ from }) => from === leader.id));
+  leader.start();
+  await sleep(75_000);
+  await page.goto(`${server.url}/console/`);
+  await isHealthy(page);
+  await sees(page, /% writes/);
+  await docShot(page, "docs/operate/console.png");
+  await page.setViewportSize({ width: 1280, height: 720 });
+  await open(page, "traffic", "Traffic");
+  await docShot(page, "docs/operate/console-traffic.png");
+  await page.emulateMedia({ colorScheme: "dark" });
+  await open(page, "queues", "Locks");
+  await tile(page, "/locks/orders").getByRole("button", { name: "Actions for worker-1" }).click();
+  await docShot(page, "docs/operate/console-locks.png");
+});

@@ -130,27 +130,3 @@ function update(old, next) {
   if (names.length > 0) handlers.set(old, names);
   show(old, [...next.childNodes]);
 }
-
-/** A table. Each head is a text, or `{text, kind}`, where a kind is a class of its cells; each row `{key, cells}`. Narrow screens show rows as cards. */
-export function table(caption, heads, rows, empty) {
-  const labels = heads.map((head) => head.text ?? head);
-  const kind = (index) => heads[index].kind ?? null;
-  if (rows.length === 0) return h("p", { class: "empty", key: caption }, empty);
-  return h("table", { key: caption },
-    h("caption", { class: "unseen" }, caption),
-    h("thead", null, h("tr", null, labels.map((label, index) => h("th", { scope: "col", class: kind(index) }, label)))),
-    h("tbody", null, rows.map((row) => h("tr", { key: row.key, class: row.class },
-      row.cells.map((cell, index) => h("td", { class: kind(index), "data-label": labels[index] }, h("span", null, cell)))))));
-}
-
-/** The dialog of the page, with a title and what is in it. Returns what closes it. */
-export function openDialog(title, ...content) {
-  const dialog = document.getElementById("dialog");
-  const close = () => dialog.close();
-  dialog.replaceChildren(
-    h("header", null, h("h2", { id: "dialog-title" }, title),
-      h("button", { type: "button", class: "quiet", "aria-label": "Close", onclick: close }, "✕")),
-    ...nodesOf(content));
-  if (!dialog.open) dialog.showModal();
-  return close;
-}

@@ -94,6 +94,7 @@ export async function startFrame({ product, pages, identify, openLogin, health }
       : known.health?.banner || (known.error !== null && !needsLogin && messageOf(known.error));
     banner.hidden = !text;
     show(banner, text && [icon("alert"), h("div", null, text)]);
+    document.body.classList.toggle("needs-login", needsLogin);
     document.body.classList.toggle("stale", isSilent || Boolean(known.health?.banner));
   };
 
@@ -159,7 +160,7 @@ export async function startFrame({ product, pages, identify, openLogin, health }
       h("a", { class: "brand", href: "#/", "aria-label": product }, h("img", { src: "icon.svg", alt: "", width: 28, height: 28 }), h("span", null, product)),
       h("div", { class: "top" }, summary, h("span", { class: "wide-only" }, button("Keyboard shortcuts", showShortcuts, { icon: "help", kind: "quiet", iconOnly: true })), themeButton(), user),
       nav, banner),
-    main, toasts, h("dialog", { id: "dialog", "aria-labelledby": "dialog-title" }));
+    main, toasts);
   document.addEventListener("keydown", handleShortcut);
   await learnLogin();
   if (health) {

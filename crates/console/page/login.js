@@ -1,25 +1,43 @@
-// The login: a user and a password, as `addauth digest` takes them.
+// The login dialog. It takes a user name and a password, as `addauth digest` does.
 
-import { get, login } from "./api.js";
-import { h, openDialog } from "./dom.js";
+import { get, login, messageOf } from "./api.js";
+import { dialogFooter, openDialog } from "./dialog.js";
+import { h } from "./dom.js";
+import { field } from "./form.js";
+import { button } from "./widgets.js";
 
-const HINT = "The server checks the password of admin (if a console password is set), of the super user, and of users with every permission on /. "
-  + "Any other login is unverified: as with addauth digest in the shell, it only gets what the ACLs of nodes grant to that user and password.";
+const hint = () => [
+  h("p", null, "Log in as ", h("code", null, "admin"), " with the password in ", h("code", null, "admin.consolePassword"),
+    ", as the super user, or as a user with all permissions on ", h("code", null, "/"), "."),
+  h("p", { class: "hint" }, "The server cannot verify other logins. They get only what the ACLs of znodes grant to that name and password."),
+];
 
-/** Asks for a login. `done` is called when there is one, or none any more. */
+/** @returns {Promise<import("./session.js").LoginState>} */
+export async function identify() {
+  const state = await get("login");
+  const name = state.identities.find((/** @type {string} */ identity) => identity.startsWith("digest:"))?.slice("digest:".length);
+  return { ...state, user: name && (state.isVerified ? name : `${name} (unverified)`) };
+}
+
+/**
+ * @param {() => unknown} done Called after a login or logout.
+ * @param {import("./session.js").LoginState} state
+ */
 export function openLogin(done, state) {
-  const note = h("p", { class: "error", role: "alert" });
-  const user = h("input", { name: "user", autocomplete: "username", required: true, autofocus: true });
+  const error = h("p", { class: "error", role: "alert" });
+  const user = h("input", { name: "user", autocomplete: "username", autocapitalize: "none", required: true, autofocus: true });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
-  const leave = () => {
+  const previous = login.get();
+  const logOut = () => {
     login.forget();
     close();
     done();
   };
-  const enter = async (event) => {
+  /** @param {Event} event */
+  const onsubmit = async (event) => {
     event.preventDefault();
     if (/[\s:]/.test(user.value) || /\s/.test(password.value)) {
-      note.textContent = "The user name and password must not contain spaces, and the user name must not contain a colon.";
+      error.textContent = "The user name and password must not contain spaces, and the user name must not contain a colon.";
       return;
     }
     login.set(`digest ${user.value}:${password.value}`);
@@ -27,18 +45,14 @@ export function openLogin(done, state) {
       await get("login");
       close();
       done();
-    } catch (error) {
-      login.forget();
-      note.textContent = error.message;
+    } catch (failure) {
+      if (previous) login.set(previous);
+      else login.forget();
+      error.textContent = messageOf(failure);
     }
   };
-  const close = openDialog("Log in",
-    h("form", { onsubmit: enter },
-      h("p", { class: "hint" }, state?.refusal ?? HINT),
-      h("label", null, "User", user),
-      h("label", null, "Password", password),
-      note,
-      h("footer", null,
-        state?.isLoggedIn ? h("button", { type: "button", onclick: leave }, "Log out") : null,
-        h("button", { class: "main" }, "Log in"))));
+  const close = openDialog({ title: state.isLoggedIn && state.user ? `Logged in as ${state.user}` : "Log in" }, h("form", { class: "form", onsubmit },
+    h("div", { class: "dialog-text" }, state.refusal ?? hint()),
+    field("User", user), field("Password", password), error,
+    dialogFooter(previous && button("Log out", logOut), h("button", { class: "primary" }, "Log in"))));
 }

@@ -1,10 +1,13 @@
-// The console of a server: its pages, and who is logged in.
+// Starts Zabra's console.
 
-import { get } from "./api.js";
+import { forgetEnsemble, loadHealth } from "./ensemble.js";
 import { startFrame } from "./frame.js";
-import { openLogin } from "./login.js";
+import { showLimits } from "./limits.js";
+import { showLocks } from "./locks.js";
+import { identify, openLogin } from "./login.js";
 import { showOverview } from "./overview.js";
-import { showQueues } from "./queues.js";
+import { POLL } from "./parts.js";
+import { showServers } from "./servers.js";
 import { showServices } from "./services.js";
 import { showSessions } from "./sessions.js";
 import { showTraffic } from "./traffic.js";
@@ -16,22 +19,16 @@ await startFrame({
     { name: "", title: "Overview", icon: "overview", open: showOverview },
     { name: "tree", title: "Tree", icon: "tree", open: showTree },
     { name: "sessions", title: "Sessions", icon: "sessions", open: showSessions },
-    { name: "queues", title: "Locks", icon: "lock", open: showQueues },
+    { name: "queues", title: "Locks", icon: "lock", open: showLocks },
     { name: "services", title: "Services", icon: "services", open: showServices },
     { name: "traffic", title: "Traffic", icon: "traffic", open: showTraffic },
+    { name: "limits", title: "Limits", icon: "shield", open: showLimits },
+    { name: "servers", title: "Servers", icon: "server", open: showServers },
   ],
-  identify: async () => {
-    const state = await get("login");
-    const name = state.identities.find((identity) => identity.startsWith("digest:"))?.slice("digest:".length);
-    return { ...state, user: name && (state.isVerified ? name : `${name} (unverified)`) };
+  identify: () => {
+    forgetEnsemble();
+    return identify();
   },
   openLogin,
-  health: {
-    interval: 3000,
-    load: async () => {
-      const { id, role, serves } = await get("server");
-      const place = `${id === null ? "Server" : `Server ${id}`}: ${role}`;
-      return serves ? { level: "good", label: "Serving", place } : { level: "bad", label: "No quorum", place, banner: "This server has no leader, so this page may be out of date." };
-    },
-  },
+  health: { interval: POLL, load: loadHealth },
 });

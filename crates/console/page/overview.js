@@ -1,149 +1,91 @@
-// The ensemble: what is wrong, who its servers are, what the last minutes were like.
+// The overview: problems, headline figures, the diagram of the ensemble, elections and plots.
 
-import { get, live } from "./api.js";
-import { h, show, table } from "./dom.js";
-import { ago, bytes, count, counted, milliseconds, moment, rate, span, timeOfDay, version } from "./format.js";
-import { plot } from "./old-plot.js";
-import { verdict } from "./verdict.js";
+import { backUpButton, reloadButton } from "./actions.js";
+import { openCharts } from "./charts.js";
+import { h, show } from "./dom.js";
+import { createElections } from "./elections.js";
+import { allProblems, currentEnsemble, followEnsemble, serverName } from "./ensemble.js";
+import { bytes, count, counted, milliseconds, rate, span } from "./format.js";
+import { problemList, serverHref } from "./parts.js";
+import { loadOf, trendOf } from "./series.js";
+import { topology } from "./topology.js";
+import { card, figures, pageHeader } from "./widgets.js";
 
-/** What the plots show at most, and at least when the server has just started. */
-const SPAN = 600000;
-const SPAN_MIN = 120000;
-/** The servers are asked one after the other: with fewer transactions between them they are in step. */
-const STEP = 1000;
-const CHANGES_SHOWN = 6;
+/** @typedef {import("./ensemble.js").Ensemble} Ensemble */
+/** @typedef {import("./widgets.js").Figure} Figure */
 
-const PLOTS = [
-  {
-    title: "Requests per second", write: rate,
-    lines: [{ name: "reads", value: (sample) => sample.reads }, { name: "writes", value: (sample) => sample.writes }],
-  },
-  {
-    title: "Write latency", write: milliseconds,
-    lines: [
-      { name: "average", value: (sample) => sample.writeLatency?.averageMs },
-      { name: "p99", value: (sample) => sample.writeLatency?.p99Ms },
-    ],
-  },
-  {
-    title: "Read latency", write: milliseconds,
-    lines: [
-      { name: "average", value: (sample) => sample.readLatency?.averageMs },
-      { name: "p99", value: (sample) => sample.readLatency?.p99Ms },
-    ],
-  },
-  {
-    title: "Log fsync time", write: milliseconds,
-    lines: [
-      { name: "average", value: (sample) => sample.syncLatency?.averageMs },
-      { name: "p99", value: (sample) => sample.syncLatency?.p99Ms },
-    ],
-  },
-  { title: "Outstanding requests", write: count, lines: [{ name: "outstanding", value: (sample) => sample.outstanding }] },
-  { title: "Connected clients", write: count, lines: [{ name: "clients", value: (sample) => sample.connections }] },
-  { title: "Watches", write: count, lines: [{ name: "watches", value: (sample) => sample.watches }] },
-  {
-    title: "CPU usage", write: (value) => `${Math.round(value * 100)} %`,
-    lines: [{ name: "share of one core", value: (sample) => sample.cpu }],
-  },
-];
-
-/** How things are when nothing is wrong. */
-function wellBeing({ members, mayFail, server }) {
-  if (server.role === "standalone") return "The server is up. It runs standalone, so it tolerates no failures.";
-  const voters = members.filter((member) => member.votes).length;
-  const answering = members.filter((member) => member.role !== null).length;
-  const spare = mayFail === null ? "" : ` Tolerates ${counted(mayFail, "failure")} among ${counted(voters, "voter")}.`;
-  return `${answering} of ${members.length} servers are up.${spare}`;
-}
-
-const roleBadge = (role) => h("span", { class: `role ${role}` }, role);
-
-function memberRow(member) {
-  const behind = member.behind === null || member.role === "leader" ? null
-    : member.behind < STEP ? "in sync" : `${count(member.behind)} behind`;
+/**
+ * @param {Ensemble} ensemble
+ * @returns {Figure}
+ */
+function availability({ server, members, mayFail, health }) {
+  if (server.role === "standalone") return { label: "Uptime", icon: "server", value: span(server.time - server.started), detail: "Standalone server", href: serverHref(0) };
+  const up = members.filter((member) => member.state === "up").length;
+  const isLost = health.state === "no-quorum";
   return {
-    key: String(member.id),
-    class: member.isThis ? "this" : null,
-    cells: [
-      [h("b", null, member.id || "–"), member.isThis ? h("span", { class: "hint" }, " this server") : null],
-      member.role ? roleBadge(member.role) : h("span", { class: "role silent", title: member.silentBecause }, "unknown"),
-      member.address ?? "–",
-      [member.lastZxid ?? member.silentBecause ?? "–", behind ? h("span", { class: "hint" }, ` ${behind}`) : null],
-      count(member.connections),
-      count(member.outstanding),
-      milliseconds(member.latencyMs),
-      member.syncMs === null ? h("span", { title: "To see this server's disk sync time, add mntr to its 4lw.commands.whitelist." }, "–") : milliseconds(member.syncMs),
-      h("span", { title: member.version }, version(member.version)),
-    ],
+    label: "Servers up", icon: "server", value: `${up} of ${members.length}`, href: "#/servers",
+    tone: isLost ? "bad" : up < members.length ? "warn" : "good",
+    detail: isLost ? "No quorum" : mayFail !== null && `Tolerates ${mayFail === 0 ? "no failure" : counted(mayFail, "failure")}`,
   };
 }
 
-const MEMBER_HEADS = [
-  "Server", "Role", "Client address", "Last transaction", { text: "Clients", kind: "number" }, { text: "Outstanding", kind: "number" },
-  { text: "Latency", kind: "number" }, { text: "Disk sync", kind: "number" }, "Version",
-];
-
-/** What this server has been, on a line from its first change to now. */
-function timeline(changes, now) {
-  if (changes.length === 0) return null;
-  const oldest = Math.min(changes.at(-1).time, now - SPAN);
-  const parts = changes.map((change, index) => ({ ...change, until: index === 0 ? now : changes[index - 1].time })).reverse();
-  const share = (time) => `${((time / (now - oldest)) * 100).toFixed(3)}%`;
-  const elections = changes.filter((change) => change.role === "leader" || change.role === "follower" || change.role === "observer");
-  return h("section", { key: "elections" },
-    h("h2", null, "Elections"),
-    h("div", { class: "timeline", role: "img", "aria-label": `Since ${moment(oldest)}, a leader was elected ${counted(elections.length, "time")}.` },
-      parts.map((part) => h("span", {
-        class: part.role, style: { left: share(part.time - oldest), width: share(part.until - part.time) },
-        title: `${timeOfDay(part.time)}: ${part.why}`,
-      }))),
-    h("p", { class: "scale" }, h("span", null, ago(oldest, now)), h("span", null, "now")),
-    h("ol", { class: "changes" }, changes.slice(0, CHANGES_SHOWN).map((change) =>
-      h("li", null, h("time", { title: moment(change.time) }, timeOfDay(change.time)), h("span", { class: `dot ${change.role}` }), ` ${change.why}`))));
+/**
+ * Returns the figure for the member whose disk has the least free space.
+ * @param {Ensemble} ensemble
+ * @returns {Figure | undefined}
+ */
+function freeDisk({ members }) {
+  const [least] = members.flatMap(({ id, status }) => (status?.resources.disks ?? [])
+    .flatMap(({ freeBytes, totalBytes }) => (freeBytes === null ? [] : [{ id, freeBytes, totalBytes }]))).sort((a, b) => a.freeBytes - b.freeBytes);
+  return least && {
+    label: "Free disk", icon: "volume", value: bytes(least.freeBytes), href: serverHref(least.id),
+    detail: members.length > 1 ? `Lowest: ${serverName(least.id).toLowerCase()}` : `of ${bytes(least.totalBytes)}`,
+  };
 }
 
-function facts({ contents, resources, counters, started, time, version }) {
-  const rows = [
-    ["Uptime", `${span(time - started)}, since ${moment(started)}`],
-    ["Version", version],
-    ["Nodes", `${count(contents.nodes)}, ${count(contents.ephemerals)} of them ephemeral; ${bytes(contents.dataBytes)} of paths and data`],
-    ["Sessions", `${count(contents.sessions)}; ${count(counters.expiredSessions)} expired since startup`],
-    ["Memory", `${bytes(resources.memoryBytes)} of ${bytes(resources.memoryMaxBytes)}`],
-    ["Open files", `${count(resources.openFiles)} of ${count(resources.openFilesMax)}`],
-    ...resources.disks.map((disk) => ["Disk", `${bytes(disk.usedBytes)} in ${disk.directory}; ${bytes(disk.freeBytes)} of ${bytes(disk.totalBytes)} free`]),
-  ];
-  return h("section", { key: "facts" }, h("h2", null, "This server"),
-    h("dl", { class: "facts" }, rows.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value)))));
+/**
+ * @param {Ensemble} ensemble
+ * @param {import("./series.js").Series} recent
+ */
+function headline(ensemble, recent) {
+  const { members, server: { contents } } = ensemble;
+  const samples = members.filter((member) => member.status).map(({ id }) => recent.of(id));
+  const now = loadOf(samples);
+  const trend = trendOf(samples);
+  return figures([
+    availability(ensemble),
+    {
+      label: "Requests / s", icon: "traffic", value: rate(now.requests), href: "#/traffic", trend: trend.map((load) => load.requests),
+      detail: now.requests > 0 ? `${Math.round((now.writes / now.requests) * 100)} % writes` : "No recent requests",
+    },
+    { label: "Write latency", icon: "gauge", value: milliseconds(now.writeMs), detail: now.writeMs === null ? "No recent writes" : "Average" },
+    {
+      label: "Sessions", icon: "sessions", value: count(contents.sessions), href: "#/sessions",
+      detail: counted(members.reduce((sum, member) => sum + (member.status?.contents.watches ?? 0), 0), "watch", "watches"),
+    },
+    { label: "Znodes", icon: "tree", value: count(contents.nodes), href: "#/tree/", detail: `${bytes(contents.dataBytes)} of data` },
+    freeDisk(ensemble),
+  ]);
 }
 
+/** @param {HTMLElement} main */
 export function showOverview(main) {
-  let ensemble = null;
-  let samples = [];
-  let pointed = null;
   const draw = () => {
+    const ensemble = currentEnsemble();
     if (!ensemble) return;
-    const { server, members, roleChanges } = ensemble;
-    const span = Math.min(Math.max(samples.at(-1)?.time - samples[0]?.time || 0, SPAN_MIN), SPAN);
     show(main,
-      h("h1", { class: "unseen" }, "Overview"),
-      h("div", { key: "verdict", "aria-live": "polite" }, verdict(ensemble.problems, wellBeing(ensemble))),
-      server.role === "standalone" ? null
-        : h("section", { key: "members" }, h("h2", null, "Servers"), table("Servers", MEMBER_HEADS, members.map(memberRow))),
-      h("section", { key: "plots" }, h("h2", null, "Recent activity"),
-        h("div", { class: "plots" }, PLOTS.map((each) => plot({ ...each, samples, span, pointed, point })))),
-      timeline(roleChanges, server.time),
-      facts(server));
+      pageHeader({ title: "Overview", subtitle: ensemble.health.summary, actions: [backUpButton(), reloadButton(null)] }),
+      problemList(allProblems(ensemble)),
+      headline(ensemble, charts.recent),
+      ensemble.server.role !== "standalone" && h("div", { class: "overview-pair", key: "ensemble" },
+        card({ title: "Ensemble" }, topology(ensemble, charts.recent)), elections(ensemble.elections)),
+      charts.draw(ensemble));
   };
-  const point = (time) => {
-    pointed = time;
-    draw();
+  const charts = openCharts("all", draw);
+  const elections = createElections(draw);
+  const unfollow = followEnsemble(draw);
+  return () => {
+    charts.stop();
+    unfollow();
   };
-  return live(1500, async () => {
-    const [now, history] = await Promise.all([get("ensemble"), get("history", { after: samples.at(-1)?.time ?? 0 })]);
-    ensemble = now;
-    const oldest = (history.samples.at(-1) ?? samples.at(-1))?.time - SPAN;
-    samples = [...samples, ...history.samples].filter((sample) => sample.time >= oldest);
-    draw();
-  });
 }

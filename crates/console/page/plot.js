@@ -148,7 +148,7 @@ function createView({ title, format, scale, max = 0, clipSpikes }, enlarge) {
         style: { "margin-left": `${Math.max(5, ...labels.map((label) => label.length)) + 1}ch` },
       },
       ticks.map((tick, index) => h("span", { class: "plot-y", style: { bottom: at(tick / top) } }, h("span", null, labels[index]))),
-      timeTicks(data.from, data.to, enlarge || innerWidth < 760 ? 4 : 10).filter(({ time }) => x(time) < 0.96)
+      timeTicks(data.from, data.to, enlarge || innerWidth < 760 ? 4 : 10).filter(({ time }) => x(time) < 0.94)
         .map(({ time, label }) => h("span", { class: "plot-x", style: { left: at(x(time)) } }, label)),
       data.marks?.filter(({ time }) => time >= data.from && time <= data.to)
         .map(({ time, label }) => h("b", { class: "plot-mark", title: `${timeOfDay(time)} ${label}`, style: { left: at(x(time)) } })),

@@ -1,34 +1,32 @@
-// Services, barriers and other groups: nodes whose children are there as long as somebody is.
+// Services, barriers and other groups of ephemeral znodes.
 
-import { showCards } from "./cards.js";
-import { h } from "./dom.js";
-import { ago, counted } from "./format.js";
-import { hrefOf, join } from "./tree.js";
+import { counted, serverNow, span } from "./format.js";
+import { sessionHref } from "./parts.js";
+import { clientMenu } from "./sessions.js";
+import { ownerRow, showTilePage, whereIs } from "./tile-page.js";
+import { hrefOf } from "./tree-path.js";
+import { badge, tile } from "./widgets.js";
 
-const SHOWN = 8;
-const KINDS = {
-  service: "service", "closed-barrier": "closed barrier (waiting for more members)", "open-barrier": "open barrier (all members have arrived)", group: "group",
-};
+/** @typedef {{path: string, kind: keyof typeof KINDS, length: number, members: import("./tile-page.js").Owner[]}} Group */
 
-function member(path, { node, session, address, since, about }) {
-  return h("li", { key: node },
-    h("a", { class: "who", href: hrefOf(join(path, node)) }, node),
-    h("span", { class: "hint" }, ago(since)),
-    h("span", { class: "where" }, about ?? address ?? "", " ", h("a", { href: `#/sessions/${session}` }, session)));
-}
+const KINDS = { service: "Service", "closed-barrier": "Barrier, waiting for more members", "open-barrier": "Barrier, all members have arrived", group: "Group" };
 
-function card({ path, kind, length, members }) {
-  const left = length - Math.min(members.length, SHOWN);
-  return h("article", { class: "queue group", key: path },
-    h("header", null, h("h2", null, h("a", { href: hrefOf(path), "data-row": true }, path)),
-      h("span", { class: "hint" }, `${counted(length, "member")}, ${KINDS[kind]}`)),
-    h("ul", null, members.slice(0, SHOWN).map((each) => member(path, each))),
-    left > 0 ? h("p", { class: "hint" }, h("a", { href: hrefOf(path) }, `${counted(left, "more member")}`)) : null);
-}
+/**
+ * @param {Group[]} groups
+ * @param {import("./tile-page.js").Lister} list
+ * @param {() => unknown} refresh
+ */
+const draw = (groups, list, refresh) => groups.sort((a, b) => a.path.localeCompare(b.path)).map(({ path, kind, length, members }) => tile({
+  key: path, title: path, href: hrefOf(path), icon: kind === "service" ? "services" : "users", tone: "accent", subtitle: KINDS[kind],
+  badge: badge(counted(length, kind === "service" ? "instance" : "member"), "good"),
+}, list(path, members.map((member) => ownerRow({
+  key: member.node, name: member.about || member.node, href: sessionHref(member.session),
+  detail: whereIs(member), aside: ["for", span(serverNow() - member.since)],
+  actions: clientMenu({ id: member.session, address: member.address }, refresh),
+})), length)));
 
-export function showServices(main) {
-  return showCards(main, {
-    key: "groups", things: ["service, barrier or group", "services, barriers and groups"], card,
-    none: "No services are registered. This page lists every node with ephemeral children, except locks.",
-  });
-}
+/** @param {HTMLElement} main */
+export const showServices = (main) => showTilePage(main, {
+  title: "Services", subtitle: "Service instances, barriers and other groups of ephemeral znodes.", route: "groups", draw,
+  empty: { icon: "services", title: "No services are registered", text: "This page lists every znode that has ephemeral children, except locks." },
+});

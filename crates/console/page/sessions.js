@@ -1,98 +1,191 @@
-// Sessions with their clients, and the connections that were lost.
+// The sessions of the whole ensemble, the page of one session, and lost connections.
 
-import { get, live } from "./api.js";
-import { h, own, show, table } from "./dom.js";
-import { ago, count, counted, milliseconds, moment, rate, serverNow, span } from "./format.js";
-import { hrefOf } from "./tree.js";
+import { closeSession } from "./actions.js";
+import { get, live, statusOf } from "./api.js";
+import { h, show } from "./dom.js";
+import { ago, count, counted, decode, milliseconds, rate, serverNow, span } from "./format.js";
+import { limitClient } from "./limits.js";
+import { menu } from "./menu.js";
+import { POLL, missingSources, pathLink, sentence, serverLink, sessionHref } from "./parts.js";
+import { createTable } from "./table.js";
+import { badge, button, card, emptyState, facts, figures, named, pageHeader, searchField, section, tabs, timeAgo } from "./widgets.js";
 
-const HEADS = [
-  "Session", "Client", "Identity", { text: "Requests / s", kind: "number" }, "Last request", { text: "Latency", kind: "number" },
-  { text: "Ephemerals", kind: "number" }, { text: "Watches", kind: "number" }, { text: "Connected", kind: "number" }, { text: "Timeout", kind: "number" },
-];
-const LOST_HEADS = [{ text: "When", kind: "short" }, { text: "Session", kind: "short" }, { text: "Client", kind: "short" }, "Reason", { text: "Status", kind: "short" }];
-const FATES = { back: "reconnected", alive: "may be on another server", ended: "session ended" };
+/**
+ * @typedef {{address: string, identities: string[], lastOperation: string}
+ *   & Record<"since" | "silentMs" | "requestsPerSecond" | "received" | "sent" | "watches" | "outstanding" | "latencyMs" | "latencyMaxMs", number>} Connection
+ * @typedef {{id: string, timeoutMs: number, ephemerals: number, connection: Connection | null, server: number | null}} Session
+ * @typedef {{session: string, address: string, time: number, why: string, fate: "back" | "alive" | "ended", server: number | null}} Lost
+ */
 
-const link = (id) => h("a", { href: `#/sessions/${id}`, "data-row": true }, id);
+const SESSIONS_MAX = 500;
+const BACK = { href: "#/sessions", title: "Sessions" };
+const FATES = { back: "Reconnected", alive: "Still open", ended: "Ended" };
+/** @type {Record<string, string>} The API reports ZooKeeper's abbreviations. */
+const OPERATIONS = {
+  ADDW: "addWatch", CHEC: "check", CHKW: "checkWatches", CLOS: "closeSession", CREA: "create", DELE: "delete", EXIS: "exists", GETA: "getACL",
+  GETACN: "getAllChildrenNumber", GETC: "getChildren", GETD: "getData", GETE: "getEphemerals", HOMI: "whoAmI", MLTR: "multiRead", MULT: "multi", NA: "none",
+  PING: "ping", RECO: "reconfig", REMW: "removeWatches", SESS: "connect", SETA: "setACL", SETD: "setData", SETW: "setWatches", STW2: "setWatches", SYNC: "sync",
+};
 
-function sessionRow({ id, timeoutMs, ephemerals, connection }) {
-  return {
-    key: id,
-    cells: [
-      link(id),
-      connection?.address ?? h("span", { class: "hint" }, "not connected to this server"),
-      connection?.identities.join(" ") || "–",
-      connection ? rate(connection.requestsPerSecond) : "–",
-      connection ? [connection.lastOperation, h("span", { class: "hint" }, ` ${ago(0, connection.silentMs)}`)] : "–",
-      milliseconds(connection?.latencyMs),
-      count(ephemerals),
-      count(connection?.watches),
-      connection ? span(serverNow() - connection.since) : "–",
-      span(timeoutMs),
-    ],
-  };
-}
+/** @param {Connection} connection */
+const operationOf = ({ lastOperation }) => OPERATIONS[lastOperation] ?? lastOperation;
 
-function lostRow({ session, address, time, why, fate }) {
-  return {
-    key: `${session} ${time}`,
-    cells: [h("time", { title: moment(time) }, ago(time)), link(session), address, why, h("span", { class: `fate ${fate}` }, FATES[fate])],
-  };
-}
+/** @param {Connection} connection */
+const loginsOf = ({ identities }) => identities.filter((identity) => !identity.startsWith("ip:"));
 
-const paths = (title, list, empty) => h("section", null, h("h3", null, title), list.length === 0 ? h("p", { class: "empty" }, empty)
-  : h("ul", { class: "rows paths" }, list.map((path) => h("li", { key: path }, h("a", { href: hrefOf(path), "data-row": true }, path)))));
+/** @param {Session} session */
+const clientOf = ({ id, ephemerals, connection }) => ({ id, ephemerals, address: connection?.address, identities: connection ? loginsOf(connection) : [] });
 
-function details({ session, ephemeralPaths, watchedPaths }) {
-  const { id, timeoutMs, connection } = session;
-  const facts = [
-    ["Timeout", span(timeoutMs)],
-    ...connection ? [
-      ["Client", connection.address],
-      ["Identity", connection.identities.join(", ") || "none"],
-      ["Connected", ago(connection.since)],
-      ["Last seen", ago(0, connection.silentMs)],
-      ["Packets", `${count(connection.received)} received, ${count(connection.sent)} sent, ${count(connection.outstanding)} outstanding`],
-      ["Latency", `${milliseconds(connection.latencyMs)} average, ${milliseconds(connection.latencyMaxMs)} maximum`],
-    ] : [["Client", "not connected to this server"]],
-  ];
-  return [
-    h("header", { class: "bar" }, h("h1", null, `Session ${id}`), h("a", { href: "#/sessions", "data-parent": true }, "All sessions")),
-    h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value)))),
-    paths(counted(session.ephemerals, "ephemeral node"), ephemeralPaths, "This session owns no ephemeral nodes."),
-    paths(counted(connection?.watches ?? 0, "watched path"), watchedPaths, "This session has no watches on this server."),
-  ];
-}
+/**
+ * The menu of actions on a client.
+ * @param {import("./actions.js").Client} client
+ * @param {() => unknown} done
+ */
+export const clientMenu = (client, done) => menu(`Actions for ${client.address ?? client.id}`, [
+  { label: "Limit…", icon: "gauge", run: () => limitClient(client) },
+  { label: "Close session…", icon: "close", danger: true, run: () => closeSession(client, done) },
+]);
 
-export function showSessions(main, [id]) {
-  let text = "";
-  const field = h("input", {
-    type: "search", placeholder: "ID, address or identity", "aria-label": "Filter sessions", spellcheck: "false",
-    oninput: () => {
-      text = field.value;
-      end.again();
+/** @param {{withServer: boolean, onChange: () => unknown}} options */
+export const createSessionTable = ({ withServer, onChange }) => createTable(/** @type {import("./table.js").Options<Session>} */ ({
+  label: "Sessions", key: ({ id }) => id, name: ({ id, connection }) => connection?.address ?? id, sort: { by: "Requests / s", descending: true },
+  columns: [
+    {
+      title: "Client", kind: "nowrap", value: ({ connection }) => connection?.address,
+      cell: ({ id, connection }) => named(connection?.address ?? "No known connection", { href: sessionHref(id), detail: id }),
     },
+    { title: "Identity", value: ({ connection }) => connection?.identities.join(", ") || null },
+    withServer && { title: "Server", kind: "nowrap", value: ({ server }) => server, cell: ({ server }) => serverLink(server), narrow: "line" },
+    {
+      title: "Requests / s", kind: "number", narrow: "aside", unit: "req/s",
+      value: ({ connection }) => connection?.requestsPerSecond, cell: ({ connection }) => rate(connection?.requestsPerSecond),
+    },
+    {
+      title: "Last request", kind: "nowrap", value: ({ connection }) => connection?.silentMs,
+      cell: ({ connection }) => (connection ? [operationOf(connection), h("span", { class: "hint" }, ` ${ago(0, connection.silentMs)}`)] : "–"),
+    },
+    { title: "Ephemerals", kind: "number", value: ({ ephemerals }) => ephemerals, cell: ({ ephemerals }) => count(ephemerals), narrow: "line", unit: "ephemeral" },
+    { title: "Watches", kind: "number", value: ({ connection }) => connection?.watches, cell: ({ connection }) => count(connection?.watches), narrow: "line", unit: "watched" },
+    { title: "Connected", kind: "number", value: ({ connection }) => connection && -connection.since, cell: ({ connection }) => span(connection && serverNow() - connection.since) },
+    { title: "", kind: "actions", cell: (session) => clientMenu(clientOf(session), onChange) },
+  ],
+}));
+
+const createLostTable = () => createTable(/** @type {import("./table.js").Options<Lost>} */ ({
+  label: "Lost connections", key: ({ session, time }) => `${session} ${time}`, name: ({ address }) => address, sort: { by: "When", descending: true },
+  columns: [
+    { title: "Client", kind: "nowrap", value: ({ address }) => address, cell: ({ address, session }) => named(address, { href: sessionHref(session), detail: session }) },
+    { title: "When", kind: "nowrap", value: ({ time }) => time, cell: ({ time }) => timeAgo(time), narrow: "line" },
+    { title: "Server", kind: "nowrap", value: ({ server }) => server, cell: ({ server }) => serverLink(server), narrow: "line" },
+    { title: "Reason", value: ({ why }) => sentence(why) },
+    { title: "Session", value: ({ fate }) => FATES[fate], cell: ({ fate }) => badge(FATES[fate], fate === "back" ? "good" : fate === "alive" ? "info" : "neutral"), narrow: "aside" },
+  ],
+}));
+
+/** @param {boolean} isLost */
+const sessionTabs = (isLost) => tabs("Sessions", [
+  { title: "Open sessions", href: "#/sessions", current: !isLost }, { title: "Lost connections", href: "#/sessions/lost", current: isLost },
+]);
+
+/** @param {HTMLElement} main */
+function showList(main) {
+  let text = "";
+  const search = searchField("Address, identity or ID", (typed) => {
+    text = typed;
+    poll.again();
   });
-  const one = async () => {
-    try {
-      show(main, details(await get("session", { id })));
-    } catch (error) {
-      if (error.status !== 404) throw error;
-      const lost = (await get("lost-connections")).lost.filter(({ session }) => session === id);
-      show(main, h("p", { class: "empty" }, error.message),
-        table("Lost connections", LOST_HEADS, lost.map(lostRow), "This server has no record of a lost connection for this session."),
-        h("p", null, h("a", { href: "#/sessions" }, "All sessions")));
-    }
-  };
-  const all = async () => {
-    const [{ total, sessions }, { lost }] = await Promise.all([get("sessions", { text }), get("lost-connections")]);
-    const shown = sessions.length < total ? `showing the first ${sessions.length}` : null;
+  const table = createSessionTable({ withServer: true, onChange: () => poll.again() });
+  const poll = live(POLL, async () => {
+    const { total, sessions, sources } = await get("sessions", { text, server: "all", limit: SESSIONS_MAX });
+    const cut = sessions.length < total ? ` The list has the busiest ${count(sessions.length)}; search to find the others.` : "";
     show(main,
-      h("header", { class: "bar", key: "bar" }, h("h1", null, counted(total, "session")), h("span", { class: "hint" }, shown),
-        h("span", { class: "filter", key: "filter" }, own(field))),
-      table("Sessions", HEADS, sessions.map(sessionRow), text ? "No sessions match the filter." : "No clients are connected."),
-      h("section", { key: "lost" }, h("h2", null, "Lost connections"),
-        table("Lost connections", LOST_HEADS, lost.slice(0, 100).map(lostRow), "No connections have been lost since this server started.")));
-  };
-  const end = live(2500, id ? one : all);
-  return end;
+      pageHeader({ title: "Sessions", subtitle: `${counted(total, text ? "matching session" : "session")} on all servers.${cut}`, actions: search }),
+      sessionTabs(false), missingSources(sources),
+      table(sessions, emptyState(text ? { icon: "search", title: "No session matches the search" }
+        : { icon: "sessions", title: "No clients are connected", text: ["Sessions appear here as soon as a client connects. Try ", h("code", null, "zabra shell"), "."] })));
+  });
+  return poll;
 }
+
+/** @param {HTMLElement} main */
+function showLost(main) {
+  const table = createLostTable();
+  return live(POLL, async () => {
+    const { lost, sources } = await get("lost-connections", { server: "all" });
+    show(main,
+      pageHeader({ title: "Sessions", subtitle: "Connections that broke while their session was open." }),
+      sessionTabs(true), missingSources(sources),
+      table(lost, emptyState({ icon: "check", title: "No lost connections", text: "Each server remembers the connections that it has lost since it started." })));
+  });
+}
+
+/** @param {string} label */
+const createPathTable = (label) => createTable(/** @type {import("./table.js").Options<string>} */ ({
+  label, key: (path) => path, pageSize: 15, sort: { by: "Path" }, columns: [{ title: "Path", value: (path) => path, cell: (path) => pathLink(path) }],
+}));
+
+/** @param {Session} session */
+const sessionFacts = ({ timeoutMs, ephemerals, connection, server }) => [
+  figures([
+    { label: "Requests / s", icon: "traffic", value: rate(connection?.requestsPerSecond), detail: connection && `${count(connection.outstanding)} outstanding` },
+    { label: "Latency", icon: "gauge", value: milliseconds(connection?.latencyMs), detail: connection && `${milliseconds(connection.latencyMaxMs)} at most` },
+    { label: "Ephemeral znodes", icon: "file", value: count(ephemerals) },
+    { label: "Watches", icon: "eye", value: count(connection?.watches) },
+  ]),
+  card({ title: "Details" }, facts([
+    ...connection ? [
+      ["Server", serverLink(server)],
+      ["Identity", loginsOf(connection).join(", ") || "None"],
+      ["Connected", timeAgo(connection.since)],
+      ["Last request", `${operationOf(connection)}, ${ago(0, connection.silentMs)}`],
+      ["Packets", `${count(connection.received)} received, ${count(connection.sent)} sent`],
+    ] : [["Connection", "None of the responding servers has one. Without a connection, the session expires after its timeout."]],
+    ["Timeout", span(timeoutMs)],
+  ])),
+];
+
+/**
+ * @param {HTMLElement} main
+ * @param {string} id
+ */
+function showSession(main, id) {
+  const [ephemeralTable, watchTable, lostTable] = [createPathTable("Ephemeral znodes"), createPathTable("Watched paths"), createLostTable()];
+  /** @type {(shown: string[], total?: number) => string | false} */
+  const cut = (shown, total = 0) => shown.length < total && `The first ${count(shown.length)} of ${count(total)}.`;
+  const poll = live(POLL, async () => {
+    const [found, { lost, sources }] = await Promise.all([
+      get("session", { id, server: "all" }).catch((error) => (statusOf(error) === 404 || statusOf(error) === 400 ? null : Promise.reject(error))),
+      get("lost-connections", { server: "all" }),
+    ]);
+    const own = lost.filter((/** @type {Lost} */ each) => each.session === id);
+    const history = own.length > 0 && section({ title: "Lost connections" }, lostTable(own));
+    if (!found) {
+      show(main, pageHeader({ title: `Session ${id}`, back: BACK }),
+        emptyState({ icon: "sessions", title: "This session does not exist", text: "It may have expired or been closed." }), history);
+      return;
+    }
+    /** @type {{session: Session, ephemeralPaths: string[], watchedPaths: string[]}} */
+    const { session, ephemeralPaths, watchedPaths } = found;
+    show(main,
+      pageHeader({
+        title: session.connection?.address ?? `Session ${id}`, subtitle: session.connection && `Session ${id}`, back: BACK,
+        badges: session.connection ? badge("Connected", "good") : badge("No known connection", "warn"),
+        actions: [
+          button("Limit", () => limitClient(clientOf(session)), { icon: "gauge" }),
+          button("Close session", () => closeSession(clientOf(session), poll.again), { icon: "close", kind: "danger" }),
+        ],
+      }),
+      missingSources(sources), sessionFacts(session),
+      h("div", { class: "columns", key: "paths" },
+        section({ title: "Ephemeral znodes", hint: cut(ephemeralPaths, session.ephemerals) }, ephemeralTable(ephemeralPaths, "No ephemeral znodes")),
+        section({ title: "Watched paths", hint: cut(watchedPaths, session.connection?.watches) }, watchTable(watchedPaths, "No watches"))),
+      history);
+  });
+  return poll;
+}
+
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} rest
+ */
+export const showSessions = (main, [id]) => (!id ? showList(main) : id === "lost" ? showLost(main) : showSession(main, decode(id)));

@@ -1,38 +1,96 @@
-// What is asked for most, and by whom.
+// The busiest clients and znodes of the whole ensemble.
 
 import { get, live } from "./api.js";
-import { h, show, table } from "./dom.js";
-import { rate, span } from "./format.js";
-import { hrefOf } from "./tree.js";
+import { h, show } from "./dom.js";
+import { counted, rate, span } from "./format.js";
+import { POLL, missingSources, pathLink, serverLink, sessionHref } from "./parts.js";
+import { clientMenu } from "./sessions.js";
+import { createTable } from "./table.js";
+import { button, emptyState, meter, named, pageHeader, section, sparkline } from "./widgets.js";
 
-/** A number with a bar as long as its share of the greatest. */
-const bar = (value, most) => h("span", { class: "bar-cell" }, h("i", { style: { width: `${(value / most) * 100}%` } }), h("span", null, rate(value)));
+/** @typedef {{path: string, reads: number, writes: number}} BusyPath */
+/** @typedef {{address: string, session: string, requests: number, server: number | null, paths: BusyPath[], recent: number[]}} BusyClient */
+/** @typedef {{seconds: number, clients: BusyClient[], paths: BusyPath[], parents: BusyPath[], sources: import("./ensemble.js").Source[]}} Traffic */
 
-const NUMBERS = [{ text: "Reads / s", kind: "number" }, { text: "Writes / s", kind: "number" }];
+/** Rows below this many requests per second are hidden at first. A client that only pings stays below it. */
+const IDLE = 1;
+const PATHS_PER_CLIENT = 3;
+/** A path is listed for a client if it gets at least this share of the client's requests. */
+const PATH_SHARE_MIN = 0.05;
 
-/** Paths with what they are asked for. */
-function paths(title, list, name) {
-  const most = Math.max(1e-9, ...list.map(({ reads, writes }) => Math.max(reads, writes)));
-  return h("section", { key: title }, h("h2", null, title),
-    table(title, ["Node", ...NUMBERS], list.map(({ path, reads, writes }) => ({
-      key: path, cells: [h("a", { href: hrefOf(path), "data-row": true }, name(path)), bar(reads, most), bar(writes, most)],
-    })), "No recent requests."));
+/** @param {BusyPath} path */
+const requestsOf = ({ reads, writes }) => reads + writes;
+
+/** @param {BusyClient} client */
+function topPaths({ paths, requests }) {
+  const top = paths.filter((each) => requestsOf(each) >= requests * PATH_SHARE_MIN).slice(0, PATHS_PER_CLIENT);
+  if (top.length === 0) return paths.length > 0 ? "None stands out" : "–";
+  return h("ul", { class: "top-paths" }, top.map((each) => h("li", null, pathLink(each.path), h("span", { class: "hint" }, ` ${rate(requestsOf(each))}/s`))));
 }
 
+/**
+ * @param {string} label
+ * @param {(path: string) => string} name
+ */
+function createPathTable(label, name) {
+  let most = 1;
+  const table = createTable(/** @type {import("./table.js").Options<BusyPath>} */ ({
+    label, key: ({ path }) => path, sort: { by: "Requests / s", descending: true }, pageSize: 10,
+    columns: [
+      { title: "Path", value: ({ path }) => path, cell: ({ path }) => pathLink(path, name(path)) },
+      { title: "Reads", kind: "number", value: ({ reads }) => reads, cell: ({ reads }) => rate(reads), narrow: "line", unit: "reads/s" },
+      { title: "Writes", kind: "number", value: ({ writes }) => writes, cell: ({ writes }) => rate(writes), narrow: "line", unit: "writes/s" },
+      { title: "Requests / s", kind: "number", value: requestsOf, cell: (path) => meter(requestsOf(path) / most, rate(requestsOf(path)), "accent"), narrow: "aside", unit: "req/s" },
+    ],
+  }));
+  return (/** @type {BusyPath[]} */ paths) => {
+    most = Math.max(...paths.map(requestsOf));
+    return table(paths, "No busy znodes");
+  };
+}
+
+/** @param {HTMLElement} main */
 export function showTraffic(main) {
-  return live(2500, async () => {
-    const traffic = await get("traffic");
-    const { clients } = traffic;
-    const busiest = Math.max(1e-9, ...clients.map(({ requests }) => requests));
+  let showsIdle = false;
+  let most = 1;
+  const clientTable = createTable(/** @type {import("./table.js").Options<BusyClient>} */ ({
+    label: "Busiest clients", key: ({ session, address }) => `${session} ${address}`, name: ({ address }) => address, sort: { by: "Requests / s", descending: true }, pageSize: 10,
+    columns: [
+      { title: "Client", kind: "nowrap", value: ({ address }) => address, cell: ({ address, session }) => named(address, { href: sessionHref(session), detail: session }) },
+      { title: "Server", kind: "nowrap", value: ({ server }) => server, cell: ({ server }) => serverLink(server), narrow: "line" },
+      { title: "Top paths", cell: topPaths },
+      { title: "Trend", cell: ({ recent }) => sparkline(recent) },
+      {
+        title: "Requests / s", kind: "number", width: "10rem", narrow: "aside", unit: "req/s",
+        value: ({ requests }) => requests, cell: ({ requests }) => meter(requests / most, rate(requests), "accent"),
+      },
+      { title: "", kind: "actions", cell: ({ session, address }) => clientMenu({ id: session, address }, poll.again) },
+    ],
+  }));
+  const pathTable = createPathTable("Busiest znodes", (path) => path);
+  const parentTable = createPathTable("Busiest parents", (path) => `${path.replace(/\/$/, "")}/*`);
+  const toggle = () => {
+    showsIdle = !showsIdle;
+    poll.again();
+  };
+  const poll = live(POLL, async () => {
+    /** @type {Traffic} */
+    const traffic = await get("traffic", { server: "all" });
+    const least = showsIdle ? 0 : IDLE;
+    const clients = traffic.clients.filter(({ requests }) => requests >= least);
+    const [paths, parents] = [traffic.paths, traffic.parents].map((list) => list.filter((path) => requestsOf(path) >= least));
+    const hidden = traffic.clients.length + traffic.paths.length + traffic.parents.length - clients.length - paths.length - parents.length;
+    most = Math.max(...clients.map(({ requests }) => requests));
     show(main,
-      h("header", { class: "bar", key: "head" }, h("h1", null, "Traffic"),
-        h("p", { class: "hint" }, `Estimated from samples of the last ${span(Math.max(traffic.seconds, 1) * 1000)}. Reads cover this server's clients; writes cover the whole ensemble.`)),
-      h("section", { key: "clients" }, h("h2", null, "Busiest clients"),
-        table("Busiest clients", ["Client", "Session", { text: "Requests / s", kind: "number" }],
-          clients.map(({ address, session, requests }) => ({
-            key: `${session} ${address}`, cells: [address, h("a", { href: `#/sessions/${session}`, "data-row": true }, session), bar(requests, busiest)],
-          })), "No recent requests.")),
-      paths("Busiest parent nodes", traffic.parents, (path) => (path === "/" ? "/…" : `${path}/…`)),
-      paths("Busiest nodes", traffic.paths, (path) => path));
+      pageHeader({
+        title: "Traffic", subtitle: `Averages of the last ${span(Math.max(traffic.seconds, 1) * 1000)} on all servers. The rates of paths are estimated from samples.`,
+        actions: (showsIdle || hidden > 0) && button(showsIdle ? "Hide idle rows" : `Show ${counted(hidden, "idle row")}`, toggle, { icon: "filter" }),
+      }),
+      missingSources(traffic.sources),
+      section({ title: "Busiest clients" }, clientTable(clients, emptyState({ icon: "traffic", title: "No busy clients", text: "A client appears here once it sends a request per second." }))),
+      h("div", { class: "columns", key: "paths" },
+        section({ title: "Busiest znodes", hint: "Requests for one znode." }, pathTable(paths)),
+        section({ title: "Busiest parents", hint: "Requests for all children of a znode." }, parentTable(parents))));
   });
+  return poll;
 }

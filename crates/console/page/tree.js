@@ -8,8 +8,6 @@ import { createSearch } from "./tree-search.js";
 import { createTreeView } from "./tree-view.js";
 import { copyButton } from "./widgets.js";
 
-export { hrefOf, join };
-
 const REFRESH_MS = 2500;
 const SUGGESTIONS_MAX = 20;
 

@@ -1,0 +1,116 @@
+// Operators' actions. Each one needs a verified login and a confirmation.
+
+import { messageOf, post, remove, send } from "./api.js";
+import { confirmAction, dialogFooter, openDialog } from "./dialog.js";
+import { h } from "./dom.js";
+import { currentEnsemble, serverName } from "./ensemble.js";
+import { bytes, count, counted } from "./format.js";
+import { sentence } from "./parts.js";
+import { withLogin } from "./session.js";
+import { toast } from "./toast.js";
+import { badge, button, notice } from "./widgets.js";
+
+/** @typedef {{id: string, address?: string | null, identities?: string[], ephemerals?: number}} Client `id` is the session's. */
+/** @typedef {{server: number, error: string | null, applied: string[], needsRestart: string[], notices: string[]}} Reloaded */
+
+const BACKUP_TIMEOUT = 600_000;
+
+/** @param {import("./session.js").LoginState} state */
+const whyNotAct = (state) => (state.mayAct ? null : state.whyNotAct ?? "This action needs a login.");
+
+/** @param {() => unknown} action */
+export const asOperator = (action) => withLogin(action, whyNotAct);
+
+/**
+ * @param {Client} client
+ * @param {() => unknown} done
+ */
+export const closeSession = ({ id, address, identities, ephemerals }, done) => asOperator(() => confirmAction({
+  title: "Close this session?", confirm: "Close session", danger: true,
+  text: "The session's ephemeral znodes are deleted, which releases its locks. The client sees an expired session, and can open a new one.",
+  details: [
+    ["Client", address ?? "No known connection"], identities?.length ? ["Identity", identities.join(", ")] : null, ["Session", h("code", null, id)],
+    ephemerals !== undefined && ["Ephemeral znodes", count(ephemerals)],
+  ],
+  run: async () => {
+    await remove("session", { id });
+    done();
+    return `Closed session ${id}.`;
+  },
+}));
+
+/**
+ * Deletes the znode of a lock's holder or waiter.
+ * @param {{lock: string, path: string, name: string, holds: boolean}} contender
+ * @param {() => unknown} done
+ */
+export const releaseLock = ({ lock, path, name, holds }, done) => asOperator(() => confirmAction({
+  title: holds ? "Release this lock?" : "Remove this waiter?", confirm: holds ? "Release" : "Remove", danger: true,
+  text: notice("warn", `The ${holds ? "holder" : "waiter"} is not notified.`, holds
+    ? "It may keep working while the next client takes the lock. If the holder may still be running, close its session instead."
+    : "It may keep waiting for a turn that never comes. If the waiter is still running, close its session instead."),
+  details: [["Lock", h("code", null, lock)], [holds ? "Holder" : "Waiter", name], ["Znode to delete", h("code", null, path)]],
+  run: async () => {
+    await remove("lock", { path });
+    done();
+    return holds ? `Released ${lock}.` : `Removed the waiter from ${lock}.`;
+  },
+}));
+
+async function downloadBackup() {
+  const response = await send("POST", "backup", { timeout: BACKUP_TIMEOUT });
+  const name = /filename="([^"]+)"/.exec(response.headers.get("Content-Disposition") ?? "")?.[1] ?? "zabra.backup";
+  const file = await response.blob();
+  const href = URL.createObjectURL(file);
+  h("a", { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  return `Downloaded ${name} (${bytes(file.size)}).`;
+}
+
+function backUp() {
+  const server = currentEnsemble()?.server;
+  return confirmAction({
+    title: "Download a backup?", confirm: "Download backup", run: downloadBackup,
+    text: ["The server keeps serving clients meanwhile. The file contains every znode, including protected ones, so store it safely. Restore it with ",
+      h("code", null, "zabra restore"), "."],
+    details: server && [["Source", serverName(server.id)], ["Contents", `${counted(server.contents.nodes, "znode")}, ${bytes(server.contents.dataBytes)}`]],
+  });
+}
+
+export const backUpButton = () => button("Back up", () => withLogin(backUp,
+  (state) => whyNotAct(state) ?? (state.mayBackUp ? null : "A backup contains every znode, so it needs all permissions on /.")), { icon: "backup" });
+
+/**
+ * @param {Reloaded[]} servers
+ * @param {string} appliedLabel
+ */
+const reloadReport = (servers, appliedLabel) => h("div", { class: "reload-report" }, servers.map(({ server, error, applied, needsRestart, notices }) =>
+  h("section", null, h("h3", null, serverName(server)),
+    error ? h("p", { class: "error" }, sentence(error)) : applied.length + needsRestart.length === 0 && h("p", { class: "hint" }, "No changes"),
+    applied.map((change) => h("p", null, badge(appliedLabel, "good"), " ", h("code", null, change))),
+    needsRestart.map((change) => h("p", null, badge("Needs a restart", "warn"), " ", h("code", null, change))),
+    notices.map((text) => h("p", { class: "hint" }, text)))));
+
+/** @param {number | null} server Null for all members. */
+async function reload(server) {
+  /** @type {(dryRun: boolean) => Promise<Reloaded[]>} */
+  const request = async (dryRun) => (await post("reload", { server, dryRun })).servers;
+  const run = async () => {
+    const servers = await request(false);
+    if (servers.every(({ error, needsRestart }) => !error && needsRestart.length === 0)) return `Reloaded the configuration of ${counted(servers.length, "server")}.`;
+    const close = openDialog({ title: servers.some(({ error }) => error) ? "Not every server was reloaded" : "Some changes need a restart" },
+      reloadReport(servers, "Applied"), dialogFooter(button("OK", () => close(), { kind: "primary" })));
+    return undefined;
+  };
+  try {
+    await confirmAction({
+      title: "Reload the configuration?", confirm: "Reload", run,
+      text: [h("p", null, "Each server reads its own configuration file. This is what would change:"), reloadReport(await request(true), "Applies now")],
+    });
+  } catch (error) {
+    toast(messageOf(error), "bad");
+  }
+}
+
+/** @param {number | null} server Null for all members. */
+export const reloadButton = (server) => button("Reload configuration", () => asOperator(() => reload(server)), { icon: "reload" });

@@ -1,0 +1,72 @@
+// Fetches the servers' statistics over time.
+
+import { get } from "./api.js";
+
+/** @typedef {{averageMs: number, p99Ms: number} | null} Latency */
+/**
+ * @typedef {Record<"time" | "reads" | "writes" | "outstanding" | "connections" | "watches", number>
+ *   & Record<"readLatency" | "writeLatency" | "syncLatency", Latency> & Record<"cpu" | "memoryBytes", number | null>} Sample
+ */
+
+/**
+ * Keeps the samples of the last `range` seconds. Each `load` fetches only the new ones.
+ * @param {number | "all"} server
+ * @param {number} range
+ */
+export function createSeries(server, range) {
+  /** @type {Map<number, Sample[]>} */
+  let samples = new Map();
+  let after = 0;
+  let due = 0;
+  return {
+    range,
+    /** @param {number} id */
+    of: (id) => samples.get(id) ?? [],
+    async load() {
+      if (performance.now() < due) return;
+      /** @type {{intervalMs: number, next: number, servers: {server: number, samples: Sample[]}[]}} */
+      const response = await get("series", { server, range, after });
+      after = response.next;
+      due = performance.now() + response.intervalMs / 2;
+      samples = new Map(response.servers.map(({ server: id, samples: fetched }) => {
+        const known = samples.get(id) ?? [];
+        const all = [...known, ...fetched.filter(({ time }) => time > (known.at(-1)?.time ?? 0))];
+        return [id, all.filter(({ time }) => time >= all[all.length - 1].time - range * 1000)];
+      }));
+    },
+  };
+}
+
+/** @typedef {ReturnType<typeof createSeries>} Series */
+
+/** The number of seconds over which a current rate is averaged. */
+const WINDOW = 5;
+
+/**
+ * Returns the rates and the write latency of some servers together, `age` windows before their latest samples.
+ * @param {Sample[][]} servers The samples of each server, one per second.
+ */
+export function loadOf(servers, age = 0) {
+  const total = { reads: 0, writes: 0 };
+  let [timed, waited] = [0, 0];
+  for (const all of servers) {
+    const end = Math.max(all.length - age * WINDOW, 0);
+    const samples = all.slice(Math.max(end - WINDOW, 0), end);
+    for (const { reads, writes, writeLatency } of samples) {
+      total.reads += reads / samples.length;
+      total.writes += writes / samples.length;
+      timed += writeLatency ? writes : 0;
+      waited += writes * (writeLatency?.averageMs ?? 0);
+    }
+  }
+  return { ...total, requests: total.reads + total.writes, writeMs: timed > 0 ? waited / timed : null };
+}
+
+/**
+ * Returns the load of each window in the last two minutes, oldest first.
+ * @param {Sample[][]} servers
+ */
+export function trendOf(servers) {
+  const length = Math.min(120, Math.max(0, ...servers.map((samples) => samples.length))) / WINDOW;
+  return Array.from({ length }, (_, age) => loadOf(servers, age)).reverse();
+}
