@@ -261,6 +261,10 @@ async function failures(page, { server, servers, leader }) {
   await checkPage(page, "server-down");
   await open(page, "sessions", "Sessions");
   await sees(page, `Server ${leader.id} is not included`);
+  const { id } = await until("worker-1 has reconnected", () => sessionOf(server, "worker-1"));
+  await until("both connections are counted", async () => (await server.get("traffic")).clients.filter(({ session }) => session === id).length > 1);
+  await open(page, "traffic", "Traffic");
+  assert.equal(await rows(page, "Busiest clients").filter({ hasText: id }).count(), 1, "a session has one row");
   step("the leader is killed");
 
   await servers[1].kill();
@@ -355,11 +359,12 @@ export const screenshots = (browser) => withEnsemble(browser, 3, async (page, { 
   await until("another server leads", async () => (await server.get("ensemble")).elections.some(({ from }) => from === leader.id));
   leader.start();
   await sleep(75_000);
+  await page.setViewportSize({ width: 1280, height: 848 });
   await page.goto(`${server.url}/console/`);
   await isHealthy(page);
   await sees(page, /% writes/);
   await docShot(page, "docs/operate/console.png");
-  await page.setViewportSize({ width: 1280, height: 720 });
+  await page.setViewportSize({ width: 1280, height: 700 });
   await open(page, "traffic", "Traffic");
   await docShot(page, "docs/operate/console-traffic.png");
   await page.emulateMedia({ colorScheme: "dark" });

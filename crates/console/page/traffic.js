@@ -21,6 +21,25 @@ const PATH_SHARE_MIN = 0.05;
 /** @param {BusyPath} path */
 const requestsOf = ({ reads, writes }) => reads + writes;
 
+/**
+ * Merges the connections of each session, so that a client that has reconnected has one row, with its latest address.
+ * @param {BusyClient[]} clients
+ * @returns {BusyClient[]}
+ */
+function bySession(clients) {
+  const idleFor = (/** @type {BusyClient} */ { recent }) => recent.length - recent.map((value) => value > 0).lastIndexOf(true);
+  return [...new Set(clients.map(({ session }) => session))].map((session) => {
+    const own = clients.filter((client) => client.session === session).sort((a, b) => idleFor(a) - idleFor(b));
+    const length = Math.max(...own.map(({ recent }) => recent.length));
+    // A server counts paths by session, so the latest connection's list includes the earlier ones to that server.
+    return {
+      ...own[0],
+      requests: own.reduce((sum, { requests }) => sum + requests, 0),
+      recent: Array.from({ length }, (_, index) => own.reduce((sum, { recent }) => sum + (recent.at(index - length) ?? 0), 0)),
+    };
+  });
+}
+
 /** @param {BusyClient} client */
 function topPaths({ paths, requests }) {
   const top = paths.filter((each) => requestsOf(each) >= requests * PATH_SHARE_MIN).slice(0, PATHS_PER_CLIENT);
@@ -54,7 +73,7 @@ export function showTraffic(main) {
   let showsIdle = false;
   let most = 1;
   const clientTable = createTable(/** @type {import("./table.js").Options<BusyClient>} */ ({
-    label: "Busiest clients", key: ({ session, address }) => `${session} ${address}`, name: ({ address }) => address, sort: { by: "Requests / s", descending: true }, pageSize: 10,
+    label: "Busiest clients", key: ({ session }) => session, name: ({ address }) => address, sort: { by: "Requests / s", descending: true }, pageSize: 10,
     columns: [
       { title: "Client", kind: "nowrap", value: ({ address }) => address, cell: ({ address, session }) => named(address, { href: sessionHref(session), detail: session }) },
       { title: "Server", kind: "nowrap", value: ({ server }) => server, cell: ({ server }) => serverLink(server), narrow: "line" },
@@ -77,9 +96,10 @@ export function showTraffic(main) {
     /** @type {Traffic} */
     const traffic = await get("traffic", { server: "all" });
     const least = showsIdle ? 0 : IDLE;
-    const clients = traffic.clients.filter(({ requests }) => requests >= least);
+    const sessions = bySession(traffic.clients);
+    const clients = sessions.filter(({ requests }) => requests >= least);
     const [paths, parents] = [traffic.paths, traffic.parents].map((list) => list.filter((path) => requestsOf(path) >= least));
-    const hidden = traffic.clients.length + traffic.paths.length + traffic.parents.length - clients.length - paths.length - parents.length;
+    const hidden = sessions.length + traffic.paths.length + traffic.parents.length - clients.length - paths.length - parents.length;
     most = Math.max(...clients.map(({ requests }) => requests));
     show(main,
       pageHeader({
