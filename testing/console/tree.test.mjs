@@ -397,6 +397,11 @@ async function manyChildren({ page, leader }) {
   await page.getByRole("link", { name: `/many/${nameOf(MANY - 2)}` }).click();
   await press(page, "Back to the tree");
   await isSelected(page, `/many/${nameOf(MANY - 2)}`);
+  await press(page, "Edit");
+  await dialogOf(page).getByRole("textbox", { name: "Data" }).fill("abc");
+  await press(dialogOf(page), "Review");
+  await confirm(page, "Save");
+  await rowOf(page, `/many/${nameOf(MANY - 2)}`).getByText("3 B").waitFor();
 }
 
 /** Runs `work` with an ensemble of three, and a tab that shows a follower's tree. */

@@ -156,6 +156,10 @@ export function createTreeModel() {
       selected = path;
       await Promise.all(lineage(path).map(expand));
     },
+    /** Makes the next reload list large branches again, because a change of a child's data does not change the parent's pzxid. */
+    invalidate() {
+      for (const branch of branches.values()) branch.pzxid = null;
+    },
     /** Reloads the selection's children and siblings, and a few other branches in turn. */
     async refresh() {
       const open = [...branches].filter(([, branch]) => branch.total > 0).map(([path]) => path);

@@ -166,6 +166,7 @@ export function createTreeView(choose) {
   return {
     element,
     reveal,
+    invalidate: model.invalidate,
     /** @param {string} path */
     async select(path) {
       selected = path;

@@ -95,6 +95,7 @@ export function showTree(main, rest) {
   };
   onChange = (path) => {
     search.clear();
+    tree.invalidate();
     go(path ?? place.path, path === undefined ? place.tab : "");
   };
   const close = () => {
