@@ -12,13 +12,13 @@ import { join, lineage, nameOf, parentOf } from "./tree-path.js";
  * @property {boolean} isLoaded
  * @property {number} total
  * @property {number} left The number of children that match `prefix` and are not loaded.
- * @property {number} limit
  * @property {string} prefix
- * @property {string} after The name after which the loaded page starts.
+ * @property {{after: string, skipped: number, limit: number}} page The page to load, which may not have arrived yet.
  * @property {number} skipped The number of matching children before the loaded page.
  * @property {string | null} pzxid The last change of the children when they were loaded. Only kept for large branches.
  * @property {Entry | null} pinned A child that is not on the loaded page, but leads to the selected znode.
  * @property {number} requests Counts requests, so that an overtaken response is dropped.
+ * @property {Promise<void>} [loading] The newest request.
  * @typedef {object} Row
  * @property {string} key The path of a znode, or a key without a leading slash for a command.
  * @property {string} parent
@@ -57,26 +57,37 @@ export function createTreeModel() {
   async function load(path) {
     const branch = branches.get(path);
     if (!branch) return;
+    branch.loading = fetchPage(path, branch);
+    // The response is dropped if another request overtakes it, so wait for that one too.
+    for (let awaited; awaited !== branch.loading;) await (awaited = branch.loading);
+  }
+
+  /**
+   * @param {string} path
+   * @param {Branch} branch
+   */
+  async function fetchPage(path, branch) {
     const request = branch.requests += 1;
+    const { after, skipped, limit } = branch.page;
     const name = wantedChild(path);
     try {
       /** @type {{children: Entry[], total: number, left: number}} */
-      const { children, total, left } = await get("children", { path, prefix: branch.prefix, after: branch.after, limit: branch.limit });
+      const { children, total, left } = await get("children", { path, prefix: branch.prefix, after, limit });
       const isMissing = name && children.length < total && !children.some((child) => child.name === name);
       /** @type {Entry | undefined} */
       const found = isMissing ? (await get("children", { path, prefix: name, limit: 1 })).children[0] : undefined;
       const pinned = found && found.name === name ? found : null;
-      if (request === branch.requests) Object.assign(branch, { isLoaded: true, children, total, left: left - children.length, pinned });
+      if (request === branch.requests) Object.assign(branch, { isLoaded: true, children, total, skipped, left: left - children.length, pinned });
     } catch (error) {
       if (statusOf(error) !== 403 && statusOf(error) !== 404) throw error;
-      if (request === branch.requests) Object.assign(branch, { children: [], total: 0, left: 0, pinned: null });
+      if (request === branch.requests) Object.assign(branch, { children: [], total: 0, skipped: 0, left: 0, pinned: null });
     }
   }
 
   /** @param {string} path */
   function expand(path) {
     const branch = branches.get(path);
-    if (!branch) branches.set(path, { ...FIRST_PAGE, isLoaded: false, children: [], total: 0, left: 0, prefix: "", pzxid: null, pinned: null, requests: 0 });
+    if (!branch) branches.set(path, { page: FIRST_PAGE, isLoaded: false, children: [], total: 0, skipped: 0, left: 0, prefix: "", pzxid: null, pinned: null, requests: 0 });
     const name = wantedChild(path);
     const isComplete = branch && (!name || [...branch.children, branch.pinned].some((child) => child?.name === name));
     return isComplete ? reload(path) : load(path);
@@ -98,7 +109,7 @@ export function createTreeModel() {
   /** @type {(path: string, prefix: string) => Promise<void>} */
   function filter(path, prefix) {
     const branch = branches.get(path);
-    if (branch) Object.assign(branch, FIRST_PAGE, { prefix });
+    if (branch) Object.assign(branch, { prefix, page: FIRST_PAGE });
     return load(path);
   }
 
@@ -111,7 +122,7 @@ export function createTreeModel() {
   function addRows(rows, parent, level) {
     const branch = branches.get(parent);
     if (!branch) return;
-    const { children, pinned, prefix, left, total, skipped, limit } = branch;
+    const { children, pinned, prefix, left, total, skipped, page } = branch;
     /** @type {(entry: Entry, position: number) => void} */
     const add = ({ name, details }, position) => {
       const key = join(parent, name);
@@ -128,10 +139,11 @@ export function createTreeModel() {
     if (skipped > 0) rows.push({ key: `first ${parent}`, parent, level, text: `Back to the start (${count(skipped)} earlier)`, run: () => filter(parent, prefix) });
     children.forEach((child, index) => add(child, skipped + index + 1));
     if (left > 0) {
-      const isFull = limit >= LIMIT_MAX;
-      const next = isFull ? { after: children.at(-1)?.name, skipped: skipped + children.length } : { limit: Math.min(limit * 2, LIMIT_MAX) };
+      const isFull = children.length >= LIMIT_MAX;
+      const next = isFull ? { after: children[children.length - 1].name, skipped: skipped + children.length, limit: LIMIT_MAX }
+        : { ...page, limit: Math.min(children.length * 2, LIMIT_MAX) };
       const run = async () => {
-        Object.assign(branch, next);
+        branch.page = next;
         await load(parent);
         const firstNew = branch.children[isFull ? 0 : children.length];
         return firstNew && join(parent, firstNew.name);
