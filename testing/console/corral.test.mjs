@@ -22,11 +22,11 @@ export const TESTS = [
   securityGroups, balancers, roles, accounts, settings, alerts, hosts, hostFailure, paging, staleData,
 ];
 
-/** The API commands that the console's scripts name. */
+/** The API commands that the console's scripts name, except in checks of permissions. */
 function namedCommands(all) {
   const folder = join(ROOT, "corral/corral/page");
-  const source = readdirSync(folder).map((file) => readFileSync(join(folder, file), "utf8")).join("");
-  return all.filter((name) => source.includes(`"${name}"`) && !["login", "logout"].includes(name));
+  const source = readdirSync(folder).map((file) => readFileSync(join(folder, file), "utf8")).join("").replace(/\bmay\("\w+"\)/g, "");
+  return all.filter((name) => source.includes(`"${name}"`) && name !== "login");
 }
 
 export const test = (browser) => withCloud(3, {}, async (cloud) => {

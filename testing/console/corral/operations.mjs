@@ -79,8 +79,9 @@ export async function settings(user, cloud) {
   await user.row(name).filter({ hasText: "pack" }).first().waitFor();
   await user.check("settings-history");
 
+  await cloud.cli("reboot", "worker-5");
   await user.open("jobs");
-  await user.row("Stop worker-6").getByText("Done").waitFor();
+  await user.row("Reboot worker-5").getByText("Done").waitFor();
   await user.check("jobs");
   await user.follow("Events");
   await user.row(name).first().waitFor();
