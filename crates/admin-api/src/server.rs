@@ -120,6 +120,10 @@ pub struct Resources {
     pub open_files_max: Option<u64>,
     /// The data directories' disks: one entry, or two if the transaction log has its own directory.
     pub disks: Vec<Disk>,
+    /// Whether the server refuses to create or enlarge znodes, because a disk has less free space than
+    /// `diskReserveBytes`.
+    #[serde(default)]
+    pub disk_reserve_reached: bool,
 }
 
 /// Disk usage of a data directory.

@@ -72,6 +72,13 @@ impl ProblemList {
         if let Some(archive) = &server.archive {
             self.archive(archive);
         }
+        if server.resources.disk_reserve_reached {
+            self.add(
+                Severity::Error,
+                "This server refuses to create or enlarge znodes, because its disk has less free space than diskReserveBytes.",
+                "Free up space, enlarge the disk, or lower diskReserveBytes and reload. Reads and deletes still work.",
+            );
+        }
         for disk in &server.resources.disks {
             self.disk(disk);
         }
@@ -127,6 +134,12 @@ impl ProblemList {
                     format!(
                         "Check whether the server is running and read the end of its log, then restart it.{left}"
                     ),
+                );
+            } else if member.status.as_ref().is_some_and(|status| status.integrity.quarantined) {
+                self.add(
+                    Severity::Warning,
+                    format!("{name} is in quarantine, because its data is damaged or differs from the quorum's."),
+                    "The server serves no clients until it has repaired itself. If this persists, read its log.",
                 );
             } else if member.role == Some(Role::Looking) && server.serves {
                 self.add(
@@ -378,6 +391,7 @@ mod tests {
                 open_files: Some(10),
                 open_files_max: Some(1000),
                 disks: Vec::new(),
+                disk_reserve_reached: false,
             },
             counters: Counters {
                 slow_syncs: 0,
@@ -484,6 +498,19 @@ mod tests {
         let server = ServerStatus { integrity, serves: false, ..server(Role::Looking) };
         let text = describe(&problems(&server, &[], None, &[]));
         assert!(text.contains("differs from the quorum's") && !text.contains("no leader"), "{text}");
+
+        let other = Member { status: Some(server), ..member(2, Some(Role::Looking)) };
+        let text = describe(&problems(&self::server(Role::Leader), &[other], None, &[]));
+        assert!(text.contains("Server 2 is in quarantine") && !text.contains("no leader"), "{text}");
+    }
+
+    #[test]
+    fn reached_disk_reserve_is_an_error() {
+        let mut server = server(Role::Standalone);
+        server.resources.disk_reserve_reached = true;
+        assert!(
+            describe(&problems(&server, &[], None, &[])).starts_with("Error: This server refuses to create")
+        );
     }
 
     #[test]

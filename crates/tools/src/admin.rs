@@ -51,6 +51,11 @@ pub(crate) async fn status(dial: &dyn Dial, url: &str, json: bool) -> Result<(),
     for problem in &ensemble.problems {
         print_stderr(&format!("{} {}", problem.what, problem.advice));
     }
+    for member in ensemble.members.iter().filter(|member| !member.is_this) {
+        for problem in &member.problems {
+            print_stderr(&format!("Server {}: {} {}", member.id, problem.what, problem.advice));
+        }
+    }
     match ensemble.problems.first() {
         Some(problem) if problem.severity == Severity::Error => {
             Err(Failure::new(Code::Unexpected, "the ensemble is unhealthy"))

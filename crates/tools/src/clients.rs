@@ -147,7 +147,10 @@ fn describe(servers: &[Value]) -> String {
         }
         if server["disk_reserve_reached"] == true {
             // Writing to a string cannot fail.
-            let _ = write!(notes, "\n{address} refuses to grow the tree, because its disk is nearly full.");
+            let _ = write!(
+                notes,
+                "\n{address} refuses to create or enlarge znodes, because its disk is nearly full."
+            );
         }
     }
     let table = if rows.len() > 1 { aligned(&rows) } else { "No limit rules.".to_owned() };

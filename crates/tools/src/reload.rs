@@ -44,17 +44,20 @@ struct JsonLine<'a> {
 
 /// Runs `zabra reload`.
 pub fn run(arguments: &ReloadArguments) -> Result<(), Failure> {
-    let dry_run = arguments.dry_run;
+    let (dry_run, mut members) = (arguments.dry_run, 0);
     let outcomes = match arguments.pid {
         Some(pid) => vec![(format!("process {pid}"), by_pid(pid, dry_run))],
-        None => Remote::new(&arguments.remote)?.reload_each(dry_run).collect(),
+        None => Remote::new(&arguments.remote)?.reload_each(dry_run, &mut members),
     };
+    let is_partial = outcomes.len() < members;
     let (mut code, mut problems) = (Code::Unexpected, Vec::new());
     for (server, outcome) in outcomes {
         match &outcome {
             Ok(ReloadReport { error: Some(why), .. }) => {
                 code = Code::Invocation;
-                problems.push(format!("{server}: the reload failed, so nothing has changed:\n{why}"));
+                problems.push(format!(
+                    "{server}: the reload failed, so nothing has changed on this server:\n{why}"
+                ));
             }
             Ok(_) => {}
             Err(why) => problems.push(format!("{server}: {why}")),
@@ -68,6 +71,11 @@ pub fn run(arguments: &ReloadArguments) -> Result<(), Failure> {
             report.notices.iter().for_each(|notice| print_stderr(&format!("{server}: warning: {notice}")));
             print(&summary(&server, &report))?;
         }
+    }
+    if is_partial {
+        print_stderr(&format!(
+            "Each server reads its own file, and the ensemble has {members} members. Name them all with -s."
+        ));
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::new(code, problems.join("\n"))) }
 }

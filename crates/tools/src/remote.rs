@@ -313,7 +313,7 @@ fn refusal(status: StatusCode, answer: &Value) -> String {
         // The server's advice about headers is meant for users of curl.
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(text)) if text.contains("needs the super user") => {
             "this command needs the super user. Set ZABRA_AUTH=digest:super:PASSWORD, or pass the super user's certificate \
-             with --client-configuration"
+             with --client-configuration. If you did, the server did not accept these credentials"
                 .to_owned()
         }
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(text)) if text.contains("Authorization header") => {

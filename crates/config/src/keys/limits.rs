@@ -24,5 +24,5 @@ pub(super) static KEYS: &[Key] = &[
         .bound(Bound::Min(0))
         .default("5 % of the disk, at most 256 MiB")
         .unit("bytes")
-        .about("With less free space, the server [refuses to grow the tree](../operate/limits.md#a-filling-disk). 0 disables the reserve."),
+        .about("With less free space, the server [refuses to create or enlarge znodes](../operate/limits.md#a-filling-disk). 0 disables the reserve."),
 ];

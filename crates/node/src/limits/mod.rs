@@ -221,6 +221,12 @@ impl Limiter {
         if binding.is_served { Verdict::Run } else { Verdict::Refuse }
     }
 
+    /// Returns the names of the rules that select a connection.
+    pub fn rule_names(&self, conn: ConnId) -> Vec<&str> {
+        let accounts = self.bindings.get(&conn).into_iter().flat_map(|binding| &binding.accounts);
+        accounts.map(|&(at, _)| self.rules[at].name.as_str()).collect()
+    }
+
     /// Charges the cost of the reply to a request that has run. The cost delays later requests.
     pub fn charge_reply(&mut self, conn: ConnId, demand: &Demand<'_>, cost: u32, now: Now) {
         if let Some(binding) = self.bindings.get(&conn) {

@@ -83,7 +83,10 @@ impl Batch<'_> {
             }
         }
         if !fits || demand.grows && limits.is_disk_low() {
-            if fits { &limits.refused_for_disk } else { &limits.refused }.increment();
+            match fits {
+                true => limits.refused_for_disk.increment(),
+                false => limits.note_refusal(conn, core.clock.now()),
+            }
             self.audit_refusal(xid, op, body);
             // Old clients crash on `QuotaExceeded`, so the reserve, which is on by default, must not send it.
             let error = if fits { KeeperError::RuntimeInconsistency } else { KeeperError::QuotaExceeded };

@@ -101,6 +101,7 @@ impl LogThread<'_> {
         logged.add(self.flush_and_report()?);
         if logged.entries > 0 {
             let Self { core, log, snapshots, .. } = self;
+            core.storage.disk_allowance.spend(logged.bytes);
             snapshots.after_flush(core, log, logged).map_err(|error| log_failure("rotate", &error))?;
             // Preallocate now that the batch is passed on: an fsync that does not grow the file takes half
             // the time.

@@ -16,6 +16,8 @@ const DEFAULT_DIVISOR: u64 = 20;
 /// Four times the default preallocation of a log file.
 const DEFAULT_MAX: u64 = 256 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The log may always grow by this many bytes between two checks.
+const ALLOWANCE_MIN: u64 = 64 << 10;
 /// The minimum time between two purges while the disk stays low.
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -26,18 +28,27 @@ fn needed(space: DiskSpace, configured: Option<u64>, is_low: bool) -> u64 {
     if is_low { reserve.saturating_add(reserve / 4) } else { reserve }
 }
 
-/// Returns a data directory that lacks space, with the bytes that it has and needs.
-fn shortage(core: &Core) -> Option<(&Path, u64, u64)> {
+/// Returns the data directory that is closest to its reserve, with the bytes that it has and needs.
+fn tightest(core: &Core) -> Option<(&Path, u64, u64)> {
     let configured = core.limits.settings.lock().configured.disk_reserve;
-    [&core.storage.dirs.logs, &core.storage.dirs.snapshots].into_iter().find_map(|dir| {
+    let disks = [&core.storage.dirs.logs, &core.storage.dirs.snapshots].into_iter().filter_map(|dir| {
         // Some network file systems report no size at all.
         let space = space(dir).ok().filter(|space| space.total > 0)?;
-        let needed = needed(space, configured, core.limits.is_disk_low());
-        (space.free < needed).then_some((dir.as_path(), space.free, needed))
-    })
+        Some((dir.as_path(), space.free, needed(space, configured, core.limits.is_disk_low())))
+    });
+    disks.min_by_key(|&(_, free, needed)| i128::from(free) - i128::from(needed))
 }
 
-/// Checks the free space periodically.
+/// Like [`tightest`], but only if the directory lacks space. Also sets how much the log may grow until the next check.
+fn shortage(core: &Core) -> Option<(&Path, u64, u64)> {
+    let tightest = tightest(core);
+    let spare = tightest.and_then(|(_, free, needed)| free.checked_sub(needed));
+    // Half of the spare space is left for snapshots, preallocation and the writes in flight.
+    core.storage.disk_allowance.set(spare.map_or(u64::MAX, |spare| (spare / 2).max(ALLOWANCE_MIN)));
+    tightest.filter(|_| spare.is_none())
+}
+
+/// Checks the free space periodically, and sooner if the log grows quickly.
 pub(crate) async fn guard(core: Arc<Core>) {
     let mut last_purge = None;
     loop {
@@ -48,7 +59,7 @@ pub(crate) async fn guard(core: Arc<Core>) {
             Err(error) if error.is_cancelled() => return,
             Err(error) => error!(%error, "the check of the free disk space did not finish"),
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        let _ = tokio::time::timeout(CHECK_INTERVAL, core.storage.disk_allowance.wait_until_used_up()).await;
     }
 }
 
@@ -75,7 +86,7 @@ fn check(core: &Core, mut last_purge: Option<Instant>) -> Option<Instant> {
                 free >> 20,
                 reserve >> 20
             ),
-            None => info!("the disk has enough free space again; the tree may grow"),
+            None => info!("the disk has enough free space again, so the server accepts all requests"),
         }
     }
     last_purge

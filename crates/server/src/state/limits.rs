@@ -5,11 +5,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tracing::warn;
 use zabra_node::{LimitedClient, Limiter};
 use zabra_types::{LimitRule, Now, SessionId};
 
 use super::conns::{Conn, Connections};
 use crate::stats::Counter;
+
+/// The shortest time between two log messages about refused requests.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A rule that an operator has set on the running server.
 #[derive(Clone, Debug)]
@@ -51,6 +55,8 @@ pub(crate) struct Limits {
     pub(crate) delay_us: Counter,
     /// Requests that a rule refused.
     pub(crate) refused: Counter,
+    /// The time before which no further refusal is logged.
+    next_refusal_log: Mutex<Option<Now>>,
     /// Requests that were refused because the disk was low.
     pub(crate) refused_for_disk: Counter,
 }
@@ -75,6 +81,22 @@ impl Limits {
     /// Returns a number that changes with the limits, and is 0 if there has never been any.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Relaxed)
+    }
+
+    /// Counts a request that a rule refused, and now and then logs the client and its rules.
+    pub(crate) fn note_refusal(&self, conn: &Conn, now: Now) {
+        self.refused.increment();
+        let mut next = self.next_refusal_log.lock();
+        if next.is_none_or(|next| now >= next) {
+            *next = Some(now + REFUSAL_LOG_INTERVAL);
+            let rules = self.limiter.lock().rule_names(conn.id()).join(",");
+            warn!(
+                client = %conn.remote(),
+                session = %conn.session(),
+                rules,
+                "a limit rule refused a request with QuotaExceeded; `zabra limit list` shows the rules"
+            );
+        }
     }
 
     /// Edits the settings, and applies the result to the open connections.

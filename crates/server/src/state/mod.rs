@@ -10,6 +10,7 @@ mod chunk;
 mod conns;
 mod core;
 mod database;
+mod disk_allowance;
 mod endpoints;
 mod ensemble;
 mod failure;

@@ -9,6 +9,7 @@ use zabra_config::Config;
 use zabra_net::Suspensions;
 use zabra_storage::{DataDirs, Disk};
 
+use super::disk_allowance::DiskAllowance;
 use super::flushed::FlushedQueue;
 use super::integrity::Integrity;
 use super::log_queue::LogQueue;
@@ -32,6 +33,8 @@ pub(crate) struct Storage {
     pub(crate) log_queue: LogQueue,
     /// The work that the log thread has completed.
     pub(crate) flushed: FlushedQueue,
+    /// How much the log may grow before the next check of the disk reserve.
+    pub(crate) disk_allowance: DiskAllowance,
     /// The state of the scrub and of repairs.
     pub(crate) integrity: Integrity,
     /// The last snapshot written by this process.
@@ -64,6 +67,7 @@ impl Storage {
             dirs: DataDirs::new(&config.storage.data_dir, &config.storage.data_log_dir),
             log_queue: LogQueue::default(),
             flushed: FlushedQueue::default(),
+            disk_allowance: DiskAllowance::default(),
             integrity: Integrity::default(),
             last_snapshot: LastSnapshot::default(),
             snapshotting: SnapshotLock::default(),

@@ -1,7 +1,10 @@
 //! Loads a snapshot for inspection.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 
+use zabra_archive::backup;
 use zabra_cli::exit::{Code, Failure};
 use zabra_proto::FieldLimit;
 use zabra_storage::{RealDisk, load_snapshot_as, snapshot_zxid};
@@ -20,6 +23,16 @@ pub(super) fn open(file: &Path) -> Result<(Tree, Option<Zxid>), Failure> {
     }
     if !file.exists() {
         return Err(invalid(format!("File '{}' does not exist.", shown.display())));
+    }
+    let mut head = [0; backup::MAGIC.len()];
+    if File::open(file).and_then(|mut file| file.read_exact(&mut head)).is_ok() && head == backup::MAGIC {
+        return Err(Failure::new(
+            Code::Unexpected,
+            format!(
+                "{} is a backup, not a snapshot. Unpack it with `zabra restore FILE --to DIR`, and use the snapshot in DIR/version-2",
+                shown.display()
+            ),
+        ));
     }
     let named = snapshot_zxid(&file.file_name().unwrap_or_default().to_string_lossy());
     // The server that wrote the snapshot already enforced its own record size limit.

@@ -14,15 +14,21 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Remote {
     /// Reloads each server in turn, and returns its address with its report or the reason why it sent none.
+    /// Raises `members` to the size of each server's ensemble.
     pub(crate) fn reload_each(
         &self,
         dry_run: bool,
-    ) -> impl Iterator<Item = (String, Result<ReloadReport, String>)> {
-        self.addresses.iter().map(move |address| (address.clone(), self.reload(address, dry_run)))
+        members: &mut usize,
+    ) -> Vec<(String, Result<ReloadReport, String>)> {
+        self.addresses
+            .iter()
+            .map(|address| (address.clone(), self.reload(address, dry_run, members)))
+            .collect()
     }
 
-    fn reload(&self, address: &str, dry_run: bool) -> Result<ReloadReport, String> {
+    fn reload(&self, address: &str, dry_run: bool, members: &mut usize) -> Result<ReloadReport, String> {
         let server = self.reach(address, self.is_admin)?;
+        *members = server.survey.members().map_or(0, |members| members.servers.len()).max(*members);
         let command = if dry_run { "reload?dry_run=true" } else { "reload" };
         let empty = Upload::new(Bytes::new(), ProgressBar::hidden());
         let response = server.endpoint.send(&self.runtime, command, Some(empty), RELOAD_TIMEOUT);

@@ -41,6 +41,8 @@ pub(super) struct Server {
     pub(super) votes: Option<bool>,
     /// The role, as the server or another member reports it.
     pub(super) role: Option<Role>,
+    /// Whether the server is out of service because its data is wrong.
+    pub(super) quarantined: bool,
     /// Why the server did not answer this program.
     pub(super) unreachable: Option<String>,
     /// Why the clients and paths of a server that answered are missing.
@@ -162,6 +164,7 @@ impl Server {
             Some(ProbeResult::NotServing | ProbeResult::Quarantined) => server.role = Some(Role::Looking),
             _ => {}
         }
+        server.quarantined = reading.probe == Some(ProbeResult::Quarantined);
         match &reading.console {
             Ok(console) => server.add_console(console),
             Err(why) if has_answered(reading) => server.incomplete = Some(why.clone()),
@@ -172,6 +175,7 @@ impl Server {
 
     fn add_console(&mut self, Console { status, samples, activity, .. }: &Console) {
         self.role = Some(status.role);
+        self.quarantined = status.integrity.quarantined;
         // All members are sent `srvr` at the same moment, which makes those zxids the better ones to compare.
         self.zxid.get_or_insert_with(|| status.last_zxid.clone());
         self.connections = Some(status.contents.connections);

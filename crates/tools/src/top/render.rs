@@ -126,7 +126,8 @@ fn headline(frame: &Frame) -> Line {
                 Some(spare) => text.push_str(&format!("; {spare} can fail without losing the quorum")),
                 None => {}
             }
-            match frame.servers.iter().all(|server| server.serves() || is_unknown(server)) {
+            let has_error = frame.problems.iter().any(|problem| problem.severity == Severity::Error);
+            match !has_error && frame.servers.iter().all(|server| server.serves() || is_unknown(server)) {
                 true => Line::new(Tone::Good, &format!("SERVING{text}")),
                 false => Line::new(Tone::Warning, &format!("DEGRADED{text}")),
             }
@@ -137,6 +138,7 @@ fn headline(frame: &Frame) -> Line {
 fn servers(frame: &Frame) -> Vec<Line> {
     let rows = frame.servers.iter().map(|server| {
         let role = match server.role {
+            _ if server.quarantined => "QUARANTINE",
             None if server.unreachable.is_some() => "UNREACHABLE",
             None => "unknown",
             Some(Role::Looking) => "NO LEADER",
@@ -268,6 +270,21 @@ mod tests {
         assert_eq!(headline(&frame).text, "DEGRADED: 2 of 3 voters are up, but the leader does not answer");
         frame.servers[2].unreachable = None;
         assert_eq!(headline(&frame).text, "SERVING: 2 of 3 voters are known to be up");
+    }
+
+    #[test]
+    fn errors_of_serving_members_and_quarantine_stand_out() {
+        let mut frame = frame(State::Serving, &[Some(Role::Leader), Some(Role::Follower)]);
+        let (what, advice) = ("The disk is full.".to_owned(), String::new());
+        frame.problems.push(super::super::frame::Problem {
+            severity: Severity::Error,
+            what,
+            advice,
+            reported_by: vec![1],
+        });
+        assert!(headline(&frame).text.starts_with("DEGRADED"));
+        (frame.servers[1].role, frame.servers[1].quarantined) = (Some(Role::Looking), true);
+        assert!(servers(&frame).iter().any(|line| line.text.contains("QUARANTINE")));
     }
 
     #[test]

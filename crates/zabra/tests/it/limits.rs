@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 use zabra_client::Client;
-use zabra_testkit::{EnsembleSpec, RawClient, RawRequest, ServerSpec, zabra_program};
+use zabra_testkit::{EnsembleSpec, Program, RawClient, RawRequest, ServerSpec, zabra_program};
 
 fn spec() -> ServerSpec {
     ServerSpec::new(zabra_program().unwrap())
@@ -35,6 +35,8 @@ fn only_the_super_user_sets_and_removes_a_temporary_rule_and_is_audited() {
     assert!(!zabra(addr, "wrong", set).status.success() && creates());
     assert!(succeed(addr, set).contains("address=127.0.0.1/32 ephemerals=0"));
     assert!(!creates());
+    let log = server.log_tail(50);
+    assert!(log.lines().any(|line| line.contains("a limit rule refused") && line.contains("none")), "{log}");
     let listed: Value = serde_json::from_str(&succeed(addr, "limit list --json")).unwrap();
     assert_eq!(listed["servers"][0]["limits"][0]["connections"], 1);
     assert_eq!(succeed(addr, "limit remove none"), "No limit rules.\n");
@@ -74,4 +76,19 @@ async fn delayed_client_keeps_its_order_and_its_session_through_ten_timeouts() {
         assert_eq!(write.await.unwrap().version, version);
     }
     assert!(!server.log_tail(200).contains("a session expired"));
+}
+
+#[test]
+#[ignore = "needs root to mount a small file system"]
+fn fast_writer_on_a_small_disk_is_refused_before_the_disk_is_full() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let (dir, mount) = (dir.path().to_str().unwrap(), r#"mount -t tmpfs -o size=16m log "$0" && exec "$@""#);
+    let mut command = ["unshare", "--mount", "sh", "-c", mount, dir].map(Into::into).to_vec();
+    command.extend([crate::zabra_bin().into(), "server".into()]);
+    let spec = ServerSpec::new(Program::Native(command)).with("dataLogDir", dir);
+    let server = spec.with("diskReserveBytes", "6000000").start().unwrap();
+    let mut zk = RawClient::connect(server.addr(), 10_000).unwrap().0;
+    let data = vec![7; 200_000];
+    let refused = (0..100).find(|_| zk.call(&RawRequest::create("/n", &data, 2)).unwrap().err != 0);
+    assert!(refused.is_some_and(|written| written > 20), "{refused:?}");
 }

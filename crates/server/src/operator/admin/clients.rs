@@ -75,9 +75,14 @@ pub(crate) async fn run(
 async fn close_session(core: &Core, text: &str) -> Outcome {
     let session = LimitRule::parse_session(text)
         .ok_or_else(|| invalid("the parameter session must be a session id, such as 0x1000a2b0001"))?;
+    if !core.lifecycle.is_running() {
+        let why =
+            "this server is not serving clients; check that the ensemble has a leader, or ask another member";
+        return Err((StatusCode::SERVICE_UNAVAILABLE, why.to_owned()));
+    }
     if !exists(core, session) {
-        let why = format!("there is no session {session}; a local session is known only to its own server");
-        return Err((StatusCode::NOT_FOUND, why));
+        let hint = if core.is_member() { "; a local session is known only to its own server" } else { "" };
+        return Err((StatusCode::NOT_FOUND, format!("there is no session {session}{hint}")));
     }
     {
         let mut serving_state = core.serving_state.lock();

@@ -51,7 +51,7 @@ impl Inspector {
                 watches,
                 outstanding: core.stats.outstanding.load(Relaxed),
             },
-            resources: resources(&core.storage),
+            resources: resources(&core.storage, core.limits.is_disk_low()),
             counters: Counters {
                 slow_syncs: core.stats.fsync_threshold_exceed_count.get(),
                 failed_snapshots: core.storage.last_snapshot.failures(),
@@ -81,7 +81,7 @@ fn integrity(core: &Core) -> Integrity {
     }
 }
 
-fn resources(storage: &Storage) -> Resources {
+fn resources(storage: &Storage, disk_reserve_reached: bool) -> Resources {
     let (memory, files) = (process::memory(), process::file_descriptors());
     let held = sizes::directories(storage);
     let disk = |directory: &PathBuf, used_bytes| {
@@ -104,5 +104,6 @@ fn resources(storage: &Storage) -> Resources {
         open_files: files.open,
         open_files_max: files.max,
         disks,
+        disk_reserve_reached,
     }
 }
