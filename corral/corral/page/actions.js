@@ -102,13 +102,19 @@ const allowed = (actions) => actions.flatMap((action) => (action && may(action.c
 /** @param {Action} action */
 const starter = (action) => () => action.run().catch((error) => toast(`${action.label}: ${messageOf(error)}`, "bad"));
 
+/** Without a key, a refresh could turn the focused button into another action. @param {string} key @param {HTMLElement} element */
+function keyed(key, element) {
+  element.dataset.key = key;
+  return element;
+}
+
 /** @param {Actions} actions @param {boolean} [small] */
-export const actionButtons = (actions, small) => allowed(actions).map((action) => button(action.label, starter(action), {
+export const actionButtons = (actions, small) => allowed(actions).map((action) => keyed(action.label, button(action.label, starter(action), {
   icon: action.icon, disabled: action.disabled, small, kind: action.danger ? "danger" : action.primary ? "primary" : undefined,
-}));
+})));
 
 /** @param {string} name The resource's name. @param {Actions} actions @param {string} [text] */
 export function actionMenu(name, actions, text) {
   const entries = allowed(actions).map((action) => ({ label: action.label, icon: action.icon, danger: action.danger, disabled: action.disabled, run: starter(action) }));
-  return entries.length > 0 ? menu(`Actions for ${name}`, entries, { text }) : null;
+  return entries.length > 0 ? keyed("menu", menu(`Actions for ${name}`, entries, { text })) : null;
 }

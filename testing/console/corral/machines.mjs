@@ -108,8 +108,11 @@ export async function lifeCycle(user, cloud) {
   await user.press("More");
   await user.page.getByRole("menuitem", { name: "Destroy", disabled: true }).waitFor();
   await user.page.keyboard.press("Escape");
+  const more = await user.main.getByRole("button", { name: "More" }).elementHandle();
   await user.press("Start");
   await cloud.vm("worker-1");
+  await user.main.getByRole("button", { name: "Reboot" }).waitFor();
+  assert.equal(await more.textContent(), "More", "a refresh must not turn a button into another one");
   await user.follow("History");
   await user.sees("VM.MIGRATE");
   await user.check("vm-history");
