@@ -38,7 +38,7 @@ function panel(load) {
     body.replaceChildren(loading());
     try {
       const { content, coverage: { since, limitedBecause } } = await load();
-      period.textContent = since === null ? "History since the database was created." : `History since ${moment(since)}. ${limitedBecause ?? ""}`;
+      period.textContent = since === null ? "The history is complete." : `History since ${moment(since)}. ${limitedBecause ?? ""}`;
       body.replaceChildren(content);
     } catch (error) {
       body.replaceChildren(notice("bad", "Cannot read the history.", messageOf(error)));
