@@ -320,11 +320,38 @@ async function remote(page, { server }) {
   await page.locator(".needs-login main:empty").waitFor();
 }
 
+/** A read-only console offers no changes, before or after a login. */
+async function readOnly(page, { ensemble, server }) {
+  ensemble.client(server, "create /app old", "create /gone", "delete /gone", "create /app/lock", "create -e -s /app/lock/lock-", "create -e /app/member");
+  await until("the znodes exist", () => server.get("node?path=/app/member"));
+  const views = {
+    "": "Free disk", "tree/app": "mzxid", "tree/app?acl": "ACL version", "tree/app?history": "Transaction", "tree/?deleted": "1 znode, deleted",
+    sessions: "Requests / s", queues: "Holder", services: "member", "servers/0": "Resources",
+  };
+  const changes = page.getByRole("button", { name: /^(New |Delete|Edit|Restore|Back up|Reload|Actions for)/ });
+  const offersNoChanges = async () => {
+    for (const [address, text] of Object.entries(views)) {
+      await page.evaluate((hash) => (location.hash = hash), `#/${address}`);
+      await sees(page, text);
+      assert.deepEqual(await changes.allTextContents(), [], address);
+    }
+  };
+  await page.goto(`${server.url}/console/`);
+  await sees(page, "read-only console");
+  await offersNoChanges();
+  await button(page, "Log in").click();
+  await sees(page, "This console is read-only.");
+  await logIn(page, "admin", PASSWORD);
+  await button(page, "admin").waitFor();
+  views.limits = "No limits are in force";
+  await offersNoChanges();
+}
+
 /** Runs `work` with a tab and `size` servers. The leader is the last of `servers`, and `server` is the first. */
-async function withEnsemble(browser, size, work) {
+async function withEnsemble(browser, size, work, settings = []) {
   const ensemble = new Ensemble();
   try {
-    await ensemble.start(size, SETTINGS);
+    await ensemble.start(size, [...SETTINGS, ...settings]);
     const leader = size > 1 ? await ensemble.leader() : ensemble.servers[0];
     const servers = [...ensemble.servers.filter((each) => each !== leader), leader];
     await withTab(browser, (page) => work(page, { ensemble, servers, leader, server: servers[0] }));
@@ -349,6 +376,7 @@ export async function test(browser) {
     await standalone(page, rig);
     await remote(page, rig);
   });
+  await withEnsemble(browser, 1, readOnly, ["admin.console=read-only"]);
 }
 
 export const screenshots = (browser) => withEnsemble(browser, 3, async (page, { ensemble, servers, server, leader }) => {

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { currentEnsemble, serverName } from "./ensemble.js";
 import { bytes, count, counted } from "./format.js";
 import { sentence } from "./parts.js";
-import { withLogin } from "./session.js";
+import { isReadOnly, withLogin } from "./session.js";
 import { toast } from "./toast.js";
 import { badge, button, notice } from "./widgets.js";
 
@@ -77,7 +77,7 @@ function backUp() {
   });
 }
 
-export const backUpButton = () => button("Back up", () => withLogin(backUp,
+export const backUpButton = () => !isReadOnly() && button("Back up", () => withLogin(backUp,
   (state) => whyNotAct(state) ?? (state.mayBackUp ? null : "A backup contains every znode, so it needs all permissions on /.")), { icon: "backup" });
 
 /**
@@ -113,4 +113,4 @@ async function reload(server) {
 }
 
 /** @param {number | null} server Null for all members. */
-export const reloadButton = (server) => button("Reload configuration", () => asOperator(() => reload(server)), { icon: "reload" });
+export const reloadButton = (server) => !isReadOnly() && button("Reload configuration", () => asOperator(() => reload(server)), { icon: "reload" });

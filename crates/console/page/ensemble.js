@@ -3,6 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { timeOfDay } from "./format.js";
+import { isReadOnly } from "./session.js";
 
 /**
  * The API's types, as far as the console uses them. /api/openapi.json describes every field.
@@ -110,7 +111,7 @@ export async function loadHealth() {
     level: health.state === "healthy" ? "good" : health.state === "degraded" && !hasError ? "warn" : "bad",
     label: { healthy: "Healthy", degraded: "Degraded", "no-quorum": "No quorum" }[health.state],
     title: health.summary,
-    place: [serverName(server.id), h("span", { class: "wide-only" }, address && ` (${address})`, role)],
+    place: [serverName(server.id), h("span", { class: "wide-only" }, address && ` (${address})`, role, isReadOnly() && " · read-only console")],
     banner: health.staleSince !== null && `This server has had no leader since ${timeOfDay(health.staleSince)}. Znodes, sessions and locks may be out of date.`,
   };
 }

@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { facts } from "./widgets.js";
 
 const KEYS = [
-  ["1 … 9", "Switch pages"],
+  ["1 … 9", "Go to the page at that position in the menu"],
   ["/", "Focus the search field"],
   ["↑ ↓", "Move through a list"],
   ["Enter", "Open the selected item, or enlarge a plot"],

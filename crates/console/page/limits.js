@@ -8,7 +8,7 @@ import { serverName } from "./ensemble.js";
 import { openForm } from "./form.js";
 import { count, span } from "./format.js";
 import { POLL, missingSources } from "./parts.js";
-import { loginState, session } from "./session.js";
+import { isReadOnly, loginState, session } from "./session.js";
 import { createTable } from "./table.js";
 import { toast } from "./toast.js";
 import { badge, button, emptyState, named, pageHeader } from "./widgets.js";
@@ -132,7 +132,8 @@ export function showLimits(main) {
       },
       {
         title: "", kind: "actions",
-        cell: (rule) => rule.expiresInSeconds !== null && button("Remove", () => removeLimit(rule, poll.again), { kind: "danger", small: true, label: `Remove ${rule.name}` }),
+        cell: (rule) => rule.expiresInSeconds !== null && !isReadOnly()
+          && button("Remove", () => removeLimit(rule, poll.again), { kind: "danger", small: true, label: `Remove ${rule.name}` }),
       },
     ],
   }));
@@ -140,11 +141,11 @@ export function showLimits(main) {
     const { limits, sources } = await get("limits");
     members = sources.length;
     show(main,
-      pageHeader({ title, subtitle, actions: button("New limit", () => limitClient(null, poll.again), { icon: "plus", kind: "primary" }) }),
+      pageHeader({ title, subtitle, actions: !isReadOnly() && button("New limit", () => limitClient(null, poll.again), { icon: "plus", kind: "primary" }) }),
       missingSources(sources),
       table(merge(limits), emptyState({
         icon: "shield", title: "No limits are in force",
-        text: "Set a temporary limit here, or from a client's row on the Sessions or Traffic page. A permanent limit is a limit.NAME line in zoo.cfg.",
+        text: [!isReadOnly() && "Set a temporary limit here, or from a client's row on the Sessions or Traffic page. ", "A permanent limit is a limit.NAME line in zoo.cfg."],
       })));
   });
   return poll;

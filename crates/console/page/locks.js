@@ -5,6 +5,7 @@ import { h } from "./dom.js";
 import { ago, count, serverNow, span } from "./format.js";
 import { menu } from "./menu.js";
 import { capitalized, sessionHref } from "./parts.js";
+import { isReadOnly } from "./session.js";
 import { ownerRow, showTilePage, whereIs } from "./tile-page.js";
 import { hrefOf, join } from "./tree-path.js";
 import { badge, tile } from "./widgets.js";
@@ -36,7 +37,7 @@ function contenderRow({ path: lock, kind }, contender, refresh) {
     mark: h("span", { class: "owner-mark" }, holds ? badge(kind === "leader latch" ? "Leader" : "Holder", "good") : badge("Waiting")),
     // The server knows when a holder joined the queue, but not when its turn came.
     aside: holds ? ["requested", ago(since)] : ["for", span(serverNow() - since)],
-    actions: menu(`Actions for ${name}`, [
+    actions: !isReadOnly() && menu(`Actions for ${name}`, [
       { label: "Close session…", icon: "close", danger: true, run: () => closeSession({ id: session, address }, refresh) },
       { label: holds ? "Release…" : "Remove from queue…", icon: "unlock", danger: true, run: () => releaseLock({ lock, path, name, holds }, refresh) },
     ]),

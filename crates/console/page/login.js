@@ -9,14 +9,16 @@ import { button } from "./widgets.js";
 const hint = () => [
   h("p", null, "Log in as ", h("code", null, "admin"), " with the password in ", h("code", null, "admin.consolePassword"),
     ", as the super user, or as a user with all permissions on ", h("code", null, "/"), "."),
-  h("p", { class: "hint" }, "The server cannot verify other logins. They get only what the ACLs of znodes grant to that name and password."),
+  h("p", { class: "hint" }, "The server cannot check the password of any other user. Such a user gets only what ACLs grant to that name and password."),
 ];
 
 /** @returns {Promise<import("./session.js").LoginState>} */
 export async function identify() {
   const state = await get("login");
   const name = state.identities.find((/** @type {string} */ identity) => identity.startsWith("digest:"))?.slice("digest:".length);
-  return { ...state, user: name && (state.isVerified ? name : `${name} (unverified)`) };
+  // The API reports this mode only as the reason for its refusal.
+  const isReadOnly = Boolean(state.whyNot?.includes("admin.console=read-only"));
+  return { ...state, isReadOnly, user: name && (state.isVerified ? name : `${name} (unverified)`) };
 }
 
 /**
@@ -52,7 +54,8 @@ export function openLogin(done, state) {
     }
   };
   const close = openDialog({ title: state.isLoggedIn && state.user ? `Logged in as ${state.user}` : "Log in" }, h("form", { class: "form", onsubmit },
-    h("div", { class: "dialog-text" }, state.refusal ?? hint()),
+    h("div", { class: "dialog-text" }, state.refusal ?? hint(),
+      state.isReadOnly && h("p", null, "This console is read-only. A login can show more data, but does not allow changes.")),
     field("User", user), field("Password", password), error,
     dialogFooter(previous && button("Log out", logOut), h("button", { class: "primary" }, "Log in"))));
 }

@@ -55,11 +55,15 @@ export function lagOf({ role, behind }) {
 export const problemList = (problems) => problems.length > 0 && h("div", { class: "stack", id: "problems", key: "problems" },
   problems.map(({ severity, what, advice }) => notice(SEVERITY_TONES[severity], what, advice)));
 
+/** Sessions are replicated and connections are not, so a running client of a member that does not report looks as if it had gone. */
+export const MAY_BE_CONNECTED = "A client marked “No known connection” may be connected there.";
+
 /**
  * Names the members whose data a page lacks.
  * @param {import("./ensemble.js").Source[]} sources
+ * @param {string} [effect] What the gap means for this page.
  */
-export function missingSources(sources) {
+export function missingSources(sources, effect = "") {
   const lines = sources.flatMap(({ server, missingBecause }) => (missingBecause ? [`${serverName(server)} is not included: ${missingBecause.replace(/\.$/, "")}.`] : []));
-  return lines.length > 0 && h("div", { key: "missing" }, notice("warn", "Incomplete data.", lines.join(" ")));
+  return lines.length > 0 && h("div", { key: "missing" }, notice("warn", "Incomplete data.", [...lines, effect].join(" ").trim()));
 }

@@ -122,11 +122,11 @@ function showServer(main, id) {
         subtitle: [member.address, member.isThis && "serves this console"].filter(Boolean).join(" · "),
       }),
       why && h("div", { key: "why" }, member.state === "down" ? notice("bad", `${downText(member)}.`, `${sentence(why)} Check whether the server is running, and read the end of its log.`)
-        : notice("info", "This server shares few details.", sentence(why))),
+        : notice("info", "Only basic figures are available.", sentence(why))),
       problemList(member.problems),
       member.status && headline(member.status, charts.recent.of(id)),
       member.state === "up" && h("div", { class: "columns", key: "facts" }, details(member), member.status && resources(member.status)),
-      charts.draw(ensemble),
+      (member.status || member.state === "down") && charts.draw(ensemble),
       member.status && clients && section({
         title: "Clients", hint: clients.total > clients.sessions.length && `The busiest ${clients.sessions.length} of ${count(clients.total)}.`,
       }, table(clients.sessions, "No clients are connected to this server.")),

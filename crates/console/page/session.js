@@ -14,6 +14,9 @@ export const session = { state: { isLoggedIn: false } };
 
 export const loginState = () => session.state;
 
+/** Whether the server refuses changes from every user. Pages then leave out the controls that make changes. */
+export const isReadOnly = () => Boolean(session.state.isReadOnly);
+
 /** @param {LoginState} state */
 const whyNotChange = (state) => (state.isLoggedIn && state.mayChange !== false ? null : state.whyNot ?? "This action needs a login.");
 

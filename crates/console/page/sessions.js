@@ -6,7 +6,8 @@ import { h, show } from "./dom.js";
 import { ago, count, counted, decode, milliseconds, rate, serverNow, span } from "./format.js";
 import { limitClient } from "./limits.js";
 import { menu } from "./menu.js";
-import { POLL, missingSources, pathLink, sentence, serverLink, sessionHref } from "./parts.js";
+import { MAY_BE_CONNECTED, POLL, missingSources, pathLink, sentence, serverLink, sessionHref } from "./parts.js";
+import { isReadOnly } from "./session.js";
 import { createTable } from "./table.js";
 import { badge, button, card, emptyState, facts, figures, named, pageHeader, searchField, section, tabs, timeAgo } from "./widgets.js";
 
@@ -41,7 +42,7 @@ const clientOf = ({ id, ephemerals, connection }) => ({ id, ephemerals, address:
  * @param {import("./actions.js").Client} client
  * @param {() => unknown} done
  */
-export const clientMenu = (client, done) => menu(`Actions for ${client.address ?? client.id}`, [
+export const clientMenu = (client, done) => !isReadOnly() && menu(`Actions for ${client.address ?? client.id}`, [
   { label: "Limit…", icon: "gauge", run: () => limitClient(client) },
   { label: "Close session…", icon: "close", danger: true, run: () => closeSession(client, done) },
 ]);
@@ -100,7 +101,7 @@ function showList(main) {
     const cut = sessions.length < total ? ` The list has the busiest ${count(sessions.length)}; search to find the others.` : "";
     show(main,
       pageHeader({ title: "Sessions", subtitle: `${counted(total, text ? "matching session" : "session")} on all servers.${cut}`, actions: search }),
-      sessionTabs(false), missingSources(sources),
+      sessionTabs(false), missingSources(sources, MAY_BE_CONNECTED),
       table(sessions, emptyState(text ? { icon: "search", title: "No session matches the search" }
         : { icon: "sessions", title: "No clients are connected", text: ["Sessions appear here as soon as a client connects. Try ", h("code", null, "zabra shell"), "."] })));
   });
@@ -170,12 +171,12 @@ function showSession(main, id) {
       pageHeader({
         title: session.connection?.address ?? `Session ${id}`, subtitle: session.connection && `Session ${id}`, back: BACK,
         badges: session.connection ? badge("Connected", "good") : badge("No known connection", "warn"),
-        actions: [
+        actions: !isReadOnly() && [
           button("Limit", () => limitClient(clientOf(session)), { icon: "gauge" }),
           button("Close session", () => closeSession(clientOf(session), poll.again), { icon: "close", kind: "danger" }),
         ],
       }),
-      missingSources(sources), sessionFacts(session),
+      missingSources(sources, session.connection ? "" : MAY_BE_CONNECTED), sessionFacts(session),
       h("div", { class: "columns", key: "paths" },
         section({ title: "Ephemeral znodes", hint: cut(ephemeralPaths, session.ephemerals) }, ephemeralTable(ephemeralPaths, "No ephemeral znodes")),
         section({ title: "Watched paths", hint: cut(watchedPaths, session.connection?.watches) }, watchTable(watchedPaths, "No watches"))),

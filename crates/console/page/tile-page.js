@@ -4,7 +4,7 @@ import { get, live } from "./api.js";
 import { h, show } from "./dom.js";
 import { serverName } from "./ensemble.js";
 import { count } from "./format.js";
-import { POLL, missingSources } from "./parts.js";
+import { MAY_BE_CONNECTED, POLL, missingSources } from "./parts.js";
 import { button, emptyState, named, pageHeader, searchField, tiles } from "./widgets.js";
 
 /** @typedef {import("./dom.js").Child} Child */
@@ -17,7 +17,7 @@ const SHOWN = 5;
 export const whereIs = ({ address, server }) => (address ? `${address}${server ? ` on ${serverName(server).toLowerCase()}` : ""}` : "No known connection");
 
 /** @param {{key: string, mark?: Child, name: string, href: string, detail: string, aside: [string, string], actions: Child}} row */
-export const ownerRow = ({ key, mark, name, href, detail, aside, actions }) => h("li", { key },
+export const ownerRow = ({ key, mark, name, href, detail, aside, actions }) => h("li", { key, title: name },
   mark, named(name, { href, detail }), h("span", { class: "hint owner-aside" }, aside[0], " ", h("span", null, aside[1])), actions);
 
 /**
@@ -57,7 +57,7 @@ export function showTilePage(main, { title, subtitle, route, empty, draw }) {
     const cut = found.length < total ? ` These are the largest ${count(found.length)} of ${count(total)}; search to find the others.` : "";
     show(main,
       pageHeader({ title, subtitle: subtitle + cut, actions: search }),
-      missingSources(sources),
+      missingSources(sources, MAY_BE_CONNECTED),
       found.length > 0 ? h("div", { class: "owner-tiles", key: "found" }, tiles(draw(found, list, poll.again)))
         : emptyState(text ? { icon: "search", title: "No path matches the search" } : empty));
   });

@@ -4,7 +4,7 @@ import { get, messageOf, statusOf } from "./api.js";
 import { h, own, show } from "./dom.js";
 import { ago, bytes, count, moment, span } from "./format.js";
 import { menu } from "./menu.js";
-import { loginState, withLogin } from "./session.js";
+import { isReadOnly, loginState, withLogin } from "./session.js";
 import { toast } from "./toast.js";
 import { aclView, editAcl } from "./tree-acl.js";
 import { bytesOf, dataView, kindOf, saveFile } from "./tree-data.js";
@@ -30,10 +30,10 @@ function lifetime({ kind, session, ttlMs }) {
 /** @param {Znode} node */
 function statView(node) {
   const { stat } = node;
-  /** @type {(text: string, fields: string) => import("./dom.js").Child} */
+  /** @type {(text: import("./dom.js").Child, fields: string) => import("./dom.js").Child} */
   const detailed = (text, fields) => h("div", { class: "znode-stat" }, h("span", null, text), " ", h("span", { class: "hint mono" }, fields));
   /** @param {number} time */
-  const when = (time) => (time === 0 ? "At initialization" : `${moment(time)} (${ago(time)})`);
+  const when = (time) => (time === 0 ? "At initialization" : [moment(time), " ", h("span", { class: "znode-age" }, `(${ago(time)})`)]);
   return facts([
     ["Version", detailed(count(stat.version), `aversion ${stat.aversion}, cversion ${stat.cversion}`)],
     ["Modified", detailed(when(stat.mtime), `mzxid ${stat.mzxid}`)],
@@ -80,11 +80,12 @@ export function createNodeView(changed) {
 
   /** @param {Znode} shown */
   const actions = (shown) => h("div", { class: "row", key: "actions" },
-    shown.kind === "ephemeral" ? null : button("New child", acting(createChild), { icon: "plus", ...needs(shown.may.create) }),
-    path === "/" ? null : button("Delete", acting(deleteNode), { icon: "trash", kind: "danger" }),
+    isReadOnly() && badge("Read-only console"),
+    isReadOnly() || shown.kind === "ephemeral" ? null : button("New child", acting(createChild), { icon: "plus", ...needs(shown.may.create) }),
+    isReadOnly() || path === "/" ? null : button("Delete", acting(deleteNode), { icon: "trash", kind: "danger" }),
     menu("More actions", [
       { label: "Export subtree", icon: "download", run: () => exportTree(shown.path) },
-      { label: "Import", icon: "upload", run: () => withLogin(() => importTree(changed)) },
+      !isReadOnly() && { label: "Import", icon: "upload", run: () => withLogin(() => importTree(changed)) },
     ]));
 
   /** @param {Znode} shown */
@@ -97,7 +98,7 @@ export function createNodeView(changed) {
         h("p", { class: "hint" }, may.read && stat.dataLength > 0 ? `${kind[0].toUpperCase()}${kind.slice(1)}, ` : "", bytes(stat.dataLength)),
         h("div", { class: "row" },
           may.read && stat.dataLength > 0 ? button("Download", download, { icon: "download", small: true }) : null,
-          button(kind === "binary" ? "Replace" : "Edit", acting(editData), { icon: "edit", kind: "primary", small: true, ...needs(may.write) }))),
+          !isReadOnly() && button(kind === "binary" ? "Replace" : "Edit", acting(editData), { icon: "edit", kind: "primary", small: true, ...needs(may.write) }))),
       keep(`${path} ${stat.czxid} ${stat.mzxid} ${may.read}`,
         () => (may.read ? dataView(shown) : h("p", { class: "hint no-data" }, "You do not have permission to read the data."))),
       statView(shown),
@@ -107,7 +108,7 @@ export function createNodeView(changed) {
   /** @param {Znode} shown */
   const aclTab = (shown) => [
     h("div", { class: "znode-bar", key: "bar" }, h("p", { class: "hint" }, `ACL version ${count(shown.stat.aversion)}`),
-      button("Edit ACL", acting(editAcl), { icon: "edit", kind: "primary", small: true, ...needs(shown.may.admin) })),
+      !isReadOnly() && button("Edit ACL", acting(editAcl), { icon: "edit", kind: "primary", small: true, ...needs(shown.may.admin) })),
     aclView(shown),
   ];
 

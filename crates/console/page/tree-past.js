@@ -3,6 +3,7 @@
 import { get, messageOf } from "./api.js";
 import { h } from "./dom.js";
 import { count, counted, moment } from "./format.js";
+import { isReadOnly } from "./session.js";
 import { hrefOf } from "./tree-path.js";
 import { changeItem } from "./tree-restore.js";
 import { badge, button, emptyState, loading, notice, timeAgo } from "./widgets.js";
@@ -63,7 +64,7 @@ export function historyPanel(path, restore) {
     ];
     const session = author.session && [", session ", h("a", { class: "mono", href: `#/sessions/${author.session}` }, author.session)];
     const label = operation === "delete" ? "Restore" : "Restore this version";
-    const action = button(label, () => restore({ path, zxid: change.restoreZxid, recursive: false }), { icon: "undo", small: true });
+    const action = !isReadOnly() && button(label, () => restore({ path, zxid: change.restoreZxid, recursive: false }), { icon: "undo", small: true });
     const footer = h("div", { class: "znode-bar" }, h("p", { class: "hint" }, "Transaction ", h("span", { class: "mono" }, change.zxid), session), change.isEphemeral ? null : action);
     return changeItem(change, isOpen, summary, footer);
   };
@@ -104,7 +105,7 @@ export function deletedPanel(root, restore) {
       h("div", { class: "row" }, h("a", { class: "mono", href: hrefOf(path, "history") }, path),
         exists ? badge("Exists again", "info") : null, mayBePartial ? badge("May be incomplete", "warn") : null),
       h("p", { class: "hint" }, `${counted(nodes, "znode")}, deleted `, timeAgo(time), ` ${who(author)}`)),
-    button("Restore", () => restore({ path, zxid: restoreZxid, recursive: true }), { icon: "undo", small: true, label: `Restore ${path}` }));
+    !isReadOnly() && button("Restore", () => restore({ path, zxid: restoreZxid, recursive: true }), { icon: "undo", small: true, label: `Restore ${path}` }));
   return panel(async () => {
     /** @type {{deleted: Deletion[], total: number, coverage: Coverage}} */
     const { deleted, total, coverage } = await get("deleted", { path: root });
