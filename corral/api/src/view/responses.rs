@@ -79,14 +79,17 @@ pub(super) fn details(world: &World, caller: Caller, id: VmId, journal: &Journal
         life.push(step(known.created_ms, format!("{who} asked to {verb} the VM.")));
         let outcome = known.outcome.as_ref();
         let failed = outcome.and_then(|outcome| Some((outcome.at_ms, outcome.failure.as_ref()?)));
+        // As in the event log: the reason for a failed migration describes hosts and pools.
+        let hides_reason = caller.role != corral_model::Role::Admin
+            && matches!(command, VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. });
         life.extend(failed.map(|(at_ms, failure)| {
-            step(
-                at_ms,
-                format!(
-                    "Failed to {verb} the VM: {}.",
-                    hide_host_names(world, caller.role, failure.text.trim_end_matches('.'))
-                ),
-            )
+            let what = if hides_reason {
+                format!("Failed to {verb} the VM. A root administrator can see the reason.")
+            } else {
+                let reason = hide_host_names(world, caller.role, failure.text.trim_end_matches('.'));
+                format!("Failed to {verb} the VM: {reason}.")
+            };
+            step(at_ms, what)
         }));
     }
     life.sort_by_key(|step| Reverse(step.time));
@@ -245,11 +248,12 @@ fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) 
     let is_down = |pool: &_| matches!(pool_state(world, *pool), PoolState::Down(_));
     let silent_pool = place.pool.filter(is_down).and_then(|pool| world.pools.spec(pool));
     let is_host_silent = host.is_some_and(|host| !host.alive);
-    let failed =
-        world.guest_report(id).filter(|told| told.epoch == place.epoch).and_then(|told| match &told.state {
-            GuestState::Failed(reason) => Some(reason.trim_end_matches('.')),
-            _ => None,
-        });
+    let failed = world.guest_report(id).filter(|told| told.epoch == place.epoch).and_then(|told| match &told
+        .state
+    {
+        GuestState::Failed(reason) => Some(hide_host_names(world, caller.role, reason.trim_end_matches('.'))),
+        _ => None,
+    });
     if matches!(place.wanted, TargetState::Running) {
         if let Some(pool) = silent_pool {
             let name = if caller.role == corral_model::Role::Admin {
@@ -276,7 +280,9 @@ fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) 
     }
     match VmState::of(world, id) {
         VmState::Running => remark.map(|remark| format!("Restarted: {remark}.")),
-        VmState::Starting => failed.or(remark).map(|reason| format!("Restarting after a failure: {reason}.")),
+        VmState::Starting => {
+            failed.as_deref().or(remark).map(|reason| format!("Restarting after a failure: {reason}."))
+        }
         VmState::Migrating => Some("Live-migrating to another host.".to_owned()),
         VmState::Stopping => {
             Some("Shutting down. The VM is powered off if the shutdown takes more than a minute.".to_owned())
@@ -339,3 +345,6 @@ fn job(world: &World, caller: Caller, id: JobId, job: &JobRecord) -> Option<Job>
         ended: outcome.map(|outcome| outcome.at_ms),
     })
 }
+
+#[cfg(test)]
+mod tests;
