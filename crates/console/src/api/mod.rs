@@ -15,15 +15,18 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinError;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 use zabra_net::Peer;
 use zabra_net::budget::{MIB, WAIT_MAX};
+use zabra_server::inspect::Inspector;
 use zabra_system::Clock;
 
 use crate::Console;
@@ -248,19 +251,17 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
                 let why = refusal.failure.error.as_str();
                 warn!(client = %peer.address(), path, why, "the web console refused a login");
             }
+            audit_refusal(&console.inspector, route, &head, peer);
         })?;
     if matches!(route.run, Handler::Change(_))
         && let Some(refusal) = access::why_not_change(&console.inspector, &caller)
     {
         return Err(refusal);
     }
-    if let Handler::Act(operation, _) = route.run
+    if matches!(route.run, Handler::Act(..))
         && let Some(refusal) = access::why_not_act(&console.inspector, &caller)
     {
-        if caller.login.is_some() {
-            let operator = console.inspector.operator(&caller.identities, caller.address);
-            console.inspector.audit(&operator, operation, &shorten(head.uri.to_string()), false);
-        }
+        audit_refusal(&console.inspector, route, &head, peer);
         return Err(refusal);
     }
     let parameters = parameters(head.uri.query().unwrap_or_default())?;
@@ -289,19 +290,32 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
             let packet_max = console.inspector.config().requests.packet_max as usize;
             let listing = if call.is_set("recursive") { READ_COST } else { 0 };
             let cost = SESSION_COST + listing + body::cost(&call.body.bytes, packet_max)?;
-            let _work = budget.work.reserve_by(cost, deadline).await?;
-            let response = run(&console, &call).await;
-            if matches!(handler, Handler::Act(..)) {
-                console.peers.forget_clients();
-            }
-            let who: Vec<_> =
-                call.caller.identities.iter().map(|identity| console.inspector.name_of(identity)).collect();
-            let result = response.as_ref().map_or_else(|refusal| refusal.failure.error.as_str(), |_| "done");
-            let node = call.subject();
-            info!(client = %peer.address(), who = who.join(" "), method = %head.method, path, node, result, "a change was requested through the web console");
+            let work = budget.work.reserve_by(cost, deadline).await?;
+            let (console, client, method, path) =
+                (Arc::clone(&console), peer.address(), &route.method, route.path);
+            // A disconnect drops the request's future. In a task of its own, a change that has begun is still
+            // finished, logged and audited.
+            let change = tokio::spawn(async move {
+                let _work = work;
+                let response = run(&console, &call).await;
+                if matches!(handler, Handler::Act(..)) {
+                    console.peers.forget_clients();
+                }
+                let who: Vec<_> = call
+                    .caller
+                    .identities
+                    .iter()
+                    .map(|identity| console.inspector.name_of(identity))
+                    .collect();
+                let result =
+                    response.as_ref().map_or_else(|refusal| refusal.failure.error.as_str(), |_| "done");
+                let node = call.subject();
+                info!(%client, who = who.join(" "), %method, path, node, result, "a change was requested through the web console");
+                response
+            });
             // Send the response without reserving memory for it: the change has been made and must be
             // reported, and the response holds at most one path.
-            response
+            change.await.map_err(internal_error)?
         }
         Handler::Combine(run) => {
             let _work = budget.work.reserve_by(COMBINE_COST, deadline).await?;
@@ -315,15 +329,24 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
             // Move the memory reservation into the blocking thread, so that it lasts until the handler ends
             // even if the client disconnects.
             let joined = tokio::task::spawn_blocking(move || (run(&console, &call), work)).await;
-            let (answer, _work) = joined.map_err(|failure| {
-                error!(%failure, "a request handler of the web console failed");
-                ApiError::new(
-                    StatusCode::INTERNAL_SERVER_ERROR,
-                    "Internal error. See the server's log for details.",
-                )
-            })?;
+            let (answer, _work) = joined.map_err(internal_error)?;
             Ok(budget.responses.hold(answer?, deadline).await?)
         }
+    }
+}
+
+fn internal_error(failure: JoinError) -> ApiError {
+    error!(%failure, "a request handler of the web console failed");
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "Internal error. See the server's log for details.")
+}
+
+/// Audits a refused request for an action, unless it is anonymous. The user's name may be unverified.
+fn audit_refusal(inspector: &Inspector, route: &Route, head: &Parts, peer: &Peer) {
+    if let Handler::Act(operation, _) = route.run
+        && let Ok((identities, true)) = inspector.identify(&head.headers, peer)
+    {
+        let operator = inspector.operator(&identities, inspector.caller_address(&head.headers, peer));
+        inspector.audit(&operator, operation, &shorten(head.uri.to_string()), false);
     }
 }
 

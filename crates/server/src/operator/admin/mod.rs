@@ -180,7 +180,13 @@ async fn execute(
         }
         (Action::Clients(ClientCommand::ListLimits), true) => wrong_method(primary, "GET").into_response(),
         (Action::Clients(command @ ClientCommand::ListLimits), false) | (Action::Clients(command), true) => {
-            match clients::run(&admin.core, command, &caller, &parameters).await {
+            let core = Arc::clone(&admin.core);
+            // A disconnect drops the request's future, which must not keep the command out of the audit log.
+            let task = tokio::spawn(async move { clients::run(&core, command, &caller, &parameters).await });
+            match task
+                .await
+                .unwrap_or_else(|error| Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string())))
+            {
                 Ok(fields) => CommandResponse { fields, ..CommandResponse::success(primary) },
                 Err((status, why)) => CommandResponse::failure(primary, status, why),
             }

@@ -6,7 +6,7 @@ use std::io::Read;
 use serde_json::json;
 use zabra_testkit::{RawClient, RawRequest};
 
-use super::{Server, head, send};
+use super::{Server, TEST_TIMEOUT, head, send};
 
 const SETTINGS: &str = "audit.enable=true\nadmin.consolePassword=s3cret\n";
 const ADMIN: &str = "Authorization: digest admin:s3cret\r\n";
@@ -40,6 +40,36 @@ fn actions_need_a_verified_login_even_on_loopback_and_are_refused_by_a_read_only
     assert_eq!(read_only.request("GET /api/v1/limits", ADMIN, "").json()["limits"], json!([]));
     let login = server.request("GET /api/v1/login", UNVERIFIED, "").json();
     assert_eq!((&login["mayChange"], &login["mayAct"]), (&json!(true), &json!(false)));
+}
+
+#[test]
+fn action_with_a_wrong_password_or_an_unverified_remote_login_is_audited() {
+    let server = Server::start("", SETTINGS);
+    let remote = format!("{UNVERIFIED}X-Forwarded-For: 192.0.2.7\r\n");
+    for (name, headers, status, user) in
+        [("a", "Authorization: digest admin:wrong\r\n", 401, "admin\t"), ("b", remote.as_str(), 403, "eve\t")]
+    {
+        let target = format!("/api/v1/limit?name={name}");
+        assert_eq!(server.request(&format!("DELETE {target}"), headers, "").status, status);
+        let record = server.wait_for_log_line(&format!("operation=removeLimit\ttarget={target}\t"));
+        assert!(record.contains(user) && record.contains("result=failure"), "{record}");
+    }
+}
+
+#[test]
+fn closing_a_session_is_audited_even_if_the_caller_disconnects_before_the_response() {
+    let digest = "DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+    let server = Server::start("", &format!("{SETTINGS}{digest}"));
+    let headers = "Authorization: digest super:secret\r\nContent-Length: 0\r\n";
+    // The response follows the end of the session within milliseconds, so one attempt could be too slow.
+    for line in ["DELETE /api/v1/session?id=", "POST /commands/close_session?session="].repeat(3) {
+        let (mut client, connected) = RawClient::connect(server.clients, 60_000).unwrap();
+        let id = format!("{:#x}", connected.session);
+        let request = send(server.admin, &head(&format!("{line}{id}"), headers));
+        client.receive_to_end(TEST_TIMEOUT).unwrap();
+        drop(request);
+        server.wait_for_log_line(&format!("operation=closeSession\ttarget={id}\tresult=success"));
+    }
 }
 
 #[test]
