@@ -3,7 +3,7 @@
 //! Locks are held briefly and always taken in this order: `serving_state` (the "serving lock"), the tree, the
 //! watches, a connection's output buffer. Readers hold a shared lock on the tree for one batch of requests.
 //! The tree is locked exclusively only to apply transactions ([`crate::apply::commit`]) or to replace the
-//! whole tree.
+//! whole tree. `docs/internals/request-path.md` places the other locks in this order.
 
 use std::path::PathBuf;
 use std::sync::Arc;
