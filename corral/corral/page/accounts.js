@@ -111,8 +111,8 @@ function quotaActions({ quota, max, account }) {
   const command = "updateResourceLimit";
   return [
     withForm({
-      label: "Set limit", icon: "edit", command, parameters, title: `${quota.title} of ${account.name}`, submit: "Save", done: "Saved the limit",
-      text: "A limit below the usage removes nothing, and only prevents growth.",
+      label: "Set limit", icon: "edit", command, parameters, title: `Quota for ${account.name}: ${quota.title}`, submit: "Save", done: "Saved the limit",
+      text: "If the account already uses more than this, it keeps what it has but cannot add more.",
       fields: [{ name: "max", label: quota.unit ? `Limit in ${quota.unit}` : "Limit", type: "number", min: 0, value: max < 0 ? "" : String(max), placeholder: "Unlimited" }],
       convert: (values) => ({ max: values.max || -1 }),
     }),
@@ -136,7 +136,10 @@ function quotas() {
   });
   return async (/** @type {Row} */ account) => {
     const limits = await list("listResourceLimits", { account: account.name, domainid: account.domainid });
-    return table(QUOTAS.map((quota) => ({ ...limits.find((limit) => Number(limit.resourcetype) === quota.type), quota, account })), null);
+    return [
+      table(QUOTAS.map((quota) => ({ ...limits.find((limit) => Number(limit.resourcetype) === quota.type), quota, account })), null),
+      account.accounttype === ADMINISTRATOR && h("p", { class: "hint" }, "Quotas do not apply to root administrators."),
+    ];
   };
 }
 

@@ -30,7 +30,10 @@ function accountFigures(account) {
     const quota = limit >= 0 ? { share: limit > 0 ? used / limit : 1, detail: `of ${format(limit)}` } : { detail: "no quota" };
     return { label, icon, href: `#/accounts/${account.id}`, value: format(used), ...quota };
   };
-  return [figure("CPUs", "cpu", "cpu", count), figure("Memory", "memory", "memory", mib), figure("Volume storage", "volume", "primarystorage", (gib) => mib(gib * 1024))];
+  return [
+    ...Number(account.vmlimit) >= 0 ? [figure("Total VMs", "vm", "vm", count)] : [],
+    figure("CPUs", "cpu", "cpu", count), figure("Memory", "memory", "memory", mib), figure("Volume storage", "volume", "primarystorage", (gib) => mib(gib * 1024)),
+  ];
 }
 
 /** @param {Row} summary @param {Row | undefined} account The user's account, unless the user is a root administrator. */

@@ -94,7 +94,7 @@ function hostSummary(id) {
       ["Address", host.address ?? "–"],
       ["Hypervisor", host.hypervisor === "pretended" ? "Simulated" : host.hypervisor ?? "–"],
       ["CPUs", record.cpunumber ? `${count(record.cpunumber)} at ${record.cpuspeed / 1000} GHz` : "–"],
-      ["Cluster", `${record.clustername} in the pod ${record.podname}`],
+      ["Cluster", `${record.clustername} (pod: ${record.podname})`],
       ["Tags", host.labels.join(", ") || "None"],
       ["Power (BMC)", power?.enabled ? power.powerstate : "Not set up"],
       ["Host HA", record.hostha?.hastate ?? "Disabled"],

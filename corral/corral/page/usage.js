@@ -47,7 +47,7 @@ export function usagePlots(command, id) {
     const { to, samples } = loaded;
     const head = { title: "Usage", actions: segmented("Time range", RANGES, minutes, choose) };
     if (samples.length < 2) {
-      return section(head, emptyState({ icon: "gauge", title: "No usage history yet", text: "Hosts take a sample each minute, unless the setting vm.stats.interval says otherwise." }));
+      return section(head, emptyState({ icon: "gauge", title: "No usage history yet", text: "By default, hosts take a sample every minute. The setting vm.stats.interval changes this." }));
     }
     // A short history fills the plot, instead of being squeezed against its right edge.
     const from = Math.max(to - Number(wanted) * MINUTE, parseTime(samples[0].timestamp));

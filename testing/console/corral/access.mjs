@@ -44,6 +44,9 @@ export async function roles(_administrator, cloud, browser) {
     await user.submit("Create", { Name: "blog" });
     await user.row("blog").getByText("Running").waitFor();
     await user.main.getByRole("link", { name: /^Memory 512 MiB no quota/ }).waitFor();
+    const quota = { account: "ann", domainid: (await cloud.vm("blog")).domainid, resourcetype: 0 };
+    await cloud.run("updateResourceLimit", { ...quota, max: 20 });
+    await user.main.getByRole("link", { name: /^Total VMs 1 .*of 20/ }).waitFor();
     await user.check("user-overview");
     const { id, account, hostname } = await cloud.vm("blog");
     assert.equal(account, "ann");

@@ -29,7 +29,7 @@ export async function creation(user, cloud) {
   const script = "#!/bin/sh\necho grüße\n";
   await user.submit("Create", {
     Name: "full", Image: "debian-12", Size: "medium", laptop: true, "New SSH public key": publicKey("desk"), "shop (192.168.7.0/24)": true, "ssh-only": true,
-    "User data": script, "Root volume in GiB": 30, "Anti-affinity group": "apart", "Address in shop": "192.168.7.77", "Boot with UEFI": true,
+    "User data": script, "Root volume in GiB": 30, "Anti-affinity group": "apart", "IP address on network shop": "192.168.7.77", "Boot with UEFI": true,
   });
   const vm = await cloud.vm("full");
   assert.deepEqual([vm.templatename, vm.serviceofferingname, vm.boottype.toUpperCase()], ["debian-12", "medium", "UEFI"]);
