@@ -209,9 +209,12 @@ fn names_len(tree: &Tree, path: &str) -> usize {
 
 /// Returns the path at the start of a read request's body.
 fn path_of(body: &[u8]) -> Option<&str> {
+    str::from_utf8(path_bytes_of(body)?).ok()
+}
+
+fn path_bytes_of(body: &[u8]) -> Option<&[u8]> {
     let (len, rest) = body.split_first_chunk()?;
-    let len = usize::try_from(i32::from_be_bytes(*len)).ok()?;
-    str::from_utf8(rest.get(..len)?).ok()
+    rest.get(..usize::try_from(i32::from_be_bytes(*len)).ok()?)
 }
 
 /// Encoded size of a `Stat`.
@@ -237,7 +240,7 @@ fn record_namespace_read(tally: &mut Tally<'_>, op: OpCode, body: &[u8], reply: 
         OpCode::GetChildren2 => answer.len().saturating_sub(STAT_LEN + 4 + 4 * counted(answer)),
         _ => return,
     };
-    if let Some(path) = path_of(body) {
+    if let Some(path) = path_bytes_of(body) {
         tally.read_node(path, (path.len() + payload_len + STAT_LEN) as u64);
     }
 }

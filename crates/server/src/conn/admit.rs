@@ -571,7 +571,7 @@ fn count_quota_refusal(stats: &ServerStats, proposal: &Proposal, op: OpCode, bod
     }
     let skipped = if is_multi { MULTI_HEADER_LEN } else { 0 };
     let path = body.get(skipped..).and_then(|rest| Reader::new(rest).text("path").ok().flatten());
-    if let Some(namespace) = path.and_then(|path| stats.namespaces.get(namespace_of(&path)?)) {
+    if let Some(namespace) = path.and_then(|path| stats.namespaces.get(namespace_of(path.as_bytes())?)) {
         namespace.quota_exceeded.increment();
     }
 }

@@ -57,9 +57,14 @@ impl SendBuffer {
     ) -> io::Result<usize> {
         let mut taken = 0;
         while !self.is_empty() {
-            let mut slices = [IoSlice::new(&[]); SLICES];
-            let used = self.slices(&mut slices);
-            match write(&slices[..used]) {
+            let written = if self.inserts.is_empty() {
+                write(&[IoSlice::new(&self.bytes[self.sent..])])
+            } else {
+                let mut slices = [IoSlice::new(&[]); SLICES];
+                let used = self.slices(&mut slices);
+                write(&slices[..used])
+            };
+            match written {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => {
                     self.advance(n);

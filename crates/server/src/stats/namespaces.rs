@@ -49,31 +49,32 @@ impl Default for Namespaces {
 impl Namespaces {
     /// Returns a namespace's statistics, creating them if needed. Returns `None` if `NAMESPACES_MAX` other
     /// namespaces are already tracked.
-    pub(crate) fn get(&self, name: &str) -> Option<&Namespace> {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&Namespace> {
         match self.slot(name).get() {
             // Another thread may have filled the slot with another name since the search.
-            Some(namespace) if *namespace.name == *name => Some(namespace),
+            Some(namespace) if namespace.name.as_bytes() == name => Some(namespace),
             _ if self.len.load(Relaxed) >= NAMESPACES_MAX => None,
             _ => self.add(name),
         }
     }
 
     /// Returns the slot that holds `name`, or the empty slot where it belongs.
-    fn slot(&self, name: &str) -> &OnceLock<Box<Namespace>> {
-        let mut at = name.bytes().fold(0_usize, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    fn slot(&self, name: &[u8]) -> &OnceLock<Box<Namespace>> {
+        let mut at = name.iter().fold(0_usize, |hash, &byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
         at = at.wrapping_mul(0x9e37_79b1) >> 16;
-        while self.slots[at % SLOTS].get().is_some_and(|namespace| *namespace.name != *name) {
+        while self.slots[at % SLOTS].get().is_some_and(|namespace| namespace.name.as_bytes() != name) {
             at += 1;
         }
         &self.slots[at % SLOTS]
     }
 
     #[cold]
-    fn add(&self, name: &str) -> Option<&Namespace> {
+    fn add(&self, name: &[u8]) -> Option<&Namespace> {
+        let text = str::from_utf8(name).ok()?;
         let _adding = self.adding.lock();
         let slot = self.slot(name);
         if slot.get().is_none() && self.len.load(Relaxed) < NAMESPACES_MAX {
-            slot.get_or_init(|| Box::new(Namespace { name: name.into(), ..Namespace::default() }));
+            slot.get_or_init(|| Box::new(Namespace { name: text.into(), ..Namespace::default() }));
             self.len.fetch_add(1, Relaxed);
         }
         slot.get().map(AsRef::as_ref)
@@ -97,10 +98,9 @@ impl Namespaces {
 }
 
 /// Returns the first component of a path, or `None` for the root.
-pub(crate) fn namespace_of(path: &str) -> Option<&str> {
-    let rest = path.strip_prefix('/')?;
-    let len = rest.bytes().position(|byte| byte == b'/').unwrap_or(rest.len());
-    rest.get(..len).filter(|name| !name.is_empty())
+#[inline]
+pub(crate) fn namespace_of(path: &[u8]) -> Option<&[u8]> {
+    path.strip_prefix(b"/")?.split(|&byte| byte == b'/').next().filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn metrics_namespace_of_a_path_is_its_first_component() {
         for (path, name) in [("/", None), ("", None), ("/a", Some("a")), ("/a/b/c", Some("a")), ("a", None)] {
-            assert_eq!(namespace_of(path), name, "{path}");
+            assert_eq!(namespace_of(path.as_bytes()), name.map(str::as_bytes), "{path}");
         }
     }
 
@@ -118,10 +118,10 @@ mod tests {
     fn number_of_namespaces_tracked_in_metrics_is_limited() {
         let namespaces = Namespaces::default();
         for number in 0..NAMESPACES_MAX {
-            assert!(namespaces.get(&number.to_string()).is_some());
+            assert!(namespaces.get(number.to_string().as_bytes()).is_some());
         }
-        assert!(namespaces.get("more").is_none());
-        assert!(namespaces.get("7").is_some());
+        assert!(namespaces.get(b"more").is_none());
+        assert!(namespaces.get(b"7").is_some());
         assert_eq!(namespaces.all().len(), NAMESPACES_MAX);
     }
 }

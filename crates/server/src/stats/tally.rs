@@ -77,9 +77,9 @@ struct NamespaceBuffer<'a> {
 type Side = fn(&Namespace) -> &Distribution;
 
 impl<'a> NamespaceBuffer<'a> {
-    fn record(&mut self, stats: &'a ServerStats, path: &str, bytes: u64, side: Side) {
+    fn record(&mut self, stats: &'a ServerStats, path: &[u8], bytes: u64, side: Side) {
         let Some(name) = namespace_of(path) else { return };
-        let same = self.namespace.is_some_and(|namespace| *namespace.name == *name);
+        let same = self.namespace.is_some_and(|namespace| namespace.name.as_bytes() == name);
         if !same || self.bytes != bytes {
             self.flush(side);
             self.bytes = bytes;
@@ -157,21 +157,22 @@ impl<'a> Tally<'a> {
     }
 
     /// Records a read of the znode at `path`. `bytes` covers the path, data and `Stat`.
-    pub(crate) fn read_node(&mut self, path: &str, bytes: u64) {
+    pub(crate) fn read_node(&mut self, path: &[u8], bytes: u64) {
         self.sample_path(path, Access::Read);
         self.read_from.record(self.stats, path, bytes, READS);
     }
 
     /// Records a write to the znode at `path`. `bytes` covers the path and data.
     pub(crate) fn wrote_node(&mut self, path: &str, bytes: u64) {
-        self.sample_path(path, Access::Write);
-        self.written_to.record(self.stats, path, bytes, WRITES);
+        self.sample_path(path.as_bytes(), Access::Write);
+        self.written_to.record(self.stats, path.as_bytes(), bytes, WRITES);
     }
 
-    fn sample_path(&mut self, path: &str, access: Access) {
+    fn sample_path(&mut self, path: &[u8], access: Access) {
         self.znode_requests += 1;
         if self.znode_requests >= self.next_sample {
-            self.next_sample = self.stats.paths.sample(self.znode_requests, self.session, path, access);
+            let path = String::from_utf8_lossy(path);
+            self.next_sample = self.stats.paths.sample(self.znode_requests, self.session, &path, access);
         }
     }
 
@@ -238,7 +239,7 @@ mod tests {
         let stats = ServerStats::default();
         let mut tally = Tally::new(&stats, Now::new(Duration::ZERO));
         for (path, bytes) in [("/a", 10), ("/a/b", 10), ("/b", 10), ("/a", 30), ("/", 99)] {
-            tally.read_node(path, bytes);
+            tally.read_node(path.as_bytes(), bytes);
         }
         tally.wrote_node("/b/c", 5);
         drop(tally);
