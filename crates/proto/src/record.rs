@@ -23,6 +23,7 @@ pub fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
 }
 
 /// Reads a client-visible Stat.
+#[inline]
 pub fn get_stat(reader: &mut Reader<'_>) -> Result<Stat, DecodeError> {
     Ok(Stat {
         czxid: reader.i64("czxid")?,

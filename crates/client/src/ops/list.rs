@@ -224,23 +224,31 @@ fn decode(reply: &Reply, context: &mut RequestContext) -> Result<Option<(Listing
 fn decode_listing(reader: &mut Reader<'_>, body: &Bytes) -> Result<Listing, DecodeError> {
     let names = read_names(reader)?;
     let stat = get_stat(reader)?;
-    let order = sorted_order(&names);
     let count = |reader: &mut Reader<'_>, field, may_be_empty| match reader.count(field)?.unwrap_or(0) {
         count if count == names.len() || (count == 0 && may_be_empty) => Ok(count),
         count => {
             Err(DecodeError { field, reason: DecodeReason::Unknown(count.try_into().unwrap_or(i32::MAX)) })
         }
     };
-    let stats =
-        (0..count(reader, "stats", false)?).map(|_| get_stat(reader)).collect::<Result<Vec<_>, _>>()?;
-    let data =
-        (0..count(reader, "data", true)?).map(|_| reader.buffer("data")).collect::<Result<Vec<_>, _>>()?;
-    let children = order.map(|at| Child {
-        name: names[at].to_string(),
-        stat: Some(stats[at]),
-        data: data.get(at).copied().flatten().map(|data| body.slice_ref(data)),
-    });
-    Ok(Listing { stat, children: children.collect() })
+    let stats_len = count(reader, "stats", false)? * Stat::WIRE_LEN;
+    let mut stats = Reader::new(reader.take("stats", stats_len)?);
+    let has_data = count(reader, "data", true)? > 0;
+    let mut children = Vec::with_capacity(names.len());
+    for name in &names {
+        let data = if has_data { reader.buffer("data")? } else { None };
+        let (stat, data) = (Some(get_stat(&mut stats)?), data.map(|data| body.slice_ref(data)));
+        children.push(Child { name: name.as_ref().to_owned(), stat, data });
+    }
+    // The server lists children roughly in the order of creation, so sequential znodes are often sorted.
+    if !names.is_sorted() {
+        let take = |child: &mut Child| Child {
+            name: std::mem::take(&mut child.name),
+            stat: child.stat,
+            data: child.data.take(),
+        };
+        children = sorted_order(&names).map(|at| take(&mut children[at])).collect();
+    }
+    Ok(Listing { stat, children })
 }
 
 /// Returns the indices of `names` in the order of the names. Comparing the eight bytes after the common prefix

@@ -22,6 +22,9 @@ pub const LISTED_NODES_MAX: usize = 1_000_000;
 /// neither memory nor time under the tree's lock, and only has to fit in a frame.
 const SHARED_LEN_MAX: usize = 1024 * 1024 * 1024;
 
+/// The length of a listing without children: the parent's Stat and three counts.
+const LISTING_OVERHEAD_LEN: usize = Stat::WIRE_LEN + 3 * 4;
+
 /// The result of answering a read that is an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answered {
@@ -254,7 +257,7 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
             }
             let is_ephemeral = || child.owner().session().is_some();
             if list.filter == ListFilter::All || is_ephemeral() == (list.filter == ListFilter::Ephemeral) {
-                len += 4 + child.name().len();
+                len += 4 + child.name_bytes().len();
                 len += if list.with_stat { Stat::WIRE_LEN } else { 0 };
                 len += if list.with_data { 4 + child.data().map_or(0, <[u8]>::len) } else { 0 };
                 children.push(child);
@@ -263,8 +266,10 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
         self.admit(0, len)?;
         self.watch(&list.parent, WatchKind::Children);
         let out = &mut *self.reply.out;
+        // Growing the buffer step by step would copy a long reply several times.
+        out.reserve(len + LISTING_OVERHEAD_LEN);
         out.put_count(children.len());
-        children.iter().for_each(|child| out.put_text(child.name()));
+        children.iter().for_each(|child| out.put_buffer(Some(child.name_bytes())));
         put_stat(out, &parent.stat());
         Ok(children)
     }

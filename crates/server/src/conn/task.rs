@@ -473,6 +473,7 @@ impl<'a> Task<'a> {
         Ok(())
     }
 
+    #[inline]
     fn answer_pings_if_delayed(&mut self) {
         if self.resume_at.is_some() || self.turns.queues_for_places && self.turns.ticket.is_some() {
             answer_pings(self.core, self.conn, &mut self.read_ahead);
@@ -551,7 +552,10 @@ impl<'a> Task<'a> {
             self.stuck_since = None;
             return Ok(());
         }
-        if let Some(mut spare) = self.sending.shrink_to_unsent() {
+        // Copying the rest of a very long reply would cost more than sending it to a client that is reading.
+        if (sent == 0 || self.sending.len() <= SPARE_CAPACITY_MAX)
+            && let Some(mut spare) = self.sending.shrink_to_unsent()
+        {
             keep_spare(&mut spare);
         }
         let since = match self.stuck_since {
