@@ -265,6 +265,7 @@ async function failures(page, { server, servers, leader }) {
   await until("both connections are counted", async () => (await server.get("traffic")).clients.filter(({ session }) => session === id).length > 1);
   await open(page, "traffic", "Traffic");
   assert.equal(await rows(page, "Busiest clients").filter({ hasText: id }).count(), 1, "a session has one row");
+  await warnsOfUnseenClients(page, leader);
   step("the leader is killed");
 
   await servers[1].kill();
@@ -283,6 +284,20 @@ async function failures(page, { server, servers, leader }) {
   for (const each of servers) each.start();
   await isHealthy(page);
   await page.locator("#trouble").waitFor({ state: "hidden" });
+}
+
+/** The scene's clients reconnect too quickly to be caught without a connection, so the response is edited. */
+async function warnsOfUnseenClients(page, leader) {
+  const queues = /\/api\/v1\/queues/;
+  await page.route(queues, async (route) => {
+    const response = await route.fetch();
+    await route.fulfill({ response, body: (await response.text()).replace(/"address":"[^"]*"/g, '"address":null') });
+  });
+  await open(page, "locks", "Locks");
+  await choose(page, page.locator("li", { hasText: "Holder" }).first(), "Close session…");
+  await sees(page, `The console cannot see the clients of Server ${leader.id}.`);
+  await button(dialog(page), "Cancel").click();
+  await page.unrouteAll({ behavior: "wait" });
 }
 
 /** A new standalone server, whose pages are all empty. */

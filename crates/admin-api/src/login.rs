@@ -28,6 +28,9 @@ pub struct Login {
     /// Whether the caller may download a backup.
     #[serde(default)]
     pub may_back_up: bool,
+    /// Whether this console refuses all changes and actions (`admin.console=read-only`).
+    #[serde(default)]
+    pub is_read_only: bool,
 }
 
 /// The body of an error response.

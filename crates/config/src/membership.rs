@@ -224,7 +224,7 @@ fn check_roles(
         }
         even if even % 2 == 0 => {
             let text = format!(
-                "{even} participants tolerate no more failures than {}; use an odd number of participants",
+                "{even} participants tolerate as few failures as {} participants do; use an odd number of participants",
                 even - 1
             );
             report.notice(NoticeKind::Ensemble, subject("server.N"), text);

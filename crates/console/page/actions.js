@@ -4,7 +4,7 @@ import { messageOf, post, remove, send } from "./api.js";
 import { confirmAction, dialogFooter, openDialog } from "./dialog.js";
 import { h } from "./dom.js";
 import { currentEnsemble, serverName } from "./ensemble.js";
-import { bytes, count, counted } from "./format.js";
+import { bytes, count, counted, version } from "./format.js";
 import { sentence } from "./parts.js";
 import { isReadOnly, withLogin } from "./session.js";
 import { toast } from "./toast.js";
@@ -22,12 +22,23 @@ const whyNotAct = (state) => (state.mayAct ? null : state.whyNotAct ?? "This act
 export const asOperator = (action) => withLogin(action, whyNotAct);
 
 /**
+ * Warns that a client without a known connection may still be running, if a member does not report its clients.
+ * @param {string | null | undefined} address
+ */
+function mayBeRunning(address) {
+  const silent = address ? [] : currentEnsemble()?.members.filter((member) => !member.status) ?? [];
+  return silent.length > 0 && notice("warn", "This client may still be running.",
+    `The console cannot see the clients of ${silent.map(({ id }) => serverName(id)).join(", ")}.`);
+}
+
+/**
  * @param {Client} client
  * @param {() => unknown} done
  */
 export const closeSession = ({ id, address, identities, ephemerals }, done) => asOperator(() => confirmAction({
   title: "Close this session?", confirm: "Close session", danger: true,
-  text: "The session's ephemeral znodes are deleted, which releases its locks. The client sees an expired session, and can open a new one.",
+  text: [h("p", null, "The session's ephemeral znodes are deleted, which releases its locks. The client sees an expired session, and can open a new one."),
+    mayBeRunning(address)],
   details: [
     ["Client", address ?? "No known connection"], identities?.length ? ["Identity", identities.join(", ")] : null, ["Session", h("code", null, id)],
     ephemerals !== undefined && ["Ephemeral znodes", count(ephemerals)],
@@ -41,14 +52,14 @@ export const closeSession = ({ id, address, identities, ephemerals }, done) => a
 
 /**
  * Deletes the znode of a lock's holder or waiter.
- * @param {{lock: string, path: string, name: string, holds: boolean}} contender
+ * @param {{lock: string, path: string, name: string, holds: boolean, address?: string | null}} contender
  * @param {() => unknown} done
  */
-export const releaseLock = ({ lock, path, name, holds }, done) => asOperator(() => confirmAction({
+export const releaseLock = ({ lock, path, name, holds, address }, done) => asOperator(() => confirmAction({
   title: holds ? "Release this lock?" : "Remove this waiter?", confirm: holds ? "Release" : "Remove", danger: true,
-  text: notice("warn", `The ${holds ? "holder" : "waiter"} is not notified.`, holds
+  text: [notice("warn", `The ${holds ? "holder" : "waiter"} is not notified.`, holds
     ? "It may keep working while the next client takes the lock. If the holder may still be running, close its session instead."
-    : "It may keep waiting for a turn that never comes. If the waiter is still running, close its session instead."),
+    : "It may keep waiting for a turn that never comes. If the waiter is still running, close its session instead."), mayBeRunning(address)],
   details: [["Lock", h("code", null, lock)], [holds ? "Holder" : "Waiter", name], ["Znode to delete", h("code", null, path)]],
   run: async () => {
     await remove("lock", { path });
@@ -91,10 +102,14 @@ const reloadReport = (servers, appliedLabel) => h("div", { class: "reload-report
     needsRestart.map((change) => h("p", null, badge("Needs a restart", "warn"), " ", h("code", null, change))),
     notices.map((text) => h("p", { class: "hint" }, text)))));
 
+/** @param {number} id */
+const runsZooKeeper = (id) => version(currentEnsemble()?.members.find((member) => member.id === id)?.version).startsWith("ZooKeeper");
+
 /** @param {number | null} server Null for all members. */
 async function reload(server) {
+  const skipped = server === null ? currentEnsemble()?.members.map(({ id }) => id).filter(runsZooKeeper) ?? [] : [];
   /** @type {(dryRun: boolean) => Promise<Reloaded[]>} */
-  const request = async (dryRun) => (await post("reload", { server, dryRun })).servers;
+  const request = async (dryRun) => (await post("reload", { server, dryRun })).servers.filter((/** @type {Reloaded} */ each) => !skipped.includes(each.server));
   const run = async () => {
     const servers = await request(false);
     if (servers.every(({ error, needsRestart }) => !error && needsRestart.length === 0)) return `Reloaded the configuration of ${counted(servers.length, "server")}.`;
@@ -105,7 +120,8 @@ async function reload(server) {
   try {
     await confirmAction({
       title: "Reload the configuration?", confirm: "Reload", run,
-      text: [h("p", null, "Each server reads its own configuration file. This is what would change:"), reloadReport(await request(true), "Applies now")],
+      text: [h("p", null, "Each server reads its own configuration file. This is what would change:"), reloadReport(await request(true), "Applies now"),
+        skipped.map((id) => h("p", { class: "hint" }, `${serverName(id)} runs ZooKeeper, which needs a restart to read its file again.`))],
     });
   } catch (error) {
     toast(messageOf(error), "bad");

@@ -39,7 +39,7 @@ function contenderRow({ path: lock, kind }, contender, refresh) {
     aside: holds ? ["requested", ago(since)] : ["for", span(serverNow() - since)],
     actions: !isReadOnly() && menu(`Actions for ${name}`, [
       { label: "Close session…", icon: "close", danger: true, run: () => closeSession({ id: session, address }, refresh) },
-      { label: holds ? "Release…" : "Remove from queue…", icon: "unlock", danger: true, run: () => releaseLock({ lock, path, name, holds }, refresh) },
+      { label: holds ? "Release…" : "Remove from queue…", icon: "unlock", danger: true, run: () => releaseLock({ lock, path, name, holds, address }, refresh) },
     ]),
   });
 }

@@ -16,9 +16,7 @@ const hint = () => [
 export async function identify() {
   const state = await get("login");
   const name = state.identities.find((/** @type {string} */ identity) => identity.startsWith("digest:"))?.slice("digest:".length);
-  // The API reports this mode only as the reason for its refusal.
-  const isReadOnly = Boolean(state.whyNot?.includes("admin.console=read-only"));
-  return { ...state, isReadOnly, user: name && (state.isVerified ? name : `${name} (unverified)`) };
+  return { ...state, user: name && (state.isVerified ? name : `${name} (unverified)`) };
 }
 
 /**

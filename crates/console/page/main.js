@@ -20,6 +20,7 @@ await startFrame({
     { name: "tree", title: "Tree", icon: "tree", open: showTree },
     { name: "sessions", title: "Sessions", icon: "sessions", open: showSessions },
     { name: "queues", title: "Locks", icon: "lock", open: showLocks },
+    { name: "locks", title: "Locks", hidden: true, parent: "queues", open: showLocks },
     { name: "services", title: "Services", icon: "services", open: showServices },
     { name: "traffic", title: "Traffic", icon: "traffic", open: showTraffic },
     { name: "limits", title: "Limits", icon: "shield", open: showLimits },

@@ -25,7 +25,7 @@ function availability({ server, members, mayFail, health }) {
   return {
     label: "Servers up", icon: "server", value: `${up} of ${members.length}`, href: "#/servers",
     tone: isLost ? "bad" : up < members.length ? "warn" : "good",
-    detail: isLost ? "No quorum" : mayFail !== null && `Tolerates ${mayFail === 0 ? "no failure" : counted(mayFail, "failure")}`,
+    detail: isLost ? "No quorum" : mayFail !== null && (mayFail === 0 ? "Cannot tolerate a failure" : `Tolerates ${counted(mayFail, "failure")}`),
   };
 }
 
@@ -52,11 +52,13 @@ function headline(ensemble, recent) {
   const samples = members.filter((member) => member.status).map(({ id }) => recent.of(id));
   const now = loadOf(samples);
   const trend = trendOf(samples);
+  const isPartial = members.some((member) => member.state !== "down" && !member.status);
+  const mix = now.requests > 0 ? `${Math.round((now.writes / now.requests) * 100)} % writes` : "No recent requests";
   return figures([
     availability(ensemble),
     {
       label: "Requests / s", icon: "traffic", value: rate(now.requests), href: "#/traffic", trend: trend.map((load) => load.requests),
-      detail: now.requests > 0 ? `${Math.round((now.writes / now.requests) * 100)} % writes` : "No recent requests",
+      detail: isPartial ? `${mix}, on ${samples.length} of ${members.length} servers` : mix,
     },
     { label: "Write latency", icon: "gauge", value: milliseconds(now.writeMs), detail: now.writeMs === null ? "No recent writes" : "Average" },
     {

@@ -34,7 +34,7 @@ pub(crate) fn health(
     match may_fail {
         _ if state == HealthState::NoQuorum => summary += " This server has no leader.",
         None => {}
-        Some(0) => summary += " Tolerates no failure.",
+        Some(0) => summary += " Cannot tolerate a failure.",
         Some(1) => summary += " Tolerates 1 failure.",
         Some(more) => summary += &format!(" Tolerates {more} failures."),
     }

@@ -4,6 +4,7 @@ use zabra_admin_api::{
     Agreement, ArchiveState, ArchiveStatus, Disk, Integrity, Member, MemberState, Problem, Role, Sample,
     ServerStatus, Severity,
 };
+use zabra_probe::NO_ANSWER;
 
 /// The lag behind the leader, in transactions, above which a follower or observer is reported as a problem. A
 /// smaller lag can appear just because the servers are queried at different moments.
@@ -128,9 +129,10 @@ impl ProblemList {
             if let Some(why) = &member.silent_because {
                 let severity = if member.votes { Severity::Warning } else { Severity::Notice };
                 let left = if member.votes { left } else { "" };
+                let cause = if why == NO_ANSWER { String::new() } else { format!(": {why}") };
                 self.add(
                     severity,
-                    format!("{name} is not responding: {why}."),
+                    format!("{name} is not responding{cause}."),
                     format!(
                         "Check whether the server is running and read the end of its log, then restart it.{left}"
                     ),
@@ -159,14 +161,14 @@ impl ProblemList {
                 "Add a third voter.",
             );
         }
-        let mut versions: Vec<&str> = members.iter().filter_map(|member| member.version.as_deref()).collect();
+        let mut versions: Vec<_> =
+            members.iter().filter_map(|member| member.version.as_deref()).map(release_name).collect();
         versions.sort_unstable();
         versions.dedup();
         if versions.len() > 1 {
-            let short: Vec<_> = versions.iter().filter_map(|version| version.split(',').next()).collect();
             self.add(
                 Severity::Notice,
-                format!("The servers run different versions: {}.", short.join(", ")),
+                format!("The servers run different versions: {}.", versions.join(", ")),
                 "Servers with different versions can work together. Finish the upgrade when you can.",
             );
         }
@@ -357,6 +359,15 @@ fn name(member: &Member) -> String {
     }
 }
 
+/// Returns the product and release in a version string such as `3.9.5-COMMIT, built on DATE`.
+fn release_name(version: &str) -> String {
+    let version = version.split(',').next().unwrap_or_default();
+    match version.split_once("-zabra-") {
+        Some((_, own)) => format!("Zabra {own}"),
+        None => format!("ZooKeeper {}", version.split('-').next().unwrap_or_default()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use zabra_admin_api::{Contents, Counters, Resources};
@@ -424,6 +435,12 @@ mod tests {
             state: if role.is_some() { MemberState::Up } else { MemberState::Down },
             ..Member::default()
         }
+    }
+
+    #[test]
+    fn versions_are_named_by_product_and_release() {
+        assert_eq!(release_name("3.9.5-293c895a8d96, built on 2026-02-11 20:18 UTC"), "ZooKeeper 3.9.5");
+        assert_eq!(release_name("3.9.5-zabra-0.1.0, built on 2026-12-01 00:00 UTC"), "Zabra 0.1.0");
     }
 
     fn sample(outstanding: i64, expired_sessions: u64) -> Sample {

@@ -311,7 +311,12 @@ fn ensemble_of_two_or_four_voters_produces_a_warning() {
     for (count, text) in [
         (2, Some("no failure is tolerated with fewer than three participants")),
         (3, None),
-        (4, Some("4 participants tolerate no more failures than 3; use an odd number of participants")),
+        (
+            4,
+            Some(
+                "4 participants tolerate as few failures as 3 participants do; use an odd number of participants",
+            ),
+        ),
     ] {
         let home = ConfigDir::new(Some("1"));
         let lines: String = (1..=count).map(|n| format!("server.{n}=zoo{n}:1:2\n")).collect();

@@ -51,6 +51,7 @@ pub(super) fn login(console: &Console, call: &ApiRequest) -> ApiResult {
         may_act: why_not_act.is_none(),
         may_back_up: why_not_act.is_none() && access::may_copy_database(inspector, caller),
         why_not_act: why_not_act.map(|refusal| refusal.failure.error),
+        is_read_only: inspector.is_read_only(),
     })
 }
 

@@ -77,7 +77,10 @@ fn advertised_address(data: &[u8]) -> Option<String> {
         return None;
     }
     let json: Value = serde_json::from_slice(data).ok()?;
-    let host = json["address"].as_str().or_else(|| json["host"].as_str())?;
+    let Some(host) = json["address"].as_str().or_else(|| json["host"].as_str()) else {
+        // A Kafka broker without a plaintext listener has only endpoints, such as `SSL://kafka1:9093`.
+        return Some(json["endpoints"][0].as_str()?.split_once("://")?.1.to_owned());
+    };
     let port =
         [&json["port"], &json["sslPort"]].into_iter().find_map(|port| port.as_u64().filter(|port| *port > 0));
     Some(port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
@@ -96,6 +99,7 @@ mod tests {
             ),
             (r#"{"address":"::1","port":null,"sslPort":8443}"#, Some("::1:8443")),
             (r#"{"listener_security_protocol_map":{},"host":"kafka1","port":-1}"#, Some("kafka1")),
+            (r#"{"endpoints":["SASL_SSL://kafka1:9093"],"host":null,"port":-1}"#, Some("kafka1:9093")),
             (r#"{"version":1}"#, None),
             ("{", None),
             ("10.0.0.7", None),
