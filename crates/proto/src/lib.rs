@@ -65,6 +65,6 @@ pub use response::{
 };
 pub use txn::{
     CreateTxn, SubTxn, TXN_HEADER_LEN, Txn, TxnDigest, TxnHeader, TxnType, decode_txn, encode_txn,
-    normalize_txn, put_sub_txn, put_txn_digest, put_txn_header, put_txn_record,
+    normalize_txn, put_sub_txn, put_txn_digest, put_txn_header, put_txn_record, txn_record_len,
 };
 pub use txn_compat::{TxnCompatibility, txn_for_3_4, txn_for_3_5};

@@ -265,6 +265,33 @@ pub fn put_txn_record(out: &mut Vec<u8>, txn: &Txn<'_>) {
     }
 }
 
+/// Returns the number of bytes that [`put_txn_record`] appends.
+#[inline(always)]
+pub fn txn_record_len(txn: &Txn<'_>) -> usize {
+    let buffer = |data: Option<&[u8]>| 4 + data.map_or(0, <[u8]>::len);
+    let create =
+        |create: &CreateTxn<'_>| 4 + create.path.len() + buffer(create.data) + create.acl.as_bytes().len();
+    match txn {
+        Txn::CreateSession { .. } | Txn::Error { .. } => 4,
+        Txn::CloseSession { paths: None } => 0,
+        Txn::CloseSession { paths: Some(paths) } => {
+            4 + paths.iter().map(|path| 4 + path.len()).sum::<usize>()
+        }
+        Txn::Create(record) => create(record) + 1 + 4,
+        Txn::CreateContainer(record) => create(record) + 4,
+        Txn::CreateTtl(record, _) => create(record) + 4 + 8,
+        Txn::Delete { path } => 4 + path.len(),
+        Txn::SetData { path, data, .. } => 4 + path.len() + buffer(*data) + 4,
+        Txn::SetAcl { path, acl, .. } => 4 + path.len() + acl.as_bytes().len() + 4,
+        Txn::Check { path, .. } => 4 + path.len() + 4,
+        Txn::Multi(subs) => multi_record_len(subs),
+    }
+}
+
+fn multi_record_len(subs: &[SubTxn<'_>]) -> usize {
+    4 + subs.iter().map(|sub| 4 + 4 + txn_record_len(&sub.txn)).sum::<usize>()
+}
+
 #[inline(always)]
 fn put_create(out: &mut Vec<u8>, create: &CreateTxn<'_>) {
     out.put_text(&create.path);

@@ -1,8 +1,10 @@
 //! The tree digest: a sum over all nodes that servers compare to detect divergence.
 
 use crate::ZOOKEEPER_PATH;
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use crc32fast::Hasher;
+use once_cell::race::OnceBox;
 use zabra_proto::TxnDigest;
 use zabra_types::{StatPersisted, Zxid};
 
@@ -28,7 +30,7 @@ pub fn node_digest(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32
     }
     let (path, data) = (if path == "/" { "" } else { path }.as_bytes(), data.unwrap_or_default());
     let (data_at, stat_at) = (path.len(), path.len() + data.len());
-    let mut crc = Hasher::new();
+    let mut crc = new_hasher();
     let mut short = [0; CONCAT_LEN_MAX];
     match short.get_mut(..stat_at + STAT_LEN) {
         Some(all) => {
@@ -44,6 +46,13 @@ pub fn node_digest(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32
         }
     }
     crc.finalize()
+}
+
+/// Copies an unused hasher, because `Hasher::new` checks the CPU's features on every call.
+#[inline]
+fn new_hasher() -> Hasher {
+    static UNUSED: OnceBox<Hasher> = OnceBox::new();
+    UNUSED.get_or_init(Box::default).clone()
 }
 
 /// The Stat fields that change without the node's data: when a child is created or deleted, or the ACL is set.

@@ -27,7 +27,7 @@ impl Preparer {
         }
         let (origin, leaf) = (parent.origin(), Leaf::new(path, &node));
         let in_tree = node.in_tree();
-        draft.append_record(TxnType::Delete, &Txn::Delete { path: Cow::from(path) }, path.len())?;
+        draft.append_record(TxnType::Delete, &Txn::Delete { path: Cow::from(path) })?;
         let parent = self.remove(at, draft.zxid(), parent_path, origin, &leaf);
         self.outstanding.hint(draft.zxid(), Hint { location: in_tree, node: None, parent });
         Ok(())
@@ -54,7 +54,7 @@ impl Preparer {
         }
         let (origin, leaf) = (self.get_node(at, parent_path)?.origin(), Leaf::new(path, &node));
         let in_tree = node.in_tree();
-        draft.append_record(TxnType::DeleteContainer, &Txn::Delete { path: Cow::from(path) }, path.len())?;
+        draft.append_record(TxnType::DeleteContainer, &Txn::Delete { path: Cow::from(path) })?;
         let parent = self.remove(at, draft.zxid(), parent_path, origin, &leaf);
         self.outstanding.hint(draft.zxid(), Hint { location: in_tree, node: None, parent });
         Ok(())
@@ -78,7 +78,7 @@ impl Preparer {
         let version = next_version(node.version(), set.version)?;
         let (origin, in_tree) = (node.origin(), node.in_tree());
         let txn = Txn::SetData { path: Cow::from(path), data: set.data, version };
-        draft.append_record(TxnType::SetData, &txn, path.len() + data_len)?;
+        draft.append_record(TxnType::SetData, &txn)?;
         let (zxid, time) = (draft.zxid(), draft.header.time);
         let node = self.change(at, zxid, path, origin, Some(set.data), |node| {
             node.stat.version = version;
@@ -105,7 +105,7 @@ impl Preparer {
         let origin = node.origin();
         let in_tree = node.in_tree();
         let txn = Txn::SetAcl { path: Cow::from(path), acl: acl.list(), version };
-        draft.append_record(TxnType::SetAcl, &txn, 0)?;
+        draft.append_record(TxnType::SetAcl, &txn)?;
         let node = self.change(at, draft.zxid(), path, origin, None, |node| {
             node.stat.aversion = version;
             // Later requests are checked against the new ACL immediately. ZooKeeper keeps using the old ACL
@@ -129,7 +129,7 @@ impl Preparer {
         let node = self.get_node(at, path)?;
         self.check_acl(at, from, &mut draft.acl_cache, &node, Perms::READ)?;
         let version = next_version(node.version(), check.version)?;
-        draft.append_record(TxnType::Check, &Txn::Check { path: Cow::from(path), version }, 0)?;
+        draft.append_record(TxnType::Check, &Txn::Check { path: Cow::from(path), version })?;
         Ok(())
     }
 }

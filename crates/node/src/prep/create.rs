@@ -92,7 +92,7 @@ impl Preparer {
             CreateKind::Container => Txn::CreateContainer(record),
             CreateKind::Ttl => Txn::CreateTtl(record, ttl_ms),
         };
-        draft.append_record(txn_type(kind), &txn, path.len() + data_len)?;
+        draft.append_record(txn_type(kind), &txn)?;
 
         let parent = self.change(at, zxid, parent_path, origin, None, |parent| {
             parent.children = parent.children.saturating_add(1);

@@ -173,7 +173,7 @@ fn begin_records(draft: &mut Draft, count: usize) {
 /// Appends the record for an operation that succeeded without changing anything.
 fn log_no_change(draft: &mut Draft, part: &KeeperWrite<'_>) -> Result<(), KeeperError> {
     let path = Cow::from(part.path().unwrap_or_default());
-    draft.append_record(TxnType::Check, &Txn::Check { path, version: -1 }, 0)
+    draft.append_record(TxnType::Check, &Txn::Check { path, version: -1 })
 }
 
 /// Replaces the records of a failed multi with one error for each part of the request, so that the reply can

@@ -21,8 +21,9 @@ use crate::{LiveSessions, NodeOptions, Owner};
 use alloc::vec::Vec;
 use core::fmt;
 use zabra_proto::{
-    DecodeError, FieldLimit, OpClass, OpCode, Reader, Request, SetData, Txn, TxnDigest, TxnHeader, TxnType,
-    encode_txn, put_sub_txn, put_txn_digest, put_txn_header, put_txn_record,
+    DecodeError, FieldLimit, OpClass, OpCode, Reader, Request, SetData, TXN_HEADER_LEN, Txn, TxnDigest,
+    TxnHeader, TxnType, encode_txn, put_sub_txn, put_txn_digest, put_txn_header, put_txn_record,
+    txn_record_len,
 };
 use zabra_tree::{Counters, DigestChange, Hint, NodeAcl, Tree, digest_after_counter_change, node_digest};
 use zabra_types::{
@@ -430,14 +431,14 @@ impl Draft {
     /// # Errors
     /// Returns `BadArguments` if the transaction would be too long.
     #[inline(always)]
-    fn append_record(&mut self, kind: TxnType, txn: &Txn<'_>, len_hint: usize) -> Result<(), KeeperError> {
+    fn append_record(&mut self, kind: TxnType, txn: &Txn<'_>) -> Result<(), KeeperError> {
         let len = self.payload.len();
         if self.in_multi {
             put_sub_txn(&mut self.payload, kind.code(), txn);
         } else {
             self.header.kind = kind.code();
-            // The payload is empty here, and a new allocation is cheaper than growing it.
-            self.payload = Vec::with_capacity(96 + len_hint);
+            // A vector without spare capacity becomes `Bytes` without a second allocation.
+            self.payload = Vec::with_capacity(TXN_HEADER_LEN + txn_record_len(txn) + DIGEST_LEN);
             put_txn_header(&mut self.payload, &self.header);
             put_txn_record(&mut self.payload, txn);
         }

@@ -86,7 +86,7 @@ impl Preparer {
         }
         let text = members.to_string();
         let txn = Txn::SetData { path: CONFIG_PATH.into(), data: Some(text.as_bytes()), version: -1 };
-        draft.append_record(TxnType::Reconfig, &txn, text.len())?;
+        draft.append_record(TxnType::Reconfig, &txn)?;
         self.last_reconfig = draft.zxid();
         Ok(())
     }

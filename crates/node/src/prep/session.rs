@@ -25,7 +25,7 @@ impl Preparer {
     ) -> Result<Proposal, EpochExhausted> {
         let from = Submitter { session, xid, owner: Owner::Here, identities: &[] };
         let mut draft = self.draft(at, &from, TxnType::CreateSession)?;
-        let result = draft.append_record(TxnType::CreateSession, &Txn::CreateSession { timeout_ms }, 0);
+        let result = draft.append_record(TxnType::CreateSession, &Txn::CreateSession { timeout_ms });
         Ok(self.finish(at, draft, result))
     }
 
@@ -88,7 +88,7 @@ impl Preparer {
         let txn = Txn::CloseSession {
             paths: listed.then(|| paths_to_list(&paths, paths_len_max).into_iter().map(Cow::from).collect()),
         };
-        draft.append_record(TxnType::CloseSession, &txn, 0)?;
+        draft.append_record(TxnType::CloseSession, &txn)?;
         for path in &paths {
             // The node and its parent always exist here, and the node is never the root.
             let (Ok(parent), Ok(node)) = (parent_of(path), self.get_node(at, path)) else { continue };

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use proptest::prelude::*;
 use zabra_proto::{
-    AclList, CreateTxn, OpCode, Reader, Request, SubTxn, Txn, TxnDigest, TxnHeader, TxnType, decode_txn,
-    encode_txn, normalize_txn, txn_for_3_4, txn_for_3_5,
+    AclList, CreateTxn, OpCode, Reader, Request, SubTxn, TXN_HEADER_LEN, Txn, TxnDigest, TxnHeader, TxnType,
+    decode_txn, encode_txn, normalize_txn, txn_for_3_4, txn_for_3_5, txn_record_len,
 };
 use zabra_types::{Acl, Perms, SessionId, WallTime, Xid, Zxid};
 
@@ -106,6 +106,7 @@ proptest! {
         let header = header(kind.code());
         let mut bytes = Vec::new();
         encode_txn(&mut bytes, &header, &txn, digest);
+        prop_assert_eq!(TXN_HEADER_LEN + txn_record_len(&txn) + digest.map_or(0, |_| 12), bytes.len());
         let decoded = decode_txn(&bytes).unwrap();
         prop_assert_eq!(&decoded, &(header, txn, digest));
         let mut again = Vec::new();
