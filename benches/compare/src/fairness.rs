@@ -27,6 +27,9 @@ pub(crate) struct Args {
     /// The duration of each measurement in milliseconds.
     #[arg(long, default_value_t = 2000)]
     millis: u64,
+    /// The number of measurements alone and beside the greedy load. The output has their medians.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
     /// The rate of the limit rule that is measured on Zabra; 0 skips that.
     #[arg(long, default_value_t = 2000)]
     rate: u32,
@@ -47,18 +50,22 @@ pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     writeln!(out, "modest  greedy  p99 alone µs  p50 beside µs  p99 beside µs  ratio  greedy requests/s")?;
     for (modest_op, greedy_op) in [(Op::Get, Op::Get), (Op::Get, Op::Set), (Op::Set, Op::Set)] {
         let modest = config(modest_op, 1, 1);
-        let alone = drive_paced(server.addr, &[], &modest, MODEST_RATE)?.latency.p99;
-        let (beside, greedy) = beside(server.addr, &modest, config(greedy_op, args.greedy, args.depth))?;
+        let mut figures: [Vec<f64>; 4] = Default::default();
+        for _ in 0..args.rounds {
+            let alone = drive_paced(server.addr, &[], &modest, MODEST_RATE)?.latency.p99;
+            let (beside, greedy) = beside(server.addr, &modest, config(greedy_op, args.greedy, args.depth))?;
+            let round =
+                [micros(alone), micros(beside.latency.p50), micros(beside.latency.p99), greedy.throughput];
+            figures.iter_mut().zip(round).for_each(|(all, figure)| all.push(figure));
+        }
+        let [alone, p50, p99, throughput] = figures.map(|mut all| {
+            all.sort_unstable_by(f64::total_cmp);
+            all[all.len() / 2]
+        });
+        let (modest_op, greedy_op, ratio) = (op_name(modest_op), op_name(greedy_op), p99 / alone);
         writeln!(
             out,
-            "{:6}  {:6}  {:12.0}  {:13.0}  {:13.0}  {:5.1}  {:17.0}",
-            op_name(modest_op),
-            op_name(greedy_op),
-            micros(alone),
-            micros(beside.latency.p50),
-            micros(beside.latency.p99),
-            beside.latency.p99.div_duration_f64(alone),
-            greedy.throughput
+            "{modest_op:6}  {greedy_op:6}  {alone:12.0}  {p50:13.0}  {p99:13.0}  {ratio:5.1}  {throughput:17.0}"
         )?;
     }
     drop(server);
