@@ -34,7 +34,7 @@ enum Step {
     Layers,
     /// Clippy on the whole workspace
     Clippy,
-    /// rustdoc, including links in doc comments
+    /// rustdoc on the public libraries, including links in doc comments
     Rustdoc,
     /// Build zabra and corral without test features
     Build,
@@ -59,7 +59,7 @@ enum Step {
 const WORKSPACES: [&str; 4] = [".", "bindings/python", "fuzz", "testing/clients"];
 
 const CLIPPY: &str = "cargo clippy --locked --workspace --all-targets --all-features -- -D warnings";
-const RUSTDOC: &str = "cargo doc --locked --workspace --no-deps";
+const RUSTDOC: &str = "cargo doc --locked --no-deps -p zabra-client -p zabra-recipes -p zabra-embedded";
 const SIM: &str = "cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300 --corrupt";
 /// These take most of the `security` step's time, so only `cargo xtask long external` runs them.
 const SLOW_SECURITY_TESTS: &str = concat!(
@@ -125,7 +125,7 @@ impl Step {
     }
 }
 
-fn deny_doc_warnings(workspace: &Workspace) -> Workspace {
+pub(crate) fn deny_doc_warnings(workspace: &Workspace) -> Workspace {
     workspace.with_env("RUSTDOCFLAGS", "-D warnings")
 }
 

@@ -5,7 +5,7 @@ use clap::ValueEnum;
 
 use crate::steps::{Steps, name_of};
 use crate::workspace::{self, Workspace};
-use crate::{product, rust_only, upgrade};
+use crate::{check, product, rust_only, upgrade};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -19,7 +19,7 @@ enum Area {
     RustOnly,
     /// The ignored tests, which need ZooKeeper, other clients, openssl, a KDC, QEMU or root
     External,
-    /// The tests of the harnesses, the benchmarks and xtask; clippy on the separate workspaces
+    /// The tests of the harnesses, the benchmarks and xtask; clippy on the separate workspaces; rustdoc on all crates
     Tools,
     /// Check that all interfaces, including the Rust API, are compatible with earlier releases
     Compatibility,
@@ -156,6 +156,7 @@ fn tools(workspace: &Workspace) -> Result<()> {
         "cargo clippy --locked --manifest-path testing/clients/Cargo.toml -- -D warnings",
         "cargo check --locked --manifest-path fuzz/Cargo.toml",
     ])?;
+    check::deny_doc_warnings(workspace).run("cargo doc --locked --workspace --no-deps")?;
     let packages: String = workspace.tool_packages().iter().map(|name| format!(" -p {name}")).collect();
     product::debug(workspace)?.run_all(&[
         &format!("cargo nextest run --locked --run-ignored=all{packages}"),
