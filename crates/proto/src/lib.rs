@@ -51,7 +51,7 @@ pub use quorum::{
     ServerState, SessionTouch, StateDigest, read_protocol_version, read_touches, split_notification,
     split_packet,
 };
-pub use record::{get_persisted, get_stat, put_event, put_persisted, put_stat};
+pub use record::{encode_stat, get_persisted, get_stat, put_event, put_persisted, put_stat};
 pub use reply::{put_error_result, put_reply_header};
 pub use request::Request;
 pub use request_body::{

@@ -7,6 +7,12 @@ use zabra_types::{EventType, KEEPER_STATE_CONNECTED, Stat, StatPersisted, Xid, Z
 /// Appends a client-visible Stat (68 bytes).
 #[inline(always)]
 pub fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
+    out.extend_from_slice(&encode_stat(stat));
+}
+
+/// Returns the bytes that [`put_stat`] appends.
+#[inline(always)]
+pub fn encode_stat(stat: &Stat) -> [u8; Stat::WIRE_LEN] {
     let mut bytes = [0; Stat::WIRE_LEN];
     bytes[0..8].copy_from_slice(&stat.czxid.to_be_bytes());
     bytes[8..16].copy_from_slice(&stat.mzxid.to_be_bytes());
@@ -19,7 +25,7 @@ pub fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
     bytes[52..56].copy_from_slice(&stat.data_length.to_be_bytes());
     bytes[56..60].copy_from_slice(&stat.num_children.to_be_bytes());
     bytes[60..68].copy_from_slice(&stat.pzxid.to_be_bytes());
-    out.extend_from_slice(&bytes);
+    bytes
 }
 
 /// Reads a client-visible Stat.

@@ -127,12 +127,6 @@ impl<'a> NodeRef<'a> {
         self.view.name()
     }
 
-    /// Like [`Self::name`], but skips the UTF-8 check.
-    #[inline]
-    pub fn name_bytes(&self) -> &'a [u8] {
-        self.view.name_bytes()
-    }
-
     /// Returns the zxid that created the node.
     #[inline]
     pub fn czxid(&self) -> i64 {

@@ -1,6 +1,8 @@
 //! Answers the reads that ZooKeeper does not have: ClickHouse Keeper's listings, checks and multi-read.
 
-use super::{MULTI_READ_REPLY_LEN_MAX, Reads, ReplyBuilder, SharedDataInsert, WatchAccess, page};
+use super::{
+    MULTI_READ_REPLY_LEN_MAX, Reads, ReplyBuilder, SHARED_LEN_MIN, SharedDataInsert, WatchAccess, page,
+};
 use crate::ClientRequest;
 use crate::acl::AclCheckCache;
 use crate::watch::{ConnId, WatchKind};
@@ -9,7 +11,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use zabra_proto::{
     Check, KeeperRead, List, ListFilter, MultiHeader, OpCode, PathWatch, Put, Reader, Subtree, begin_frame,
-    end_frame, lengthen_frame, put_reply_header, put_stat, write_multi_end,
+    encode_stat, end_frame, lengthen_frame, put_reply_header, put_stat, write_multi_end,
 };
 use zabra_tree::NodeRef;
 use zabra_types::{AuthSchemes, KeeperError, Perms, Stat, contains_nul, parent_of, validate_path};
@@ -21,9 +23,6 @@ pub const LISTED_NODES_MAX: usize = 1_000_000;
 /// The maximum length of the large znode data in one reply. That data is sent by reference, so it costs
 /// neither memory nor time under the tree's lock, and only has to fit in a frame.
 const SHARED_LEN_MAX: usize = 1024 * 1024 * 1024;
-
-/// The length of a listing without children: the parent's Stat and three counts.
-const LISTING_OVERHEAD_LEN: usize = Stat::WIRE_LEN + 3 * 4;
 
 /// The result of answering a read that is an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,11 +151,8 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
                 let node = self.put_all_names(wanted)?;
                 put_stat(self.reply.out, &node.stat());
             }
-            KeeperRead::FilteredList(list) => drop(self.put_names(list)?),
-            KeeperRead::ListWithData(list) => {
-                let children = self.put_names(list)?;
-                self.put_details(list, &children);
-            }
+            KeeperRead::FilteredList(list) => self.list(list, false)?,
+            KeeperRead::ListWithData(list) => self.list(list, true)?,
             KeeperRead::ListRecursive(subtree) => self.list_recursive(subtree)?,
             KeeperRead::Page(request) => {
                 let node = self.readable(&request.parent.path)?;
@@ -238,49 +234,92 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
         Ok(node)
     }
 
-    /// Appends the names of the children that pass the filter, and the parent's Stat. Returns those children
-    /// if their Stats or data are requested.
-    fn put_names(&mut self, list: &List<'_>) -> Result<Vec<NodeRef<'a>>, Failure> {
-        if list.filter == ListFilter::All && !list.with_stat && !list.with_data {
-            let parent = self.put_all_names(&list.parent)?;
-            put_stat(self.reply.out, &parent.stat());
-            return Ok(Vec::new());
-        }
+    /// Appends a listing, or nothing if it fails. A listing with `details` has the vectors of Stats and data.
+    fn list(&mut self, list: &List<'_>, details: bool) -> Result<(), Failure> {
         let parent = self.readable(&list.parent.path)?;
-        let count = parent.num_children() as usize;
-        self.admit(count, 0)?;
-        let (mut children, mut len) = (Vec::with_capacity(count), 0);
-        for child in parent.child_nodes() {
-            // Even the filter alone reveals a part of the child's Stat.
+        let (start, inserted) = (self.reply.out.len(), self.reply.inserted);
+        let result = self.put_names(list, parent).and_then(|count| match details {
+            true => self.put_details(list, parent, count),
+            false => Ok(()),
+        });
+        if result.is_ok() {
+            self.watch(&list.parent, WatchKind::Children);
+        } else {
+            self.reply.discard_inserts(start);
+            self.reply.inserted = inserted;
+            self.reply.out.truncate(start);
+        }
+        result
+    }
+
+    /// Appends the names of the children that pass the filter, and the parent's Stat. Returns the number of
+    /// names.
+    fn put_names(&mut self, list: &List<'_>, parent: NodeRef<'_>) -> Result<usize, Failure> {
+        let mut count = parent.num_children() as usize;
+        if list.filter != ListFilter::All || list.with_stat || list.with_data {
+            self.admit(count, 0)?;
+        }
+        if list.filter == ListFilter::All {
+            parent.put_children(self.reply.out);
+        } else {
+            let count_at = self.reply.out.len();
+            self.reply.out.put_count(0);
+            count = 0;
+            for child in parent.child_nodes() {
+                // Even the filter alone reveals a part of the child's Stat.
+                if !self.may_read(child) {
+                    return Err(KeeperError::NoAuth.into());
+                }
+                if passes(list.filter, child) {
+                    self.admit(0, 4 + child.name().len())?;
+                    self.reply.out.put_text(child.name());
+                    count += 1;
+                }
+            }
+            self.reply.out[count_at..count_at + 4].copy_from_slice(&(count as u32).to_be_bytes());
+        }
+        put_stat(self.reply.out, &parent.stat());
+        Ok(count)
+    }
+
+    /// Appends the Stats and the data of the `count` listed children. Both vectors are filled in one pass,
+    /// because most of the time goes into fetching each child from memory.
+    fn put_details(&mut self, list: &List<'_>, parent: NodeRef<'_>, count: usize) -> Result<(), Failure> {
+        let [stats, values] = [list.with_stat, list.with_data].map(|wanted| if wanted { count } else { 0 });
+        let stats_len = stats * Stat::WIRE_LEN;
+        let mut children = parent.child_nodes().filter(|&child| passes(list.filter, child)).peekable();
+        if stats + values > 0 {
+            self.admit(0, stats_len)?;
+            // Growing the buffer step by step would copy a long reply several times.
+            let first_len = children.peek().and_then(NodeRef::data).map_or(0, <[u8]>::len);
+            let values_len = if first_len < SHARED_LEN_MIN { values * (4 + first_len) } else { 0 };
+            self.reply.out.reserve(8 + stats_len + values_len.min(MULTI_READ_REPLY_LEN_MAX));
+        }
+        self.reply.out.put_count(stats);
+        let stats_at = self.reply.out.len();
+        self.reply.out.resize(stats_at + stats_len, 0);
+        self.reply.out.put_count(values);
+        let inserted = self.reply.inserted;
+        for (index, child) in children.take(stats.max(values)).enumerate() {
             if !self.may_read(child) {
                 return Err(KeeperError::NoAuth.into());
             }
-            let is_ephemeral = || child.owner().session().is_some();
-            if list.filter == ListFilter::All || is_ephemeral() == (list.filter == ListFilter::Ephemeral) {
-                len += 4 + child.name_bytes().len();
-                len += if list.with_stat { Stat::WIRE_LEN } else { 0 };
-                len += if list.with_data { 4 + child.data().map_or(0, <[u8]>::len) } else { 0 };
-                children.push(child);
+            if list.with_stat {
+                let at = stats_at + index * Stat::WIRE_LEN;
+                self.reply.out[at..at + Stat::WIRE_LEN].copy_from_slice(&encode_stat(&child.stat()));
+            }
+            if list.with_data {
+                // Shared data counts too, because clients limit the length of a reply.
+                self.admit(0, self.reply.inserted - inserted + 4 + child.data().map_or(0, <[u8]>::len))?;
+                if index + 1 < count {
+                    self.reply.put_value(child);
+                } else {
+                    // A reply must not end with shared data: the server would take it for sent too early.
+                    self.reply.out.put_buffer(child.data());
+                }
             }
         }
-        self.admit(0, len)?;
-        self.watch(&list.parent, WatchKind::Children);
-        let out = &mut *self.reply.out;
-        // Growing the buffer step by step would copy a long reply several times.
-        out.reserve(len + LISTING_OVERHEAD_LEN);
-        out.put_count(children.len());
-        children.iter().for_each(|child| out.put_buffer(Some(child.name_bytes())));
-        put_stat(out, &parent.stat());
-        Ok(children)
-    }
-
-    fn put_details(&mut self, list: &List<'_>, children: &[NodeRef<'_>]) {
-        let with_stat = if list.with_stat { children } else { &[] };
-        self.reply.out.put_count(with_stat.len());
-        with_stat.iter().for_each(|child| put_stat(self.reply.out, &child.stat()));
-        let with_data = if list.with_data { children } else { &[] };
-        self.reply.out.put_count(with_data.len());
-        with_data.iter().for_each(|&child| self.reply.put_value(child));
+        Ok(())
     }
 
     /// Appends the paths of a node's descendants, breadth first. An unreadable node is left out, together
@@ -325,4 +364,8 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
 
 fn valid_path<'p>(check: &'p Check<'_>) -> Result<&'p str, KeeperError> {
     check.path.as_deref().filter(|path| validate_path(path).is_ok()).ok_or(KeeperError::BadArguments)
+}
+
+fn passes(filter: ListFilter, child: NodeRef<'_>) -> bool {
+    filter == ListFilter::All || child.owner().session().is_some() == (filter == ListFilter::Ephemeral)
 }

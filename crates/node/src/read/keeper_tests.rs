@@ -19,6 +19,7 @@ fn send(fixture: &mut Fixture, op: OpCode, body: &[u8]) -> Result<Vec<u8>, Keepe
     let error = reads
         .answer_extension(CONN, &request, PAGE_LEN_MAX, &mut fixture.watches, &mut out, &mut inserts)
         .error;
+    assert!(inserts.iter().all(|insert| insert.at < out.len()), "the reply ends with shared data");
     for insert in inserts.iter().rev() {
         out.splice(insert.at..insert.at, insert.data.iter().copied());
     }
@@ -65,14 +66,34 @@ fn filter_selects_children_but_the_stat_counts_all() {
 #[test]
 fn listing_has_the_stat_and_data_of_each_name() {
     let mut fixture = Fixture::new();
-    fixture.create("/open/large", Some(&[7; 20_000]), &[Acl::world(Perms::ALL)], false);
-    let body = ask(&mut fixture, &with_data("/open")).unwrap();
-    let listing = Listing::decode(&mut Reader::new(&body)).unwrap();
-    assert_eq!(listing.children.names.len(), 3);
-    for (at, name) in listing.children.names.iter().enumerate() {
-        let node = fixture.tree.get(&format!("/open/{name}")).unwrap();
-        assert_eq!((listing.stats[at], listing.data[at]), (node.stat(), node.data()));
+    for n in 0..200 {
+        let data = vec![n; if n % 50 == 49 { 20_000 } else { usize::from(n) }];
+        fixture.create(&format!("/open/{n}"), Some(&data), &[Acl::world(Perms::ALL)], n % 2 == 0);
     }
+    for (filter, count) in
+        [(ListFilter::All, 202), (ListFilter::Persistent, 101), (ListFilter::Ephemeral, 101)]
+    {
+        let read =
+            KeeperRead::ListWithData(List { with_stat: true, with_data: true, ..list("/open", filter) });
+        let body = ask(&mut fixture, &read).unwrap();
+        let listing = Listing::decode(&mut Reader::new(&body)).unwrap();
+        assert_eq!(listing.children.names.len(), count);
+        for (at, name) in listing.children.names.iter().enumerate() {
+            let node = fixture.tree.get(&format!("/open/{name}")).unwrap();
+            assert_eq!((listing.stats[at], listing.data[at]), (node.stat(), node.data()));
+        }
+    }
+}
+
+#[test]
+fn listing_that_fails_halfway_leaves_the_other_parts_of_a_multi_read_intact() {
+    let mut fixture = Fixture::new();
+    fixture.create("/open/large", Some(&[7; 20_000]), &[Acl::world(Perms::ALL)], false);
+    fixture.create("/open/secret", None, &[Acl::world(Perms::WRITE)], false);
+    let get = KeeperRead::GetData(watched("/open/large"));
+    let failing = ask_many(&mut fixture, &[get.clone(), with_data("/open"), get.clone()]).unwrap();
+    let refused_at_once = ask_many(&mut fixture, &[get.clone(), with_data("/open/secret"), get]).unwrap();
+    assert_eq!(failing, refused_at_once);
 }
 
 #[test]

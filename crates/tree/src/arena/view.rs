@@ -36,11 +36,6 @@ impl<'a> NodeView<'a> {
         super::text(self.record.name())
     }
 
-    #[inline]
-    pub(crate) fn name_bytes(&self) -> &'a [u8] {
-        self.record.name()
-    }
-
     /// Returns whether the last component of `path` is this node's name.
     #[inline]
     pub(crate) fn is_last_component_of(&self, path: &str) -> bool {
