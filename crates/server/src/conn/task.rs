@@ -24,7 +24,7 @@ use super::limited::{Allowance, answer_pings};
 use super::login::Login;
 use super::pace::Pace;
 use super::send_buffer::SendBuffer;
-use super::turns::{Turns, turn_len};
+use super::turns::Turns;
 use super::{admit, handshake};
 use crate::operator::admin::client_port;
 use crate::operator::four_letter;
@@ -711,7 +711,7 @@ impl<'a> Task<'a> {
             }
             let mut end = bytes.len();
             if std::mem::take(&mut self.has_turn) {
-                end = used + turn_len(&bytes[used..]);
+                end = used + self.turns.len(self.core, &bytes[used..]);
             } else if self.held_back.is_none() && self.turns.must_wait(self.core, self.conn, &bytes[used..]) {
                 self.is_paused = true;
                 break;

@@ -1,7 +1,8 @@
 //! Fair scheduling: decides when a connection with a deep pipeline must take turns with others.
 //!
 //! Turns cost system calls, so they are enforced only while there is competition: while a modest client is
-//! active, or while several groups of clients write at `globalOutstandingLimit`.
+//! active, or while several groups of clients write at `globalOutstandingLimit`. A write waits behind all
+//! outstanding writes, so that limit is enforced strictly in both cases.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -20,6 +21,8 @@ const GREEDY_MS: u64 = 1000;
 /// The cost after which a turn ends: 1 for each request and 1 for each KiB of it. The limit on unsent replies
 /// bounds what the requests may fetch.
 const TURN_COST: usize = 64;
+/// The cost of a turn above `globalOutstandingLimit`, which every connection with nothing in flight still gets.
+const OVERLOADED_TURN_COST: usize = 4;
 /// The length of a ping, the shortest frame.
 const PING_LEN: usize = 12;
 
@@ -55,12 +58,13 @@ impl<'a> Turns<'a> {
         let fairness = &core.fairness;
         if core.admission.is_overloaded(&core.stats) {
             let group = group_of(conn);
-            if ![0, group].contains(&fairness.last_group.swap(group, Relaxed)) {
+            let has_rival = ![0, group].contains(&fairness.last_group.swap(group, Relaxed));
+            if has_rival || fairness.modest_clients.holds(now_ms) {
                 fairness.rival_groups.renew(now_ms);
             }
         }
         self.queues_for_places =
-            fairness.rival_groups.holds(now_ms) && frames(&input[..turn_len(input)]).any(is_write);
+            fairness.rival_groups.holds(now_ms) && frames(&input[..turn_len(input, TURN_COST)]).any(is_write);
         let turnstile = if self.queues_for_places {
             &fairness.places
         } else if fairness.modest_clients.holds(now_ms) && frames(input).next().is_some() {
@@ -71,6 +75,12 @@ impl<'a> Turns<'a> {
         self.ticket = Some(turnstile.enter(group_of(conn), conn));
         true
     }
+
+    /// Returns the length of the requests at the start of `input` that the connection may handle in its turn.
+    pub(super) fn len(&self, core: &Core, input: &[u8]) -> usize {
+        let is_overloaded = self.queues_for_places && core.admission.is_overloaded(&core.stats);
+        turn_len(input, if is_overloaded { OVERLOADED_TURN_COST } else { TURN_COST })
+    }
 }
 
 fn is_deep(input: &[u8]) -> bool {
@@ -79,10 +89,10 @@ fn is_deep(input: &[u8]) -> bool {
 }
 
 /// Returns the length of the requests at the start of `input` that make up one turn.
-pub(super) fn turn_len(input: &[u8]) -> usize {
+fn turn_len(input: &[u8], cost_max: usize) -> usize {
     let (mut len, mut cost) = (0, 0);
     for frame in frames(input) {
-        if cost >= TURN_COST {
+        if cost >= cost_max {
             return len;
         }
         len += frame.len();
@@ -125,8 +135,8 @@ mod tests {
     fn turn_is_bounded_by_requests_and_bytes_but_has_at_least_one_request() {
         for (len, expected) in [(20, TURN_COST), (1024, TURN_COST / 2), (100_000, 1)] {
             let frame = [&u32::to_be_bytes(len)[..], &vec![0; len as usize]].concat();
-            assert_eq!(turn_len(&frame.repeat(TURN_COST + 1)), expected * frame.len(), "{len}");
+            assert_eq!(turn_len(&frame.repeat(TURN_COST + 1), TURN_COST), expected * frame.len(), "{len}");
         }
-        assert_eq!(turn_len(&[0xff; 9]), 9, "malformed input is left to the request handler");
+        assert_eq!(turn_len(&[0xff; 9], TURN_COST), 9, "malformed input is left to the request handler");
     }
 }

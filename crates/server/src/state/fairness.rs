@@ -38,7 +38,7 @@ impl Contention {
 pub(crate) struct Fairness {
     /// Holds while some client sends requests without a deep pipeline.
     pub(crate) modest_clients: Contention,
-    /// Holds while several groups of clients pipeline at `globalOutstandingLimit`.
+    /// Holds while clients pipeline at `globalOutstandingLimit` beside another group or a modest client.
     pub(crate) rival_groups: Contention,
     /// The last group that was seen pipelining at `globalOutstandingLimit`, or 0.
     pub(crate) last_group: AtomicU64,
