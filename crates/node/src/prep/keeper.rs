@@ -135,11 +135,14 @@ impl Preparer {
         if let Ok(parent) = self.get_node(at, parent_of(path)?) {
             self.check_acl(at, from, &mut draft.acl_cache, &parent, Perms::READ)?;
         }
-        match self.get_node(at, path) {
-            Ok(node) if check.version == -1 || check.version == node.version() => {
-                Err(KeeperError::NodeExists)
-            }
-            _ => Ok(()),
+        let Ok(node) = self.get_node(at, path) else { return Ok(()) };
+        if check.version != -1 {
+            self.check_acl(at, from, &mut draft.acl_cache, &node, Perms::READ)?;
+        }
+        if check.version == -1 || check.version == node.version() {
+            Err(KeeperError::NodeExists)
+        } else {
+            Ok(())
         }
     }
 

@@ -68,8 +68,15 @@ impl<S: AuthSchemes + ?Sized> Reads<'_, S> {
         let reply =
             ReplyBuilder { reads: self, session, conn, identities, watches, out, inserts, inserted: 0 };
         let verdicts = AclCheckCache::default();
-        let mut answer =
-            KeeperReply { reply, start, page_len_max, visited: 0, verdicts, watches: Vec::new() };
+        let mut answer = KeeperReply {
+            reply,
+            start,
+            page_len_max,
+            visited: 0,
+            discarded: 0,
+            verdicts,
+            watches: Vec::new(),
+        };
         let result = answer.put_body(op, &mut Reader::with_limit(body, self.field_limit));
         if !answer.watches.is_empty() && !matches!(result, Err(Failure::TooLarge)) {
             let mut table = answer.reply.watches.table();
@@ -104,6 +111,9 @@ struct KeeperReply<'a, S: ?Sized, W> {
     page_len_max: usize,
     /// The number of nodes that listings have visited so far.
     visited: usize,
+    /// The number of bytes that failed listings had appended. They count towards the limit on the reply's
+    /// length, because copying them took just as long.
+    discarded: usize,
     verdicts: AclCheckCache,
     /// The watches to set, unless the whole request is rejected.
     watches: Vec<(Box<str>, WatchKind)>,
@@ -130,6 +140,7 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
                     self.reply.out.truncate(header_at);
                     MultiHeader { op: part.op().code(), done: false, err: error.code() }
                         .encode(self.reply.out);
+                    self.admit(0, 0)?;
                 }
                 Err(Failure::TooLarge) => return Err(Failure::TooLarge),
             }
@@ -174,7 +185,7 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
     /// Accounts for visiting `nodes` more nodes, and checks that the reply has room for `len` more bytes.
     fn admit(&mut self, nodes: usize, len: usize) -> Result<(), Failure> {
         self.visited += nodes;
-        let copied_len = self.reply.out.len() - self.start + len;
+        let copied_len = self.reply.out.len() - self.start + self.discarded + len;
         if self.visited > LISTED_NODES_MAX
             || copied_len > MULTI_READ_REPLY_LEN_MAX
             || self.reply.inserted > SHARED_LEN_MAX
@@ -219,6 +230,7 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
             return Err(KeeperError::NoAuth);
         }
         match self.reply.reads.tree.get(path) {
+            Some(node) if check.version != -1 && !self.may_read(node) => Err(KeeperError::NoAuth),
             Some(node) if check.version == -1 || check.version == node.version() => {
                 Err(KeeperError::NodeExists)
             }
@@ -245,6 +257,7 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> KeeperReply<'a, S, W> {
         if result.is_ok() {
             self.watch(&list.parent, WatchKind::Children);
         } else {
+            self.discarded += self.reply.out.len() - start;
             self.reply.discard_inserts(start);
             self.reply.inserted = inserted;
             self.reply.out.truncate(start);

@@ -144,6 +144,27 @@ fn failed_part_of_a_multi_read_keeps_its_type_and_has_no_body() {
 }
 
 #[test]
+fn data_copied_by_failed_listings_counts_towards_the_limit() {
+    let mut fixture = Fixture::new();
+    for n in 0..20 {
+        fixture.create(&format!("/null/{n}"), Some(&[7; 16_000]), &[Acl::world(Perms::ALL)], false);
+    }
+    fixture.create("/null/secret", None, &[Acl::world(Perms::WRITE)], false);
+    assert!(ask_many(&mut fixture, &vec![with_data("/null"); 100]).is_ok());
+    assert_eq!(ask_many(&mut fixture, &vec![with_data("/null"); 1000]), Err(KeeperError::BadArguments));
+}
+
+#[test]
+fn check_not_exists_does_not_reveal_the_version_of_an_unreadable_node() {
+    let check = |version| KeeperRead::CheckNotExists(Check { path: Some("/secret".into()), version });
+    for (version, error) in
+        [(-1, KeeperError::NodeExists), (0, KeeperError::NoAuth), (1, KeeperError::NoAuth)]
+    {
+        assert_eq!(ask(&mut Fixture::new(), &check(version)), Err(error));
+    }
+}
+
+#[test]
 fn reply_above_the_limit_is_an_error() {
     let mut fixture = Fixture::new();
     fixture.create("/open/large", Some(&vec![7; 1 << 20]), &[Acl::world(Perms::ALL)], false);

@@ -195,8 +195,9 @@ fn writes_need_permissions_and_spare_the_system_nodes() {
         assert_eq!(shown(&world.prepare(BOB, &request)), "error -102", "{op:?}");
     }
     assert_eq!(world.run(BOB, &encode(&(OpCode::CreateIfNotExists, "/a/locked/x", 0))), Ok(()));
-    let check_stat = keeper_multi(&[encode(&(OpCode::CheckStat, "/a/locked", -1))]);
-    assert_eq!(shown(&world.prepare(BOB, &check_stat)), "error -102");
+    for check in [(OpCode::CheckStat, "/a/locked", -1), (OpCode::CheckNotExists, "/a/locked", 7)] {
+        assert_eq!(shown(&world.prepare(BOB, &keeper_multi(&[encode(&check)]))), "error -102", "{check:?}");
+    }
     assert_eq!(world.run(BOB, &remove_recursive("/a", 9)), Err(NoAuth));
     for path in ["/", "/zookeeper", "/zookeeper/quota/a", "/a/", "a"] {
         assert_eq!(world.run(ROOT, &remove_recursive(path, 9)), Err(BadArguments), "{path}");
