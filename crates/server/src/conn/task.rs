@@ -438,7 +438,8 @@ impl<'a> Task<'a> {
     }
 
     fn is_pause_over(&mut self) -> bool {
-        self.resume_at.take_if(|at| *at <= Instant::now());
+        // While the connection has a ticket, the timer only polls for a place, and any wake-up does that too.
+        self.resume_at.take_if(|at| self.turns.ticket.is_some() || *at <= Instant::now());
         if self.is_full {
             // A client that does not read its replies must not keep others from their turns.
             self.turns.ticket = None;

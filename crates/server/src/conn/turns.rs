@@ -23,6 +23,8 @@ const GREEDY_MS: u64 = 1000;
 const TURN_COST: usize = 64;
 /// The cost of a turn above `globalOutstandingLimit`, which every connection with nothing in flight still gets.
 const OVERLOADED_TURN_COST: usize = 4;
+/// The length of input above which a connection keeps taking turns after the competition has ended.
+const BACKLOG_LEN: usize = 64 * 1024;
 /// The length of a ping, the shortest frame.
 const PING_LEN: usize = 12;
 
@@ -63,8 +65,10 @@ impl<'a> Turns<'a> {
                 fairness.rival_groups.renew(now_ms);
             }
         }
-        self.queues_for_places =
-            fairness.rival_groups.holds(now_ms) && frames(&input[..turn_len(input, TURN_COST)]).any(is_write);
+        // The server reads ahead while a connection queues. Handling that backlog at once would far exceed the limit.
+        let has_backlog = self.queues_for_places && input.len() > BACKLOG_LEN;
+        self.queues_for_places = (has_backlog || fairness.rival_groups.holds(now_ms))
+            && frames(&input[..turn_len(input, TURN_COST)]).any(is_write);
         let turnstile = if self.queues_for_places {
             &fairness.places
         } else if fairness.modest_clients.holds(now_ms) && frames(input).next().is_some() {
