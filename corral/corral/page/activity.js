@@ -25,6 +25,14 @@ const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 /** @param {Row} job */
 export const jobVerb = ({ what }) => VERBS[what] ?? capitalized(what);
 
+/**
+ * The name of a job's VM. After a VM is expunged, only the job that removed it has the name, and the others have the ID in its place.
+ * @param {Row} job
+ * @param {Row[]} jobs The jobs that were loaded with it.
+ */
+export const jobTarget = ({ machine }, jobs) =>
+  jobs.find((job) => job.machine === machine && job.name !== machine)?.name ?? `deleted VM ${machine.slice(0, 8)}`;
+
 /** @param {Row} job */
 export const jobState = (job) => stateOf(PROGRESS[job.progress]);
 
@@ -40,18 +48,19 @@ function jobList() {
     label: "Jobs",
     key: (/** @type {Row} */ job) => job.id,
     columns: [
-      { title: "Job", cell: (job) => named(`${jobVerb(job)} ${job.name}`, { href: `#/machines/${job.machine}` }) },
+      { title: "Job", cell: (job) => named(`${jobVerb(job)} ${job.target}`, { href: `#/machines/${job.machine}` }) },
       { title: "Status", narrow: "aside", cell: jobState },
       { title: "Requested", kind: "nowrap", narrow: "line", cell: (job) => timeAgo(job.asked) },
       { title: "Duration", kind: "number", cell: (job) => (job.ended ? job.ended - job.asked < 1000 ? "< 1 s" : span(job.ended - job.asked) : "–") },
       { title: "Account", narrow: "line", cell: (job) => job.account ?? "–" },
-      { title: "Details", cell: (job) => withCode(job.why) },
+      { title: "Details", cell: (job) => withCode(job.why) ?? "–" },
     ],
   });
   return async () => {
     const { total, jobs } = await cursor.load(() => get("jobs", { offset: cursor.offset, limit: cursor.limit }));
     const empty = cursor.empty({ icon: "jobs", title: "No jobs", text: "Jobs on VMs are kept for 24 hours." });
-    return h("div", { class: "list" }, table(jobs, empty), cursor.pager(total));
+    const rows = jobs.map((/** @type {Row} */ job) => ({ ...job, target: jobTarget(job, jobs) }));
+    return h("div", { class: "list" }, table(rows, empty), cursor.pager(total));
   };
 }
 

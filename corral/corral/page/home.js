@@ -1,7 +1,7 @@
 // The overview: totals, problems, hosts with their VMs, and recent activity.
 
 import { actionButtons } from "./actions.js";
-import { jobState, jobVerb, timeline } from "./activity.js";
+import { jobState, jobTarget, jobVerb, timeline } from "./activity.js";
 import { get } from "./api.js";
 import { first, me } from "./commands.js";
 import { h } from "./dom.js";
@@ -80,7 +80,7 @@ export const openHome = page(() => {
       get("summary"), get("jobs", { limit: RECENT_MAX }), machines ? machines().then((list) => section({ title: "VMs" }, list)) : hostSection(),
       me.isAdministrator ? undefined : first("listAccounts", { id: me.accountId }),
     ]);
-    const recentJobs = jobs.map((/** @type {Row} */ job) => ({ time: job.asked, text: [`${jobVerb(job)} `, link("machines", job.machine, job.name)], aside: jobState(job) }));
+    const recentJobs = jobs.map((/** @type {Row} */ job) => ({ time: job.asked, text: [`${jobVerb(job)} `, link("machines", job.machine, jobTarget(job, jobs))], aside: jobState(job) }));
     // After a host's failure, all moves have the same explanation. The VM's history has it in full.
     const moves = summary.moves.slice(0, RECENT_MAX)
       .map((/** @type {Row} */ move) => ({ time: move.time, text: [link("machines", move.machine, move.name), ` · ${move.what.split(/(?<=\.) /)[0]}`] }));

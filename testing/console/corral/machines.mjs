@@ -132,6 +132,9 @@ export async function localDisks(user, cloud) {
   await cloud.vm("scratch", "Running", (vm) => vm.hostid !== hostid);
   // A local disk would keep later tests from draining and removing its host.
   await cloud.run("destroyVirtualMachine", { id, expunge: true });
+  // The jobs of an expunged VM still show its name.
+  await user.open("jobs");
+  await user.row("Migrate scratch").waitFor();
 }
 
 export async function paging(user, cloud) {
