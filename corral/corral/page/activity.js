@@ -78,10 +78,11 @@ export function eventList(parameters) {
       { title: "Level", narrow: "aside", value: (event) => event.level, cell: (event) => status(...LEVELS[event.level] ?? LEVELS.INFO) },
       ...parameters ? [] : [{
         title: "Resource",
+        width: "9rem",
         cell: (/** @type {Row} */ event) => (event.resourcetype === "VirtualMachine" ? link("machines", event.resourceid, event.resourcename ?? "VM") : event.resourcename ?? event.resourcetype ?? "–"),
       }],
-      { title: "User", narrow: "line", value: (event) => event.username ?? "–" },
-      ...accountColumn(),
+      { title: "User", width: "6.5rem", narrow: "line", value: (event) => event.username ?? "–" },
+      ...accountColumn().map((column) => ({ ...column, width: "6.5rem" })),
       { ...timeColumn("Time"), narrow: "line" },
     ],
   });
