@@ -13,6 +13,9 @@ import { badge, named } from "./widgets.js";
 /** @param {string | undefined} value */
 const valueOf = (value) => (value ? h("span", { class: "mono setting-value" }, value) : h("span", { class: "hint" }, value === undefined ? "hidden" : "empty"));
 
+/** The names and descriptions of most durations do not give their unit. @param {Row} setting */
+const unitOf = (setting) => (setting.corralaccepts.startsWith("a number of seconds") ? h("span", { class: "hint" }, "\u00a0s") : null);
+
 /** @param {Row} setting @returns {import("./form.js").Field} */
 function valueField({ type, value, options, corralaccepts, defaultvalue }) {
   const words = type === "Boolean" ? ["true", "false"] : options?.split(",");
@@ -53,7 +56,7 @@ export function settingList(scope, parameters) {
     empty: { icon: "settings", title: "No settings" },
     columns: [
       { title: "Setting", value: (setting) => setting.name, cell: (setting) => [named(setting.name), h("span", { class: "hint description" }, setting.description)] },
-      { title: "Value", narrow: "aside", cell: (setting) => valueOf(setting.value) },
+      { title: "Value", narrow: "aside", cell: (setting) => [valueOf(setting.value), unitOf(setting)] },
       { title: "Source", kind: "nowrap", value: (setting) => setting.corralsource, cell: source },
       actionColumn(actions),
     ],

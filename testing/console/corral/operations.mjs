@@ -62,6 +62,7 @@ export async function hosts(user, cloud) {
 export async function settings(user, cloud) {
   const name = "placement.strategy";
   await user.open("settings");
+  await user.row("failover.shutdown.delay").getByRole("cell", { name: /^300\ss$/ }).waitFor();
   await user.check("settings");
   assert.equal(await user.row("secrets.status").locator("[aria-haspopup]").count(), 0, "a read-only setting has no actions");
   await user.main.getByRole("searchbox").fill("vm.restart.limit");
