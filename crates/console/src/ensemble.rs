@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use zabra_admin_api::peers::{Answer, Question, Report};
 use zabra_admin_api::{Election, Ensemble, Member, MemberState, Resolution, Role};
 use zabra_config::Endpoint;
-use zabra_probe::{NEEDS_TLS, ProbeResult, SrvrFields};
+use zabra_probe::{NEEDS_TLS, ProbeResult, REFUSED, SrvrFields};
 use zabra_server::inspect::{Inspector, KnownMember};
 
 use crate::fallback::{Probe, is_zookeeper};
@@ -194,7 +194,7 @@ fn with_probe(shown: Member, why: &str, probe: Option<Probe>) -> Member {
             return Member { role: Some(Role::Looking), state: MemberState::Up, ..limited };
         }
         Some(Probe { srvr: ProbeResult::Unreachable(why), .. }) if why != NEEDS_TLS => {
-            return down(shown, &why);
+            return down(shown, if why == REFUSED { "connection refused" } else { &why });
         }
         Some(Probe { srvr: ProbeResult::Unreachable(_), .. }) => "its client port requires TLS".to_owned(),
         Some(Probe { srvr, .. }) => srvr.to_string(),
@@ -272,7 +272,7 @@ mod tests {
     fn member_that_shares_nothing_is_described_by_its_answer_to_srvr() {
         let unreachable = |why: &str| Some(ProbeResult::Unreachable(why.to_owned()));
         for (srvr, state, why) in [
-            (unreachable("nobody listens"), MemberState::Down, Some("nobody listens")),
+            (unreachable("nobody listens"), MemberState::Down, Some("connection refused")),
             (
                 unreachable(NEEDS_TLS),
                 MemberState::Unknown,

@@ -21,6 +21,9 @@ pub const NEEDS_TLS: &str = "the server uses TLS on this port; add --secure";
 /// The error message for a connection attempt that times out.
 const CONNECT_TIMED_OUT: &str = "timed out";
 
+/// The error message for a refused connection. Scripts match it in the output of `zabra status --json`.
+pub const REFUSED: &str = "nobody listens";
+
 /// The error message for a server that does not respond in time.
 pub const NO_ANSWER: &str = "no answer";
 
@@ -103,7 +106,7 @@ pub async fn query_srvr(dial: &dyn Dial, address: &str) -> ProbeResult {
     match timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, send_word(dial, address, "srvr")).await {
         Ok(Ok(text)) => parse_srvr(&text),
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            ProbeResult::Unreachable("nobody listens".to_owned())
+            ProbeResult::Unreachable(REFUSED.to_owned())
         }
         Ok(Err(error)) => ProbeResult::Unreachable(error.to_string()),
         Err(_) => ProbeResult::Unreachable(NO_ANSWER.to_owned()),

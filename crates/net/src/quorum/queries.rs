@@ -274,7 +274,7 @@ impl Queries {
 fn describe(error: DialError) -> QueryError {
     QueryError::Unreachable(match error {
         DialError::Connect { source, .. } if source.kind() == io::ErrorKind::ConnectionRefused => {
-            "nobody listens".to_owned()
+            "connection refused".to_owned()
         }
         error => error.to_string(),
     })

@@ -74,6 +74,6 @@ async fn member_that_disconnects_is_told_apart_from_one_that_is_down() {
         queries(1, &[(2, older.local_addr().unwrap().port()), (3, zabra_testkit::free_port().unwrap())]);
     tokio::spawn(async move { older.accept().await.unwrap().0.read_i64().await.unwrap() });
     assert_eq!(one.ask(ServerId::new(2), b"").await, Err(QueryError::Unsupported));
-    let down = QueryError::Unreachable("nobody listens".to_owned());
+    let down = QueryError::Unreachable("connection refused".to_owned());
     assert_eq!(one.ask(ServerId::new(3), b"").await, Err(down));
 }
