@@ -314,7 +314,9 @@ pub(super) fn nearest(name: &str) -> Option<String> {
         let (begin, rest) = name.split_once('.')?;
         Some(format!("{}{rest}", suggest::nearest(&format!("{begin}."), families)?))
     };
-    suggest::nearest(name, exact).map(str::to_owned).or_else(of_family)
+    let mut with_prefix = exact.iter().filter(|key| key.rsplit_once('.').is_some_and(|(_, end)| end == name));
+    let only_with_prefix = with_prefix.next().copied().filter(|_| with_prefix.next().is_none());
+    suggest::nearest(name, exact).or(only_with_prefix).map(str::to_owned).or_else(of_family)
 }
 
 #[cfg(test)]
@@ -339,6 +341,12 @@ mod tests {
         {
             assert_eq!(nearest(name).as_deref(), meant, "{name}");
         }
+    }
+
+    #[test]
+    fn key_without_its_prefix_gets_a_suggestion_unless_several_keys_match() {
+        assert_eq!(nearest("superDigest").as_deref(), Some("DigestAuthenticationProvider.superDigest"));
+        assert_eq!(nearest("password"), None);
     }
 
     #[test]
