@@ -51,6 +51,9 @@ pub(crate) struct Args {
     /// The directory for the servers' data and the archives.
     #[arg(long)]
     data_root: Option<PathBuf>,
+    /// The directory for the archive while its cost is measured, such as one on another device than the log.
+    #[arg(long)]
+    archive_root: Option<PathBuf>,
     /// Measure only the cost in write throughput.
     #[arg(long)]
     cost_only: bool,
@@ -71,6 +74,10 @@ pub(crate) struct Args {
 impl Args {
     fn temporary_dir(&self) -> io::Result<TempDir> {
         self.data_root.as_ref().map_or_else(TempDir::new, TempDir::new_in)
+    }
+
+    fn archive_dir(&self) -> io::Result<TempDir> {
+        self.archive_root.as_ref().map_or_else(|| self.temporary_dir(), TempDir::new_in)
     }
 
     fn server(&self) -> Result<ServerSpec, Failure> {

@@ -73,7 +73,7 @@ pub(super) struct SlicedServer {
 impl SlicedServer {
     /// Starts a server, connects the load generator to it, and stops the server.
     pub(super) fn start(args: &Args, load: Load, is_archiving: bool) -> Result<Self, Failure> {
-        let archive = is_archiving.then(|| args.temporary_dir()).transpose()?;
+        let archive = is_archiving.then(|| args.archive_dir()).transpose()?;
         let mut spec = args.server()?;
         if let Some(archive) = &archive {
             spec = spec.with("archive.url", &url(archive.path()));
