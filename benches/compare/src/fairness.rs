@@ -35,6 +35,9 @@ pub(crate) struct Args {
     /// The rate of the limit rule that is measured on Zabra; 0 skips that.
     #[arg(long, default_value_t = 2000)]
     rate: u32,
+    /// Start the server with paceGreedyWrites=false.
+    #[arg(long, conflicts_with = "server")]
+    unpaced: bool,
 }
 
 pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
@@ -47,7 +50,7 @@ pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
         warm_up: WARM_UP,
         measure,
     };
-    let server = source.start(None)?;
+    let server = source.start_with(None, args.unpaced.then_some(("paceGreedyWrites", "false")))?;
     prepare(server.addr, WorkloadSpec::of(Op::Get))?;
     let process = Vec::from_iter(server.process());
     writeln!(

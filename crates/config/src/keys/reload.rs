@@ -75,6 +75,9 @@ pub(crate) static LIVE: &[Rule] = &[
         to.access.digest.super_digest.clone_from(&from.access.digest.super_digest);
     })
     .depending_on(&["DigestAuthenticationProvider.digestAlg"]),
+    at_once(&["paceGreedyWrites"], |to, from| {
+        to.requests.pace_greedy_writes = from.requests.pace_greedy_writes;
+    }),
     at_once(&["globalOutstandingLimit"], |to, from| {
         to.requests.outstanding_max = from.requests.outstanding_max
     }),

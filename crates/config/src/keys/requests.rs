@@ -11,6 +11,9 @@ pub(super) static KEYS: &[Key] = &[
         .default("1000")
         .unit("requests")
         .about("Above this many outstanding requests, the server stops reading from connections that already have a request outstanding."),
+    Key::new("paceGreedyWrites", Bool(|d, on| d.config.requests.pace_greedy_writes = on))
+        .default("true")
+        .about("Limits the write rate of clients with deep pipelines while other clients are active, to keep [the latency of those other clients](../operate/limits.md#fair-scheduling) low (Zabra only)."),
     Key::new(
         "busyPollMicros",
         Int(|d, n| d.config.requests.busy_poll = Some(Duration::from_micros(count(n).min(1000).into()))),

@@ -32,6 +32,8 @@ pub struct Requests {
     /// The longest time that a thread polls for a client's next request before it sleeps (`busyPollMicros`).
     /// `None` lets the server choose.
     pub busy_poll: Option<Duration>,
+    /// Whether deep pipelines of writes are slowed down while other clients are active (`paceGreedyWrites`).
+    pub pace_greedy_writes: bool,
     /// Whether the server offers operations that ZooKeeper does not have (`protocolExtensions`).
     pub protocol_extensions: bool,
 }
@@ -55,6 +57,7 @@ impl Default for Requests {
             stale_latency_check: false,
             throttled_op_wait: None,
             busy_poll: None,
+            pace_greedy_writes: true,
             protocol_extensions: true,
         }
     }

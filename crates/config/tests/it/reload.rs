@@ -46,6 +46,7 @@ const LIVE_SAMPLES: &[&str] = &[
     "sessionRequireClientSASLAuth=true",
     "DigestAuthenticationProvider.superDigest=super:a,super:b",
     "globalOutstandingLimit=7",
+    "paceGreedyWrites=false",
     "largeRequestThreshold=7\nlargeRequestMaxBytes=70",
     "request_throttle_max_requests=7",
     "request_throttle_stall_time=7",

@@ -97,6 +97,7 @@ const REQUESTS: &[Case] = &[
     ("diskReserveBytes=7", |c| c.limits.disk_reserve == Some(7)),
     ("request_throttler.shutdownTimeout=3", |c| c.requests.shutdown_timeout == ms(3)),
     ("throttled_op_wait_time=3", |c| c.requests.throttled_op_wait == Some(ms(3))),
+    ("paceGreedyWrites=false", |c| !c.requests.pace_greedy_writes),
     ("protocolExtensions=false", |c| !c.requests.protocol_extensions),
     ("busyPollMicros=5000", |c| c.requests.busy_poll == Some(ms(1))),
     ("connection_throttle_tokens=3", |c| c.requests.connection_throttle.tokens == Some(3)),

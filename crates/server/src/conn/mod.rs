@@ -4,9 +4,11 @@
 //! per-connection output buffers are in [`crate::state`].
 
 mod admit;
+mod buffers;
 mod closed;
 mod dialect;
 mod handshake;
+mod lifecycle;
 mod limited;
 pub(crate) mod listener;
 mod locks;
@@ -19,4 +21,4 @@ pub(crate) mod testing;
 mod turns;
 mod write_outcome;
 
-pub(crate) use task::serve;
+pub(crate) use lifecycle::serve;

@@ -1,25 +1,22 @@
 //! The task that owns a client's socket. It reads bytes, passes frames to [`admit`](super::admit) and writes
 //! replies, but makes no decisions about requests.
 
-use std::cell::RefCell;
 use std::future::poll_fn;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWriteExt, Interest, ReadBuf};
+use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
-use tracing::{debug, info};
-use zabra_net::http::serve_once;
-use zabra_net::transport::{ReadHalf, Stream, WriteHalf, Writer};
+use zabra_net::transport::{ReadHalf, Writer};
 use zabra_proto::{OpCode, Reader, RequestHeader};
 
 use super::admit::{AfterBatch, Hold, OversizedRequest};
-use super::closed::{Closed, note_closed};
+use super::buffers::{SCRATCH, SPARE_CAPACITY_MAX, keep_spare, swap_with_spare};
+use super::closed::Closed;
 use super::limited::{Allowance, answer_pings};
 use super::login::Login;
 use super::pace::Pace;
@@ -28,46 +25,11 @@ use super::turns::{self, Turns};
 use super::{admit, handshake};
 use crate::operator::admin::client_port;
 use crate::operator::four_letter;
-use crate::state::{
-    Conn, ConnectionPermit, Core, IDLE_CAPACITY, Incoming, Outbox, ReadAheadBuffer, ThrottleGuard,
-};
-
-/// The maximum number of bytes read from the socket at once, before replies are sent.
-const READ_CHUNK: usize = 64 * 1024;
-/// The time allowed for a closing connection to send its remaining output.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::state::{Conn, Core, IDLE_CAPACITY, Outbox, ReadAheadBuffer, ThrottleGuard};
 
 /// The interval between attempts to write to a client that has stopped reading its replies. If the server has
 /// also paused reading from that client, a successful write is the only way to tell that the client is alive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How often the connection whose turn it is checks for a free place below `globalOutstandingLimit`.
-const PLACE_POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// The maximum capacity of a thread's spare reply buffer.
-const SPARE_CAPACITY_MAX: usize = 1024 * 1024;
-
-thread_local! {
-    /// The read buffer shared by all connections on this thread, so that idle connections hold no buffer.
-    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_CHUNK]);
-    /// The thread's spare reply buffer. A connection borrows it as its output buffer while handling requests.
-    static SPARE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
-
-/// Swaps an empty buffer with the thread's spare buffer.
-fn swap_with_spare(buffer: &mut Vec<u8>) {
-    SPARE.with_borrow_mut(|spare| std::mem::swap(spare, buffer));
-}
-
-/// Saves a large empty `buffer` for reuse, as the thread's spare reply buffer or for long listings. Does
-/// nothing if `buffer` is too small or too large to be worth keeping.
-fn keep_spare(core: &Core, buffer: &mut Vec<u8>) {
-    if (IDLE_CAPACITY..=SPARE_CAPACITY_MAX).contains(&buffer.capacity()) {
-        swap_with_spare(buffer);
-    } else {
-        core.listing_buffer.keep(buffer);
-    }
-}
 
 /// The stage of a connection's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,105 +44,8 @@ pub(super) enum Stage {
     Closing,
 }
 
-/// Serves one client until the connection closes.
-pub(crate) async fn serve(core: Arc<Core>, stream: Stream, client: Incoming, permit: ConnectionPermit) {
-    let remote = client.remote;
-    let client = Incoming { required_auth: core.live.settings().required_auth.clone(), ..client };
-    let conn = core.conns.open(client, core.clock.now());
-    let (mut input, output) = stream.into_split();
-    let opened = SharedWriteGuard::new(&conn, output);
-    let closed = run(&core, &conn, &mut input).await;
-    unregister(&core, &conn);
-    if let Closed::Http(received) = closed {
-        let Some(output) = opened.take() else { return };
-        let idle_timeout = core.config.admin.idle_timeout;
-        let router = client_port::router(Arc::clone(&core), conn.identities());
-        // Boxed, so that the task of every other connection stays small.
-        return Box::pin(serve_once(
-            Stream::from_halves(input, output),
-            received,
-            remote,
-            router,
-            idle_timeout,
-        ))
-        .await;
-    }
-    note_closed(&core, &conn, &closed);
-    // Release the permit before the client sees the close, because it may reconnect immediately.
-    drop(permit);
-    if matches!(closed, Closed::Finished | Closed::ProtocolErrorAfterFlush(_))
-        && let Some(mut output) = opened.take()
-    {
-        // Shut down only after unregistering, because a client that sees the close may immediately list the
-        // connections.
-        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, output.shutdown()).await;
-        if matches!(closed, Closed::ProtocolErrorAfterFlush(_)) {
-            // The client may still be sending a large request.
-            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, read_to_end(input.socket())).await;
-        } else {
-            discard_input(input.socket());
-        }
-    }
-    drop((opened, input));
-    core.stats.connection_drop_count.increment();
-    match closed {
-        Closed::ProtocolError(why) | Closed::ProtocolErrorAfterFlush(why) => {
-            core.stats.malformed_requests.increment();
-            debug!(client = %remote, session = %conn.session(), why, "closing a connection");
-        }
-        Closed::Socket(error) => {
-            debug!(client = %remote, session = %conn.session(), %error, "a connection failed");
-        }
-        Closed::Stuck => {
-            info!(client = %remote, session = %conn.session(), "closing a connection whose client has stopped reading replies");
-        }
-        closed @ (Closed::ByClient | Closed::Finished | Closed::ByServer | Closed::Http(_)) => {
-            debug!(client = %remote, session = %conn.session(), ?closed, "a connection ended");
-        }
-    }
-}
-
-/// A guard that lets other threads write directly to a client's socket. Dropping the guard revokes that
-/// access, regardless of how the connection's task ends.
-struct SharedWriteGuard<'a>(&'a Conn);
-
-impl<'a> SharedWriteGuard<'a> {
-    fn new(conn: &'a Conn, output: WriteHalf) -> Self {
-        conn.outbox().stream = Some(output);
-        Self(conn)
-    }
-
-    fn take(&self) -> Option<WriteHalf> {
-        self.0.outbox().stream.take()
-    }
-}
-
-impl Drop for SharedWriteGuard<'_> {
-    fn drop(&mut self) {
-        if let Some(output) = self.take() {
-            // Skip the write shutdown. Both directions close together when the read half is dropped.
-            output.forget();
-        }
-    }
-}
-
-/// Removes a closed connection from the watch table, the session tracker and the connection table.
-pub(super) fn unregister(core: &Core, conn: &Conn) {
-    // The order matters. Discard the queued requests first so that no queued read can add a watch, and free
-    // the connection id only after all its watches are gone.
-    conn.outbox().gate.clear();
-    core.db.watches.lock().remove_conn(conn.id());
-    // Detach the session and remove the connection under one `serving_state` lock, so that no other thread
-    // sees a session attached to a closed connection.
-    let mut serving_state = core.serving_state.lock();
-    serving_state.serving.disconnected(conn.id(), conn.session(), conn.last_activity());
-    // The limiter stays locked, so that a change of the rules cannot register the connection again.
-    let mut limiter = core.limits.limiter.lock();
-    limiter.remove(conn.id());
-    core.conns.close(conn.id());
-}
-
-async fn run(core: &Arc<Core>, conn: &Arc<Conn>, input: &mut ReadHalf) -> Closed {
+/// Handles a connection's input and output until it must be closed.
+pub(super) async fn run(core: &Arc<Core>, conn: &Arc<Conn>, input: &mut ReadHalf) -> Closed {
     let mut task = Task::new(core, conn);
     let connect_request_deadline = Instant::now() + core.config.listen.sessionless_timeout;
     // Creating a session waits for the log or the leader. After the maximum session timeout, the client will
@@ -276,31 +141,6 @@ async fn sleep_until(deadline: Option<Instant>) {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
-}
-
-/// Reads and discards input until the client closes the connection.
-async fn read_to_end(stream: &TcpStream) {
-    while stream.readable().await.is_ok() {
-        let read = SCRATCH.with_borrow_mut(|scratch| stream.try_read(scratch));
-        match read {
-            Ok(0) => return,
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(_) => return,
-        }
-    }
-}
-
-/// Discards unread input, such as the newline after a four-letter word. Closing a socket with unread data
-/// resets the connection, and the client could lose the last reply.
-fn discard_input(stream: &TcpStream) {
-    SCRATCH.with_borrow_mut(|scratch| {
-        for _ in 0..4 {
-            if !matches!(stream.try_read(scratch), Ok(n) if n > 0) {
-                return;
-            }
-        }
-    });
 }
 
 /// Returns whether the client has closed its sending side. Unread data may remain.
@@ -450,17 +290,11 @@ impl<'a> Task<'a> {
             return false;
         }
         let Some(ticket) = &self.turns.ticket else { return true };
-        let core = self.core;
-        // A connection with nothing in flight always proceeds, so that other writers cannot starve the queue.
-        if ticket.is_granted()
-            && self.is_waiting
-            && ticket.is_for(&core.fairness.places)
-            && core.admission.is_overloaded(&core.stats)
-        {
-            self.resume_at = Some(Instant::now() + PLACE_POLL_INTERVAL);
+        if !ticket.is_granted() {
             return false;
         }
-        ticket.is_granted()
+        self.resume_at = self.turns.delay(self.core, self.is_waiting).map(|delay| Instant::now() + delay);
+        self.resume_at.is_none()
     }
 
     /// Handles buffered input that had to wait.
@@ -507,12 +341,14 @@ impl<'a> Task<'a> {
                     outbox.reserved_len = 0;
                 }
                 self.is_full = outbox.is_full();
+                self.turns.settle(self.is_waiting, self.is_full);
                 self.wants_input = self.wants_input(&outbox);
                 // Set `task_is_idle` while the output buffer is locked. Other threads read it to decide
                 // whether to write to the socket directly or to wake this task.
                 outbox.task_is_idle = self.sending.is_empty()
                     && self.wants_input
                     && !self.is_paused
+                    && !self.turns.has_reservation()
                     && self.stage == Stage::Serving;
                 is_over
             };
@@ -713,7 +549,7 @@ impl<'a> Task<'a> {
             }
             let mut end = bytes.len();
             if std::mem::take(&mut self.has_turn) {
-                end = used + self.turns.len(self.core, &bytes[used..]);
+                end = used + self.turns.begin(self.core, &bytes[used..], now);
             } else if self.held_back.is_none() && self.turns.must_wait(self.core, self.conn, &bytes[used..]) {
                 self.is_paused = true;
                 break;

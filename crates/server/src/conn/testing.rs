@@ -63,6 +63,6 @@ impl Client {
 
     /// Simulates the end of the connection's task.
     pub(crate) fn close(&self) {
-        super::task::unregister(&self.core, &self.conn);
+        super::lifecycle::unregister(&self.core, &self.conn);
     }
 }

@@ -3,14 +3,19 @@
 //! Turns cost system calls, so they are enforced only while there is competition: while a modest client is
 //! active, or while several groups of clients write at `globalOutstandingLimit`. A write waits behind all
 //! outstanding writes, so that limit is enforced strictly in both cases.
+//!
+//! Beside a modest client, writes are also paced: they pass through a small window, and a timer refills it. The
+//! pauses leave the CPUs and the disk idle for the modest client. Refilling at each commit would use up the CPU
+//! quota of a container or VM, and the kernel would then pause the whole server for many milliseconds.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use zabra_proto::{OpClass, OpCode};
 
-use crate::state::{Conn, Core, Ticket};
+use crate::state::{Conn, Core, Reservation, Ticket};
 
 /// The number of requests, arriving together, that makes a connection greedy.
 const GREEDY_FRAMES: usize = 8;
@@ -27,6 +32,10 @@ const OVERLOADED_TURN_COST: usize = 4;
 const BACKLOG_LEN: usize = 64 * 1024;
 /// The length of a ping, the shortest frame.
 const PING_LEN: usize = 12;
+/// How often the connection whose turn it is checks for a free place below `globalOutstandingLimit`.
+const PLACE_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The wait at a full write window. Tokio rounds it up to the next whole millisecond of its clock.
+const NEXT_TICK: Duration = Duration::from_micros(1);
 
 /// A connection's part in fair scheduling.
 #[derive(Default)]
@@ -36,6 +45,10 @@ pub(super) struct Turns<'a> {
     pub(super) ticket: Option<Ticket<'a>>,
     /// Whether the connection's last writes had to queue for places below `globalOutstandingLimit`.
     pub(super) queues_for_places: bool,
+    /// Whether the next turn has writes that are paced.
+    is_paced: bool,
+    /// The part of the write window that the connection's outstanding writes use.
+    reservation: Option<Reservation<'a>>,
 }
 
 impl<'a> Turns<'a> {
@@ -49,9 +62,12 @@ impl<'a> Turns<'a> {
         if now_ms < self.greedy_until_ms {
             return self.queue_if_contended(core, conn, input, now_ms);
         }
-        self.queues_for_places = false;
+        (self.queues_for_places, self.reservation) = (false, None);
         if input.len() > PING_LEN {
             core.fairness.modest_clients.renew(now_ms);
+            if core.fairness.mixed_load.holds(now_ms) && frames(input).any(is_write) {
+                core.fairness.modest_writers.renew(now_ms);
+            }
         }
         false
     }
@@ -67,8 +83,12 @@ impl<'a> Turns<'a> {
         }
         // The server reads ahead while a connection queues. Handling that backlog at once would far exceed the limit.
         let has_backlog = self.queues_for_places && input.len() > BACKLOG_LEN;
-        self.queues_for_places = (has_backlog || fairness.rival_groups.holds(now_ms))
+        let needs_pacing = fairness.needs_pacing(now_ms) && core.live.paces_writes();
+        // Unpaced writes may never drain, so the reservation cannot wait for them.
+        self.reservation.take_if(|_| !needs_pacing);
+        self.queues_for_places = (has_backlog || needs_pacing || fairness.rival_groups.holds(now_ms))
             && frames(&input[..turn_len(input, TURN_COST)]).any(is_write);
+        self.is_paced = needs_pacing && self.queues_for_places;
         let turnstile = if self.queues_for_places {
             &fairness.places
         } else if fairness.modest_clients.holds(now_ms) && frames(input).next().is_some() {
@@ -80,10 +100,45 @@ impl<'a> Turns<'a> {
         true
     }
 
-    /// Returns the length of the requests at the start of `input` that the connection may handle in its turn.
-    pub(super) fn len(&self, core: &Core, input: &[u8]) -> usize {
-        let is_overloaded = self.queues_for_places && core.admission.is_overloaded(&core.stats);
-        turn_len(input, if is_overloaded { OVERLOADED_TURN_COST } else { TURN_COST })
+    /// Returns when a connection whose ticket is granted should ask again, or `None` if its turn can begin.
+    pub(super) fn delay(&self, core: &Core, has_requests_in_flight: bool) -> Option<Duration> {
+        if self.is_paced && core.fairness.write_window.is_full() {
+            return Some(NEXT_TICK);
+        }
+        // A connection with nothing in flight always proceeds, so that other writers cannot starve the queue.
+        (has_requests_in_flight && self.lacks_places(core)).then_some(PLACE_POLL_INTERVAL)
+    }
+
+    fn lacks_places(&self, core: &Core) -> bool {
+        self.queues_for_places && core.admission.is_overloaded(&core.stats)
+    }
+
+    /// Begins a turn, and returns the length of the requests at the start of `input` that belong to it.
+    pub(super) fn begin(&mut self, core: &'a Core, input: &[u8], now: Instant) -> usize {
+        let len = turn_len(input, if self.lacks_places(core) { OVERLOADED_TURN_COST } else { TURN_COST });
+        if self.is_paced {
+            let cost: usize = frames(&input[..len]).filter(|frame| is_write(frame)).map(cost_of).sum();
+            core.fairness.write_window.reserve(&mut self.reservation, cost as u32, now);
+            core.fairness.paced_writes.renew(core.clock.at(now).millis());
+        }
+        len
+    }
+
+    /// Returns whether the connection's task must learn when its writes complete.
+    #[inline]
+    pub(super) fn has_reservation(&self) -> bool {
+        self.reservation.is_some()
+    }
+
+    /// Frees the connection's part of the write window if its requests have completed, or if its client does not
+    /// read the replies.
+    #[inline]
+    pub(super) fn settle(&mut self, has_requests_in_flight: bool, is_output_full: bool) {
+        if let Some(reservation) = self.reservation.take_if(|_| !has_requests_in_flight || is_output_full)
+            && !has_requests_in_flight
+        {
+            reservation.complete(Instant::now());
+        }
     }
 }
 
@@ -111,7 +166,7 @@ fn turn_len(input: &[u8], cost_max: usize) -> usize {
             return len;
         }
         len += frame.len();
-        cost += 1 + frame.len() / 1024;
+        cost += cost_of(frame);
     }
     input.len()
 }
@@ -124,6 +179,10 @@ pub(super) fn frames(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
         input = rest;
         Some(frame)
     })
+}
+
+fn cost_of(frame: &[u8]) -> usize {
+    1 + frame.len() / 1024
 }
 
 fn is_write(frame: &[u8]) -> bool {
@@ -144,7 +203,56 @@ fn group_of(conn: &Conn) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use zabra_types::Now;
+
     use super::*;
+    use crate::conn::testing::Client;
+    use crate::testing::server;
+
+    /// Offers `count` requests of a new connection at `at_ms`. Returns the connection's state if its turn could
+    /// begin at once.
+    fn offer(core: &Arc<Core>, at_ms: u64, op: OpCode, count: usize) -> Option<Turns<'_>> {
+        let (conn, mut turns) = (Client::open(core).conn, Turns::default());
+        conn.record_activity(Now::new(Duration::from_millis(at_ms)));
+        let input = [12, 1, op.code(), 0].map(i32::to_be_bytes).concat().repeat(count);
+        if turns.must_wait(core, &conn, &input) {
+            if turns.delay(core, false).is_some() {
+                return None;
+            }
+            assert!(turns.ticket.take().unwrap().is_granted());
+            turns.begin(core, &input, Instant::now());
+        }
+        Some(turns)
+    }
+
+    #[test]
+    fn greedy_writes_beside_a_modest_writer_wait_until_the_window_has_room() {
+        let core = server(1, |_| {});
+        let write = |at_ms| offer(&core, at_ms, OpCode::SetData, 100);
+        assert!([0; 3].map(write).iter().all(Option::is_some), "there is no modest client");
+        core.fairness.mixed_load.renew(1);
+        offer(&core, 1, OpCode::SetData, 1).unwrap();
+        let [mut first, mut second] = [2; 2].map(|at_ms| write(at_ms).unwrap());
+        assert!(write(2).is_none() && core.fairness.paced_writes.holds(2));
+        assert!(offer(&core, 2, OpCode::GetData, 100).is_some(), "reads are not paced");
+        assert!(offer(&core, 2, OpCode::SetData, 1).is_some(), "modest writes are not paced");
+        first.settle(true, false);
+        assert!(write(2).is_none(), "the writes are still outstanding");
+        first.settle(true, true);
+        let _third = write(2).expect("a client that reads no replies should not block the window");
+        second.settle(false, false);
+        let _more = [2; 2].map(write);
+        assert!(!second.has_reservation() && write(2).is_none());
+        assert!(write(1000).is_some(), "the modest client has paused");
+    }
+
+    #[test]
+    fn pacing_can_be_turned_off() {
+        let core = server(1, |config| config.requests.pace_greedy_writes = false);
+        core.fairness.mixed_load.renew(1);
+        offer(&core, 1, OpCode::SetData, 1).unwrap();
+        assert!([2; 4].map(|at_ms| offer(&core, at_ms, OpCode::SetData, 100)).iter().all(Option::is_some));
+    }
 
     #[test]
     fn turn_is_bounded_by_requests_and_bytes_but_has_at_least_one_request() {

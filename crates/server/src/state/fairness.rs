@@ -9,9 +9,12 @@ use zabra_node::FairQueue;
 
 use super::conns::Conn;
 use super::cpu_yield::CpuYield;
+use super::write_window::WriteWindow;
 
 /// How long turns are enforced after the last sign of competition, in milliseconds.
 const CONTENTION_MS: u64 = 250;
+/// The number of CPUs that greedy writers can keep busy: one each to prepare, log and apply their writes.
+const WRITE_CPUS: usize = 3;
 
 /// A condition that ends by itself unless it is renewed.
 #[derive(Debug, Default)]
@@ -41,6 +44,10 @@ pub(crate) struct Fairness {
     pub(crate) modest_clients: Contention,
     /// Holds while greedy connections take turns beside a modest client.
     pub(crate) mixed_load: Contention,
+    /// Holds while a modest client writes during a mixed load.
+    pub(crate) modest_writers: Contention,
+    /// Holds while the writes of greedy connections pass through `write_window`.
+    pub(crate) paced_writes: Contention,
     /// Holds while clients pipeline at `globalOutstandingLimit` beside another group or a modest client.
     pub(crate) rival_groups: Contention,
     /// The last group that was seen pipelining at `globalOutstandingLimit`, or 0.
@@ -50,20 +57,37 @@ pub(crate) struct Fairness {
     /// Turns at the free places below `globalOutstandingLimit`.
     pub(crate) places: Turnstile,
     pub(crate) cpu_yield: CpuYield,
+    pub(crate) write_window: WriteWindow,
+    /// Whether greedy writers leave a CPU free for modest readers.
+    has_spare_cpu: bool,
 }
 
 impl Default for Fairness {
     fn default() -> Self {
-        let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        Self::new(std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
+    }
+}
+
+impl Fairness {
+    fn new(cpus: usize) -> Self {
         Self {
             modest_clients: Contention::default(),
             mixed_load: Contention::default(),
+            modest_writers: Contention::default(),
+            paced_writes: Contention::default(),
             rival_groups: Contention::default(),
             last_group: AtomicU64::new(0),
             cpus: Turnstile::new((cpus - 1).max(1)),
             places: Turnstile::new(1),
             cpu_yield: CpuYield::default(),
+            write_window: WriteWindow::default(),
+            has_spare_cpu: cpus > WRITE_CPUS,
         }
+    }
+
+    /// Returns whether greedy writers at full speed would delay a modest client.
+    pub(crate) fn needs_pacing(&self, now_ms: u64) -> bool {
+        if self.has_spare_cpu { &self.modest_writers } else { &self.modest_clients }.holds(now_ms)
     }
 }
 
@@ -118,10 +142,6 @@ impl Ticket<'_> {
     pub(crate) fn is_granted(&self) -> bool {
         self.entry.state.load(Relaxed) == GRANTED
     }
-
-    pub(crate) fn is_for(&self, turnstile: &Turnstile) -> bool {
-        std::ptr::eq(self.turnstile, turnstile)
-    }
 }
 
 impl Drop for Ticket<'_> {
@@ -146,6 +166,17 @@ mod tests {
     use super::super::conns::Connections;
     use super::super::conns::tests::{connected, was_woken};
     use super::*;
+
+    #[test]
+    fn modest_reader_causes_pacing_only_on_a_small_machine() {
+        for (cpus, expected) in [(3, true), (4, false)] {
+            let fairness = Fairness::new(cpus);
+            fairness.modest_clients.renew(0);
+            assert_eq!(fairness.needs_pacing(1), expected);
+            fairness.modest_writers.renew(0);
+            assert!(fairness.needs_pacing(1) && !fairness.needs_pacing(CONTENTION_MS));
+        }
+    }
 
     #[tokio::test]
     async fn turn_passes_over_cancelled_tickets_and_goes_round_the_groups() {

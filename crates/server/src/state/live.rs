@@ -58,6 +58,7 @@ pub(crate) struct Live {
     current: watch::Sender<Arc<Settings>>,
     version: AtomicU64,
     audits: AtomicBool,
+    paces_writes: AtomicBool,
     /// Unset in an embedded server, which cannot reload.
     pub(crate) loader: OnceLock<ConfigLoader>,
     /// Held for the whole of a reload, so that an older file cannot replace a newer one.
@@ -74,6 +75,7 @@ impl Live {
             current: watch::Sender::new(Settings::new(config.clone())),
             version: AtomicU64::new(0),
             audits: AtomicBool::new(config.audit.enabled),
+            paces_writes: AtomicBool::new(config.requests.pace_greedy_writes),
             loader: OnceLock::new(),
             reloading: Mutex::new(()),
             is_file_invalid: AtomicBool::new(false),
@@ -103,6 +105,11 @@ impl Live {
         self.audits.load(Relaxed)
     }
 
+    /// Returns the value of `paceGreedyWrites`.
+    pub(crate) fn paces_writes(&self) -> bool {
+        self.paces_writes.load(Relaxed)
+    }
+
     /// Returns a receiver that is notified of each new version.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Settings>> {
         self.current.subscribe()
@@ -111,6 +118,7 @@ impl Live {
     /// Makes `settings` current.
     pub(crate) fn publish(&self, settings: Arc<Settings>) {
         self.audits.store(settings.config.audit.enabled, Relaxed);
+        self.paces_writes.store(settings.config.requests.pace_greedy_writes, Relaxed);
         self.current.send_replace(settings);
         self.version.fetch_add(1, Release);
     }

@@ -35,6 +35,7 @@ mod snapshots;
 mod storage;
 mod throttler;
 mod waiter;
+mod write_window;
 
 pub use self::actors::Actor;
 pub(crate) use self::actors::ActorCache;
@@ -66,3 +67,4 @@ pub(crate) use self::security::ServerSecurity;
 pub(crate) use self::storage::Storage;
 pub(crate) use self::throttler::ThrottleGuard;
 pub(crate) use self::waiter::{Origin, Waiter};
+pub(crate) use self::write_window::Reservation;

@@ -25,6 +25,9 @@ const FIRST_FILL: u64 = 64 << 10;
 /// saves about 70 µs on each later sync that does not have to grow the file.
 const FILL_MAX: u64 = 1 << 20;
 
+/// The number of zero bytes preallocated at a time while [`TxnLog::set_low_latency`] is on.
+const LOW_LATENCY_FILL: u64 = 64 << 10;
+
 /// The number of zeros in one write call. The kernel caches a larger write as one large folio, and every later
 /// sync then has to examine the whole folio.
 const FILL_PIECE: u64 = 16 << 10;
@@ -130,6 +133,7 @@ pub struct TxnLog {
     piece_entries: u64,
     /// A moving average of the length of recent batches, in bytes.
     typical_len: u64,
+    is_low_latency: bool,
     appended: Zxid,
     flushed: Zxid,
     closed: bool,
@@ -165,6 +169,7 @@ impl TxnLog {
             piece_ends: Vec::new(),
             piece_entries: 0,
             typical_len: 0,
+            is_low_latency: false,
             appended: last,
             flushed: last,
             closed: false,
@@ -258,12 +263,19 @@ impl TxnLog {
         let step = self.useful_fill_step();
         self.guarded(|log| {
             let Some(open) = &mut log.file else { return Ok(()) };
-            if step == 0 || open.filled.saturating_sub(open.written) >= step / 2 {
+            if step == 0 || log.is_low_latency || open.filled.saturating_sub(open.written) >= step / 2 {
                 return Ok(());
             }
             open.fill_to(open.filled + step)?;
             if log.options.force_sync { open.sync() } else { Ok(()) }
         })
+    }
+
+    /// Trades throughput for latency, or stops doing so. A log that grows quickly otherwise stalls for
+    /// milliseconds many times a second to preallocate. In this mode it grows in small steps, which share the
+    /// fsync of a batch.
+    pub fn set_low_latency(&mut self, is_on: bool) {
+        self.is_low_latency = is_on;
     }
 
     /// Returns the last zxid appended.
@@ -389,12 +401,13 @@ impl TxnLog {
     }
 
     fn fill_step(&self) -> u64 {
-        self.options.growth.min(FILL_MAX)
+        self.options.growth.min(if self.is_low_latency { LOW_LATENCY_FILL } else { FILL_MAX })
     }
 
     /// Returns the number of zeros to preallocate now, which is 0 while batches are large.
     fn useful_fill_step(&self) -> u64 {
-        if self.typical_len > UNFILLED_BATCH_LEN { 0 } else { self.fill_step() }
+        let unfilled_len = if self.is_low_latency { LOW_LATENCY_FILL / 2 } else { UNFILLED_BATCH_LEN };
+        if self.typical_len > unfilled_len { 0 } else { self.fill_step() }
     }
 }
 

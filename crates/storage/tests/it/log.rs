@@ -115,6 +115,25 @@ fn log_file_is_preallocated_with_zeros() {
 }
 
 #[test]
+fn log_file_grows_in_small_steps_and_only_with_a_batch_in_low_latency_mode() {
+    let disk = disk_with_dir();
+    let mut log = open_log(&disk, 64 << 20, 0);
+    log.set_low_latency(true);
+    let mut written = 16;
+    for raw in 1..=50 {
+        log.append(zxid(raw), &payload(raw, 5000)).unwrap();
+        written += log.flush().unwrap().bytes;
+        let len = log.current_file().unwrap().1;
+        assert!(len - written <= 64 << 10, "{len} bytes for {written}");
+        log.preallocate().unwrap();
+        assert_eq!(log.current_file().unwrap().1, len);
+    }
+    log.set_low_latency(false);
+    log.preallocate().unwrap();
+    assert!(log.current_file().unwrap().1 - written >= 1 << 20);
+}
+
+#[test]
 fn log_file_is_preallocated_only_while_batches_are_small() {
     let disk = disk_with_dir();
     let mut log = open_log(&disk, 100_000, 0);

@@ -5,65 +5,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use zabra_config::{Config, Ensemble, Members, Mode};
-use zabra_net::sasl::Logins;
-use zabra_net::transport::PortSecurity;
-use zabra_node::{Serving, SessionTracker};
+use zabra_config::Config;
 use zabra_proto::{OpCode, PacketKind, Put, QuorumPacket, Reader, ReplyHeader, begin_frame, end_frame};
-use zabra_storage::FaultDisk;
 use zabra_system::Clock;
-use zabra_tree::Tree;
 use zabra_types::{Epoch, Now, ServerId, SessionId, SessionPassword, Xid, Zxid};
 use zabra_zab::{Input, LinkId, Role};
 
 use super::super::{from_leader, from_learner, on_role_change, synced};
 use crate::apply::commit::{self, DeferredWork};
 use crate::conn::testing::Client;
-use crate::options;
-use crate::state::{Core, CoreParts, Flusher, ServingState};
+use crate::state::Core;
+pub(super) use crate::testing::server;
 
 /// The epoch in which server 1 is the leader of the test ensemble.
 pub(super) const EPOCH: Epoch = Epoch::new(5);
-
-/// Creates an ensemble member. Server numbers start at 1.
-pub(super) fn server(number: i64, edit: impl FnOnce(&mut Config)) -> Arc<Core> {
-    let mode = Mode::Ensemble(Box::new(Ensemble {
-        id: ServerId::new(number),
-        init_limit_ticks: 10,
-        sync_limit_ticks: 5,
-        connect_limit_ticks: None,
-        members: Members::default(),
-        proposed_members: None,
-        dynamic_file: None,
-    }));
-    let mut config = Config { mode, ..Config::default() };
-    edit(&mut config);
-    let clock = Clock::start();
-    let sessions = SessionTracker::new(ServerId::new(number), 7, config.sessions.tick_time)
-        .with_local_sessions(config.sessions.local_enabled);
-    let tree = Tree::new(options::tree(&config));
-    let (options, now) = (options::serving(&config), clock.now());
-    let serving = match config.mode {
-        Mode::Ensemble(_) => Serving::member(options, sessions, now),
-        Mode::Standalone => Serving::standalone(options, sessions, &tree, now),
-    };
-    let serving_state = ServingState { serving, member: None };
-    let (waker, _) = Flusher::new();
-    let disk = Arc::new(FaultDisk::new());
-    let unusable_snapshots = Vec::new();
-    let parts = CoreParts {
-        clock,
-        disk,
-        flusher: waker,
-        serving_state,
-        tree,
-        unusable_snapshots,
-        ensemble: None,
-        logins: Logins::default(),
-        security: PortSecurity::default(),
-    };
-    Arc::new(Core::new(config, parts))
-}
 
 /// Three servers and the messages in flight between them. Server 0 is the leader, and each learner's link id
 /// is its index.

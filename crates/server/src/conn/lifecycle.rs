@@ -1,0 +1,143 @@
+//! Registers a client's connection, runs its [task](super::task), and closes it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tracing::{debug, info};
+use zabra_net::http::serve_once;
+use zabra_net::transport::{Stream, WriteHalf};
+
+use super::buffers::SCRATCH;
+use super::closed::{Closed, note_closed};
+use super::task::run;
+use crate::operator::admin::client_port;
+use crate::state::{Conn, ConnectionPermit, Core, Incoming};
+
+/// The time allowed for a closing connection to send its remaining output.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Serves one client until the connection closes.
+pub(crate) async fn serve(core: Arc<Core>, stream: Stream, client: Incoming, permit: ConnectionPermit) {
+    let remote = client.remote;
+    let client = Incoming { required_auth: core.live.settings().required_auth.clone(), ..client };
+    let conn = core.conns.open(client, core.clock.now());
+    let (mut input, output) = stream.into_split();
+    let opened = SharedWriteGuard::new(&conn, output);
+    let closed = run(&core, &conn, &mut input).await;
+    unregister(&core, &conn);
+    if let Closed::Http(received) = closed {
+        let Some(output) = opened.take() else { return };
+        let idle_timeout = core.config.admin.idle_timeout;
+        let router = client_port::router(Arc::clone(&core), conn.identities());
+        // Boxed, so that the task of every other connection stays small.
+        return Box::pin(serve_once(
+            Stream::from_halves(input, output),
+            received,
+            remote,
+            router,
+            idle_timeout,
+        ))
+        .await;
+    }
+    note_closed(&core, &conn, &closed);
+    // Release the permit before the client sees the close, because it may reconnect immediately.
+    drop(permit);
+    if matches!(closed, Closed::Finished | Closed::ProtocolErrorAfterFlush(_))
+        && let Some(mut output) = opened.take()
+    {
+        // Shut down only after unregistering, because a client that sees the close may immediately list the
+        // connections.
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, output.shutdown()).await;
+        if matches!(closed, Closed::ProtocolErrorAfterFlush(_)) {
+            // The client may still be sending a large request.
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, read_to_end(input.socket())).await;
+        } else {
+            discard_input(input.socket());
+        }
+    }
+    drop((opened, input));
+    core.stats.connection_drop_count.increment();
+    match closed {
+        Closed::ProtocolError(why) | Closed::ProtocolErrorAfterFlush(why) => {
+            core.stats.malformed_requests.increment();
+            debug!(client = %remote, session = %conn.session(), why, "closing a connection");
+        }
+        Closed::Socket(error) => {
+            debug!(client = %remote, session = %conn.session(), %error, "a connection failed");
+        }
+        Closed::Stuck => {
+            info!(client = %remote, session = %conn.session(), "closing a connection whose client has stopped reading replies");
+        }
+        closed @ (Closed::ByClient | Closed::Finished | Closed::ByServer | Closed::Http(_)) => {
+            debug!(client = %remote, session = %conn.session(), ?closed, "a connection ended");
+        }
+    }
+}
+
+/// A guard that lets other threads write directly to a client's socket. Dropping the guard revokes that
+/// access, regardless of how the connection's task ends.
+struct SharedWriteGuard<'a>(&'a Conn);
+
+impl<'a> SharedWriteGuard<'a> {
+    fn new(conn: &'a Conn, output: WriteHalf) -> Self {
+        conn.outbox().stream = Some(output);
+        Self(conn)
+    }
+
+    fn take(&self) -> Option<WriteHalf> {
+        self.0.outbox().stream.take()
+    }
+}
+
+impl Drop for SharedWriteGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(output) = self.take() {
+            // Skip the write shutdown. Both directions close together when the read half is dropped.
+            output.forget();
+        }
+    }
+}
+
+/// Removes a closed connection from the watch table, the session tracker and the connection table.
+pub(super) fn unregister(core: &Core, conn: &Conn) {
+    // The order matters. Discard the queued requests first so that no queued read can add a watch, and free
+    // the connection id only after all its watches are gone.
+    conn.outbox().gate.clear();
+    core.db.watches.lock().remove_conn(conn.id());
+    // Detach the session and remove the connection under one `serving_state` lock, so that no other thread
+    // sees a session attached to a closed connection.
+    let mut serving_state = core.serving_state.lock();
+    serving_state.serving.disconnected(conn.id(), conn.session(), conn.last_activity());
+    // The limiter stays locked, so that a change of the rules cannot register the connection again.
+    let mut limiter = core.limits.limiter.lock();
+    limiter.remove(conn.id());
+    core.conns.close(conn.id());
+}
+
+/// Reads and discards input until the client closes the connection.
+async fn read_to_end(stream: &TcpStream) {
+    while stream.readable().await.is_ok() {
+        let read = SCRATCH.with_borrow_mut(|scratch| stream.try_read(scratch));
+        match read {
+            Ok(0) => return,
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(_) => return,
+        }
+    }
+}
+
+/// Discards unread input, such as the newline after a four-letter word. Closing a socket with unread data
+/// resets the connection, and the client could lose the last reply.
+fn discard_input(stream: &TcpStream) {
+    SCRATCH.with_borrow_mut(|scratch| {
+        for _ in 0..4 {
+            if !matches!(stream.try_read(scratch), Ok(n) if n > 0) {
+                return;
+            }
+        }
+    });
+}
