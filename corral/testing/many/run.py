@@ -216,6 +216,8 @@ class Fleet:
         loaded = await self.arrivals(hosts, count)
         if self.sizes.adopt:
             print(f"all hosts had the whole network {max(loaded) - began:.1f} s after the switch to network.overlay")
+        # The server closes a connection that has been idle for 30 s.
+        api.http.close()
         each, last = [], []
 
         async def measure(endpoints: int, command: str, **parameters: str) -> str:
