@@ -548,9 +548,12 @@ impl<'a> Task<'a> {
                 self.skipped = None;
             }
             let mut end = bytes.len();
-            if std::mem::take(&mut self.has_turn) {
-                end = used + self.turns.begin(self.core, &bytes[used..], now);
-            } else if self.held_back.is_none() && self.turns.must_wait(self.core, self.conn, &bytes[used..]) {
+            let has_turn = std::mem::take(&mut self.has_turn);
+            if has_turn {
+                end = used + self.turns.len(self.core, &bytes[used..]);
+            } else if self.held_back.is_none()
+                && self.turns.must_wait(self.core, self.conn, &bytes[used..], self.millis(now))
+            {
                 self.is_paused = true;
                 break;
             }
@@ -574,6 +577,10 @@ impl<'a> Task<'a> {
                 }
                 handled => handled?,
             };
+            if has_turn {
+                let is_waiting = self.conn.outbox().gate.is_waiting();
+                self.turns.end(self.core, &bytes[used..used + handled.used], is_waiting, now);
+            }
             used += handled.used;
             self.is_paused = matches!(handled.next, AfterBatch::Pause);
             match handled.next {
@@ -598,6 +605,12 @@ impl<'a> Task<'a> {
             }
         }
         Ok(used)
+    }
+
+    /// Returns `now` in milliseconds. The time of the last activity is cheaper, but stops at the end of input.
+    #[inline]
+    fn millis(&self, now: std::time::Instant) -> u64 {
+        if self.input_closed { self.core.clock.at(now).millis() } else { self.conn.last_activity_ms() }
     }
 
     /// Returns whether the requests that the throttler is delaying should be dropped as stale

@@ -28,6 +28,9 @@ const GREEDY_MS: u64 = 1000;
 const TURN_COST: usize = 64;
 /// The cost of a turn above `globalOutstandingLimit`, which every connection with nothing in flight still gets.
 const OVERLOADED_TURN_COST: usize = 4;
+/// The cost of one paced turn for every waiting connection. Turns shrink as the queue grows, because a client
+/// that gets no reply for seconds disconnects.
+const PACED_ROUND_COST: usize = 32 * TURN_COST;
 /// The length of input above which a connection keeps taking turns after the competition has ended.
 const BACKLOG_LEN: usize = 64 * 1024;
 /// The length of a ping, the shortest frame.
@@ -54,8 +57,7 @@ pub(super) struct Turns<'a> {
 impl<'a> Turns<'a> {
     /// Returns whether the requests in `input` must wait for a turn. If so, the connection has a ticket.
     #[inline]
-    pub(super) fn must_wait(&mut self, core: &'a Core, conn: &Arc<Conn>, input: &[u8]) -> bool {
-        let now_ms = conn.last_activity_ms();
+    pub(super) fn must_wait(&mut self, core: &'a Core, conn: &Arc<Conn>, input: &[u8], now_ms: u64) -> bool {
         if input.len() >= GREEDY_FRAMES * PING_LEN && is_deep(input) {
             self.greedy_until_ms = now_ms + GREEDY_MS;
         }
@@ -63,7 +65,7 @@ impl<'a> Turns<'a> {
             return self.queue_if_contended(core, conn, input, now_ms);
         }
         (self.queues_for_places, self.reservation) = (false, None);
-        if input.len() > PING_LEN {
+        if (PING_LEN + 1..GREEDY_LEN).contains(&input.len()) {
             core.fairness.modest_clients.renew(now_ms);
             if core.fairness.mixed_load.holds(now_ms) && frames(input).any(is_write) {
                 core.fairness.modest_writers.renew(now_ms);
@@ -113,15 +115,32 @@ impl<'a> Turns<'a> {
         self.queues_for_places && core.admission.is_overloaded(&core.stats)
     }
 
-    /// Begins a turn, and returns the length of the requests at the start of `input` that belong to it.
-    pub(super) fn begin(&mut self, core: &'a Core, input: &[u8], now: Instant) -> usize {
-        let len = turn_len(input, if self.lacks_places(core) { OVERLOADED_TURN_COST } else { TURN_COST });
-        if self.is_paced {
-            let cost: usize = frames(&input[..len]).filter(|frame| is_write(frame)).map(cost_of).sum();
+    /// Returns the length of the requests at the start of `input` that the connection may handle in its turn.
+    pub(super) fn len(&self, core: &Core, input: &[u8]) -> usize {
+        let cost = if self.lacks_places(core) {
+            OVERLOADED_TURN_COST
+        } else if self.is_paced {
+            (PACED_ROUND_COST / core.fairness.places.queue_len().max(1))
+                .clamp(OVERLOADED_TURN_COST, TURN_COST)
+        } else {
+            TURN_COST
+        };
+        turn_len(input, cost)
+    }
+
+    /// Ends a turn that began at `now` and has handled the requests in `handled`.
+    pub(super) fn end(&mut self, core: &'a Core, handled: &[u8], has_requests_in_flight: bool, now: Instant) {
+        if !self.is_paced {
+            // Overlapping `sync` requests could otherwise keep the reservation for ever.
+            self.reservation = None;
+            return;
+        }
+        let cost: usize = frames(handled).filter(|frame| is_write(frame)).map(cost_of).sum();
+        // Refused or delayed writes need no room, and say nothing about the commit latency.
+        if cost > 0 && has_requests_in_flight {
             core.fairness.write_window.reserve(&mut self.reservation, cost as u32, now);
             core.fairness.paced_writes.renew(core.clock.at(now).millis());
         }
-        len
     }
 
     /// Returns whether the connection's task must learn when its writes complete.
@@ -203,24 +222,25 @@ fn group_of(conn: &Conn) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use zabra_types::Now;
-
     use super::*;
     use crate::conn::testing::Client;
     use crate::testing::server;
+
+    fn requests(op: OpCode, count: usize) -> Vec<u8> {
+        [12, 1, op.code(), 0].map(i32::to_be_bytes).concat().repeat(count)
+    }
 
     /// Offers `count` requests of a new connection at `at_ms`. Returns the connection's state if its turn could
     /// begin at once.
     fn offer(core: &Arc<Core>, at_ms: u64, op: OpCode, count: usize) -> Option<Turns<'_>> {
         let (conn, mut turns) = (Client::open(core).conn, Turns::default());
-        conn.record_activity(Now::new(Duration::from_millis(at_ms)));
-        let input = [12, 1, op.code(), 0].map(i32::to_be_bytes).concat().repeat(count);
-        if turns.must_wait(core, &conn, &input) {
+        let input = requests(op, count);
+        if turns.must_wait(core, &conn, &input, at_ms) {
             if turns.delay(core, false).is_some() {
                 return None;
             }
             assert!(turns.ticket.take().unwrap().is_granted());
-            turns.begin(core, &input, Instant::now());
+            turns.end(core, &input[..turns.len(core, &input)], true, Instant::now());
         }
         Some(turns)
     }
@@ -244,6 +264,32 @@ mod tests {
         let _more = [2; 2].map(write);
         assert!(!second.has_reservation() && write(2).is_none());
         assert!(write(1000).is_some(), "the modest client has paused");
+    }
+
+    #[test]
+    fn only_writes_in_flight_hold_a_reservation() {
+        let (core, writes) = (server(1, |_| {}), requests(OpCode::SetData, 9));
+        let mut turns = Turns::default();
+        for (is_paced, len, is_in_flight, expected) in [
+            (true, 0, true, false),
+            (true, 16, false, false),
+            (true, 16, true, true),
+            (false, 0, true, false),
+        ] {
+            turns.is_paced = is_paced;
+            turns.end(&core, &writes[..len], is_in_flight, Instant::now());
+            assert_eq!(turns.has_reservation(), expected);
+        }
+    }
+
+    #[test]
+    fn paced_turns_shrink_while_many_connections_wait() {
+        let (core, writes) = (server(1, |_| {}), requests(OpCode::SetData, 100));
+        let (conn, turns) = (Client::open(&core).conn, Turns { is_paced: true, ..Turns::default() });
+        for (waiting, expected) in [(5000, 4), (128, 16), (32, 64)] {
+            let _tickets: Vec<_> = (0..=waiting).map(|_| core.fairness.places.enter(1, &conn)).collect();
+            assert_eq!(frames(&writes[..turns.len(&core, &writes)]).count(), expected);
+        }
     }
 
     #[test]

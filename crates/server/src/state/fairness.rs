@@ -110,11 +110,16 @@ pub(crate) struct Turnstile(Mutex<Permits>);
 struct Permits {
     free: usize,
     waiting: FairQueue<u64, Arc<Entry>>,
+    waiting_len: usize,
 }
 
 impl Turnstile {
     fn new(permits: usize) -> Self {
-        Self(Mutex::new(Permits { free: permits, waiting: FairQueue::default() }))
+        Self(Mutex::new(Permits { free: permits, waiting: FairQueue::default(), waiting_len: 0 }))
+    }
+
+    pub(crate) fn queue_len(&self) -> usize {
+        self.0.lock().waiting_len
     }
 
     /// Asks for a turn. If the ticket is not granted immediately, the connection is woken when it is.
@@ -126,6 +131,7 @@ impl Turnstile {
             entry.state.store(GRANTED, Relaxed);
         } else {
             permits.waiting.push(group, Arc::clone(&entry));
+            permits.waiting_len += 1;
         }
         Ticket { turnstile: self, entry }
     }
@@ -151,6 +157,7 @@ impl Drop for Ticket<'_> {
             return;
         }
         while let Some(next) = permits.waiting.pop() {
+            permits.waiting_len -= 1;
             if next.state.load(Relaxed) == WAITING {
                 next.state.store(GRANTED, Relaxed);
                 drop(permits);

@@ -21,11 +21,13 @@ struct State {
     reserved: u32,
     /// The commit latency. It falls at once but rises slowly, so one slow fsync does not open the window wide.
     latency: Duration,
+    /// When `latency` was last measured.
+    measured: Option<Instant>,
 }
 
 impl Default for WriteWindow {
     fn default() -> Self {
-        Self(Mutex::new(State { reserved: 0, latency: LATENCY_MIN }))
+        Self(Mutex::new(State { reserved: 0, latency: LATENCY_MIN, measured: None }))
     }
 }
 
@@ -56,7 +58,11 @@ impl Reservation<'_> {
     /// Ends the reservation because its writes have completed at `now`.
     pub(crate) fn complete(self, now: Instant) {
         let mut state = self.window.0.lock();
-        state.latency = (now - self.since).clamp(LATENCY_MIN, state.latency * 9 / 8);
+        // Reservations that have waited for the same commit give one measurement.
+        if state.measured.is_none_or(|measured| measured <= self.since) {
+            state.latency = (now - self.since).clamp(LATENCY_MIN, state.latency * 9 / 8);
+            state.measured = Some(now);
+        }
     }
 }
 
@@ -70,15 +76,16 @@ impl Drop for Reservation<'_> {
 mod tests {
     use super::*;
 
-    /// Fills the window with writes that take `millis`, and returns their number.
-    fn commit(window: &WriteWindow, millis: u64) -> u32 {
-        let (mut held, now) = (None, Instant::now());
+    /// Fills the window with one write for each connection. The writes take `millis`. Returns their number.
+    fn commit(window: &WriteWindow, millis: u64) -> usize {
+        let (mut all, now) = (Vec::new(), window.0.lock().measured.unwrap_or_else(Instant::now));
         while !window.is_full() {
+            let mut held = None;
             window.reserve(&mut held, 1, now);
+            all.extend(held);
         }
-        let held = held.unwrap();
-        let count = held.cost;
-        held.complete(now + Duration::from_millis(millis));
+        let count = all.len();
+        all.into_iter().for_each(|held| held.complete(now + Duration::from_millis(millis)));
         count
     }
 

@@ -121,6 +121,32 @@ fn greedy_connections_that_take_turns_keep_their_order() {
     });
 }
 
+#[test]
+fn paced_writers_finish_in_order_while_others_disconnect_or_read_no_replies() {
+    let server = TestServer::start("");
+    let mut modest = server.client();
+    create(&mut modest, "/shared", b"");
+    std::thread::scope(|scope| {
+        let writers = [0, 1, 2].map(|client| {
+            let [mut zk, mut leaving, mut silent] = [(); 3].map(|()| server.client());
+            scope.spawn(move || {
+                let (path, abandoned) = (format!("/{client}"), set("/shared", b""));
+                create(&mut zk, &path, b"");
+                for other in [&mut leaving, &mut silent] {
+                    other.send_all((1..300).map(|xid| (xid, &abandoned))).unwrap();
+                }
+                drop(leaving);
+                let writes: Vec<_> =
+                    (0..1000).map(|version| RawRequest::set_data(&path, Some(b""), version)).collect();
+                assert_eq!(pipeline(&mut zk, &writes, |_| Shape::Stat), [0; 1000]);
+            })
+        });
+        while !writers.iter().all(|writer| writer.is_finished()) {
+            assert_eq!(err(&mut modest, &set("/shared", b"")), 0);
+        }
+    });
+}
+
 /// Opens a session from the loopback address `127.0.0.host`.
 fn client_at(server: &TestServer, host: u8) -> RawClient {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
