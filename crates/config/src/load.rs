@@ -175,7 +175,9 @@ fn read_properties(bytes: &[u8], home: &Place, report: &mut Report) -> Option<Pr
         report.notice(NoticeKind::RefusedByZooKeeper, Subject::whole(home.clone()), text);
     }
     let bytes = &*file.latin_1();
-    if file.form != Some(TextEncoding::Utf16) && !bytes.is_ascii() && std::str::from_utf8(bytes).is_ok() {
+    let is_comment = |line: &[u8]| matches!(line.trim_ascii_start(), [b'#' | b'!', ..]);
+    let is_ascii = bytes.split(|byte| b"\r\n".contains(byte)).all(|line| line.is_ascii() || is_comment(line));
+    if file.form != Some(TextEncoding::Utf16) && !is_ascii && std::str::from_utf8(bytes).is_ok() {
         let text = "the file is read as ISO-8859-1, as in ZooKeeper, but looks like UTF-8; write non-ASCII characters as \\uXXXX";
         report.notice(NoticeKind::Encoding, Subject::whole(home.clone()), text);
     }

@@ -346,6 +346,7 @@ fn non_ascii_characters_in_the_config_file_produce_a_notice_about_encoding() {
     assert_eq!(actual[0].0, Encoding);
     assert!(actual[0].1.starts_with("zoo.cfg: the file is read as ISO-8859-1"), "{}", actual[0].1);
     assert_eq!(notices("dataLogDir=/donn\\u00e9es"), []);
+    assert_eq!(notices("\t# données\r\n! 数据"), []);
 }
 
 #[test]
