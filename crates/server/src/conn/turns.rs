@@ -135,10 +135,12 @@ impl<'a> Turns<'a> {
             self.reservation = None;
             return;
         }
-        let cost: usize = frames(handled).filter(|frame| is_write(frame)).map(cost_of).sum();
+        let writes = frames(handled).filter(|frame| is_write(frame));
+        let (count, cost) = writes.fold((0, 0), |(count, cost), frame| (count + 1, cost + cost_of(frame)));
         // Refused or delayed writes need no room, and say nothing about the commit latency.
         if cost > 0 && has_requests_in_flight {
             core.fairness.write_window.reserve(&mut self.reservation, cost as u32, now);
+            core.fairness.paced_count.add(count);
             core.fairness.paced_writes.renew(core.clock.at(now).millis());
         }
     }

@@ -10,6 +10,7 @@ use zabra_node::FairQueue;
 use super::conns::Conn;
 use super::cpu_yield::CpuYield;
 use super::write_window::WriteWindow;
+use crate::stats::Counter;
 
 /// How long turns are enforced after the last sign of competition, in milliseconds.
 const CONTENTION_MS: u64 = 250;
@@ -58,6 +59,8 @@ pub(crate) struct Fairness {
     pub(crate) places: Turnstile,
     pub(crate) cpu_yield: CpuYield,
     pub(crate) write_window: WriteWindow,
+    /// The number of writes that have passed through `write_window`.
+    pub(crate) paced_count: Counter,
     /// Whether greedy writers leave a CPU free for modest readers.
     has_spare_cpu: bool,
 }
@@ -81,6 +84,7 @@ impl Fairness {
             places: Turnstile::new(1),
             cpu_yield: CpuYield::default(),
             write_window: WriteWindow::default(),
+            paced_count: Counter::default(),
             has_spare_cpu: cpus > WRITE_CPUS,
         }
     }

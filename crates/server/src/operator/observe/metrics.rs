@@ -135,6 +135,8 @@ pub(crate) fn read(core: &Core, span: Span) -> Vec<Metric> {
     metrics.extend(quotas(&core.db));
     metrics.extend(integrity(core));
     metrics.extend(limits(core));
+    let paced = core.fairness.paced_count.get();
+    metrics.extend((paced > 0).then(|| plain("paced_writes", Value::Counter(paced))));
     metrics.extend(core.feed.iter().flat_map(|feed| archive(&feed.status())));
     let mut own: Vec<Metric> =
         core.stats.metrics().map(|(name, meter)| plain(name, reading(meter, span))).collect();

@@ -122,6 +122,19 @@ fn greedy_connections_that_take_turns_keep_their_order() {
 }
 
 #[test]
+fn pipelined_writes_beside_a_modest_writer_are_paced_and_counted() {
+    let server = TestServer::start("");
+    let (mut modest, mut greedy) = (server.client(), server.client());
+    create(&mut modest, "/a", b"");
+    let writes: Vec<_> = (0..200).map(|_| set("/a", b"")).collect();
+    eventually("writes are paced", || {
+        assert_eq!(err(&mut modest, &set("/a", b"")), 0);
+        assert_eq!(pipeline(&mut greedy, &writes, |_| Shape::Stat), [0; 200]);
+        zabra_testkit::four_letter(server.addr(), "mntr", TIMEOUT).unwrap().contains("zk_paced_writes\t")
+    });
+}
+
+#[test]
 fn paced_writers_finish_in_order_while_others_disconnect_or_read_no_replies() {
     let server = TestServer::start("");
     let mut modest = server.client();
