@@ -60,6 +60,8 @@ pub(crate) struct Driver {
     step: Option<ConnectStep>,
     probe: Option<BoxFuture<bool>>,
     connection: Option<Connection>,
+    /// Whether the reason why the last connection ended has been recorded.
+    knows_reason: bool,
     outputs: Vec<Output>,
     ended: bool,
     begin: Instant,
@@ -102,6 +104,7 @@ impl Driver {
             step: None,
             probe: None,
             connection: None,
+            knows_reason: false,
             outputs: Vec::new(),
             ended: false,
             begin,
@@ -246,7 +249,10 @@ impl Driver {
                     if let Some(proof) = proof {
                         self.core.set_prepared_sasl(proof);
                     }
-                    self.shared.record_connection_error(format!("{addr}: the server does not respond"));
+                    // The caller's timeout may end just after a retry has begun. The previous attempt says more then.
+                    if !std::mem::take(&mut self.knows_reason) {
+                        self.shared.record_connection_error(format!("{addr}: the server does not respond"));
+                    }
                     self.connection = Some(Connection::new(stream));
                     Some(Input::Dialled(true))
                 }
@@ -290,6 +296,7 @@ impl Driver {
         if let Some(connection) = &self.connection {
             tracing::debug!(%error, written = connection.written(), "connection lost");
             self.shared.record_connection_error(format!("the connection was lost: {error}"));
+            self.knows_reason = true;
         }
         self.hang_up(now);
     }
@@ -368,7 +375,10 @@ impl Driver {
                 let dial = Arc::clone(&self.dial);
                 self.probe = Some(Box::pin(async move { dial::is_read_write(&*dial, host).await }));
             }
-            Output::ConnectionError(what) => self.shared.record_connection_error(what),
+            Output::ConnectionError(what) => {
+                self.shared.record_connection_error(what);
+                self.knows_reason = true;
+            }
             Output::Ended => {
                 self.shared.end();
                 self.ended = true;

@@ -54,6 +54,22 @@ async fn connect_timeout_error_includes_the_last_connection_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn unfinished_retry_does_not_hide_why_the_previous_connection_failed() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    // Later connections stay in the listener's backlog.
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        std::io::Write::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
+        (listener, stream)
+    });
+    let builder = Client::builder().connect_timeout(Duration::MAX).connect_within(Duration::from_secs(3));
+    let error = builder.connect(&address).await.unwrap_err().to_string();
+    assert!(error.contains("an HTTP response"), "{error}");
+    server.join().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn client_works_with_timeouts_set_to_duration_max() {
     let server = zabra_embedded::Server::start().await.unwrap();
     let endless = Client::builder()

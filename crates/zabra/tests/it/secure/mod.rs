@@ -143,14 +143,8 @@ fn check_tls_clients(port: u16) {
     assert_eq!(client.get("/hers").wait().unwrap().0, long);
 
     let refused = |options: TlsOptions, server: &str| {
-        let connect = || {
-            let builder = builder(options.clone()).connect_within(Duration::from_secs(2));
-            builder.connect_blocking(server).unwrap_err().to_string()
-        };
-        // The client may time out before the server responds to its latest attempt, so retry until the error
-        // gives a reason.
-        let mut reported = (0..10).map(|_| connect()).skip_while(|told| told.ends_with("does not respond"));
-        reported.next().unwrap()
+        let builder = builder(options).connect_within(Duration::from_secs(2));
+        builder.connect_blocking(server).unwrap_err().to_string()
     };
     for (options, server, expected) in [
         (
