@@ -311,7 +311,11 @@ impl<'a> Task<'a> {
 
     #[inline]
     fn answer_pings_if_delayed(&mut self) {
-        if self.resume_at.is_some() || self.turns.queues_for_places && self.turns.ticket.is_some() {
+        let is_delayed = match self.turns.ticket {
+            Some(_) => self.turns.lets_pings_overtake(self.conn.last_activity_ms(), self.conn.timeout_ms()),
+            None => self.resume_at.is_some(),
+        };
+        if is_delayed {
             answer_pings(self.core, self.conn, &mut self.read_ahead);
         }
     }

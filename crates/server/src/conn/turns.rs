@@ -46,6 +46,8 @@ pub(super) struct Turns<'a> {
     greedy_until_ms: u64,
     /// The turn that the connection is waiting for.
     pub(super) ticket: Option<Ticket<'a>>,
+    /// When the connection took `ticket`.
+    queued_ms: u64,
     /// Whether the connection's last writes had to queue for places below `globalOutstandingLimit`.
     pub(super) queues_for_places: bool,
     /// Whether the next turn has writes that are paced.
@@ -99,6 +101,7 @@ impl<'a> Turns<'a> {
             return false;
         };
         self.ticket = Some(turnstile.enter(group_of(conn), conn));
+        self.queued_ms = now_ms;
         true
     }
 
@@ -109,6 +112,14 @@ impl<'a> Turns<'a> {
         }
         // A connection with nothing in flight always proceeds, so that other writers cannot starve the queue.
         (has_requests_in_flight && self.lacks_places(core)).then_some(PLACE_POLL_INTERVAL)
+    }
+
+    /// Returns whether the pings of a connection that has a ticket are answered before its other requests.
+    /// ZooKeeper answers pings in order and pacing is common, so paced writes keep that order unless the
+    /// client is in danger of timing out.
+    pub(super) fn lets_pings_overtake(&self, now_ms: u64, timeout_ms: i32) -> bool {
+        let patience_ms = if self.is_paced { u64::try_from(timeout_ms / 4).unwrap_or(0) } else { 0 };
+        self.queues_for_places && now_ms.saturating_sub(self.queued_ms) >= patience_ms
     }
 
     fn lacks_places(&self, core: &Core) -> bool {
@@ -292,6 +303,15 @@ mod tests {
             let _tickets: Vec<_> = (0..=waiting).map(|_| core.fairness.places.enter(1, &conn)).collect();
             assert_eq!(frames(&writes[..turns.len(&core, &writes)]).count(), expected);
         }
+    }
+
+    #[test]
+    fn pings_overtake_paced_writes_only_after_a_quarter_of_the_session_timeout() {
+        let core = server(1, |_| {});
+        core.fairness.mixed_load.renew(1);
+        offer(&core, 1, OpCode::SetData, 1).unwrap();
+        let turns = offer(&core, 100, OpCode::SetData, 100).unwrap();
+        assert_eq!([1099, 1100].map(|now_ms| turns.lets_pings_overtake(now_ms, 4000)), [false, true]);
     }
 
     #[test]

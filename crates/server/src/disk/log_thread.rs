@@ -85,8 +85,9 @@ impl LogThread<'_> {
             self.log.roll().map_err(|error| log_failure("rotate", &error))?;
             wants_new_log.store(false, Relaxed);
         }
-        let now_ms = self.core.clock.at(self.taken).millis();
-        self.log.set_low_latency(self.core.fairness.paced_writes.holds(now_ms));
+        let paced = &self.core.fairness.paced_writes;
+        self.log
+            .set_low_latency(paced.has_ever_held() && paced.holds(self.core.clock.at(self.taken).millis()));
         let mut logged = LogVolume::default();
         for order in ops.drain(..) {
             match order {

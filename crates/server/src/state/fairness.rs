@@ -32,6 +32,12 @@ impl Contention {
         }
     }
 
+    /// Lets a caller skip computing the time for [`Self::holds`].
+    #[inline]
+    pub(crate) fn has_ever_held(&self) -> bool {
+        self.until_ms.load(Relaxed) > 0
+    }
+
     #[inline]
     pub(crate) fn holds(&self, now_ms: u64) -> bool {
         now_ms < self.until_ms.load(Relaxed)
