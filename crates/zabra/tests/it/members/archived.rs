@@ -89,6 +89,7 @@ fn recover_command_queries_running_servers_and_prefers_the_archive_if_it_has_new
     let root = TempDir::new().unwrap();
     let [mut one, mut two, mut three] = start_three_with(&root, &archive_settings(&root));
     wait_for_snapshot(&root, &one, "/start");
+    one.wait_logged("/start");
     one.kill();
     two.write("/on-two-and-three");
     wait_archived(&root, &two, "/on-two-and-three");

@@ -13,6 +13,7 @@ mod rollback;
 mod slow_link;
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -133,6 +134,22 @@ impl Server {
     fn write(&self, path: &str) {
         let reply = self.client().call(&RawRequest::create(path, b"kept", 0)).unwrap();
         assert_eq!(reply.err, 0, "{path}");
+    }
+
+    /// Waits until the creation of `path` is in this server's own transaction log. A server applies a write and
+    /// replies as soon as any majority has logged the write, so its own log can be behind its replies.
+    fn wait_logged(&self, path: &str) {
+        // Logs are preallocated, and these tests write only a few transactions.
+        const USED_BYTES: u64 = 256 * 1024;
+        let contains_path = |entry: fs::DirEntry| {
+            let mut start = Vec::new();
+            File::open(entry.path()).unwrap().take(USED_BYTES).read_to_end(&mut start).unwrap();
+            start.windows(path.len()).any(|bytes| bytes == path.as_bytes())
+        };
+        eventually(self, || {
+            let entries = fs::read_dir(self.dir.join("version-2")).unwrap().map(Result::unwrap);
+            entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("log.")).any(contains_path)
+        });
     }
 
     fn has(&self, path: &str) -> bool {
@@ -587,7 +604,7 @@ fn lost_servers_return_after_recovery(zookeeper: Option<&ZooKeeperInstall>) {
     let [mut one, mut two, mut three] = ["one", "two", "three"].map(|name| Server::new(&root, name));
     start_static_ensemble(&mut [&mut one, &mut two, &mut three]);
     one.write("/old");
-    assert!(one.has("/old"));
+    one.wait_logged("/old");
     let new = root.path().join("new");
     let recover = |one: &Server| {
         ensemble(&["recover", one.config().to_str().unwrap(), "--to", new.to_str().unwrap(), "--json"])

@@ -315,6 +315,7 @@ fn recover(zookeeper: Option<&ZooKeeperInstall>) {
         zookeeper,
     );
     one.write("/last-on-one");
+    one.wait_logged("/last-on-one");
     one.kill();
     // Server 1 may have been the leader.
     two.wait_serving();
@@ -359,6 +360,7 @@ fn recover_command_keeps_sessions_only_if_it_is_certain_that_no_write_was_lost()
     let mut servers = start_three(&root);
     let (mut client, owner) = RawClient::connect(servers[0].addr(), TIMEOUT_MS).unwrap();
     assert_eq!(client.call(&RawRequest::create("/ephemeral", b"", EPHEMERAL)).unwrap().err, 0);
+    servers.iter().for_each(|server| server.wait_logged("/ephemeral"));
     servers.iter_mut().for_each(Server::kill);
     let [mut one, two, _] = servers;
 
