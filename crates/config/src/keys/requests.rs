@@ -12,6 +12,7 @@ pub(super) static KEYS: &[Key] = &[
         .unit("requests")
         .about("Above this many outstanding requests, the server stops reading from connections that already have a request outstanding."),
     Key::new("paceGreedyWrites", Bool(|d, on| d.config.requests.pace_greedy_writes = on))
+        .strict()
         .default("true")
         .about("Limits the write rate of clients with deep pipelines while other clients are active, to keep [the latency of those other clients](../operate/limits.md#fair-scheduling) low (Zabra only)."),
     Key::new(
@@ -22,6 +23,7 @@ pub(super) static KEYS: &[Key] = &[
     .unit("µs")
     .about("How long a thread [polls](../operate/sizing.md#busy-polling) for the next request of a single fast client before it sleeps. At most 1000; 0 turns polling off (Zabra only)."),
     Key::new("protocolExtensions", Bool(|d, on| d.config.requests.protocol_extensions = on))
+        .strict()
         .default("true")
         .about("Serves [ClickHouse Keeper's operations and the additional listings](protocol-extensions.md) to clients that ask for them (Zabra only)."),
     Key::new("maxCnxns", Int(|d, n| d.config.listen.connections_max = limit(n)))

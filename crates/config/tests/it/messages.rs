@@ -48,6 +48,8 @@ fn invalid_values_are_reported_with_line_key_and_value() {
             "connection_throttle_drop_increase=a",
             "zoo.cfg:3: connection_throttle_drop_increase=a: expected a number",
         ),
+        ("paceGreedyWrites=on", "zoo.cfg:3: paceGreedyWrites=on: expected true or false"),
+        ("protocolExtensions=on", "zoo.cfg:3: protocolExtensions=on: expected true or false"),
         ("jvm.pause.monitor=on", "zoo.cfg:3: jvm.pause.monitor=on: expected true or false"),
         (
             "clientPortAddress=127.0.0.1:2181",
