@@ -1,7 +1,7 @@
 //! Repeats the tests of the keys that a reload applies, on servers that got those keys from a reload.
 
 use crate::keys::test_server::with_reloaded_keys;
-use crate::keys::{access, limits, sessions, storage, throttles};
+use crate::keys::{access, limits, rules, sessions, storage, throttles};
 
 macro_rules! after_a_reload {
     ($($module:ident::$test:ident,)*) => {$(
@@ -21,6 +21,7 @@ after_a_reload! {
     limits::connection_throttle_regains_tokens_over_time,
     limits::resuming_a_session_costs_fewer_throttle_tokens_than_creating_one,
     limits::drop_probability_rises_when_the_connection_throttle_stays_empty_past_its_freeze_time,
+    rules::no_write_is_paced_when_pacing_is_off,
     sessions::session_timeout_is_clamped_to_the_configured_minimum_and_maximum,
     storage::reaching_snap_count_triggers_snapshot_and_new_log_file,
     storage::snapshot_is_taken_when_the_log_reaches_the_snap_size_limit,

@@ -135,6 +135,19 @@ fn pipelined_writes_beside_a_modest_writer_are_paced_and_counted() {
 }
 
 #[test]
+pub(crate) fn no_write_is_paced_when_pacing_is_off() {
+    let server = TestServer::start("paceGreedyWrites=false");
+    let (mut modest, mut greedy) = (server.client(), server.client());
+    create(&mut modest, "/a", b"");
+    let writes: Vec<_> = (0..200).map(|_| set("/a", b"")).collect();
+    for _ in 0..10 {
+        assert_eq!(err(&mut modest, &set("/a", b"")), 0);
+        assert_eq!(pipeline(&mut greedy, &writes, |_| Shape::Stat), [0; 200]);
+    }
+    assert!(!zabra_testkit::four_letter(server.addr(), "mntr", TIMEOUT).unwrap().contains("zk_paced_writes"));
+}
+
+#[test]
 fn paced_writers_finish_in_order_while_others_disconnect_or_read_no_replies() {
     let server = TestServer::start("");
     let mut modest = server.client();
