@@ -117,11 +117,12 @@ fn commands_are_read_from_standard_input() {
 fn zkcli_prints_prompts_even_when_commands_are_piped_in() {
     let server = Server::start().unwrap();
     let hosts = server.connect_string();
-    let done = zkcli(&hosts, &[], "create /a \"two words\"\n\nget /a\nget /b\n");
+    // Without the flag, the first prompt says CONNECTING if the server is slow to log the new session.
+    let done = zkcli(&hosts, &["-waitforconnection"], "create /a \"two words\"\n\nget /a\nget /b\n");
     let at = |number| format!("[zk: {hosts}(CONNECTED) {number}] ");
     let expected = format!(
-        "Connecting to {hosts}\nWelcome to ZooKeeper!\nJLine support is enabled\n\nWATCHER::\n\nWatchedEvent \
-         state:SyncConnected type:None path:null zxid: -1\n{}{}{}two words\n{}{}JLine support is disabled\n",
+        "Connecting to {hosts}\n\nWATCHER::\n\nWatchedEvent state:SyncConnected type:None path:null zxid: -1\n\
+         Welcome to ZooKeeper!\nJLine support is enabled\n{}{}{}two words\n{}{}JLine support is disabled\n",
         at(0),
         at(1),
         at(1),

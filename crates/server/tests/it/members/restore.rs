@@ -114,10 +114,12 @@ fn restore_interrupted_by_a_crash_takes_effect_everywhere_or_nowhere() {
         let (mut members, snapshot, session) = start();
         let leader = members.leader();
         let others = [(leader + 1) % 3, (leader + 2) % 3];
-        let epoch = Zxid::from_raw(survey(&members, leader)["last_zxid"].as_i64().unwrap()).epoch();
         others.into_iter().for_each(|at| members.stop(at));
-        let leaderless =
-            eventually(|| Some(survey(&members, leader)).filter(|survey| survey["state"] == "looking"));
+        // The followers can commit the writes before the leader's own log has any of them.
+        let is_settled =
+            |survey: &serde_json::Value| survey["state"] == "looking" && survey["last_zxid"] != 0;
+        let leaderless = eventually(|| Some(survey(&members, leader)).filter(is_settled));
+        let epoch = Zxid::from_raw(leaderless["last_zxid"].as_i64().unwrap()).epoch();
         assert!(leaderless["last_write_ms"].is_i64() && leaderless["leader_id"].is_null(), "{leaderless}");
         members.stop(leader);
         switch_on_disk(&members.configs[leader].storage.data_dir, &snapshot, epoch);
