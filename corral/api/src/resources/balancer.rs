@@ -298,7 +298,10 @@ fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
     let found = Found::requested(request, "id", balancer)?;
     let mut action = found.action.clone();
     for vm in requested_members(request.parameters)?.into_keys() {
-        if !action.members.remove(&vm) {
+        // Terraform replaces a VM first and then removes its old ID, which the controller has already removed.
+        let is_gone = request.world.vms.spec(vm).is_none()
+            || matches!(VmState::of(request.world, vm), VmState::Destroyed | VmState::Expunging);
+        if !action.members.remove(&vm) && !is_gone {
             return Err(ApiError::parameter(format_args!(
                 "the VM {vm} is not a member of the load balancer {}",
                 action.name

@@ -240,6 +240,22 @@ fn static_nat_cannot_share_an_address_with_other_rules() {
     admin.send(&forward);
 }
 
+/// Sends the requests with which Terraform replaces a member.
+#[test]
+fn expunged_vm_can_still_be_removed_from_its_load_balancer() {
+    let (_cloud, admin, _data) = start();
+    let address = id(&admin.send("associateIpAddress")["ipaddress"]);
+    let balancer = admin.create_balancer(&address, "publicport=80 privateport=8080");
+    let old = admin.deploy_in("name=web");
+    admin.send(&format!("assignToLoadBalancerRule id={balancer} virtualmachineids={old}"));
+    admin.send(&format!("destroyVirtualMachine id={old} expunge=true"));
+    let new = admin.deploy_in("name=successor");
+    admin.send(&format!("removeFromLoadBalancerRule id={balancer} virtualmachineids={old}"));
+    admin.send(&format!("assignToLoadBalancerRule id={balancer} virtualmachineids={new}"));
+    let members = admin.send(&format!("listLoadBalancerRuleInstances id={balancer}"));
+    assert_eq!((&members["count"], id(&members["loadbalancerruleinstance"][0])), (&json!(1), new));
+}
+
 #[test]
 fn load_balancer_reports_the_state_of_its_members() {
     let (_cloud, admin, _data) = start();
