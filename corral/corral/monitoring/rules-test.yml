@@ -22,6 +22,7 @@ tests:
       - {series: 'corral_host_memory_allocated_bytes{job="corral", instance="a", host="a"}', values: 89x60}
       - {series: 'corral_host_up{job="corral", instance="a", host="b"}', values: 0x60}
       - {series: 'corral_host_maintenance{job="corral", instance="a", host="b"}', values: 1x60}
+      - {series: 'corral_host_memory_allocated_bytes{job="corral", instance="a", host="b"}', values: 50x60}
       - {series: 'corral_pool_up{job="corral", instance="a", pool="p"}', values: 1x60}
       - {series: 'corral_pool_allocated_bytes{job="corral", instance="a", pool="p"}', values: 84x60}
       - {series: 'corral_pool_capacity_bytes{job="corral", instance="a", pool="p"}', values: 100x60}

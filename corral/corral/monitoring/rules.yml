@@ -63,9 +63,10 @@ groups:
         annotations:
           summary: A file system of the host {{ $labels.instance }} has only {{ $value | humanizePercentage }} of its space left.
           description: A VM is paused when its disk cannot grow. Move volumes away, or delete snapshots and images.
+      # A host that is down keeps the allocation of VMs that have already failed over, so it is left out.
       - alert: CorralMemoryAlmostAllocated
         expr: >-
-          max by (job) (sum by (job, instance) (corral_host_memory_allocated_bytes)
+          max by (job) (sum by (job, instance) (corral_host_memory_allocated_bytes * corral_host_up)
           / sum by (job, instance) (corral_host_memory_capacity_bytes * corral_host_up * (1 - corral_host_maintenance))) > 0.9
         for: 15m
         labels: {severity: warning}
