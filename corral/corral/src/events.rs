@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, id_by_name};
-use crate::output::print_table;
+use crate::output::{print_notice, print_table};
 
 /// The API's largest page.
 const PAGE_MAX: usize = 500;
@@ -66,12 +66,15 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         // New events move the rows of one page to the next.
         events
             .extend(rows.iter().filter(is_wanted).filter(|row| seen.insert(row["id"].to_string())).cloned());
-        if rows.len() < PAGE_MAX || events.len() >= arguments.count {
+        if rows.len() < PAGE_MAX || events.len() > arguments.count {
             break;
         }
     }
     if let Some(kind) = arguments.kind.as_deref().filter(|kind| events.is_empty() || kind.is_empty()) {
         require_known_type(client, kind)?;
+    }
+    if events.len() > arguments.count {
+        print_notice(format_args!("showing only the newest {} events; use -n for more", arguments.count));
     }
     events.truncate(arguments.count);
     events.reverse();

@@ -119,6 +119,12 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         shown = std::slice::from_ref(resource);
     }
     let limits = all(client, "listResourceLimits", "resourcelimit", &holder)?;
+    // As in CloudStack, the API answers a user's request for a domain with the limits of the user's account.
+    if matches!(named, Some(Holder::Domain(_))) && limits.iter().any(|row| row["account"].is_string()) {
+        return Err(Failure::Refused(
+            "only administrators can see a domain's quota; omit --domain to see your account's".into(),
+        ));
+    }
     let row = |resource: &Resource| {
         limits.iter().find(|row| field(row, "resourcetype") == (*resource as u8).to_string())
     };

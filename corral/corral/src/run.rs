@@ -83,8 +83,25 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         return deploy_all(client, &chosen, &names);
     }
     chosen.extend(name.as_deref().map(|name| ("name", name)));
-    print_row(&client.wait("deployVirtualMachine", &chosen)?["virtualmachine"]);
+    let job = client.call("deployVirtualMachine", &chosen)?;
+    print_row(&await_deployment(client, &job)?["virtualmachine"]);
     Ok(())
+}
+
+/// Returns the result of a deployment's job. The error names the VM that a failed deployment leaves behind,
+/// because that VM makes the name ambiguous after a second attempt.
+fn await_deployment(client: &Client, job: &Value) -> Result<Value, Failure> {
+    let id = field(job, "id");
+    let remains = || {
+        all(client, "listVirtualMachines", "virtualmachine", &[("id", id)])
+            .is_ok_and(|vms| vms.iter().any(|vm| vm["state"] == "Error"))
+    };
+    client.result(job).map_err(|failure| match failure {
+        Failure::Refused(reason) if remains() => Failure::Refused(format!(
+            "{reason}\nThe VM remains in the Error state; delete it with `corral rm {id}`."
+        )),
+        other => other,
+    })
 }
 
 /// Returns the names of `count` VMs, and fails if one of them is taken.
@@ -134,7 +151,7 @@ fn deploy_all(client: &Client, parameters: &[(&str, &str)], names: &[String]) ->
         }
     }
     for (name, job) in jobs {
-        match client.result(&job) {
+        match await_deployment(client, &job) {
             Ok(result) => {
                 print_row(&result["virtualmachine"]);
                 running += 1;

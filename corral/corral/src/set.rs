@@ -82,7 +82,12 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     let name = arguments.name.as_deref().map(|name| listed_name(client, name)).transpose()?;
     parameters.extend(name.as_deref().map(|name| ("name", name)));
     if arguments.history {
-        print_history(all(client, "listConfigurationHistory", "configurationchange", &parameters)?, json);
+        let changes = all(client, "listConfigurationHistory", "configurationchange", &parameters)?;
+        if let Some(name) = name.as_deref().filter(|_| changes.is_empty()) {
+            // The empty history of a misspelt name would read as "never changed".
+            find_setting(client, name, &parameters)?;
+        }
+        print_history(changes, json);
         return Ok(());
     }
     let Some(name) = &name else {
@@ -90,10 +95,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         return Ok(());
     };
     if arguments.show {
-        let rows = all(client, "listConfigurations", "configuration", &parameters)?;
-        let missing =
-            || Failure::Refused(format!("this scope has no setting {name}; `corral set` lists all"));
-        let row = rows.iter().find(|row| row["name"] == **name).ok_or_else(missing)?;
+        let row = &find_setting(client, name, &parameters)?;
         if json {
             say!("{row:#}");
         } else {
@@ -124,6 +126,12 @@ fn listed_name(client: &Client, name: &str) -> Result<String, Failure> {
     let rows = all(client, "listConfigurations", "configuration", &[])?;
     let listed = rows.iter().map(|row| field(row, "name")).find(|it| it.eq_ignore_ascii_case(name));
     Ok(listed.unwrap_or(name).to_owned())
+}
+
+fn find_setting(client: &Client, name: &str, parameters: &[(&str, &str)]) -> Result<Value, Failure> {
+    let rows = all(client, "listConfigurations", "configuration", parameters)?;
+    let missing = || Failure::Refused(format!("this scope has no setting {name}; `corral set` lists all"));
+    rows.into_iter().find(|row| row["name"] == name).ok_or_else(missing)
 }
 
 fn shown_value(row: &Value) -> &str {

@@ -144,7 +144,11 @@ fn cloud_is_rebalanced_keeps_its_reserve_and_reports_the_loss_of_its_alerter() {
     assert_eq!((planned["migrations"].as_array().unwrap().len(), &done["status"]), (2, &json!("COMPLETED")));
     assert!(cloud.line_ok("rebalance").starts_with("There is nothing to move"));
     cloud.line_ok("set ha.reserve.hosts 1");
-    assert!(cloud.line_err("run debian --size large").contains("reserved for the failure of 1 host"));
+    let refusal = cloud.line_err("run debian --size large");
+    assert!(
+        refusal.contains("reserved for the failure of 1 host") && refusal.contains("corral rm "),
+        "{refusal}"
+    );
 
     receiver.answer_with(503);
     cloud.line_ok("api generateAlert type=100 name=A description=a");

@@ -64,6 +64,8 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     let vm = check_quotas(&boss, &ada, &web);
     let shown = cloud.run_ok(&["quota", "--account", "ada", "--domain", "acme/web"]);
     assert!(shown.lines().any(|line| line.split_whitespace().eq(["ips", "1", "1"])), "{shown}");
+    let refusal = String::from_utf8(ada.run(&["quota", "--domain", "web"]).stderr).unwrap();
+    assert!(refusal.contains("only administrators can see"), "{refusal}");
     check_read_only_role(&admin, &ada, &vm);
     check_events(&cloud, &admin, &ada, &vm);
     check_root_administrator_in_subdomain(&admin, &boss, &acme);
@@ -76,6 +78,9 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     cloud.line_ok("rm brief");
     assert!(cloud.line_ok("events brief").contains("VM.CREATE"));
     assert!(cloud.line_err("events --type VM.STOPP").contains("listEventTypes"));
+    let notice = |count| String::from_utf8(admin.run(&["events", "--json", "-n", count]).stderr).unwrap();
+    assert!(notice("2").contains("newest 2 events") && notice("10000").is_empty());
+    assert!(cloud.line_err("set failover.dealy --history").contains("has no setting"));
 }
 
 /// The administrator of a domain must not learn what a root administrator in that domain does elsewhere.
