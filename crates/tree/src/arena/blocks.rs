@@ -250,7 +250,9 @@ impl Blocks {
             freed = u16::from_le_bytes([block[0], block[1]]);
         }
         let used = is_free.iter().enumerate().filter(|(_, is_free)| !**is_free);
-        used.map(|(index, _)| BlockRef(at << INDEX_BITS | index as u32)).collect()
+        let mut blocks = Vec::with_capacity(page.used.into());
+        blocks.extend(used.map(|(index, _)| BlockRef(at << INDEX_BITS | index as u32)));
+        blocks
     }
 
     /// Releases a page after its live blocks have been copied elsewhere.
