@@ -1,5 +1,6 @@
 //! Runs an operation under callgrind.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -23,6 +24,12 @@ impl Cost {
     pub(crate) fn exceeds(self, known: Self, tolerance: f64) -> bool {
         self.instructions as f64 > known.instructions as f64 * (1.0 + tolerance / 100.0)
             || self.allocations > known.allocations + 0.05
+    }
+}
+
+impl fmt::Display for Cost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} instructions and {:.2} allocations", self.instructions, self.allocations)
     }
 }
 

@@ -98,8 +98,10 @@ fn count_all(args: &Args) -> Result<ExitCode, String> {
         let known = record.get(operation.name);
         print_row(operation, cost, known);
         match known {
-            Some(known) if cost.exceeds(known, args.tolerance) => worse.push(operation.name),
-            None if args.check => worse.push(operation.name),
+            Some(known) if cost.exceeds(known, args.tolerance) => {
+                worse.push(format!("{} needs {cost}; the baseline is {known}", operation.name));
+            }
+            None if args.check => worse.push(format!("{} has no baseline", operation.name)),
             _ => {}
         }
         record.set(operation.name, cost);
@@ -109,10 +111,9 @@ fn count_all(args: &Args) -> Result<ExitCode, String> {
         println!("recorded in {}", args.file.display());
     } else if args.check && !worse.is_empty() {
         eprintln!(
-            "FAILED: {} cost more than recorded by over {} %, or are not recorded. Find out why (--keep DIR), or \
-             record the new cost with --record and justify it in the commit message.",
-            worse.join(", "),
-            args.tolerance
+            "FAILED:\n  {}\nFind out why (--keep DIR), or record the new cost with --record and justify it in the \
+             commit message.",
+            worse.join("\n  ")
         );
         return Ok(ExitCode::FAILURE);
     }
