@@ -198,11 +198,14 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     if is_in_all_zones {
         notes.settings.insert("crossZones".into(), true.into());
     }
+    // CloudStack's default is private, whatever its API reference says, and Terraform omits `ispublic=false`.
+    // `corral image add` publishes an administrator's image with a short request that CloudStack would reject.
+    let is_short = !["zoneid", "zoneids", "ostypeid"].iter().any(|name| parameters.is_set(name));
     let template = Template {
         name: name.into(),
         display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
         account: request.owner()?,
-        public: parameters.flag("ispublic", is_admin),
+        public: parameters.flag("ispublic", is_admin && is_short),
         featured: is_admin && parameters.flag("isfeatured", false),
         url: Secret::from_stored(url),
         checksum: parameters.text("checksum")?.map(checksum::normalize).transpose()?,

@@ -1,6 +1,7 @@
 //! Registering templates, through the API and with `corral image`.
 
 use crate::cloud::Cloud;
+use crate::user::{User, text};
 
 #[test]
 fn template_checksum_is_normalized_and_invalid_ones_are_rejected() {
@@ -57,4 +58,22 @@ fn image_add_detects_format_from_content_not_file_name() {
         let listed = cloud.api(&["listTemplates", "templatefilter=self", &format!("name={name}")]);
         assert_eq!(listed["template"][0]["format"], format, "{name}");
     }
+}
+
+#[test]
+fn administrators_template_is_private_by_default_unless_the_command_line_added_it() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let os = &admin.ok("listOsTypes", &[])["ostype"][0];
+    for (name, value) in [("zoneid", "-1"), ("zoneids", "-1"), ("ostypeid", text(&os["id"]))] {
+        admin.register(data.path(), name, &[(name, value)]);
+    }
+    admin.register(data.path(), "shared", &[("zoneid", "-1"), ("ispublic", "true")]);
+    cloud.add_image("added");
+    let listed = admin.create_account("ada").ok("listTemplates", &[("templatefilter", "executable")]);
+    let names = listed["template"].as_array().unwrap().iter().map(|row| text(&row["name"]));
+    let mut names: Vec<_> = names.filter(|name| *name != "hello").collect();
+    names.sort_unstable();
+    assert_eq!(names, ["added", "shared"]);
 }

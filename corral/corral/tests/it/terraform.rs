@@ -282,6 +282,8 @@ fn template(provider: &Provider, zone: &str, data: &std::path::Path) -> String {
         &format!("{list} id={broken}"),
         &json!({ "isready": false, "format": "QCOW2", "ostypename": "Other Linux (64-bit)", "zonename": "here" }),
     );
+    // The provider omits `ispublic` for `is_public = false`.
+    provider.expect(&format!("{list} id={broken}"), &json!({ "ispublic": false }));
     assert_eq!(provider.admin.count(&format!("{list} name=a")), 0);
     provider.destroy("deleteTemplate", list, &broken);
     id(&provider.one(&format!("{list} name=hello zoneid={zone}")))
