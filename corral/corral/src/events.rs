@@ -76,6 +76,9 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     if events.len() > arguments.count {
         print_notice(format_args!("showing only the newest {} events; use -n for more", arguments.count));
     }
+    if events.is_empty() && !arguments.all && (arguments.user.is_some() || resource.is_some()) {
+        print_notice(format_args!("your account has no such events; --all includes those of other accounts"));
+    }
     events.truncate(arguments.count);
     events.reverse();
     print_table(&events, arguments.json, &["created", "level", "type", "username", "account", "description"]);

@@ -4,6 +4,14 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+pub(crate) const NOT_HTTP: &str =
+    "the answer is not plain HTTP. If the port uses TLS, use https:// in the endpoint";
+
+/// Returns whether the HTTP client's error means that the server answered an `http://` request in another protocol.
+pub(crate) fn is_not_http(endpoint: &str, reason: &str) -> bool {
+    endpoint.starts_with("http://") && reason.contains("invalid HTTP version")
+}
+
 /// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
@@ -14,9 +22,7 @@ pub(crate) enum Failure {
     #[error("cannot reach Corral at {endpoint}: {reason}. Is `corral up` running?")]
     Unreachable { endpoint: String, reason: String },
     /// The server did not answer an `http://` request in HTTP, which usually means that it expects TLS.
-    #[error(
-        "cannot reach Corral at {0}: the answer is not plain HTTP. If the port uses TLS, use https:// in the endpoint"
-    )]
+    #[error("cannot reach Corral at {0}: {NOT_HTTP}")]
     NotHttp(String),
     /// Neither the data directory nor the environment provides an API endpoint.
     #[error("there is no cloud in {}: start one with `corral up`, or set CLOUDSTACK_ENDPOINT, CLOUDSTACK_KEY and CLOUDSTACK_SECRET", .0.display())]
@@ -32,7 +38,7 @@ pub(crate) enum Failure {
 impl Failure {
     /// Describes a request that got no valid HTTP response.
     pub(crate) fn unreachable(endpoint: &str, reason: String) -> Self {
-        if endpoint.starts_with("http://") && reason.contains("invalid HTTP version") {
+        if is_not_http(endpoint, &reason) {
             return Self::NotHttp(endpoint.to_owned());
         }
         Self::Unreachable { endpoint: endpoint.to_owned(), reason }

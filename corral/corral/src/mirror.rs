@@ -15,7 +15,7 @@ use zabra_cli::signals::ShutdownSignals;
 use zabra_client::ClientBuilder;
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::{Failure, NOT_HTTP, is_not_http};
 use crate::input::{read_secret, read_text};
 
 /// The session timeout, after which a standby replaces a leader that has crashed.
@@ -195,7 +195,7 @@ impl Transport {
         // A proxy would see plain HTTP, including the secrets in responses.
         let request = if url.starts_with("http:") { config.proxy(None) } else { config }.build();
         let form = form.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let mut response = request.send_form(form).map_err(|error| error.to_string())?;
+        let mut response = request.send_form(form).map_err(|error| explain(&url, &error.to_string()))?;
         // A Corral server that has lost its ensemble answers from an old copy of the cluster state.
         if response.headers().contains_key(corral_api::STALE) {
             return Err("the server reports that its data may be out of date".into());
@@ -223,6 +223,10 @@ impl Api for Transport {
             }
         }
     }
+}
+
+fn explain(url: &str, error: &str) -> String {
+    if is_not_http(url, error) { NOT_HTTP.to_owned() } else { error.to_owned() }
 }
 
 /// Mirrors the cloud behind `client` until a signal arrives.

@@ -56,7 +56,9 @@ fn generate(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, cluster) = (request.world, cluster(request)?);
     let steps_max = request.parameters.read("migrations")?.unwrap_or(STEPS_DEFAULT);
     if !(1..=STEPS_MAX).contains(&steps_max) {
-        return Err(ApiError::parameter(format_args!("migrations must be from 1 to {STEPS_MAX}")));
+        return Err(ApiError::parameter(format_args!(
+            "the number of migrations must be from 1 to {STEPS_MAX}"
+        )));
     }
     let proposal = propose_rebalance(world, cluster, steps_max, now_ms()).map_err(ApiError::parameter)?;
     let hosts = proposal.loads.iter().map(|(&id, &(before, after))| LoadAnswer {

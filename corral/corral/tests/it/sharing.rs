@@ -81,6 +81,11 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     let notice = |count| String::from_utf8(admin.run(&["events", "--json", "-n", count]).stderr).unwrap();
     assert!(notice("2").contains("newest 2 events") && notice("10000").is_empty());
     assert!(cloud.line_err("set failover.dealy --history").contains("has no setting"));
+    assert!(cloud.line_err("set vm.restart.limt 3").contains("did you mean vm.restart.limit?"));
+    assert!(!cloud.line_err("set colour 3").contains("did you mean"));
+    let stderr = |words: &[&str]| String::from_utf8(admin.run(words).stderr).unwrap();
+    assert!(stderr(&["set", "vm.restart.limit"]).contains("[NAME] [VALUE]"));
+    assert!(stderr(&["events", "--user", "nobody"]).contains("--all"));
 }
 
 /// The administrator of a domain must not learn what a root administrator in that domain does elsewhere.

@@ -74,15 +74,22 @@ pub(super) fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     Ok(Change { transaction, answer: Answer::named("configuration", &answer) })
 }
 
+/// Returns the setting whose name is closest to `name`, if they differ by only a few typos.
+fn nearest_setting(name: &str) -> Option<&'static str> {
+    const TYPOS_MAX: usize = 3;
+    let names = settings::ALL.iter().map(|setting| setting.name);
+    let candidates = names.filter(|known| known.len().abs_diff(name.len()) <= TYPOS_MAX);
+    let (typos, nearest) = candidates.map(|known| (strsim::osa_distance(name, known), known)).min()?;
+    (typos <= TYPOS_MAX).then_some(nearest)
+}
+
 /// Returns the setting and the scope that a request names.
 fn target(request: &Request<'_>) -> Result<(&'static Definition, Scope), ApiError> {
     let name = request.parameters.required("name")?;
     let setting = settings::find(name).ok_or_else(|| {
-        let mut names: Vec<_> = settings::ALL.iter().map(|setting| setting.name).collect();
-        names.sort_unstable();
+        let hint = nearest_setting(name).map(|meant| format!(" (did you mean {meant}?)")).unwrap_or_default();
         ApiError::parameter(format_args!(
-            "there is no setting {name}; available settings: {}",
-            names.join(", ")
+            "there is no setting {name}{hint}; `corral set` and listConfigurations list the settings"
         ))
     })?;
     let scope = scope::requested(request)?.unwrap_or(Scope::Cloud);

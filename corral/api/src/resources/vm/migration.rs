@@ -97,7 +97,7 @@ pub(crate) fn other_hosts(request: &Request<'_>) -> Result<Vec<Row>, ApiError> {
     let state = VmState::of(world, vm);
     let place = world.vms.status(vm).filter(|_| state == VmState::Running);
     let place = place.ok_or_else(|| {
-        ApiError::parameter(format_args!("the VM is {state}; only a running VM can migrate"))
+        ApiError::parameter(format_args!("the VM's state is {state}; only a running VM can migrate"))
     })?;
     let moves_disks = place.is_tied_to_host() && has_volumes(world);
     let usage = StorageUsage::of(world);

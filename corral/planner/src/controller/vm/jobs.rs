@@ -177,9 +177,12 @@ impl VmPlanner<'_, '_> {
                 );
                 job.finish(self.round, recovered, None);
             }
-            (command, state) => {
-                self.fail(job, vm, FailureKind::Refused, format!("the VM is {state}; {}", remedy(command)))
-            }
+            (command, state) => self.fail(
+                job,
+                vm,
+                FailureKind::Refused,
+                format!("the VM's state is {state}; {}", remedy(command)),
+            ),
         }
     }
 
