@@ -11,6 +11,7 @@
 
 extern crate alloc;
 
+mod address_map;
 mod alert;
 mod capacity;
 mod catalog;
@@ -68,6 +69,7 @@ mod volume;
 mod work;
 mod world;
 
+pub use address_map::AddressMap;
 pub use alert::{Alert, AlertEvent, AlertSeverity, Delivery, DeliveryFailure, DeliveryState, Webhook};
 pub use capacity::{Resources, Size};
 pub use catalog::{

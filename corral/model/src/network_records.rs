@@ -18,6 +18,7 @@ use core::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::address_map::AddressMap;
 use crate::cidr::Cidr;
 use crate::fencing::Epoch;
 use crate::id::{AccountId, HostId, NetworkId, PublicAddressId, RuleId, SecurityGroupId, VmId, ZoneId};
@@ -144,7 +145,7 @@ pub struct GatewayAddress {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
     /// The addresses of this page that are in use.
-    pub endpoints: BTreeMap<Lease, Endpoint>,
+    pub endpoints: AddressMap<Endpoint>,
 }
 
 impl Page {
@@ -251,7 +252,7 @@ pub struct NetworkEntry {
 impl NetworkEntry {
     /// Iterates over the addresses in use, in ascending order.
     pub fn endpoints(&self) -> impl Iterator<Item = (Lease, &Endpoint)> {
-        self.pages.values().flat_map(|page| &page.endpoints).map(|(&lease, endpoint)| (lease, endpoint))
+        self.pages.values().flat_map(|page| page.endpoints.iter()).map(|(&lease, endpoint)| (lease, endpoint))
     }
 
     /// Looks up the owner and host of an address.

@@ -68,7 +68,7 @@ impl PageChange {
             match endpoint {
                 Some(endpoint) => record.endpoints.insert(lease, endpoint),
                 None => record.endpoints.remove(&lease),
-            };
+            }
         }
         *page = Versioned::new(record, self.from.wrapping_add(1));
         true

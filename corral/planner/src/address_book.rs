@@ -100,7 +100,7 @@ impl<'a> AddressBook<'a> {
         match endpoint {
             Some(endpoint) => planned.page.endpoints.insert(lease, endpoint),
             None => planned.page.endpoints.remove(&lease),
-        };
+        }
         true
     }
 
@@ -115,7 +115,8 @@ impl<'a> AddressBook<'a> {
             let stored = self.world.nets.get(&network).into_iter().flat_map(|entry| entry.pages.values());
             let changed =
                 self.changed.range((network, 0)..=(network, u32::MAX)).map(|(_, planned)| &planned.page);
-            let endpoints = stored.map(|page| &page.record).chain(changed).flat_map(|page| &page.endpoints);
+            let endpoints =
+                stored.map(|page| &page.record).chain(changed).flat_map(|page| page.endpoints.iter());
             endpoints.map(|(&lease, endpoint)| (endpoint.name.to_ascii_lowercase(), lease)).collect()
         });
         if names.get(&name.to_ascii_lowercase()).is_none_or(|holder| *holder == lease) { name } else { "" }

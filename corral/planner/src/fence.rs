@@ -64,6 +64,14 @@ impl AcceptedPage {
         Some(Exception { accepted, highest })
     }
 
+    /// Checks a new version of this page. An unchanged address needs an exception only if it already has one.
+    fn exceptions_for(&self, new: &Page) -> BTreeMap<Lease, Exception> {
+        let changed = new.endpoints.possibly_changed(&self.seen.endpoints);
+        let exception =
+            |lease: &Lease| Some((*lease, self.exception_for(*lease, new.endpoints.get(lease)?)?));
+        changed.iter().chain(self.exceptions.keys()).filter_map(exception).collect()
+    }
+
     fn refused(&self) -> impl Iterator<Item = (Lease, &Exception)> {
         let exceptions = self.exceptions.iter().map(|(&lease, exception)| (lease, exception));
         exceptions.filter(|(lease, exception)| self.seen.endpoints.get(lease) != Some(&exception.accepted))
@@ -86,8 +94,7 @@ impl Fence {
         for (&number, page) in &entry.pages {
             let before = pages.get(&number);
             if before.is_none_or(|before| !Arc::ptr_eq(&before.seen, page)) {
-                let exception = |(&lease, new)| Some((lease, before?.exception_for(lease, new)?));
-                let exceptions = page.endpoints.iter().filter_map(exception).collect();
+                let exceptions = before.map(|before| before.exceptions_for(page)).unwrap_or_default();
                 pages.insert(number, AcceptedPage { seen: page.clone(), exceptions });
             }
         }
@@ -148,12 +155,36 @@ mod tests {
     fn accept(fence: &mut Fence, owner: u8, host: Option<u8>, epoch: u64) -> Option<u8> {
         let owner = EndpointOwner::Gateway(NetworkId::from_bytes([owner; 16]));
         let endpoint = Endpoint::new(owner, host.map(|host| HostId::from_bytes([host; 16])), Epoch(epoch));
-        let page = Versioned::new(Page { endpoints: [(LEASE, endpoint)].into() }, 0);
+        let page = Versioned::new(Page { endpoints: [(LEASE, endpoint)].into_iter().collect() }, 0);
         let mut entry =
             NetworkEntry { pages: [(Page::number_of(LEASE), page.into())].into(), ..NetworkEntry::default() };
         fence.update_network(NETWORK, &entry);
         fence.correct(NETWORK, &mut entry);
         entry.endpoint(LEASE).unwrap().host.map(|host| host.as_bytes()[0])
+    }
+
+    #[test]
+    fn pages_that_share_endpoints_are_fenced_like_pages_that_were_read_again() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut page, mut fences, mut refusals) = (Page::default(), [Fence::default(), Fence::default()], 0);
+        for _ in 0..2000 {
+            let owner = EndpointOwner::Vm(VmId::from_bytes([random.u8(..8) / 7; 16]));
+            let host = (random.u8(..5) > 0).then(|| HostId::from_bytes([random.u8(..3); 16]));
+            let endpoint = Endpoint::new(owner, host, Epoch(random.u64(..6)));
+            page.endpoints.insert(Lease(random.u32(..16).into()), endpoint);
+            let copy =
+                Page { endpoints: page.endpoints.iter().map(|(&lease, it)| (lease, it.clone())).collect() };
+            let [shared, copied] = [(0, page.clone()), (1, copy)].map(|(index, page)| {
+                let pages = [(0, Versioned::new(page, 0).into())].into();
+                let mut entry = NetworkEntry { pages, ..NetworkEntry::default() };
+                fences[index].update_network(NETWORK, &entry);
+                fences[index].correct(NETWORK, &mut entry);
+                (entry, fences[index].newer_vms())
+            });
+            assert_eq!(shared, copied);
+            refusals += usize::from(shared.0.pages[&0].record != page);
+        }
+        assert!(refusals > 100);
     }
 
     #[test]

@@ -87,7 +87,8 @@ impl Rig {
         for number in pages {
             let before = &self.stored.nets[&NETWORK].pages[&number];
             let (mut page, moved) = (before.record.clone(), endpoint(before.version as u64 + 2));
-            let (first, (last, _)) = (Lease((number * 64).into()), page.endpoints.pop_last().unwrap());
+            let (first, (last, _)) =
+                (Lease((number * 64).into()), page.endpoints.make_mut().pop_last().unwrap());
             page.endpoints.insert(first, moved.clone());
             let endpoints = [(first, Some(moved)), (last, None)].into();
             changes.pages.insert(number, PageChange { from: before.version, endpoints });
@@ -141,7 +142,9 @@ async fn pages_are_read_if_the_change_log_has_a_gap_or_is_damaged() {
     rig.catch_up().await;
 
     // The log's next entry starts from the version at which the deleted page is cached.
-    let page = Page { endpoints: [9, 10].map(|index| (Lease((5 * 64 + index).into()), endpoint(9))).into() };
+    let page = Page {
+        endpoints: [9, 10].map(|index| (Lease((5 * 64 + index).into()), endpoint(9))).into_iter().collect(),
+    };
     rig.commit(Transaction::default().delete(page_path(5)).create(page_path(5), &page)).await;
     rig.change([5], Some(3)).await;
     rig.catch_up().await;

@@ -92,7 +92,7 @@ impl Records {
     }
 
     fn endpoint(&mut self, number: u8) -> &mut Endpoint {
-        self.page.endpoints.get_mut(&lease(number)).unwrap()
+        self.page.endpoints.make_mut().get_mut(&lease(number)).unwrap()
     }
 
     fn try_plan(&self) -> Result<GatewayPlan, String> {
