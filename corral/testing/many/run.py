@@ -103,7 +103,7 @@ class Fleet:
     async def join(self, numbers):
         for number in numbers:
             name, socket = f"host{number}", self.work / f"{number}.sock"
-            self.taps[name] = Tap(self.starts)
+            self.taps[name] = Tap(self.starts, self.sizes.start_delay)
             await self.taps[name].open(socket, self.work / f"libvirtd{number // HOSTS_PER_LIBVIRTD}/libvirt-sock")
             await self.up(name, "--join", RECORDS, "--only", "agent", "--libvirt", socket, "--test-node", self.work / "node.xml")
 
@@ -319,6 +319,7 @@ parser.add_argument("--machines", type=int, default=300, help="machines")
 parser.add_argument("--storage", type=int, default=2, help="storage hosts, each for 1500 machines at most")
 parser.add_argument("--session", type=int, default=20, help="the time-out of sessions in seconds; one machine bears all hosts")
 parser.add_argument("--kill", type=int, nargs="+", default=[2], help="how many hosts are killed at once, for each round")
+parser.add_argument("--start-delay", type=float, default=0, help="seconds that libvirt takes to start a VM")
 overlay = parser.add_mutually_exclusive_group()
 overlay.add_argument("--adopt", action="store_true", help="set network.overlay only after the deployments")
 overlay.add_argument("--no-overlay", action="store_true", help="leave network.overlay off, so that hosts follow no network")

@@ -33,7 +33,8 @@ class Messages(asyncio.Protocol):
 class Tap:
     """One host. `starts` gets the moments at which libvirt was told to start each machine."""
 
-    def __init__(self, starts):
+    def __init__(self, starts, start_delay: float):
+        self.start_delay = start_delay
         self.starts, self.agent, self.daemon, self.answer = starts, None, None, None
         self.opened = {}
 
@@ -53,6 +54,8 @@ class Tap:
             return self.agent.transport.write(answer[:20] + struct.pack(">I", serial) + answer[24:])
         if procedure == CREATE_XML:
             self.starts.setdefault(NAME.search(message)[1].decode(), []).append(time.monotonic())
+            if self.start_delay:
+                return asyncio.get_running_loop().call_later(self.start_delay, self.daemon.write, message)
         self.daemon.write(message)
 
     def from_daemon(self, procedure, serial, message):
