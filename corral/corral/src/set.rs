@@ -15,8 +15,6 @@ use crate::scope::Holder;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("action"), group = ArgGroup::new("scope"))]
-// In error messages, the generated usage would put the value before the name.
-#[command(override_usage = "corral set [OPTIONS] [NAME] [VALUE]")]
 pub(crate) struct Arguments {
     /// The setting
     #[arg(requires = "action")]

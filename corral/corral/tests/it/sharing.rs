@@ -84,7 +84,6 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     assert!(cloud.line_err("set vm.restart.limt 3").contains("did you mean vm.restart.limit?"));
     assert!(!cloud.line_err("set colour 3").contains("did you mean"));
     let stderr = |words: &[&str]| String::from_utf8(admin.run(words).stderr).unwrap();
-    assert!(stderr(&["set", "vm.restart.limit"]).contains("[NAME] [VALUE]"));
     assert!(stderr(&["events", "--user", "nobody"]).contains("--all"));
 }
 
