@@ -16,6 +16,9 @@ use crate::state::Core;
 
 /// Spawns all background tasks. They run until `stop` becomes true.
 pub(crate) fn start(core: &Arc<Core>, stop: &watch::Receiver<bool>) {
+    if core.storage.disk.is_shared() {
+        reserve::prepare(core);
+    }
     spawn_until_stopped(stop, expire_sessions(Arc::clone(core)));
     spawn_until_stopped(stop, reap(Arc::clone(core)));
     if core.is_member() && core.config.read_only_mode {

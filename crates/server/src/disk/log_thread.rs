@@ -86,8 +86,9 @@ impl LogThread<'_> {
             wants_new_log.store(false, Relaxed);
         }
         let paced = &self.core.fairness.paced_writes;
-        self.log
-            .set_low_latency(paced.has_ever_held() && paced.holds(self.core.clock.at(self.taken).millis()));
+        let is_paced = paced.has_ever_held() && paced.holds(self.core.clock.at(self.taken).millis());
+        // This mode preallocates in small steps, which also spares a nearly full disk.
+        self.log.set_low_latency(is_paced || self.core.limits.is_disk_low());
         let mut logged = LogVolume::default();
         for order in ops.drain(..) {
             match order {
@@ -98,6 +99,12 @@ impl LogThread<'_> {
                     logged.add(self.flush_and_report()?);
                     completion::complete_all(self.core);
                     self.store(ticket, op)?;
+                }
+                LogOp::Roll(done) => {
+                    logged.add(self.flush_and_report()?);
+                    let rolled = self.log.roll().map_err(|error| log_failure("rotate", &error))?;
+                    // The receiver may have given up.
+                    let _ = done.try_send(rolled.zxid);
                 }
             }
         }
@@ -123,7 +130,7 @@ impl LogThread<'_> {
         // first.
         core.storage.log_queue.take_rest(ops);
         for order in ops.drain(..) {
-            // A standalone server has no Zab peer, so appends are the only operations.
+            // A standalone server has no Zab peer, and the sender of a dropped roll tries again.
             if let LogOp::Append(txn) = order {
                 self.append(txn)?;
             }

@@ -6,6 +6,7 @@ mod evidence;
 pub(crate) mod log_thread;
 pub(crate) mod lookup;
 pub(crate) mod purge;
+mod reclaim;
 pub(crate) mod reserve;
 pub(crate) mod restore;
 pub(crate) mod restore_ensemble;

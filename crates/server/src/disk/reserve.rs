@@ -1,14 +1,19 @@
-//! Keeps a reserve of disk space. Below it the server purges old files if autopurge is on, and then stops the tree from growing.
+//! Keeps a reserve of disk space. Near it the server frees space if autopurge is on, and below it the server stops
+//! the tree from growing.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 use zabra_storage::{DiskSpace, space};
+use zabra_system::chain;
 
 use super::purge::purge_now;
+use super::reclaim::{self, Goal, ReclaimError, room_for_snapshot};
+use super::snapshots::estimated_len;
 use crate::state::Core;
 
 /// The default reserve is this fraction of the disk, up to [`DEFAULT_MAX`].
@@ -18,8 +23,10 @@ const DEFAULT_MAX: u64 = 256 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The log may always grow by this many bytes between two checks.
 const ALLOWANCE_MIN: u64 = 64 << 10;
-/// The minimum time between two purges while the disk stays low.
+/// The minimum time between two purges while the disk stays low, and between two attempts after a disk error.
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
+/// The most that a new log file takes at once. Freeing less would achieve nothing.
+const NEW_LOG_LEN: u64 = 2 << 20;
 
 /// Returns the free space that a disk must have. Recovery needs a quarter more than the reserve, so that the
 /// server does not alternate between accepting and refusing.
@@ -28,34 +35,104 @@ fn needed(space: DiskSpace, configured: Option<u64>, is_low: bool) -> u64 {
     if is_low { reserve.saturating_add(reserve / 4) } else { reserve }
 }
 
-/// Returns the data directory that is closest to its reserve, with the bytes that it has and needs.
-fn tightest(core: &Core) -> Option<(&Path, u64, u64)> {
-    let configured = core.limits.settings.lock().configured.disk_reserve;
-    let disks = [&core.storage.dirs.logs, &core.storage.dirs.snapshots].into_iter().filter_map(|dir| {
-        // Some network file systems report no size at all.
-        let space = space(dir).ok().filter(|space| space.total > 0)?;
-        Some((dir.as_path(), space.free, needed(space, configured, core.limits.is_disk_low())))
-    });
-    disks.min_by_key(|&(_, free, needed)| i128::from(free) - i128::from(needed))
+/// A file system that holds the logs, the snapshots or both.
+#[derive(Clone, Copy, Debug)]
+struct Volume<'a> {
+    dir: &'a Path,
+    has_logs: bool,
+    has_snapshots: bool,
+    free: u64,
+    /// The free space below which the tree may not grow.
+    needed: u64,
+    /// The free space below which old files are removed. It is higher, so that a snapshot still fits.
+    wanted: u64,
 }
 
-/// Like [`tightest`], but only if the directory lacks space. Also sets how much the log may grow until the next check.
-fn shortage(core: &Core) -> Option<(&Path, u64, u64)> {
-    let tightest = tightest(core);
-    let spare = tightest.and_then(|(_, free, needed)| free.checked_sub(needed));
-    // Half of the spare space is left for snapshots, preallocation and the writes in flight.
-    core.storage.disk_allowance.set(spare.map_or(u64::MAX, |spare| (spare / 2).max(ALLOWANCE_MIN)));
-    tightest.filter(|_| spare.is_none())
+impl Volume<'_> {
+    /// Returns how much the log may grow until the next check: half of the way to the next threshold. The other
+    /// half is left for snapshots, preallocation and the writes in flight.
+    fn allowance(&self) -> u64 {
+        let spare = [self.wanted, self.needed].into_iter().find_map(|level| self.free.checked_sub(level));
+        (spare.unwrap_or(self.free) / 2).max(ALLOWANCE_MIN)
+    }
+
+    fn goal(&self, snapshot_len: u64) -> Option<Goal> {
+        let missing = self.wanted.checked_sub(self.free).filter(|&missing| missing > 0)?;
+        // The history is given up only if that ends the shortage or doubles the free space. It is no use against
+        // another program that has filled the disk.
+        let worthwhile = match self.needed.checked_sub(self.free) {
+            Some(below_reserve) => below_reserve.min(self.free).max(ALLOWANCE_MIN),
+            None => missing.min(self.free).max(NEW_LOG_LEN).max(snapshot_len / 16),
+        };
+        Some(Goal { has_logs: self.has_logs, has_snapshots: self.has_snapshots, missing, worthwhile })
+    }
+}
+
+fn volumes(core: &Core) -> Vec<Volume<'_>> {
+    let (configured, dirs) = (core.limits.settings.lock().configured.disk_reserve, &core.storage.dirs);
+    let device = |dir: &Path| dir.metadata().ok().map(|metadata| metadata.dev());
+    let places = match device(&dirs.logs) == device(&dirs.snapshots) {
+        true => vec![(&dirs.logs, true, true)],
+        false => vec![(&dirs.logs, true, false), (&dirs.snapshots, false, true)],
+    };
+    let room = room_for_snapshot(estimated_len(core));
+    let volumes = places.into_iter().filter_map(|(dir, has_logs, has_snapshots)| {
+        // Some network file systems report no size at all.
+        let space = space(dir).ok().filter(|space| space.total > 0)?;
+        let wanted = match needed(space, configured, true) {
+            0 => 0,
+            reserve => reserve.saturating_add(if has_snapshots { room } else { 0 }),
+        };
+        let needed = needed(space, configured, core.limits.is_disk_low());
+        Some(Volume { dir, has_logs, has_snapshots, free: space.free, needed, wanted })
+    });
+    volumes.collect()
+}
+
+/// Starts or stops refusing requests, and sets how much the log may grow until the next check.
+fn update_limits(core: &Core, volumes: &[Volume<'_>]) {
+    core.storage.disk_allowance.set(volumes.iter().map(Volume::allowance).min().unwrap_or(u64::MAX));
+    let short = volumes.iter().find(|volume| volume.free < volume.needed);
+    if short.is_some() != core.limits.is_disk_low() {
+        core.limits.change(&core.conns, |settings| settings.is_disk_low = short.is_some());
+        match short {
+            Some(Volume { dir, free, needed, .. }) => error!(
+                "the disk is nearly full: {} has {} MiB free, less than the reserve of {} MiB (diskReserveBytes). Requests \
+                 that create znodes or enlarge their data fail with RuntimeInconsistency until you free space or enlarge the disk{}",
+                dir.display(),
+                free >> 20,
+                needed >> 20,
+                if may_purge(core) { "" } else { ", or set autopurge.purgeInterval=1 and run zabra reload" }
+            ),
+            None => info!("the disk has enough free space again, so the server accepts all requests"),
+        }
+    }
+}
+
+/// Without autopurge, the old files may be the operator's only backup.
+fn may_purge(core: &Core) -> bool {
+    let config = core.live.config();
+    config.storage.purge.interval.is_some() || config.storage.purge.after_snapshots
+}
+
+/// Applies the reserve before the first transaction is logged.
+pub(crate) fn prepare(core: &Core) {
+    if volumes(core).iter().any(|volume| volume.has_logs && volume.free < volume.needed)
+        && let Err(error) = reclaim::release_preallocation(core)
+    {
+        warn!(%error, "cannot release the preallocated space of the transaction logs");
+    }
+    update_limits(core, &volumes(core));
 }
 
 /// Checks the free space periodically, and sooner if the log grows quickly.
 pub(crate) async fn guard(core: Arc<Core>) {
-    let mut last_purge = None;
+    let mut attempts = Attempts::default();
     loop {
         // Even asking for the free space can block, for example on a network disk.
         let job = Arc::clone(&core);
-        match spawn_blocking(move || check(&job, last_purge)).await {
-            Ok(purged) => last_purge = purged,
+        match spawn_blocking(move || check(&job, attempts)).await {
+            Ok(latest) => attempts = latest,
             Err(error) if error.is_cancelled() => return,
             Err(error) => error!(%error, "the check of the free disk space did not finish"),
         }
@@ -63,33 +140,55 @@ pub(crate) async fn guard(core: Arc<Core>) {
     }
 }
 
-/// Purges if space is short, and updates the limits. Returns the time of the latest purge.
-fn check(core: &Core, mut last_purge: Option<Instant>) -> Option<Instant> {
-    let purge = core.live.config().storage.purge.clone();
-    let mut short = shortage(core);
-    // Without autopurge, the old files may be the operator's only backup.
-    if short.is_some()
-        && (purge.interval.is_some() || purge.after_snapshots)
-        && last_purge.is_none_or(|last| last.elapsed() >= PURGE_INTERVAL)
-    {
-        last_purge = Some(Instant::now());
-        purge_now(core);
-        short = shortage(core);
-    }
-    if short.is_some() != core.limits.is_disk_low() {
-        core.limits.change(&core.conns, |settings| settings.is_disk_low = short.is_some());
-        match short {
-            Some((dir, free, reserve)) => error!(
-                "the disk is nearly full: {} has {} MiB free, less than the reserve of {} MiB (diskReserveBytes). Requests \
-                 that create znodes or enlarge their data fail with RuntimeInconsistency until you free space or enlarge the disk",
-                dir.display(),
-                free >> 20,
-                reserve >> 20
-            ),
-            None => info!("the disk has enough free space again, so the server accepts all requests"),
+/// The times of the latest attempts to free space.
+#[derive(Clone, Copy, Debug, Default)]
+struct Attempts {
+    purge: Option<Instant>,
+    disk_error: Option<Instant>,
+    warning: Option<Instant>,
+}
+
+fn is_due(last: Option<Instant>) -> bool {
+    last.is_none_or(|last| last.elapsed() >= PURGE_INTERVAL)
+}
+
+/// Frees space if it is short, and updates the limits.
+fn check(core: &Core, mut attempts: Attempts) -> Attempts {
+    let mut now = volumes(core);
+    if may_purge(core) && now.iter().any(|volume| volume.free < volume.wanted) {
+        if now.iter().any(|volume| volume.free < volume.needed) && is_due(attempts.purge) {
+            attempts.purge = Some(Instant::now());
+            purge_now(core);
+            now = volumes(core);
         }
+        if is_due(attempts.disk_error)
+            && let Err(error) = reclaim(core, &now)
+        {
+            if matches!(error, ReclaimError::Disk(_) | ReclaimError::Remove(..) | ReclaimError::Unreadable(_))
+            {
+                attempts.disk_error = Some(Instant::now());
+            }
+            if is_due(attempts.warning) {
+                attempts.warning = Some(Instant::now());
+                warn!(error = chain(&error), "cannot free disk space");
+            }
+        }
+        now = volumes(core);
     }
-    last_purge
+    update_limits(core, &now);
+    attempts
+}
+
+fn reclaim(core: &Core, volumes: &[Volume<'_>]) -> Result<(), ReclaimError> {
+    let snapshot_len = estimated_len(core);
+    let free = |volume: Option<&Volume<'_>>| volume.map_or(u64::MAX, |volume| volume.free);
+    let snapshot_space = free(volumes.iter().find(|volume| volume.has_snapshots));
+    let logs = volumes.iter().find(|volume| volume.has_logs);
+    let shared = if logs.is_some_and(|logs| logs.has_snapshots) { snapshot_len } else { 0 };
+    // The log must not take the space that the snapshot is about to use.
+    let _brake = core.storage.disk_allowance.enforce(free(logs).saturating_sub(shared) / 2);
+    let mut goals = volumes.iter().filter_map(|volume| volume.goal(snapshot_len));
+    goals.try_for_each(|goal| reclaim::run(core, goal, snapshot_space))
 }
 
 #[cfg(test)]

@@ -117,7 +117,7 @@ fn check_files(core: &Core, mut pause: impl FnMut(usize)) -> Result<(), ScrubErr
 }
 
 /// Returns whether a snapshot of the tree would be better than damaged files.
-fn is_tree_trusted(core: &Core) -> bool {
+pub(super) fn is_tree_trusted(core: &Core) -> bool {
     core.integrity().is_none_or(|status| {
         core.is_established() && matches!(status.agreement, Agreement::Agrees | Agreement::Unknown)
     })

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use tracing::{error, info, warn};
@@ -155,16 +156,13 @@ impl SnapshotScheduler {
         }
         // The snapshot should cover the whole log file that is about to be closed.
         completion::complete_all(core);
-        let (data_size, nodes) = {
-            let tree = core.db.tree.read();
-            (tree.approximate_data_size(), tree.node_count())
-        };
+        let data_size = core.db.tree.read().approximate_data_size();
         self.last_size = (data_size, self.trigger.entries());
         if !self.trigger.is_due(data_size) || core.lifecycle.has_failed() {
             return Ok(());
         }
         let interval = self.last_due.elapsed();
-        let len = (data_size + nodes * NODE_LEN) as f64;
+        let len = estimated_len(core) as f64;
         let rate = (len / (interval.as_secs_f64() * SHARE_OF_TIME).max(f64::MIN_POSITIVE)).max(RATE_MIN);
         self.begin(core, log, rate)
     }
@@ -214,7 +212,15 @@ impl SnapshotScheduler {
 /// # Errors
 /// Fails on a disk error, which has already been logged and counted.
 pub(crate) fn take_snapshot_now(core: &Core) -> Result<SnapshotInfo, StorageError> {
+    // Otherwise no purge could remove the transactions that the snapshot covers.
+    core.storage.integrity.wants_new_log.store(true, Relaxed);
     write(core, &core.db)
+}
+
+/// Returns the approximate length of an uncompressed snapshot, in bytes.
+pub(super) fn estimated_len(core: &Core) -> u64 {
+    let tree = core.db.tree.read();
+    tree.approximate_data_size() + tree.node_count() * NODE_LEN
 }
 
 fn count_failure(stats: &ServerStats, storage: &Storage) {
@@ -224,6 +230,11 @@ fn count_failure(stats: &ServerStats, storage: &Storage) {
 
 fn write(core: &Core, tree: &impl SharedTree) -> Result<SnapshotInfo, StorageError> {
     let _one_at_a_time = core.storage.lock_for_snapshot();
+    write_locked(core, tree)
+}
+
+/// Writes a snapshot, and logs and counts the result. The caller must hold the snapshot lock.
+pub(super) fn write_locked(core: &Core, tree: &impl SharedTree) -> Result<SnapshotInfo, StorageError> {
     let start = Instant::now();
     let dirs = &core.storage.dirs;
     let written = write_snapshot(&*core.storage.disk, &dirs.snapshots, tree, options::snapshot(&core.config));

@@ -15,7 +15,8 @@ pub(crate) struct Integrity {
     pub(crate) memory_errors: AtomicU64,
     /// The number of scrubs that found a damaged file.
     pub(crate) file_errors: AtomicU64,
-    /// Whether the log thread should start a new log file, because the current one may be damaged.
+    /// Whether the log thread should start a new log file, because the current one may be damaged or a snapshot
+    /// covers it.
     pub(crate) wants_new_log: AtomicBool,
     /// Whether the next snapshot from a leader replaces data that differs, whose files should be kept.
     pub(crate) wants_evidence: AtomicBool,

@@ -1,6 +1,7 @@
 //! The log thread's work queue.
 
 use std::fmt;
+use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -42,6 +43,8 @@ pub(crate) enum LogOp {
         /// The operation to perform.
         op: StoreOp,
     },
+    /// Closes the current log file, and reports the zxid of its last transaction.
+    Roll(SyncSender<Zxid>),
 }
 
 impl LogOp {
@@ -252,7 +255,7 @@ mod tests {
     fn zxids(orders: &[LogOp]) -> Vec<i64> {
         let zxid = |order: &LogOp| match order {
             LogOp::Append(txn) => txn.zxid.raw(),
-            LogOp::Store { .. } => panic!("not a transaction: {order:?}"),
+            LogOp::Store { .. } | LogOp::Roll(_) => panic!("not a transaction: {order:?}"),
         };
         orders.iter().map(zxid).collect()
     }

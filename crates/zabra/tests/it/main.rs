@@ -6,6 +6,7 @@ mod archiving;
 mod backup;
 mod container;
 mod data;
+mod disk_space;
 mod ensemble;
 mod ledger;
 mod limits;
