@@ -3,6 +3,7 @@
 //! The text format is written by hand. Dashboards for ZooKeeper up to 3.9 expect counters under their bare
 //! names, those for later versions expect a `_total` suffix, and Prometheus libraries allow only the latter.
 
+use std::collections::HashMap;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -86,19 +87,25 @@ fn render(core: &Core) -> String {
     if settings.export_process {
         page.process();
     }
-    page.text
+    page.finish()
 }
 
 /// A builder for the metrics response.
 #[derive(Debug, Default)]
 struct MetricsPage {
-    text: String,
-    /// The name of the metric whose `HELP` and `TYPE` lines were written last. All samples of one metric are
-    /// written consecutively.
-    family: String,
+    /// The text of each metric. The format allows one group of lines for each, in whatever order its samples come.
+    families: Vec<String>,
+    /// The index of each metric's name in `families`.
+    indexes: HashMap<String, usize>,
+    /// The index of the metric that is being written.
+    current: usize,
 }
 
 impl MetricsPage {
+    fn finish(self) -> String {
+        self.families.concat()
+    }
+
     fn metric(&mut self, metric: &Metric) {
         let key = metric.key.as_deref();
         match metric.value {
@@ -139,9 +146,7 @@ impl MetricsPage {
     /// Writes the `HELP` and `TYPE` lines for each metric that uses a `key` label but has no samples yet.
     fn declare_empty_labeled_metrics(&mut self) {
         for (name, kind) in LABELED_METRICS {
-            if !self.text.contains(&format!("# TYPE {name} ")) {
-                self.begin(name, kind);
-            }
+            self.begin(name, kind);
         }
     }
 
@@ -212,13 +217,12 @@ impl MetricsPage {
         }
     }
 
-    /// Writes the `HELP` and `TYPE` lines for the metric `name`, unless they were just written for its
-    /// previous sample.
+    /// Continues the metric `name`, or starts it with its `HELP` and `TYPE` lines.
     fn begin(&mut self, name: &str, kind: &str) {
-        if self.family != name {
-            name.clone_into(&mut self.family);
-            self.line(format_args!("# HELP {name} {name}\n# TYPE {name} {kind}"));
-        }
+        self.current = *self.indexes.entry(name.to_owned()).or_insert_with(|| {
+            self.families.push(format!("# HELP {name} {name}\n# TYPE {name} {kind}\n"));
+            self.families.len() - 1
+        });
     }
 
     fn sample(&mut self, name: &str, key: Option<&str>, quantile: Option<&str>, value: f64) {
@@ -234,7 +238,7 @@ impl MetricsPage {
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
         // Writing to a string does not fail.
-        let _ = writeln!(self.text, "{line}");
+        let _ = writeln!(self.families[self.current], "{line}");
     }
 }
 
@@ -294,6 +298,6 @@ read_per_namespace{key="c",quantile="0.5"} 4.0
 read_per_namespace_count{key="c"} 2.0
 read_per_namespace_sum{key="c"} 9.0
 "#;
-        assert_eq!(page.text, expected);
+        assert_eq!(page.finish(), expected);
     }
 }

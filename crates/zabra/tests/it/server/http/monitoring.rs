@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use zabra_testkit::{EnsembleSpec, Program, ServerSpec, free_port};
+use zabra_testkit::{EnsembleSpec, Program, RawClient, RawRequest, ServerSpec, free_port};
 
-use super::{TEST_TIMEOUT, exchange};
+use super::{Server, TEST_TIMEOUT, exchange};
 
 const RULES: &str = include_str!("../../../../monitoring/rules.yml");
 const RULE_TESTS: &str = include_str!("../../../../monitoring/rules-test.yml");
@@ -93,4 +93,46 @@ fn promtool_accepts_the_rules_their_tests_and_the_dashboard_queries() {
     serde_json::to_writer(&file, &serde_json::json!({"groups": [{"name": "dashboard", "rules": rules}]}))
         .unwrap();
     promtool(["check", "rules"], file.path());
+}
+
+/// Returns the metrics of a server on which clients have exceeded the quotas of two top-level znodes.
+fn metrics_with_two_namespaces() -> String {
+    let server = Server::start("", "enforceQuota=true");
+    let mut zk = RawClient::connect(server.clients, 60_000).unwrap().0;
+    let mut create = |path: String, data: &[u8]| zk.call(&RawRequest::create(&path, data, 0)).unwrap().err;
+    for name in ["a", "b"] {
+        let quota = format!("/zookeeper/quota/{name}");
+        assert_eq!(create(format!("/{name}"), b""), 0);
+        assert_eq!(create(quota.clone(), b""), 0);
+        assert_eq!(create(format!("{quota}/zookeeper_limits"), b"count=-1,bytes=-1=;countHardLimit=1"), 0);
+        assert_eq!(create(format!("{quota}/zookeeper_stats"), b"count=0,bytes=0"), 0);
+        assert_ne!(create(format!("/{name}/child"), b""), 0);
+    }
+    exchange(server.metrics, "GET /metrics", "").split_once("\r\n\r\n").unwrap().1.to_owned()
+}
+
+#[test]
+fn metric_with_several_labels_is_one_group_of_lines() {
+    let (page, mut seen, mut family) = (metrics_with_two_namespaces(), BTreeSet::new(), "");
+    for line in page.lines().filter(|line| !line.starts_with("# HELP ")) {
+        if let Some(rest) = line.strip_prefix("# TYPE ") {
+            family = rest.split(' ').next().unwrap();
+            assert!(seen.insert(family), "{family} has a second group");
+        } else {
+            let suffix = line.split([' ', '{']).next().unwrap().strip_prefix(family);
+            assert!(matches!(suffix, Some("" | "_count" | "_sum")), "{line} is in the group {family}");
+        }
+    }
+    assert_eq!(page.matches("\nquota_exceeded_error_per_namespace_total{").count(), 2);
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn promtool_parses_metrics_with_several_labels() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, metrics_with_two_namespaces()).unwrap();
+    let output =
+        Command::new("promtool").args(["check", "metrics"]).stdin(file.reopen().unwrap()).output().unwrap();
+    // The status 3 means that only the style is criticized, and ZooKeeper's names are not in Prometheus's style.
+    assert!(matches!(output.status.code(), Some(0 | 3)), "{output:?}");
 }
