@@ -57,6 +57,29 @@ tests:
       - {series: 'zabra_build_info{job="zabra", instance="a", mode="looking"}', values: 1x90}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="ZabraNoLeader", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraNoLeader is silent while a member follows a ZooKeeper leader
+    interval: 1m
+    input_series:
+      - {series: 'up{job="zabra", instance="a"}', values: 1x90}
+      - {series: 'zabra_build_info{job="zabra", instance="a", mode="follower"}', values: 1x90}
+      - {series: 'zabra_serving{job="zabra", instance="a"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraNoLeader", alertstate="firing"})', eval_time: 1h, exp_samples: []}
+  - name: ZabraNoLeader is silent while a scraped ZooKeeper server leads
+    interval: 1m
+    input_series:
+      - {series: 'up{job="zabra", instance="a"}', values: 1x90}
+      - {series: 'leader_uptime{job="zabra", instance="a"}', values: 5000x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraNoLeader", alertstate="firing"})', eval_time: 1h, exp_samples: []}
+  - name: ZabraNoLeader fires while the members serve only reads
+    interval: 1m
+    input_series:
+      - {series: 'up{job="zabra", instance="a"}', values: 1x90}
+      - {series: 'zabra_build_info{job="zabra", instance="a", mode="read-only"}', values: 1x90}
+      - {series: 'zabra_serving{job="zabra", instance="a"}', values: 0x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraNoLeader", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
   - name: ZabraNotServing fires
     interval: 1m
     input_series:
@@ -183,6 +206,36 @@ tests:
       - {series: 'archive_failing{job="zabra", instance="a"}', values: 1x90}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="ZabraArchiveFailing", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveBehind fires although an idle member reports no lag
+    interval: 1m
+    input_series:
+      - {series: 'archive_lag_ms{job="zabra", instance="a"}', values: 70000x90}
+      - {series: 'zabra_build_info{job="zabra", instance="a", mode="leader"}', values: 1x90}
+      - {series: 'archive_lag_ms{job="zabra", instance="b"}', values: 0x90}
+      - {series: 'zabra_build_info{job="zabra", instance="b", mode="looking"}', values: 1x90}
+      - {series: 'archive_lag_ms{job="zabra", instance="c"}', values: 0x90}
+      - {series: 'zabra_build_info{job="zabra", instance="c", mode="follower"}', values: 1x90}
+      - {series: 'archive_active{job="zabra", instance="c"}', values: 0x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveBehind", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveBehind is silent while a follower archives in place of the leader
+    interval: 1m
+    input_series:
+      - {series: 'archive_lag_ms{job="zabra", instance="a"}', values: 70000x90}
+      - {series: 'zabra_build_info{job="zabra", instance="a", mode="leader"}', values: 1x90}
+      - {series: 'archive_lag_ms{job="zabra", instance="b"}', values: 900x90}
+      - {series: 'archive_active{job="zabra", instance="b"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveBehind", alertstate="firing"})', eval_time: 1h, exp_samples: []}
+  - name: ZabraArchiveBehind is silent if only a follower cannot read the archive
+    interval: 1m
+    input_series:
+      - {series: 'archive_lag_ms{job="zabra", instance="a"}', values: 0x90}
+      - {series: 'zabra_build_info{job="zabra", instance="a", mode="leader"}', values: 1x90}
+      - {series: 'archive_lag_ms{job="zabra", instance="b"}', values: 70000x90}
+      - {series: 'zabra_build_info{job="zabra", instance="b", mode="follower"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveBehind", alertstate="firing"})', eval_time: 1h, exp_samples: []}
   - name: ZabraArchiveBehind fires
     interval: 1m
     input_series:

@@ -17,11 +17,12 @@ groups:
           summary: Prometheus finds no Zabra server to scrape.
           description: On Kubernetes, check whether the pods are pending. Otherwise check the name of the scrape job.
       - alert: ZabraNoLeader
-        expr: count by (job) (up{job=~"zabra.*"}) unless count by (job) (zabra_build_info{job=~"zabra.*", mode=~"leader|standalone"})
+        # During a migration ZooKeeper may lead. A member that serves writes has a leader, and ZooKeeper's leader reports leader_uptime.
+        expr: count by (job) (up{job=~"zabra.*"}) unless count by (job) (zabra_build_info{job=~"zabra.*", mode=~"leader|standalone"} or zabra_serving{job=~"zabra.*"} == 1 or leader_uptime{job=~"zabra.*"} > 0)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The ensemble {{ $labels.job }} has no leader that Prometheus can reach.
+          summary: The ensemble {{ $labels.job }} has no leader, as far as Prometheus can see.
           description: Without a leader, no client is served. Start a majority of the voters and check the network between them.
       - alert: ZabraNotServing
         expr: zabra_serving{job=~"zabra.*"} == 0 unless on (job, instance) zabra_build_info{job=~"zabra.*", mode="leader"}
@@ -157,7 +158,8 @@ groups:
           summary: The server {{ $labels.instance }} cannot write to the archive.
           description: The log gives the reason.
       - alert: ZabraArchiveBehind
-        expr: min by (job) (archive_lag_ms{job=~"zabra.*"}) > 60000
+        # Only the leader and the member that archives can vouch for the archive. An idle member reports no lag, however far behind it is.
+        expr: max by (job) (archive_lag_ms{job=~"zabra.*"}) > 60000 unless on (job) (archive_lag_ms{job=~"zabra.*"} <= 60000 and on (job, instance) (archive_active{job=~"zabra.*"} == 1 or zabra_build_info{job=~"zabra.*", mode="leader"}))
         for: 5m
         labels: {severity: critical}
         annotations:
