@@ -28,9 +28,6 @@ use zabra_types::{Identity, Perms};
 use crate::files::is_cross_site;
 use crate::response::ApiError;
 
-/// Headers that indicate a request was forwarded by a proxy.
-const FORWARDING: [&str; 4] = ["x-forwarded-for", "x-forwarded-host", "x-real-ip", "forwarded"];
-
 /// The user whose password is `admin.consolePassword`.
 const CONSOLE_USER: &str = "admin";
 
@@ -70,26 +67,25 @@ pub(crate) fn admit(
     if is_cross_site(headers) {
         return Err(ApiError::new(StatusCode::FORBIDDEN, "Cross-site requests are not allowed."));
     }
-    let (mut identities, is_logged_in) = inspector.identify(headers, peer).map_err(|_| {
+    let (identities, is_logged_in) = inspector.identify(headers, peer).map_err(|_| {
         ApiError::new(
             StatusCode::UNAUTHORIZED,
             "Invalid login: the Authorization header must be digest user:password, with no spaces in the user name or password.",
         )
     })?;
-    let is_local = is_local(headers, peer.address().ip(), peer.local_address().map(|address| address.ip()));
-    if !is_local {
-        // Ignore the loopback `ip` identity of a remote request: its source address is that of a local proxy,
-        // or of a browser running another site's script.
-        identities.retain(|identity| !is_loopback_identity(identity));
-    }
+    let is_local = inspector.is_local(headers, peer);
     let login = headers.get(header::AUTHORIZATION).filter(|_| is_logged_in);
     let login = login.and_then(|login| str::from_utf8(login.as_bytes()).ok());
     let login = login.map(|login| login.split_once(' ').unwrap_or((login, "")));
     let login = login.map(|(scheme, proof)| (scheme, proof.trim_end()));
-    let is_verified = match login {
-        Some((_, proof)) => verify(inspector, &identities, proof)?,
-        None => false,
-    };
+    let verdict = login.map_or(Ok(false), |(_, proof)| verify(inspector, &identities, proof));
+    if !inspector.allows_login(headers, peer, matches!(verdict, Ok(true))) {
+        return Err(ApiError::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "Too many wrong passwords came from your address. Wait a few seconds, and try again.",
+        ));
+    }
+    let is_verified = verdict?;
     let refuse = |problem: &str| {
         let status = if is_logged_in { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
         Err(ApiError::new(status, format!("{problem} {}", how_to_log_in(inspector))))
@@ -187,82 +183,4 @@ pub(crate) fn why_not_verified(inspector: &Inspector, caller: &Caller) -> Option
 pub(crate) fn may_copy_database(inspector: &Inspector, caller: &Caller) -> bool {
     let all = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
     all.into_iter().all(|permission| inspector.check("/", permission, &caller.identities).is_ok())
-}
-
-fn is_loopback_identity(identity: &Identity) -> bool {
-    identity.scheme == "ip" && identity.id.parse().is_ok_and(is_loopback)
-}
-
-fn is_loopback(address: IpAddr) -> bool {
-    address.to_canonical().is_loopback()
-}
-
-/// Returns whether the request came from this machine and was addressed to this machine.
-///
-/// The source address is not enough: a service mesh's sidecar forwards remote requests from a loopback address to the
-/// machine's external one.
-fn is_local(headers: &HeaderMap, source: IpAddr, destination: Option<IpAddr>) -> bool {
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    is_loopback(source)
-        && destination.is_some_and(is_loopback)
-        && is_loopback_name(host)
-        && FORWARDING.iter().all(|name| !headers.contains_key(*name))
-}
-
-/// Returns whether a `host:port` can only refer to the local machine.
-fn is_loopback_name(host: &str) -> bool {
-    let name = match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or_default(),
-        None => host.split(':').next().unwrap_or_default(),
-    };
-    name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-#[cfg(test)]
-mod tests {
-    use axum::http::HeaderName;
-
-    use super::*;
-
-    fn headers(list: &[(&'static str, &'static str)]) -> HeaderMap {
-        list.iter()
-            .map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("it is a value")))
-            .collect()
-    }
-
-    #[test]
-    fn request_counts_as_local_only_if_it_arrives_on_loopback_without_a_proxy() {
-        let here = IpAddr::from([127, 0, 0, 1]);
-        for (list, address, expected) in [
-            (&[("host", "localhost:8080")][..], here, true),
-            (&[("host", "127.0.0.1")], here, true),
-            (&[("host", "[::1]:8080")], "::1".parse().expect("it is an address"), true),
-            (&[("host", "127.0.0.1")], "::ffff:127.0.0.1".parse().expect("it is an address"), true),
-            (&[("host", "localhost:8080")], IpAddr::from([10, 0, 0, 1]), false),
-            // Not local: a foreign host name that resolves to this machine, and a request forwarded by a
-            // local proxy.
-            (&[("host", "example.com:8080")], here, false),
-            (&[("host", "127.0.0.1.example.com")], here, false),
-            (&[("host", "localhost"), ("x-forwarded-for", "10.0.0.1")], here, false),
-            (&[], here, false),
-        ] {
-            assert_eq!(is_local(&headers(list), address, Some(here)), expected, "{list:?} from {address}");
-        }
-    }
-
-    #[test]
-    fn console_request_from_loopback_is_not_local_if_it_was_sent_to_an_external_address() {
-        let (headers, sidecar) = (headers(&[("host", "localhost")]), IpAddr::from([127, 0, 0, 6]));
-        assert!(!is_local(&headers, sidecar, Some([10, 0, 0, 1].into())));
-        assert!(!is_local(&headers, sidecar, None));
-        assert!(is_local(&headers, sidecar, "::ffff:127.0.0.1".parse().ok()));
-    }
-
-    #[test]
-    fn ip_identity_counts_as_loopback_only_if_its_address_is_a_loopback_address() {
-        for (id, expected) in [("127.0.0.6", true), ("0:0:0:0:0:0:0:1", true), ("10.0.0.1", false)] {
-            let identity = Identity { scheme: "ip".to_owned(), id: id.to_owned() };
-            assert_eq!(is_loopback_identity(&identity), expected, "{id}");
-        }
-    }
 }

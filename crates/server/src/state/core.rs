@@ -37,7 +37,6 @@ use super::rules::Rules;
 use super::security::ServerSecurity;
 use super::storage::Storage;
 use super::waiter::Waiter;
-use crate::audit::Callers;
 use crate::stats::ServerStats;
 
 /// The default trace mask (`ZooTrace`): requests, sessions, events and leader packets, but not pings.
@@ -130,7 +129,7 @@ impl Core {
             listing_buffer: ListingBuffer::default(),
             storage: Storage::new(&config, disk, unusable_snapshots),
             feed: config.archive.url.is_some().then(|| Arc::new(FeedState::new(tree.last_zxid()))),
-            security: ServerSecurity { ports: security, logins, callers: Callers::default() },
+            security: ServerSecurity::new(security, logins),
             config,
             clock,
             serving_state: Mutex::new(serving_state),

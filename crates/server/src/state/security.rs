@@ -3,6 +3,7 @@
 use zabra_net::sasl::Logins;
 use zabra_net::transport::PortSecurity;
 
+use super::login_throttle::LoginThrottle;
 use crate::audit::Callers;
 
 /// TLS settings and credentials.
@@ -15,4 +16,12 @@ pub(crate) struct ServerSecurity {
     /// Records which HTTP user each of the web console's sessions acts for, so that the audit log can name
     /// that user.
     pub(crate) callers: Callers,
+    /// The wrong passwords that HTTP clients have sent.
+    pub(crate) login_throttle: LoginThrottle,
+}
+
+impl ServerSecurity {
+    pub(super) fn new(ports: PortSecurity, logins: Logins) -> Self {
+        Self { ports, logins, callers: Callers::default(), login_throttle: LoginThrottle::default() }
+    }
 }

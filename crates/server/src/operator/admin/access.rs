@@ -12,6 +12,7 @@ use zabra_tls::TlsContext;
 use zabra_tree::NodeAcl;
 use zabra_types::{AuthSchemes, Identity, Perms};
 
+use super::origin;
 use crate::state::{Core, Database, Live, Rules};
 
 /// The error for a request without an `Authorization` header.
@@ -28,6 +29,12 @@ const BAD_CERTIFICATE: &str = "Not authenticated: x509 requires the X509Authenti
 const NOT_ALLOWED: &str = "Not authorized: the identity in the Authorization header must hold every permission on / \
                            (run getAcl / to see the ACL)";
 
+/// The error for a caller that has used up its attempts to log in.
+pub(super) const TOO_MANY_LOGINS: (StatusCode, &str) = (
+    StatusCode::TOO_MANY_REQUESTS,
+    "too many wrong passwords came from your address; wait a few seconds, and try again",
+);
+
 /// The permissions required on the root znode. Each is checked separately.
 const REQUIRED_PERMISSIONS: [Perms; 5] =
     [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
@@ -43,7 +50,7 @@ pub(super) async fn authorize(
     peer: &Peer,
 ) -> Result<Vec<Identity>, (StatusCode, &'static str)> {
     let proof = headers.get(header::AUTHORIZATION).ok_or((StatusCode::UNAUTHORIZED, MISSING_CREDENTIALS))?;
-    let identities = match (proof.to_str(), peer.certificate()) {
+    let mut identities = match (proof.to_str(), peer.certificate()) {
         (Ok(proof), Some(certificate)) if proof.split(' ').next() == Some("x509") => {
             client_identities_of(&core.config, &core.rules, certificate.clone())
                 .await
@@ -54,12 +61,25 @@ pub(super) async fn authorize(
             .and_then(|proof| authenticate(&core.live, proof, client_address(core, headers, peer)?))
             .ok_or((StatusCode::UNAUTHORIZED, INVALID_CREDENTIALS))?,
     };
+    origin::drop_borrowed_address(&mut identities, headers, peer);
+    if !allows_login(core, headers, peer, is_administrator(&core.rules, &core.db, &identities)) {
+        return Err(TOO_MANY_LOGINS);
+    }
     let tree = core.db.tree.read();
     let root = tree.get("/").ok_or((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"))?;
     let allowed = REQUIRED_PERMISSIONS.into_iter().all(|permission| {
         acl::check(root.acl(), permission, &identities, &core.rules.schemes, core.rules.options.skip_acl)
     });
     if allowed { Ok(identities) } else { Err((StatusCode::FORBIDDEN, NOT_ALLOWED)) }
+}
+
+/// Counts the password in a request, if it has one. Returns false if the client has sent too many wrong ones, in
+/// which case the response must not reveal `is_right`.
+pub(crate) fn allows_login(core: &Core, headers: &HeaderMap, peer: &Peer, is_right: bool) -> bool {
+    let login = headers.get(header::AUTHORIZATION).map(|login| login.as_bytes());
+    let Some(credentials) = login.filter(|login| login.contains(&b' ')) else { return true };
+    let source = origin::login_source(headers, peer);
+    core.security.login_throttle.attempt(source, credentials, is_right, core.clock.uptime()).is_ok()
 }
 
 /// Returns the identities that a client with `certificate` would have on the client ports. The certificate is

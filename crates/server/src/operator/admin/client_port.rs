@@ -99,7 +99,11 @@ fn authorize(
         let proven = access::authenticate(&core.live, proof, peer.address().ip().to_canonical());
         identities.extend(proven.ok_or((StatusCode::UNAUTHORIZED, NOT_SUPER_USER))?);
     }
-    if !identities.iter().any(Identity::is_super) {
+    let is_super = identities.iter().any(Identity::is_super);
+    if !access::allows_login(core, headers, peer, is_super) {
+        return Err(access::TOO_MANY_LOGINS);
+    }
+    if !is_super {
         return Err((StatusCode::FORBIDDEN, NOT_SUPER_USER));
     }
     if !core.live.config().access.is_authenticated(&identities) {

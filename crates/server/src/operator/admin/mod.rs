@@ -12,6 +12,7 @@ pub(crate) mod clients;
 mod commands;
 mod json;
 mod members;
+pub(crate) mod origin;
 mod reload;
 mod request;
 mod survey;
@@ -129,11 +130,6 @@ async fn run(admin: &Arc<Admin>, peer: &Peer, name: &str, is_post: bool, request
         return CommandResponse::failure(name, StatusCode::OK, format!("Unknown command: {name}"))
             .into_response();
     };
-    if matches!(command.action, Action::Reload)
-        && let Some(refusal) = reload::refuse_stranger(&admin.core, name, request.headers(), peer).await
-    {
-        return refusal.into_response();
-    }
     // A leader that serves no clients (`leaderServes=no`) can still restore its ensemble.
     let is_for_ensemble = matches!(command.action, Action::Restore)
         && backup::is_for_ensemble(&request::parameters(request.uri().query().unwrap_or_default()));
@@ -144,18 +140,19 @@ async fn run(admin: &Arc<Admin>, peer: &Peer, name: &str, is_post: bool, request
     let ip = access::client_address(core, request.headers(), peer).unwrap_or(peer.address().ip());
     let mut caller = Caller { user: None, ip, is_trusted: false };
     if !matches!(command.action, Action::Report(_)) {
-        match access::authorize(core, request.headers(), peer).await {
-            Ok(identities) => {
-                caller.user = audit::users(&core.rules.schemes, &identities);
-                caller.is_trusted = access::is_administrator(&core.rules, &core.db, &identities);
+        let is_reload = matches!(command.action, Action::Reload);
+        let authorized = access::authorize(core, request.headers(), peer).await.and_then(|identities| {
+            caller.user = audit::users(&core.rules.schemes, &identities);
+            caller.is_trusted = access::is_administrator(&core.rules, &core.db, &identities);
+            let is_stranger = !caller.is_trusted && !origin::is_local(request.headers(), peer);
+            if is_reload && is_stranger { Err(reload::NOT_ADMINISTRATOR) } else { Ok(()) }
+        });
+        if let Err((status, why)) = authorized {
+            warn!(client = %peer.address(), command = name, why, "an admin command was refused");
+            if is_reload && core.live.audits() {
+                audit::reload(&ip.to_string(), Some(ip), "", false).write();
             }
-            Err((status, why)) => {
-                warn!(client = %peer.address(), command = name, why, "an admin command was refused");
-                if matches!(command.action, Action::Reload) && core.live.audits() {
-                    audit::reload(&ip.to_string(), Some(ip), "", false).write();
-                }
-                return CommandResponse::failure(name, status, why).into_response();
-            }
+            return CommandResponse::failure(name, status, why).into_response();
         }
     }
     execute(admin, command, caller, is_post, request).await

@@ -2,42 +2,21 @@
 
 use std::sync::Arc;
 
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use serde_json::Value;
-use tracing::warn;
-use zabra_net::Peer;
 
 use super::request::Parameters;
 use super::{Caller, CommandResponse};
-use crate::audit;
 use crate::reload::{ReloadTrigger, Reloader};
 use crate::state::Core;
 
-const NOT_ADMINISTRATOR: &str = "a reload from another machine needs the super user, or a user to whom the ACL of / \
-                                 grants all permissions by name";
-
-/// Refuses a caller on another machine who is authorized only by the open ACL that `/` has by default. Otherwise
-/// any host could put settings into force that an operator has only prepared.
-pub(super) async fn refuse_stranger(
-    core: &Core,
-    name: &str,
-    headers: &HeaderMap,
-    peer: &Peer,
-) -> Option<CommandResponse> {
-    let ip = peer.address().ip().to_canonical();
-    if ip.is_loopback() {
-        return None;
-    }
-    let identities = super::access::authorize(core, headers, peer).await.ok()?;
-    if super::access::is_administrator(&core.rules, &core.db, &identities) {
-        return None;
-    }
-    warn!(client = %peer.address(), command = name, why = NOT_ADMINISTRATOR, "an admin command was refused");
-    if core.live.audits() {
-        audit::reload(&ip.to_string(), Some(ip), "", false).write();
-    }
-    Some(CommandResponse::failure(name, StatusCode::FORBIDDEN, NOT_ADMINISTRATOR))
-}
+/// The refusal of a caller on another machine who is authorized only by the open ACL that `/` has by default.
+/// Otherwise any host could put settings into force that an operator has only prepared.
+pub(super) const NOT_ADMINISTRATOR: (StatusCode, &str) = (
+    StatusCode::FORBIDDEN,
+    "a reload from another machine, through a proxy or to a host name other than localhost needs the super user, or a \
+     user to whom the ACL of / grants all permissions by name",
+);
 
 pub(super) async fn run(
     core: &Arc<Core>,

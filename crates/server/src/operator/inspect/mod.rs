@@ -35,8 +35,8 @@ use zabra_types::{AuthSchemes, Identity, KeeperError, Perms, SessionId};
 
 pub use crate::audit::Attribution;
 use crate::operator::admin::Caller;
-use crate::operator::admin::access;
 use crate::operator::admin::clients::{self, ClientCommand};
+use crate::operator::admin::{access, origin};
 use crate::state::Core;
 pub use actions::DatabaseCopy;
 use ephemerals::EphemeralsCache;
@@ -135,6 +135,7 @@ impl Inspector {
     pub fn identify(&self, headers: &HeaderMap, peer: &Peer) -> Result<(Vec<Identity>, bool), UnknownLogin> {
         let address = access::client_address(&self.core, headers, peer);
         let mut identities: Vec<_> = address.map(zabra_auth::ip_identity).into_iter().collect();
+        origin::drop_borrowed_address(&mut identities, headers, peer);
         let Some(proof) = headers.get(axum::http::header::AUTHORIZATION) else {
             return Ok((identities, false));
         };
@@ -152,7 +153,19 @@ impl Inspector {
                 identities.push(identity);
             }
         }
+        origin::drop_borrowed_address(&mut identities, headers, peer);
         Ok((identities, is_login))
+    }
+
+    /// Returns whether a request came from this machine, was addressed to it, and passed through no proxy.
+    pub fn is_local(&self, headers: &HeaderMap, peer: &Peer) -> bool {
+        origin::is_local(headers, peer)
+    }
+
+    /// Counts the password in a request, if it has one. Returns false if the client has sent too many wrong ones,
+    /// in which case the response must not reveal `is_right`.
+    pub fn allows_login(&self, headers: &HeaderMap, peer: &Peer, is_right: bool) -> bool {
+        access::allows_login(&self.core, headers, peer, is_right)
     }
 
     /// Returns the caller's address: the connection's peer, or the address in a trusted `X-Forwarded-For`

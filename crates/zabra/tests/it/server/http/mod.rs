@@ -5,6 +5,7 @@ mod console;
 mod ensemble;
 mod history;
 mod limits;
+mod logins;
 mod monitoring;
 mod reload;
 
