@@ -118,6 +118,9 @@ pub struct PoolReport {
     /// The state of the tasks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: TaskReports,
+    /// Whether the agent opens exports without a write cache. `false` in reports from earlier versions of Corral.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub writes_through: bool,
 }
 
 impl PoolReport {

@@ -8,6 +8,9 @@
 //! During a live migration, the destination needs the disk before the handover is decided. It gets a standby
 //! export next to the granted one, which must have a higher epoch. This is safe because no host runs a VM
 //! until the pool reports that its epoch holds the grant.
+//!
+//! An export that has vanished, because its daemon or host crashed, is opened again for the same epoch only if it had
+//! no write cache. Otherwise the guest's next flush would succeed although earlier writes are lost.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -32,6 +35,8 @@ pub struct ObservedPool {
     /// The volumes that are currently exported to hosts, each with the write grant (fencing token) for which
     /// the export was opened.
     pub open: BTreeSet<(DiskId, WriteGrant)>,
+    /// The volumes whose stored grant an earlier version of Corral may have exported with a write cache.
+    pub write_back: BTreeSet<DiskId>,
     /// The volumes whose files exist.
     pub disks: BTreeSet<DiskId>,
     /// The results of the disk restorations attempted in this pool.
@@ -145,6 +150,7 @@ struct ObservedVolume {
     forgotten: WriteGrant,
     open: Vec<WriteGrant>,
     has_disk: bool,
+    is_write_back: bool,
 }
 
 impl ObservedVolume {
@@ -153,7 +159,18 @@ impl ObservedVolume {
         let open = open.take_while(|(of, _)| *of == id).map(|(_, promise)| *promise).collect();
         let forgotten = WriteGrant { epoch: here.forgotten, host: None };
         let promise = here.grants.get(&id).copied();
-        Self { grant: promise, forgotten, open, has_disk: here.disks.contains(&id) }
+        let is_write_back = here.write_back.contains(&id);
+        Self { grant: promise, forgotten, open, has_disk: here.disks.contains(&id), is_write_back }
+    }
+
+    /// Returns the action for a stored grant whose export is gone. Revoking the grant makes the controller restart
+    /// the VM, whose file systems then recover as after a power failure.
+    const fn reopen(&self, held: WriteGrant) -> PoolAction {
+        if self.is_write_back {
+            PoolAction::Grant(WriteGrant { host: None, ..held })
+        } else {
+            PoolAction::Open(held)
+        }
     }
 
     /// Whether a VM is to use a disk that was never granted here, and that neither exists nor will be created.
@@ -190,7 +207,7 @@ impl ObservedVolume {
         }
         acts.extend(earlier.into_iter().map(PoolAction::Close));
         if grant.host.is_some() && !self.open.contains(&grant) {
-            acts.push(PoolAction::Open(grant));
+            acts.push(if is_new { PoolAction::Open(grant) } else { self.reopen(grant) });
         }
         acts.extend(beside.filter(|beside| !self.open.contains(beside)).map(PoolAction::OpenStandby));
         if wanted.erase && self.has_disk {
@@ -210,9 +227,7 @@ impl ObservedVolume {
     fn actions_if_unplanned(&self) -> Vec<PoolAction> {
         match self.grant {
             _ if !self.has_disk => Vec::from([PoolAction::Forget]),
-            Some(held) if held.host.is_some() && !self.open.contains(&held) => {
-                Vec::from([PoolAction::Open(held)])
-            }
+            Some(held) if held.host.is_some() && !self.open.contains(&held) => Vec::from([self.reopen(held)]),
             _ => self
                 .open
                 .iter()

@@ -363,8 +363,11 @@ impl Daemon {
 
     async fn export(&mut self, id: &[u8; 16], file: &Path, export: Export) -> Result<(), Error> {
         let node = self.open_node(id, file, export.is_writable).await?;
+        // A guest outlives a crash of the daemon or of this host, and cannot tell that it has lost cached writes. Each
+        // write is therefore durable before the daemon acknowledges it.
         let export = json!({
             "type": "nbd", "id": export.id, "node-name": node, "name": export.name, "writable": export.is_writable,
+            "writethrough": true,
         });
         self.run("block-export-add", export).await.map(drop)
     }

@@ -58,6 +58,17 @@ pub struct PoolSetup {
 struct StoredGrants {
     volumes: BTreeMap<DiskId, WriteGrant>,
     forgotten: Epoch,
+    /// For each volume, the epoch from which on all its exports have had no write cache.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    write_through: BTreeMap<DiskId, Epoch>,
+}
+
+impl StoredGrants {
+    fn write_back(&self) -> BTreeSet<DiskId> {
+        let is_cached =
+            |id, grant: &WriteGrant| self.write_through.get(id).is_none_or(|&it| grant.epoch < it);
+        self.volumes.iter().filter(|(id, grant)| is_cached(*id, grant)).map(|(&id, _)| id).collect()
+    }
 }
 
 /// The agent of one storage pool.
@@ -72,6 +83,8 @@ pub struct PoolAgent {
     fetches: Fetches,
     worker: Arc<Worker>,
     grants: Saved<StoredGrants>,
+    /// The exports that were open at the last observation.
+    open: BTreeSet<(DiskId, WriteGrant)>,
     reserve: Reserve,
     failures: BTreeMap<DiskId, (WriteGrant, String)>,
     restored: BTreeMap<DiskId, Restored>,
@@ -144,6 +157,7 @@ impl PoolAgent {
             fetches,
             worker,
             grants: promises,
+            open: BTreeSet::new(),
             failures,
             restored: reported.restored.clone(),
             reported,
@@ -158,6 +172,10 @@ impl PoolAgent {
     /// # Errors
     /// The ensemble cannot be reached, or a file operation failed. Volumes are unaffected; start a new agent.
     pub async fn run(mut self) -> Result<(), Error> {
+        if !self.reported.writes_through {
+            // An earlier version has run here in the meantime, and may have opened any export again.
+            self.change_grants(|grants| grants.write_through.clear())?;
+        }
         let tasks = self.plan().tasks;
         self.setup.tasks.recover(&self.worker, &tasks, &self.reported.tasks).await;
         loop {
@@ -170,10 +188,12 @@ impl PoolAgent {
             // Read the reports first, so that the disk of a finished task is among the observed ones.
             let tasks = self.setup.tasks.reports();
             self.restored.retain(|volume_id, _| plan.volumes.contains_key(volume_id));
+            self.open = self.exports.open_volumes().await?;
             let observed = ObservedPool {
                 grants: self.grants.volumes.clone(),
                 forgotten: self.grants.forgotten,
-                open: self.exports.open_volumes().await?,
+                open: self.open.clone(),
+                write_back: if self.setup.is_simulated { BTreeSet::new() } else { self.grants.write_back() },
                 disks: self.volumes.all()?,
                 restored: self.restored.clone(),
                 failures: self.failures.clone(),
@@ -181,7 +201,7 @@ impl PoolAgent {
             };
             let decision = admit(&plan, &observed);
             let session = self.store.session().or(self.reported.session);
-            let report = PoolReport { session, tasks, ..decision.report };
+            let report = PoolReport { session, tasks, writes_through: true, ..decision.report };
             if report != self.reported.record {
                 self.report(report).await?;
             }
@@ -246,7 +266,24 @@ impl PoolAgent {
     }
 
     fn save_grants(&mut self, new: BTreeMap<DiskId, WriteGrant>) -> Result<(), Error> {
-        let mut save = || self.grants.change(|promises| promises.volumes.extend(&new));
+        let unopened =
+            new.iter().filter(|&(&id, grant)| grant.host.is_some() && !self.is_open_since(id, grant.epoch));
+        let unopened: Vec<_> = unopened.map(|(&id, grant)| (id, grant.epoch)).collect();
+        self.change_grants(|grants| {
+            grants.volumes.extend(&new);
+            for &(id, epoch) in &unopened {
+                grants.write_through.entry(id).or_insert(epoch);
+            }
+        })
+    }
+
+    /// Returns whether a volume has an export with this or a higher epoch.
+    fn is_open_since(&self, id: DiskId, epoch: Epoch) -> bool {
+        self.open.range((id, WriteGrant { epoch, host: None })..).next().is_some_and(|(of, _)| *of == id)
+    }
+
+    fn change_grants(&mut self, change: impl Fn(&mut StoredGrants)) -> Result<(), Error> {
+        let mut save = || self.grants.change(&change);
         save().or_else(|error| if self.reserve.release() { save() } else { Err(error) })
     }
 
@@ -321,11 +358,18 @@ impl PoolAgent {
             }
             PoolAction::Grant(promise) => self.save_grants([(volume_id, promise)].into()),
             PoolAction::Close(promise) => self.exports.close(volume_id, promise).await,
-            PoolAction::Open(promise) | PoolAction::OpenStandby(promise) => {
+            PoolAction::Open(promise) => {
+                self.exports.open(volume_id, promise, &self.volumes.disk(volume_id)).await
+            }
+            PoolAction::OpenStandby(promise) => {
+                self.change_grants(|grants| {
+                    _ = grants.write_through.entry(volume_id).or_insert(promise.epoch)
+                })?;
                 self.exports.open(volume_id, promise, &self.volumes.disk(volume_id)).await
             }
             PoolAction::Erase => self.volumes.erase(volume_id),
             PoolAction::Forget => self.grants.change(|promises| {
+                promises.write_through.remove(&volume_id);
                 let promise = promises.volumes.remove(&volume_id);
                 promises.forgotten =
                     promises.forgotten.max(promise.map_or(Epoch(0), |promise| promise.epoch));

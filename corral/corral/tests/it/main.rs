@@ -31,6 +31,7 @@ mod sharing;
 mod storage;
 mod storage_clients;
 mod storage_commands;
+mod storage_host;
 mod templates;
 mod terraform;
 mod topology;

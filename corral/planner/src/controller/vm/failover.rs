@@ -156,6 +156,15 @@ impl VmPlanner<'_, '_> {
             .is_some_and(|it| it.promise.epoch > vm.allocation.highest_epoch())
         {
             allocation.history = self.history_with(vm, EventKind::Restarted, OUTDATED);
+        } else if self.desired_state(vm) != Some(DesiredState::ShutDown)
+            && vm
+                .allocation
+                .all_disks(vm.id, vm.spec)
+                .iter()
+                .any(|it| volume::is_closed(self.world, it.disk, it.epoch))
+        {
+            allocation.history =
+                self.history_with(vm, EventKind::Restarted, "its storage host closed its disk");
         }
         let transaction = self.reallocate(vm, &allocation, DesiredState::Run { abrupt: false });
         self.round.push(transaction);

@@ -259,6 +259,22 @@ fn migration_moves_the_volumes_that_the_user_has_placed() {
 }
 
 #[test]
+fn vm_restarts_if_a_storage_host_loses_an_export_with_a_write_cache() {
+    for volume in [ROOT, DATA] {
+        let mut cloud = Cloud::with_volumes_in(EXPORTED);
+        let (epoch, disk) = (cloud.allocation().epoch, cloud.disk(volume).unwrap());
+        cloud.crash_storage_daemon(STORAGE_HOSTS[0]);
+        cloud.settle();
+        assert_eq!(cloud.host().guest.as_ref().unwrap().epoch, epoch);
+
+        cloud.storage.storage_hosts.get_mut(&STORAGE_HOSTS[0]).unwrap().write_back.insert(disk.id);
+        cloud.crash_storage_daemon(STORAGE_HOSTS[0]);
+        cloud.settle();
+        assert!(cloud.host().guest.as_ref().unwrap().epoch > epoch);
+    }
+}
+
+#[test]
 fn impossible_moves_are_refused_with_the_reason() {
     let mut cloud = Cloud::new();
     let jobs = [

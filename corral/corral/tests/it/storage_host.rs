@@ -1,0 +1,200 @@
+//! Tests of a storage host with the real `qemu-storage-daemon`. The test plays the controller, and `qemu-io` plays the
+//! guest.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use corral_model::{
+    DiskId, Epoch, HostId, PoolId, Transaction, VolumeReport, VolumeState, WriteGrant, ZoneId, path,
+};
+use corral_store::Store;
+use serde_json::json;
+
+use crate::cloud::Cloud;
+use crate::user::until;
+
+const KEY: &str = "of this test";
+const DISK: DiskId = DiskId::from_bytes([7; 16]);
+
+fn grant(epoch: u64) -> WriteGrant {
+    WriteGrant { epoch: Epoch(epoch), host: Some(HostId::from_bytes([9; 16])) }
+}
+
+/// A cloud whose only host has the storage role, and one disk.
+struct StorageHost {
+    home: tempfile::TempDir,
+    port: u16,
+}
+
+impl StorageHost {
+    fn new() -> Self {
+        let host =
+            Self { home: tempfile::tempdir().unwrap(), port: zabra_testkit::free_ports(7).unwrap().start };
+        fs::write(host.home.path().join("key"), KEY).unwrap();
+        // `corral up` looks for the emulator and libvirt's socket, although a storage host uses neither.
+        for name in ["qemu-system-x86_64", "libvirt"] {
+            fs::write(host.home.path().join(name), "").unwrap();
+        }
+        fs::create_dir_all(host.data().join("volumes")).unwrap();
+        let mut create = Command::new("qemu-img");
+        create.args(["create", "-q", "-f", "qcow2"]).arg(host.data().join(format!("volumes/{DISK}.qcow2")));
+        assert!(create.arg("64M").status().unwrap().success());
+        host
+    }
+
+    fn data(&self) -> PathBuf {
+        self.home.path().join("data")
+    }
+
+    fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    fn start(&self) -> Cloud {
+        let (home, address) = (self.home.path(), self.address());
+        Cloud::start_with(&self.data(), |up| {
+            up.env("PATH", format!("{}:{}", std::env::var("PATH").unwrap(), home.display()));
+            up.args([
+                "--hosts",
+                &address,
+                "--address",
+                &address,
+                "--only",
+                "storage",
+                "--session-timeout",
+                "10",
+            ]);
+            up.arg("--key").arg(home.join("key")).arg("--libvirt").arg(home.join("libvirt"))
+        })
+    }
+
+    fn with_store<T>(&self, work: impl AsyncFnOnce(&Store, ZoneId, PoolId) -> T) -> T {
+        let pool = fs::read_to_string(self.data().join("host.id")).unwrap().trim().parse().unwrap();
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let store = crate::encryption::connect(&self.data(), &self.address(), KEY).await;
+            let cloud = store.client().get(path::CLOUD).await.unwrap().0;
+            let cloud: corral_model::Cloud = serde_json::from_slice(&cloud).unwrap();
+            work(&store, cloud.zone, pool).await
+        })
+    }
+
+    fn request(&self, promise: WriteGrant) {
+        let plan = json!({ "volumes": { DISK.to_string(): { "promise": promise, "disk_mib": 64 } } });
+        self.with_store(async |store, zone, pool| {
+            store
+                .commit(&Transaction::default().overwrite(path::pool_plan(zone, pool), &plan))
+                .await
+                .unwrap();
+        });
+    }
+
+    fn report(&self) -> Option<VolumeReport> {
+        self.with_store(async |store, zone, pool| {
+            let records = store.read([path::pool_report(zone, pool)]).await.unwrap();
+            records.pools.status(pool)?.volumes.get(&DISK).cloned()
+        })
+    }
+
+    fn url(&self, promise: WriteGrant) -> String {
+        format!("nbd://127.0.0.1:{}/{DISK}@{promise}", self.port + 3)
+    }
+
+    fn is_exported(&self, promise: WriteGrant) -> bool {
+        Command::new("qemu-img").args(["info", &self.url(promise)]).output().unwrap().status.success()
+    }
+
+    fn await_export(&self, promise: WriteGrant) {
+        until("the disk is exported", || self.is_exported(promise).then_some(()));
+    }
+
+    fn kill_daemon(&self) {
+        kill_daemon(&self.data());
+        until("the daemon has ended", || {
+            let is_gone = std::net::TcpStream::connect(("127.0.0.1", self.port + 3)).is_err();
+            (is_gone || self.data().join("exports.pid").exists()).then_some(())
+        });
+    }
+}
+
+fn kill_daemon(data: &Path) {
+    if let Ok(pid) = fs::read_to_string(data.join("exports.pid")) {
+        let _ = fs::remove_file(data.join("exports.pid"));
+        let _ = zabra_testkit::signal(pid.trim().parse().unwrap(), "KILL");
+    }
+}
+
+impl Drop for StorageHost {
+    fn drop(&mut self) {
+        kill_daemon(&self.data());
+    }
+}
+
+/// A client that flushes only when it is asked to, like a guest.
+struct Guest(Child, BufReader<ChildStdout>);
+
+impl Guest {
+    fn open(url: &str) -> Self {
+        let mut program = Command::new("qemu-io");
+        program.args(["-f", "raw", "-t", "writeback", url]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut program = program.spawn().unwrap();
+        let output = BufReader::new(program.stdout.take().unwrap());
+        Self(program, output)
+    }
+
+    /// Runs a read or write, and returns the first line of its result.
+    fn run(&mut self, command: &str) -> String {
+        writeln!(self.0.stdin.as_mut().unwrap(), "{command}").unwrap();
+        let mut lines = (&mut self.1).lines().map(Result::unwrap);
+        lines.find(|line| line.contains(" at offset ") || line.contains("failed")).unwrap()
+    }
+}
+
+impl Drop for Guest {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+#[ignore = "needs qemu-img, qemu-io and qemu-storage-daemon"]
+fn completed_writes_survive_a_crash_of_the_storage_daemon() {
+    let host = StorageHost::new();
+    let _cloud = host.start();
+    host.request(grant(1));
+    host.await_export(grant(1));
+    let mut guest = Guest::open(&host.url(grant(1)));
+    assert!(guest.run("write -P 1 0 512").contains("wrote"));
+    for megabyte in 1..=8 {
+        assert!(guest.run(&format!("write -P {megabyte} {megabyte}M 512")).contains("wrote"));
+    }
+    assert!(guest.run("write -z -u 0 64k").contains("wrote"));
+    host.kill_daemon();
+    host.await_export(grant(1));
+    let mut reader = Guest::open(&host.url(grant(1)));
+    for megabyte in 0..=8 {
+        let result = reader.run(&format!("read -P {megabyte} {megabyte}M 512"));
+        assert!(result.contains("read 512/512"), "{result}");
+    }
+}
+
+#[test]
+#[ignore = "needs qemu-img and qemu-storage-daemon"]
+fn lost_export_of_an_earlier_release_is_not_opened_again_for_the_same_guest() {
+    let host = StorageHost::new();
+    let stored = json!({ "volumes": { DISK.to_string(): grant(1) }, "forgotten": 0 });
+    fs::write(host.data().join("promises.json"), stored.to_string()).unwrap();
+    let _cloud = host.start();
+    host.request(grant(1));
+    let is_settled = |it: &VolumeReport| it.state == VolumeState::Open || it.promise.host.is_none();
+    let report = until("the storage host has decided", || host.report().filter(is_settled));
+    assert_eq!((report.promise.host, report.state), (None, VolumeState::Closed));
+    assert!(!host.is_exported(grant(1)));
+
+    host.request(grant(2));
+    host.await_export(grant(2));
+    host.kill_daemon();
+    host.await_export(grant(2));
+}
