@@ -51,6 +51,8 @@ enum Step {
     Differential,
     /// An ensemble under faults (needs root)
     Chaos,
+    /// A few random sequences of operator actions on a real ensemble (needs root)
+    Drills,
     /// The README's server command and Python example
     QuickStart,
 }
@@ -120,6 +122,7 @@ impl Step {
                 workspace,
                 "zabra-chaos -- --servers 3 --rounds 4 --seed 1 --only kill,kill-all,pause,split",
             ),
+            Self::Drills => harness(workspace, "zabra-drills -- --seeds 0..3 --no-shrink"),
             Self::QuickStart => quick_start::check(workspace),
         }
     }
