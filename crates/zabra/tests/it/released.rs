@@ -33,6 +33,14 @@ impl Recording {
         all
     }
 
+    /// Copies the data of the releases that can write backup files and archives.
+    fn with_archives() -> Vec<Self> {
+        let mut all = Self::all();
+        all.retain(|recording| !["6a37474", "e200f0f"].contains(&recording.release.as_str()));
+        assert!(!all.is_empty(), "recordings are missing from testing/promises/data");
+        all
+    }
+
     fn copy(source: &Path) -> Self {
         let copy = tempfile::tempdir().unwrap();
         assert!(
@@ -59,8 +67,12 @@ impl Recording {
     /// Starts a standalone server on the subdirectory `data` of this copy of an earlier release's files.
     /// Waits until the server is serving, and returns its process and address.
     fn start_standalone(&self, data: &str) -> (Running, String) {
+        self.start_standalone_with(data, ZooCfg::new())
+    }
+
+    fn start_standalone_with(&self, data: &str, settings: ZooCfg) -> (Running, String) {
         let port = free_port().unwrap();
-        let config = ZooCfg::new().with_data_dir(self.path(data)).with_loopback_client_port(port);
+        let config = settings.with_data_dir(self.path(data)).with_loopback_client_port(port);
         config.write(self.path("zoo.cfg")).unwrap();
         let (running, server) = (self.start(&["server", "zoo.cfg"]), format!("127.0.0.1:{port}"));
         wait_until_serving(&server);
@@ -71,8 +83,10 @@ impl Recording {
     /// client addresses.
     fn relocate_ensemble(&self) -> Vec<String> {
         let ports: Vec<u16> = (0..9).map(|_| free_port().unwrap()).collect();
-        for server in 1..=3 {
-            let file = self.path(&format!("ensemble/server.{server}/zoo.cfg"));
+        let dirs = (1..=3).map(|server| self.path(&format!("ensemble/server.{server}")));
+        let entries = dirs.flat_map(|dir| fs::read_dir(dir).unwrap()).map(|entry| entry.unwrap().path());
+        // The members are listed in `zoo.cfg` or in a dynamic configuration file beside it.
+        for file in entries.filter(|path| path.is_file()) {
             let mut text = fs::read_to_string(&file).unwrap();
             // Replace the ports with placeholders first, because a new port may equal one of the recorded
             // ports.
@@ -86,6 +100,20 @@ impl Recording {
             fs::write(file, text.replace("FOLDER", self.copy.path().to_str().unwrap())).unwrap();
         }
         ports[..3].iter().map(|port| format!("127.0.0.1:{port}")).collect()
+    }
+
+    /// Runs a `zabra` command in this copy.
+    fn run(&self, arguments: &[&str]) -> Output {
+        Command::new(crate::zabra_bin()).args(arguments).current_dir(self.copy.path()).output().unwrap()
+    }
+
+    fn succeed(&self, arguments: &[&str]) {
+        let output = self.run(arguments);
+        assert!(output.status.success(), "{}: {arguments:?}: {output:?}", self.release);
+    }
+
+    fn url(&self, archive: &str) -> String {
+        format!("file://{}", self.path(archive).display())
     }
 
     fn nodes(&self, file: &str) -> Vec<Value> {
@@ -204,5 +232,50 @@ fn shell_can_import_export_files_from_earlier_releases() {
             recording.release
         );
         shell(&server, &["create", "/app/upgraded"]);
+    }
+}
+
+#[test]
+fn backup_files_and_archives_of_earlier_releases_can_be_restored() {
+    for recording in Recording::with_archives() {
+        let (plain, encrypted) = (recording.url("archive"), recording.url("encrypted-archive"));
+        let sources: [(&[&str], _); 3] = [
+            (&["standalone.backup"], "standalone.json"),
+            (&[&plain], "standalone.json"),
+            (&[&encrypted, "--identity", "archive.key"], "ensemble.json"),
+        ];
+        for (number, (source, nodes)) in sources.into_iter().enumerate() {
+            let dir = format!("restored-{number}");
+            recording.succeed(&[&["restore", "--drill", "--to", &dir], source].concat());
+            let (_running, server) = recording.start_standalone(&dir);
+            // A restore deletes the ephemeral znode, which changes the Stat of its parent.
+            let mut nodes = recording.nodes(nodes);
+            nodes.retain(|node| node["path"] != "/ephemeral" && node["path"] != "/");
+            nodes.push(serde_json::json!({ "path": "/" }));
+            recording.assert_holds(&server, &nodes);
+        }
+        recording.succeed(&["archive", "verify", &encrypted, "--identity", "archive.key"]);
+    }
+}
+
+#[test]
+fn upgraded_server_continues_the_archive_of_an_earlier_release() {
+    for recording in Recording::with_archives() {
+        let url = recording.url("archive");
+        let settings = ZooCfg::new().with("archive.url", &url).with("archive.retention", "forever");
+        let (running, server) = recording.start_standalone_with("standalone", settings);
+        shell(&server, &["create", "/upgraded"]);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while recording.run(&["history", "/upgraded", "--json", "--from", &url]).stdout.is_empty() {
+            assert!(Instant::now() < deadline, "{}: the write was not archived", recording.release);
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        drop(running);
+
+        recording.succeed(&["archive", "verify", &url, "--key", "standalone/archive-signing.key.pub"]);
+        recording.succeed(&["restore", &url, "--drill", "--to", "restored"]);
+        let (_running, server) = recording.start_standalone("restored");
+        shell(&server, &["stat", "/upgraded"]);
+        assert_eq!(shell(&server, &["get", "/app/empty"]).trim(), "120", "{}", recording.release);
     }
 }
