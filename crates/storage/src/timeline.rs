@@ -72,7 +72,7 @@ pub struct EpochsExhausted(Epoch);
 /// Fails, leaving the tree unchanged, if no such epoch is left.
 pub fn begin_timeline(tree: &mut Tree, options: TimelineOptions<'_>) -> Result<Timeline, EpochsExhausted> {
     let base = tree.last_zxid();
-    let highest = options.known_epoch.max(base.epoch());
+    let highest = options.known_epoch.max(tree.highest_zxid().epoch());
     let epoch = highest.get().checked_add(EPOCH_STEP + u32::from(options.jitter));
     let epoch = epoch.filter(|&epoch| epoch < EPOCH_MAX).map(Epoch::new).ok_or(EpochsExhausted(highest))?;
     if let Some(replaced) = options.replaced {

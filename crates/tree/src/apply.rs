@@ -223,6 +223,7 @@ impl Tree {
         if path == QUOTA_PATH {
             self.quota_root = None;
         }
+        self.ahead.remove(slot);
         self.arena.remove(slot, path);
         self.add_usage(path, -1, -bytes);
     }

@@ -13,6 +13,7 @@
 extern crate alloc;
 
 mod acl_table;
+mod ahead;
 mod apply;
 mod arena;
 mod change;

@@ -1,6 +1,7 @@
 //! Loads a tree from a snapshot.
 
 use crate::acl_table::{AclId, AclLoader};
+use crate::ahead::NodesAhead;
 use crate::arena::{IndexBatch, NewNode, RecordPage, Slot};
 use crate::checksums::acl_term;
 use crate::hash_key::HashKey;
@@ -94,6 +95,7 @@ pub struct TreeLoader {
     /// The number of nodes that index capacity was reserved for.
     expected: usize,
     parents: ParentCache,
+    czxid_max: i64,
 }
 
 impl TreeLoader {
@@ -108,6 +110,7 @@ impl TreeLoader {
             unindexed: IndexBatch::new(),
             expected: 0,
             parents: ParentCache::new(key),
+            czxid_max: 0,
         }
     }
 
@@ -161,6 +164,7 @@ impl TreeLoader {
         stat: &StatPersisted,
         sum: NodeHashes,
     ) -> Result<(), LoadError> {
+        self.czxid_max = self.czxid_max.max(stat.czxid);
         if path.is_empty() {
             return self.root(data, raw_acl_id, stat);
         }
@@ -252,6 +256,9 @@ impl TreeLoader {
         tree.arena.drop_spare_pages();
         tree.acls = self.acls.finish();
         tree.last_zxid = last_zxid;
+        if self.czxid_max > last_zxid.raw() {
+            tree.ahead = NodesAhead::of(&tree.arena, last_zxid);
+        }
         tree.add_builtin(&[ZOOKEEPER_PATH, QUOTA_PATH]);
         tree.recompute_quotas();
         tree.digests.loaded(last_zxid, digest);

@@ -79,8 +79,8 @@ impl SnapshotCursor {
             let slot = Slot(self.next);
             self.next += 1;
             match tree.arena.try_view(slot) {
-                // A damaged czxid must not make a node disappear.
-                Some(node) if node.czxid() > self.zxid.raw() => {
+                // The node was created after the snapshot started, unless its czxid is damaged.
+                Some(node) if node.czxid() > self.zxid.raw() && !tree.ahead.contains(slot) => {
                     self.note(tree.verify_node(&tree.arena.path(slot), node));
                 }
                 Some(node) if !self.is_written(slot) => self.write_with_ancestors(tree, node, out),

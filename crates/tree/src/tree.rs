@@ -1,6 +1,7 @@
 //! The data tree and its queries. Transactions are applied in the `apply` module.
 
 use crate::acl_table::{AclId, AclTable};
+use crate::ahead::NodesAhead;
 use crate::arena::{Arena, NewNode, NodeView, Slot};
 use crate::checksums::Checksums;
 use crate::digest::Digests;
@@ -54,6 +55,7 @@ pub struct Tree {
     pub(crate) digests: Digests,
     pub(crate) checksums: Checksums,
     pub(crate) last_zxid: Zxid,
+    pub(crate) ahead: NodesAhead,
     /// The total length of all paths (in UTF-16 code units, as ZooKeeper counts them) and all data.
     pub(crate) data_size: u64,
     /// The `/zookeeper/quota` node, cached because every write needs it.
@@ -84,6 +86,7 @@ impl Tree {
             digests: Digests::new(options.digest),
             checksums: Checksums::default(),
             last_zxid: Zxid::ZERO,
+            ahead: NodesAhead::default(),
             // ZooKeeper counts the root twice, as "" and as "/".
             data_size: 1,
             quota_root: None,
@@ -192,6 +195,17 @@ impl Tree {
     #[inline]
     pub fn last_zxid(&self) -> Zxid {
         self.last_zxid
+    }
+
+    /// Returns the highest of the last zxid and the zxids in the znodes' Stats. It exceeds the last zxid if the
+    /// tree is fuzzy or was [renumbered](Self::renumber). Visits every znode.
+    pub fn highest_zxid(&self) -> Zxid {
+        // The `mzxid` of `/zookeeper/config` is a membership version, which need not be a zxid of this history.
+        let config = self.arena.resolve(CONFIG_PATH);
+        let slots = (0..self.arena.slots()).map(Slot).filter(|slot| Some(*slot) != config);
+        let stats = slots.filter_map(|slot| self.arena.try_view(slot)).map(|node| node.stat());
+        let zxids = stats.map(|stat| Zxid::from_raw(stat.czxid.max(stat.mzxid).max(stat.pzxid)));
+        zxids.fold(self.last_zxid, Zxid::max)
     }
 
     /// Returns the number of descendants of the node at `path`, or `None` if it does not exist.
@@ -311,6 +325,7 @@ impl Tree {
     /// sequence.
     pub fn renumber(&mut self, zxid: Zxid) {
         self.last_zxid = zxid;
+        self.ahead = NodesAhead::of(&self.arena, zxid);
         self.digests.restart_at(zxid);
     }
 

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use zabra_proto::{CreateTxn, Txn, TxnHeader, TxnType};
-use zabra_tree::{NodeAcl, Tree};
+use zabra_storage::LoadedSnapshot;
+use zabra_tree::NodeAcl;
 use zabra_types::{Acl, EphemeralOwner, Perms, SessionId, WallTime, Zxid};
 
-use super::replayer::walk;
+use super::replayer::{fuzzy_end, walk};
 use super::source::{ReplayError, Source, Step, scan};
 use crate::Actor;
 
@@ -125,7 +126,7 @@ pub fn changes(
                 if (tracker.report)(event).is_break() {
                     return Ok(Break(()));
                 }
-                tracker.reset(&source.load(index)?.tree);
+                tracker.reset(&source.load(index)?);
             }
             Step::Txn(entry) => {
                 let (header, txn, _) = entry.decode()?;
@@ -156,14 +157,16 @@ struct Tracker<'a> {
 impl Tracker<'_> {
     /// Initializes the state of the selected znodes from a fuzzy snapshot. Values that were written after the
     /// snapshot's zxid are left out.
-    fn reset(&mut self, tree: &Tree) {
+    fn reset(&mut self, snapshot: &LoadedSnapshot) {
         self.nodes.clear();
         self.ephemerals.clear();
-        let base = tree.last_zxid().raw();
-        walk(tree, self.selection.path, |path, node| {
+        // A zxid beyond the end of the snapshot belongs to restored data, which was there from the start.
+        let (base, end) = (snapshot.tree.last_zxid().raw(), fuzzy_end(snapshot).map_or(i64::MAX, Zxid::raw));
+        let is_settled = |zxid| zxid <= base || zxid > end;
+        walk(&snapshot.tree, self.selection.path, |path, node| {
             let stat = node.persisted();
-            if stat.czxid <= base {
-                let is_current = stat.mzxid <= base;
+            if is_settled(stat.czxid) {
+                let is_current = is_settled(stat.mzxid);
                 let acl = match node.acl() {
                     NodeAcl::Open => Some(vec![Acl::world(Perms::ALL)]),
                     NodeAcl::List(list) => Some(list.to_acls()),

@@ -1,9 +1,9 @@
 //! Tests of `begin_timeline`, which moves restored data to a new epoch and ends its sessions.
 
 use zabra_proto::{AclList, CreateTxn, Txn, TxnHeader};
-use zabra_storage::{TimelineOptions, begin_timeline};
+use zabra_storage::{TimelineOptions, begin_timeline, restored_zxid};
 use zabra_tree::{Tree, TreeOptions};
-use zabra_types::{Epoch, SessionId, WallTime, Xid};
+use zabra_types::{Epoch, SessionId, WallTime, Xid, Zxid};
 
 const TIME: WallTime = WallTime::from_millis(1);
 
@@ -53,6 +53,15 @@ fn starting_a_new_history_after_restore_ends_sessions_and_removes_all_ephemerals
     let next = begin_timeline(&mut tree, options(0)).unwrap();
     assert_eq!(next.epoch.get(), timeline.epoch.get() + 65_536 + 3, "the tree's own epoch counts too");
     assert_eq!(tree.last_zxid().epoch(), next.epoch, "the zxid moves without any session");
+}
+
+#[test]
+fn new_epoch_exceeds_the_zxids_in_a_renumbered_tree() {
+    let mut tree = Tree::new(TreeOptions::default());
+    tree.renumber(Zxid::new(Epoch::new(500_000), 0));
+    create(&mut tree, "/a", 0);
+    tree.renumber(restored_zxid(Epoch::new(1)));
+    assert_eq!(begin_timeline(&mut tree, options(1)).unwrap().epoch.get(), 500_000 + 65_536 + 3);
 }
 
 #[test]

@@ -10,6 +10,8 @@ use zabra_tree::{
 };
 use zabra_types::{Acl, EphemeralOwner, OwnerRules, Perms, SessionId, StatPersisted, WallTime, Xid, Zxid};
 
+use crate::common::snapshot::Writer;
+
 const TIME: i64 = 1_000_000;
 
 /// A tree that assigns consecutive zxids to the transactions applied to it.
@@ -611,6 +613,29 @@ fn children_of_a_large_znode_are_listed_correctly_while_they_are_added_and_delet
     assert_eq!(left, 0);
     let stat = bench.tree.get("/d").unwrap().stat();
     assert_eq!((stat.num_children, stat.cversion as usize), (0, 2 * COUNT));
+}
+
+#[test]
+fn snapshot_of_a_renumbered_tree_has_its_znodes_but_none_that_are_created_later() {
+    let mut bench = new_test_tree();
+    bench.zxid = 100;
+    for path in ["/a", "/a/x", "/b"] {
+        bench.create(path, b"");
+    }
+    bench.tree.renumber(Zxid::from_raw(7));
+    assert_eq!(bench.tree.highest_zxid().raw(), 103);
+    // A learner loads the snapshot and writes its own.
+    let mut writer = Writer::begin(&bench.tree, false);
+    while !writer.step(&bench.tree, 1) {}
+    bench.tree = writer.finish(&bench.tree).load().unwrap();
+
+    let mut writer = Writer::begin(&bench.tree, false);
+    bench.delete("/b");
+    bench.create("/reuses-the-slot", b"");
+    while !writer.step(&bench.tree, 1) {}
+    let loaded = writer.finish(&bench.tree).load().unwrap();
+    let found = ["/a", "/a/x", "/b", "/reuses-the-slot"].map(|path| loaded.get(path).is_some());
+    assert_eq!(found, [true, true, false, false]);
 }
 
 /// A znode is deleted and recreated after the snapshot has already written it. The new znode is stored in a

@@ -9,6 +9,7 @@ mod helpers;
 mod observers;
 mod oracle;
 mod repair;
+mod restoring;
 mod rollback;
 mod slow_link;
 

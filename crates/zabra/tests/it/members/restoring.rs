@@ -1,0 +1,92 @@
+//! Tests that every member of an ensemble holds the data after `zabra restore`.
+
+use zabra_client::Stat;
+use zabra_testkit::{Ensemble, JvmOptions, Program, ServerProcess, ServerSpec};
+
+use super::helpers::{connect, start, voters, write};
+use super::*;
+
+const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+const PATHS: [&str; 4] = ["/early", "/early/late", "/late", "/late/child"];
+
+/// Runs a command that must succeed, and returns its standard output.
+#[track_caller]
+fn succeed(dir: &TempDir, words: &[&str]) -> String {
+    let output = zabra(words).current_dir(dir).output().unwrap();
+    assert!(output.status.success(), "{words:?}: {}", output_text(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn read(server: &ServerProcess) -> Vec<Option<Stat>> {
+    let client = connect(server, TEST_TIMEOUT);
+    client.sync("/").wait().unwrap();
+    PATHS.iter().map(|path| client.exists(*path).wait().unwrap()).collect()
+}
+
+/// Writes `zk.backup` with znodes from epoch 0 and from an epoch that a new ensemble does not reach. Returns
+/// their Stats.
+fn back_up_an_old_server(dir: &TempDir) -> Vec<Option<Stat>> {
+    let spec = ServerSpec::new(Program::Native(vec![crate::zabra_bin().into(), "server".into()]))
+        .with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
+        .with("admin.rateLimiterIntervalInMS", "0");
+    let source = spec.start().unwrap();
+    let address = source.addr().to_string();
+    write(&source, PATHS[0]);
+    succeed(dir, &["backup", "zk.backup", "-s", &address]);
+    succeed(dir, &["restore", "zk.backup", "--yes", "-s", &address]);
+    PATHS[1..].iter().for_each(|path| write(&source, path));
+    succeed(dir, &["backup", "zk.backup", "-s", &address]);
+    read(&source)
+}
+
+/// Creates three voters and an observer, and starts all but voter 3.
+fn start_target(zookeeper: Option<&ZooKeeperInstall>) -> Ensemble {
+    let spec = voters(3)
+        .with_observers(1)
+        .with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
+        .with("admin.rateLimiterIntervalInMS", "0");
+    let mut target = spec.create().unwrap();
+    if let Some(zookeeper) = zookeeper {
+        // Server 2 has the higher id, so it leads.
+        target.member_mut(1).set_program(zookeeper.program(&JvmOptions::small()));
+    }
+    start(&mut target, &[2, 1, 4]);
+    target
+}
+
+fn restore_from_a_later_epoch(zookeeper: Option<&ZooKeeperInstall>) {
+    let dir = TempDir::new().unwrap();
+    let expected = back_up_an_old_server(&dir);
+    let mut target = start_target(zookeeper);
+    let leader = target.server(2).addr().to_string();
+    succeed(&dir, &["restore", "zk.backup", "--yes", "-s", &leader]);
+    start(&mut target, &[3]);
+    for id in 1..=4 {
+        assert_eq!(read(target.server(id)), expected, "server {id}");
+    }
+
+    // The oldest snapshot of the leader is the restored one, whose zxid is lower than those of its znodes.
+    connect(target.server(2), TEST_TIMEOUT).set("/late", "changed").idempotent().wait().unwrap();
+    let expected = read(target.server(2));
+    let files = target.server(2).home().join("zoo.cfg");
+    let history = || succeed(&dir, &["history", "/late", "--diff", "--from", files.to_str().unwrap()]);
+    helpers::wait_until(target.server(2), "the logged change", |_| history().contains("+ changed"));
+    assert!(history().contains("- kept"), "{}", history());
+
+    (1..=4).for_each(|id| target.server_mut(id).kill().unwrap());
+    start(&mut target, &[1, 2, 3, 4]);
+    for id in 1..=4 {
+        assert_eq!(read(target.server(id)), expected, "server {id} after a restart");
+    }
+}
+
+#[test]
+fn restore_from_a_later_epoch_reaches_every_member_and_survives_a_restart() {
+    restore_from_a_later_epoch(None);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn restore_from_a_later_epoch_reaches_a_zookeeper_member() {
+    restore_from_a_later_epoch(Some(&ZooKeeperInstall::require()));
+}
