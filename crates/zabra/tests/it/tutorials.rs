@@ -16,7 +16,13 @@ use zabra_testkit::{free_port, free_ports_at};
 
 const FIRST_STEPS: &str = include_str!("../../../../docs/start/first-steps.md");
 const MIGRATE: &str = include_str!("../../../../docs/start/migrate.md");
-const BACKUP: &str = include_str!("../../../../docs/operate/backup.md");
+const BACKUP: &str = concat!(
+    include_str!("../../../../docs/operate/backup.md"),
+    include_str!("../../../../docs/operate/history.md"),
+    include_str!("../../../../docs/operate/restore.md"),
+    include_str!("../../../../docs/operate/recovery.md"),
+    include_str!("../../../../docs/reference/restore.md"),
+);
 
 /// The time limit for a tutorial script. It must expire before nextest's own timeout, so that the test can
 /// still print a hanging script's output and kill its servers.
