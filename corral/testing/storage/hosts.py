@@ -54,6 +54,7 @@ class Host(Node):
         self.socket = self.directory / "run/libvirt-sock"
         self.arguments: list[str] = []
         self.process: subprocess.Popen[bytes] | None = None
+        self.has_libvirt = False
         plug_in(self, self.address, wire)
         self.data.mkdir(parents=True)
         (self.directory / "bin").mkdir()
@@ -70,7 +71,13 @@ class Host(Node):
         assert self.process
         return self.process.pid
 
+    @property
+    def is_running(self) -> bool:
+        """Whether `corral up` runs."""
+        return self.process is not None and self.process.poll() is None
+
     def start_libvirt(self) -> None:
+        self.has_libvirt = True
         libvirt_function("spawn_libvirt", self.name, str(self.directory), self.name)
 
     def await_libvirt(self) -> None:
@@ -105,6 +112,33 @@ class Host(Node):
         self.start()
         self.await_ready()
 
+    def stop_agent(self) -> None:
+        """Stops `corral up` cleanly, which leaves the guests running."""
+        assert self.process
+        self.process.terminate()
+        self.process.wait(120)
+
+    def storage_daemon(self) -> list[int]:
+        """Returns the process id of `qemu-storage-daemon`, if it runs."""
+        with contextlib.suppress(OSError, ValueError):
+            process = int((self.data / "exports.pid").read_text())
+            if b"qemu-storage-daemon" in Path(f"/proc/{process}/cmdline").read_bytes():
+                return [process]
+        return []
+
+    def erase(self) -> None:
+        """Ends the guests and the storage daemon of a stopped Corral, and deletes its files."""
+        send_signal(self.storage_daemon(), signal.SIGKILL)
+        if self.has_libvirt:
+            for domain in self.virsh("list", "--name").split():
+                self.virsh("destroy", domain, check=False)
+            for secret in self.virsh("secret-list").splitlines():
+                self.virsh("secret-undefine", secret.split()[0])
+        libvirt_function("remove_networks", str(self.data))
+        # Directories that are mount points stay.
+        run("find", str(self.data), "-mindepth", "1", "-delete", check=False)
+        self.log.unlink()
+
     def power_off(self) -> None:
         """Kills all processes of the host. The cable goes first, so that no connection is closed in order."""
         self.set_cable("down")
@@ -117,12 +151,17 @@ class Host(Node):
         until(is_empty, f"all processes of {self.name} end")
         self.kill_agent()
         libvirt_function("remove_networks", str(self.data))
-        (self.directory / "virtlogd.pid").unlink()
+        (self.directory / "virtlogd.pid").unlink(missing_ok=True)
+
+    def boot(self) -> None:
+        """Powers the host on without starting Corral."""
+        self.set_cable("up")
+        if self.has_libvirt:
+            self.start_libvirt()
+            self.await_libvirt()
 
     def power_on(self) -> None:
-        self.set_cable("up")
-        self.start_libvirt()
-        self.await_libvirt()
+        self.boot()
         self.start_agent()
 
     def set_cable(self, state: str) -> None:

@@ -1,17 +1,20 @@
-"""Judges the sectors that the boots of guest.s have signed.
+"""Judges the sectors that the boots of guest.s and batches.c have signed.
 
 Each boot signs a sector of its own, and copies into it the signature that it found in the sector before. A write of an
 old boot after its successor's first read therefore leaves a difference that stays on the disk. No violation depends on
 being sampled at the right moment.
 """
 
+import os
 import struct
 from itertools import pairwise, takewhile
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 SECTOR = 512
 # The size of the guest's image, and so of the part of a disk that holds signatures.
 JOURNAL_BYTES = 1 << 20
+# Where batches.c puts its batches, in sectors.
+FIRST_BATCH, BATCH_DISTANCE, BATCH_SECTORS = 4096, 128, 4
 
 
 class Signature(NamedTuple):
@@ -47,3 +50,17 @@ def lost_writes(journal: list[Signature], acknowledged: dict[int, int]) -> list[
         for boot, writes in acknowledged.items()
         if stored.get(boot, 0) < writes
     ]
+
+
+def lost_sectors(disk: BinaryIO, journal: list[Signature], acknowledged: dict[int, int]) -> list[str]:
+    """Describes each acknowledged batch of batches.c that is signed but lacks some of its sectors."""
+    found, first = [], 0
+    for boot, writes, *_ in journal:
+        for batch in range(min(writes, acknowledged.get(boot, 0))):
+            offset = (FIRST_BATCH + (first + batch) * BATCH_DISTANCE) * SECTOR
+            data = os.pread(disk.fileno(), BATCH_SECTORS * SECTOR, offset)
+            expected = (struct.pack("<3I", boot, batch + 1, it).ljust(SECTOR, b"\0") for it in range(BATCH_SECTORS))
+            if lost := sum(not data.startswith(sector, it * SECTOR) for it, sector in enumerate(expected)):
+                found.append(f"write {batch + 1} of boot {boot:08X} was flushed, but {lost} of its sectors are gone")
+        first += writes + 1
+    return found

@@ -4,6 +4,8 @@
     h1, h2…  10.99.0.1, …  agents with libvirt and local storage
     ceph     10.99.0.99    a monitor and three OSDs; the pool `ceph`
 
+For the drills, the host `control` at 10.99.0.8 takes over the ensemble and the controller, and Ceph has one OSD.
+
 The rig reads disks with `qemu-img` and `rbd`, and never through Corral.
 """
 
@@ -29,7 +31,8 @@ from node import run, spawn, until
 KINDS = ("local", "nbd", "ceph")
 CEPH_ADDRESS = "10.99.0.99"
 MIB, GIB = 1 << 20, 1 << 30
-ACKNOWLEDGEMENT = re.compile(rb"=([0-9A-F]{8}):([0-9A-F]{8})\n")
+ACKNOWLEDGEMENT = re.compile(rb"([0-9a-f]{20})?=([0-9A-F]{8}):([0-9A-F]{8})\n")
+BANNER = re.compile("corral: WARNING: (TRAFFIC|once all)|Corral is ready|Try: |  (VMs|hosts|API|console|data) ")
 
 Scenario = Callable[["Rig"], None]
 SCENARIOS: dict[str, Scenario] = {}
@@ -58,8 +61,8 @@ class RecordingClient(Client):
 
 
 class Ceph:
-    def __init__(self, directory: Path) -> None:
-        self.directory, self.node = directory, add_node("ceph")
+    def __init__(self, directory: Path, osds: int) -> None:
+        self.directory, self.osds, self.node = directory, osds, add_node("ceph")
 
     def script(self, command: str, *arguments: str) -> list[str]:
         return self.node.command(str(HERE.parent / "ceph-rig"), command, str(self.directory), *arguments)
@@ -77,13 +80,13 @@ class Ceph:
 
     def await_osds(self) -> None:
         def are_up() -> bool:
-            return bool(json.loads(self.admin("ceph", "osd", "stat", "--format=json"))["num_up_osds"] == 3)
+            return bool(json.loads(self.admin("ceph", "osd", "stat", "--format=json"))["num_up_osds"] == self.osds)
 
         until(are_up, "all OSDs are up", 180, 1)
 
 
 class Vm:
-    """A VM that runs guest.s."""
+    """A VM that runs guest.s or batches.c."""
 
     def __init__(self, rig: "Rig", name: str, **parameters: object) -> None:
         """Requests the VM, without waiting for it."""
@@ -91,6 +94,8 @@ class Vm:
         self.id: str = rig.api.send("deployVirtualMachine", name=name, zoneid=rig.zone, **parameters)["id"]
         self.domain = f"corral-{self.id}"
         self._acknowledged: dict[int, int] = {}
+        # The serial number of the disk that each boot of batches.c writes to.
+        self.serials: dict[int, str] = {}
         self._logs: dict[Path, bytes] = {}
 
     def row(self) -> Json:
@@ -110,7 +115,9 @@ class Vm:
                 self._logs[path] = text
                 start = known.rfind(b"\n") + 1 if text.startswith(known) else 0
                 for match in ACKNOWLEDGEMENT.finditer(text, start):
-                    boot, writes = int(match[1], 16), int(match[2], 16)
+                    boot, writes = int(match[2], 16), int(match[3], 16)
+                    if match[1]:
+                        self.serials[boot] = match[1].decode()
                     self._acknowledged[boot] = max(writes, self._acknowledged.get(boot, 0))
         return dict(self._acknowledged)
 
@@ -177,53 +184,71 @@ class Vm:
 
 
 class Rig:
-    def __init__(self, work: Path, hosts: int, seed: int, runs: int) -> None:
+    def __init__(self, work: Path, hosts: int, seed: int, runs: int, *, is_for_drills: bool = False) -> None:
         self.work, self.seed, self.runs = work, seed, runs
         # Everything that Corral has shown to users.
         self.answers: set[str] = set()
         wire = add_node("wire")
         wire.ip("link add switch up type bridge")
-        self.ceph = Ceph(work / "ceph")
+        self.ceph = Ceph(work / "ceph", 1 if is_for_drills else 3)
         plug_in(self.ceph.node, CEPH_ADDRESS, wire)
-        self.server = Host("nbd", 9, wire, work)
+        self.storage = Host("nbd", 9, wire, work)
+        self.server = Host("control", 8, wire, work) if is_for_drills else self.storage
         self.hosts = [Host(f"h{number}", number, wire, work) for number in range(1, hosts + 1)]
         self.h1, self.h2 = self.hosts[:2]
         self.image = work / "guest.img"
         # File systems of their own, which a scenario can fill.
-        self.volumes, self.local_disks = self.server.data / "volumes", self.h1.data / "disks"
+        self.volumes, self.local_disks = self.storage.data / "volumes", self.h1.data / "disks"
         for directory in (self.volumes, self.local_disks):
             directory.mkdir()
             run("mount", "-t", "tmpfs", "-o", "size=64G,mode=711", "disks", str(directory))
 
     def start(self, *options: str) -> None:
         """Starts the cloud, with additional options for every `corral up`."""
-        ceph = spawn(self.ceph.start, "up", CEPH_ADDRESS)
+        ceph = spawn(self.ceph.start, "up", CEPH_ADDRESS, str(self.ceph.osds))
         for host in self.hosts:
             host.start_libvirt()
         self._build_image()
         (self.work / "key").write_text(secrets.token_hex(32))
         common = ["--key", str(self.work / "key"), *options, "--libvirt"]
-        # Without a libvirt, the storage host would simulate its disks.
-        self.server.arguments = [
-            *common,
-            str(self.h1.socket),
-            "--hosts",
-            self.server.address,
-            "--only",
-            "api,controller,storage",
-        ]
-        self.h1.await_libvirt()
-        self.server.start_agent()
+        # Without a libvirt, the storage host would simulate its disks. Its API can import an image from a file.
+        self.storage.arguments = [*common, str(self.h1.socket), "--join", self.server.address, "--only", "api,storage"]
+        roles = "api,controller,storage" if self.server is self.storage else "api,controller"
+        self.server.arguments = [*common, str(self.h1.socket), "--hosts", self.server.address, "--only", roles]
         for host in self.hosts:
             host.await_libvirt()
             host.arguments = [*common, str(host.socket), "--join", self.server.address, "--only", "agent"]
+        self.start_corral()
+        ceph.join()
+        self._add_storage()
+
+    @property
+    def all_hosts(self) -> list[Host]:
+        """Every host that runs Corral, beginning with the one that stores the cluster state."""
+        return list(dict.fromkeys([self.server, self.storage, *self.hosts]))
+
+    def start_corral(self) -> None:
+        """Starts Corral on the hosts where it does not run."""
+        if not self.server.is_running:
+            self.server.start_agent()
+        hosts = [host for host in self.all_hosts if not host.is_running]
+        for host in hosts:
             host.start()
-        for host in self.hosts:
+        for host in hosts:
             host.await_ready()
         self.api = RecordingClient(self.server, self.answers)
         self.zone: str = self.api("listZones")[0]["id"]
         self.await_hosts(self.hosts)
-        ceph.join()
+
+    def replace_cloud(self) -> None:
+        """Starts an empty cloud in place of one in any state. libvirt and Ceph keep running, which saves time."""
+        for host in self.all_hosts:
+            host.kill_agent()
+        for host in self.all_hosts:
+            host.erase()
+        self.ceph.admin("rados", "purge", "corral", "--yes-i-really-really-mean-it")
+        self.answers.clear()
+        self.start_corral()
         self._add_storage()
 
     def _build_image(self) -> None:
@@ -233,7 +258,7 @@ class Rig:
         os.truncate(self.image, oracle.JOURNAL_BYTES)
 
     def _add_storage(self) -> None:
-        (pool,) = self.api("listStoragePools")
+        (pool,) = until(lambda: self.api("listStoragePools"), "the storage host joins")
         self.api("updateStoragePool", id=pool["id"], tags="nbd")
         self.ceph_key = run(*self.ceph.script("key")).strip()
         url = f"rbd://corral@{CEPH_ADDRESS}:3300/corral"
@@ -248,9 +273,10 @@ class Rig:
         size = {"cpunumber": 1, "cpuspeed": 100, "memory": 32}
         self.api("createServiceOffering", name=name, displaytext=name, offerha=True, **size, **parameters)
 
-    def corral(self, *arguments: str, stdin: str = "") -> str:
+    def corral(self, *arguments: str, stdin: str = "", host: Host | None = None) -> str:
         """Runs a `corral` command, and returns all that it printed."""
-        command = self.server.command(os.environ["CORRAL_BIN"], "--data", str(self.server.data), *arguments)
+        host = host or self.server
+        command = host.command(os.environ["CORRAL_BIN"], "--data", str(host.data), *arguments)
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=300)
         self.answers.add(output := done.stdout + done.stderr)
         if done.returncode != 0:
@@ -301,7 +327,9 @@ class Rig:
 
     def disk(self, name: str) -> Path | str:
         """Returns the file or the RBD image of a volume."""
-        volume = self.volume(name)
+        return self.disk_of(self.volume(name))
+
+    def disk_of(self, volume: Json) -> Path | str:
         if volume["storage"] == "ceph":
             return f"corral/corral-{volume['path']}"
         directory = self.volumes if volume["storage"] == "nbd" else self.work / volume["storage"] / "data/disks"
@@ -382,4 +410,5 @@ class Rig:
 
     def print_logs(self) -> None:
         for log in [*sorted(self.work.glob("*/corral.log")), *self.work.glob("ceph.log")]:
-            print(f"-- {log.relative_to(self.work)}", *log.read_text().splitlines()[-15:], sep="\n")
+            lines = [line for line in log.read_text().splitlines() if not BANNER.match(line)]
+            print(f"-- {log.relative_to(self.work)}", *lines[-15:], sep="\n")

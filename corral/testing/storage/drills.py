@@ -1,0 +1,359 @@
+"""Drills: random jobs, faults, backups and restores around one VM that flushes its writes in batches.
+
+After every step, one disk holds all acknowledged writes of each volume, and no disk has had two writers. If the records
+name another disk after a restore, Corral must refuse to start the VM and say why. steps.py has the notation.
+"""
+
+import contextlib
+import os
+import re
+import shutil
+import signal
+import struct
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import oracle
+from cloudstack import ApiError, Json
+from hosts import HERE, Host, send_signal
+from ledger import Ledger
+from node import Node, run, until
+from rig import CEPH_ADDRESS, MIB, RefusedError, Rig, Vm
+from steps import JOBS, POOLS, Event, Step, simplifications, spell
+
+VM = "db"
+# The names of the volumes in commands.
+NAMES = {"root": VM, "data": "data"}
+# How long a job may stand still before the faults end. It exceeds the session timeout, so that hosts are given up.
+PATIENCE_S = 7
+TIMEOUT_S = 120
+ADVICE = re.compile(r"`corral (volume adopt [-0-9a-f]{36} [-0-9a-f]{36})`")
+
+
+def build_image(work: Path) -> Path:
+    """Compiles batches.c into a disk with room for 2,000 batches."""
+    code, raw, image = work / "batches.o", work / "batches.raw", work / "batches.qcow2"
+    bare = ["-ffreestanding", "-fno-pic", "-fno-stack-protector", "-fno-asynchronous-unwind-tables"]
+    target = ["-m16", "-mgeneral-regs-only", "-fcf-protection=none"]
+    run("gcc", "-Os", *bare, *target, "-c", "-o", str(code), str(HERE / "batches.c"))
+    layout = ["-N", "--section-start=.boot=0x7c00", "-Ttext=0x7e00", "--oformat=binary"]
+    run("ld", "-m", "elf_i386", *layout, "-o", str(raw), str(code))
+    program = raw.read_bytes()
+    raw.write_bytes(program[: oracle.SECTOR].ljust(oracle.JOURNAL_BYTES, b"\0") + program[oracle.SECTOR :])
+    os.truncate(raw, 128 * MIB)
+    run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", str(raw), str(image))
+    return image
+
+
+class TransactionCounter:
+    """Counts the transactions in the ensemble's logs. They time events more repeatably than a clock does."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.count = directory, 0
+        self._offsets: dict[Path, int] = {}
+
+    def read(self) -> int:
+        for path in self.directory.glob("log.*"):
+            with contextlib.suppress(FileNotFoundError), path.open("rb") as log:
+                # The file has a header of 16 bytes. An entry is a checksum, a length, the transaction and a `B`.
+                log.seek(self._offsets.get(path, 16))
+                while len(head := log.read(12)) == 12 and (length := struct.unpack(">QI", head)[1]):
+                    if log.read(length + 1)[length:] != b"B":
+                        break
+                    self._offsets[path], self.count = log.tell(), self.count + 1
+        return self.count
+
+
+class Drill:
+    """Runs one sequence on an empty cloud."""
+
+    vm: Vm
+
+    def __init__(self, rig: Rig, image: Path) -> None:
+        self.rig, self.records = rig, rig.server.data / "records/version-2"
+        self.backup_file = rig.work / "state.backup"
+        self.backup_file.unlink(missing_ok=True)
+        self.transactions = TransactionCounter(self.records)
+        self.ledgers: dict[str, Ledger] = {}
+        self.snapshots: dict[str, dict[int, int]] = {}
+        self.is_restored = self.is_deleted = False
+        # The volumes whose records do not name the disk with their data.
+        self.disputed: set[str] = set()
+        self.partitioned: set[Node] = set()
+        self.powered_off: set[Host] = set()
+        # The VM's current or last host.
+        self.host = rig.h1
+        rig.corral("image", "add", "batches", str(image), host=rig.storage)
+
+    def run(self, step: Step) -> str:
+        """Runs a step and the checks. Returns a remark for the log."""
+        remark = ""
+        if step.action in JOBS:
+            remark = self.run_job(step)
+        else:
+            self.act(step.action)
+        self.check()
+        return f"{remark}{'; records and storage disagree' * bool(self.disputed)}".removeprefix("; ")
+
+    def finish(self) -> str:
+        """Ends all faults and boots the VM again. Only a disagreement that Corral explains may prevent that."""
+        self.heal()
+        self.check()
+        if not self.row() or self.is_deleted:
+            return "there is no VM"
+        self.run(Step("stop"))
+        refusal = self.run(Step("start"))
+        # Corral proposes the newer disk first, for one volume at a time.
+        for _ in self.ledgers:
+            if self.is_restored and (advice := ADVICE.search(self.rig.corral("why", VM))):
+                assert self.row()["state"] != "Running", "the VM was started before the operator chose a disk"
+                self.rig.corral(*advice[1].split())
+                refusal = f"chose the newer disk; {self.run(Step('start'))}"
+        if self.row().get("state") != "Running":
+            assert self.is_restored, f"the VM does not start: {refusal}"
+            assert re.search("disk|volume", refusal), f"the refusal to start does not mention a disk: {refusal}"
+        elif guessed := self.disputed.intersection(self.attached()):
+            raise AssertionError(f"the VM was started although the records of {guessed} name the wrong disk")
+        return refusal
+
+    def row(self) -> Json:
+        return next(iter(self.rig.api("listVirtualMachines", name=VM)), {})
+
+    def attached(self) -> list[str]:
+        return [name for name, it in self.ledgers.items() if (it.record() or {}).get("virtualmachineid")]
+
+    def is_healthy(self) -> bool:
+        return not self.partitioned and all(host.is_running for host in self.rig.all_hosts)
+
+    def check(self) -> None:
+        if self.is_restored:
+            self.check_disks()
+        # A write that a fault has dropped shows only when the guest's next flush succeeds.
+        if self.is_healthy() and not self.disputed:
+            self.await_writes()
+        self.check_disks()
+
+    def check_disks(self) -> None:
+        self.disputed = {name for name, it in self.ledgers.items() if not it.check(is_restored=self.is_restored)}
+
+    def await_writes(self) -> None:
+        before = {name: self.ledgers[name].acknowledged() for name in self.attached()}
+
+        def has_written() -> bool:
+            is_waiting = any(self.ledgers[name].acknowledged() == writes for name, writes in before.items())
+            return not is_waiting or self.row().get("state") not in ("Running", "Starting", "Migrating")
+
+        until(has_written, "the running VM writes to each of its volumes", TIMEOUT_S, 0.2)
+
+    def run_job(self, step: Step) -> str:
+        name = step.action.partition(":")[2]
+        ledger = self.ledgers.get(name)
+        writes, disk = (ledger.acknowledged(), ledger.named_disk()) if ledger else ({}, None)
+        self.locate()
+        first, remark = self.transactions.read(), ""
+        try:
+            command = self.prepare(step.action)
+            first = self.transactions.read()
+            self.follow(command, first, list(step.events))
+        except (RefusedError, ApiError) as error:
+            remark = f"; {str(error).partition(': ')[2].strip().splitlines()[-1]}"
+
+        match step.action.split(":"):
+            case ["deploy", _]:
+                self.ledgers["root"] = Ledger(self.rig, self.vm, self.rig.volume(VM)["id"])
+            case ["snapshot", _] if name not in self.disputed and not remark:
+                self.snapshots[name] = writes
+            case ["revert", _] if ledger and ledger.named_disk() != disk:
+                ledger.revert(self.snapshots.get(name, {}))
+            # A restore can repeat a deletion that has failed, so the request alone gives up the data.
+            case ["delete", _] if ledger and not (name == "data" and name in self.attached()):
+                del self.ledgers[name]
+                self.is_deleted |= name == "root"
+        return f"{self.transactions.read() - first} transactions{remark}"
+
+    def prepare(self, job: str) -> list[str]:
+        """Returns the arguments of the `corral` command for a job. A deployment has none."""
+        match job.split(":"):
+            case ["deploy", pool]:
+                self.enable_pools(pool)
+                return []
+            case ["start"]:
+                return ["start", VM]
+            case ["stop" | "reboot"]:
+                return [job, VM, *(["--force"] if self.disputed else [])]
+            case ["migrate"]:
+                other = next(host for host in self.rig.hosts if host is not self.host)
+                is_local = any(it.get("storage") not in (*POOLS, None) for it in self.rig.api("listVolumes"))
+                return ["move", VM, other.name, *(["--with-disks"] if is_local else [])]
+            case ["move", volume, place]:
+                self.enable_pools(*POOLS)
+                return ["volume", "move", NAMES[volume], self.host.name if place == "local" else place]
+            case ["attach", pool]:
+                self.enable_pools(*POOLS)
+                if "data" not in self.ledgers:
+                    self.rig.corral("volume", "create", "data", "1G", "--pool", pool)
+                    self.ledgers["data"] = Ledger(self.rig, self.vm, self.rig.volume("data")["id"])
+                return ["volume", "attach", "data", VM]
+            case ["detach"]:
+                return ["volume", "detach", "data"]
+            case ["snapshot", volume]:
+                return ["snapshot", "create", NAMES[volume]]
+            case ["revert", volume] if self.ledgers.get(volume):
+                rows = self.rig.api("listSnapshots", volumeid=self.ledgers[volume].id)
+                return ["snapshot", "revert", max(rows, key=lambda it: it["created"])["id"] if rows else "none"]
+            case ["delete", "root"]:
+                return ["rm", VM]
+            case ["delete", "data"]:
+                return ["volume", "rm", "data", "--expunge"]
+        raise RefusedError(f"{job}: the volume does not exist")
+
+    def enable_pools(self, *names: str) -> None:
+        for pool in self.rig.api("listStoragePools"):
+            if (pool["state"] == "Disabled") == (pool["name"] in names):
+                self.rig.api("updateStoragePool", id=pool["id"], enabled=pool["name"] in names)
+
+    def follow(self, command: list[str], first: int, events: list[Event]) -> None:
+        """Runs a job to its end, with each event at its moment. Events that are left over follow at once."""
+        # The executor is not awaited, because a command that hangs must not delay the report.
+        threads = ThreadPoolExecutor()
+        if not command:
+            self.vm = self.rig.begin_deploy(VM, "any", None, "batches")
+        call = threads.submit(self.rig.corral, *command) if command else threads.submit(self.await_jobs)
+        while events and not call.done():
+            if self.transactions.read() - first >= events[0].transactions or self.is_stuck(0.01):
+                self.act(events.pop(0).action)
+        for event in events:
+            self.act(event.action)
+        deadline = time.monotonic() + TIMEOUT_S
+        while not call.done() or self.unfinished_jobs():
+            assert time.monotonic() < deadline, f"these jobs do not end: {self.unfinished_jobs()}"
+            if self.is_stuck(0.1) and not self.is_healthy():
+                self.heal()
+        # The wait for a deployment fails if the API restarts.
+        if command:
+            call.result()
+
+    def is_stuck(self, interval: float) -> bool:
+        """Sleeps, and returns whether the cluster state has not changed for a long time."""
+        time.sleep(interval)
+        return time.time() - max(log.stat().st_mtime for log in self.records.glob("log.*")) > PATIENCE_S
+
+    def unfinished_jobs(self) -> list[str]:
+        return [job["cmd"] for job in self.rig.api("listAsyncJobs", listall=True) if not job["jobstatus"]]
+
+    def await_jobs(self) -> None:
+        until(lambda: not self.unfinished_jobs(), "all jobs end", TIMEOUT_S, 0.2)
+
+    def locate(self) -> None:
+        name = self.row().get("hostname")
+        self.host = next((host for host in self.rig.hosts if host.name == name), self.host)
+
+    def act(self, action: str) -> None:
+        """Takes a step that is not a job."""
+        rig = self.rig
+        self.locate()
+        hosts = {"control": rig.server, "storage": rig.storage, "host": self.host}
+        match action.split(":"):
+            case ["backup"]:
+                run(os.environ["ZABRA_BIN"], "backup", str(self.backup_file), "--from", str(self.records.parent))
+            case ["restore"] if self.backup_file.exists():
+                self.restore()
+            case ["heal"]:
+                self.heal()
+            case ["crash-daemon"]:
+                send_signal(rig.storage.storage_daemon(), signal.SIGKILL)
+            case ["crash-controller"]:
+                rig.server.kill_agent()
+                rig.server.start_agent()
+            case ["reset-storage"] if rig.storage not in self.powered_off:
+                # The host's kernel accepts the guest's next request, and the daemon never answers it.
+                send_signal(rig.storage.storage_daemon(), signal.SIGSTOP)
+                time.sleep(2)
+                rig.storage.power_off()
+                rig.storage.boot()
+                rig.storage.start()
+            case ["kill", name]:
+                hosts[name].kill_agent()
+            case ["power-off", name] if hosts[name] not in self.powered_off:
+                hosts[name].power_off()
+                self.powered_off.add(hosts[name])
+            case ["cut", source, target]:
+                node = hosts.get(target, rig.ceph.node)
+                rule = f"ip saddr {hosts[source].address if source in hosts else CEPH_ADDRESS} drop"
+                node.nft(f"table ip drill {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}")
+                self.partitioned.add(node)
+
+    def repair_hardware(self) -> None:
+        while self.partitioned:
+            self.partitioned.pop().nft("delete table ip drill")
+        while self.powered_off:
+            self.powered_off.pop().boot()
+
+    def heal(self) -> None:
+        self.repair_hardware()
+        self.rig.start_corral()
+        until(self.are_pools_reachable, "the pools are reachable", TIMEOUT_S, 0.2)
+
+    def are_pools_reachable(self) -> bool:
+        return not any("corralreason" in pool for pool in self.rig.api("listStoragePools"))
+
+    def restore(self) -> None:
+        """Restores the cluster state as the manual describes. Faults end while Corral is stopped."""
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(Host.stop_agent, self.rig.all_hosts[1:]))
+        self.rig.server.stop_agent()
+        restored = self.rig.work / "restored"
+        run(os.environ["ZABRA_BIN"], "restore", str(self.backup_file), "--to", str(restored), "--drill")
+        shutil.rmtree(self.records)
+        (restored / "version-2").rename(self.records)
+        shutil.rmtree(restored)
+        self.is_restored, self.transactions = True, TransactionCounter(self.records)
+        self.heal()
+        self.await_jobs()
+
+
+class Driller:
+    """Runs sequences one after the other, each on a new cloud."""
+
+    def __init__(self, rig: Rig) -> None:
+        self.rig, self.image, self.is_used = rig, build_image(rig.work), False
+
+    def attempt(self, title: str, steps: list[Step]) -> list[Step] | None:
+        """Prints the course of a drill. If it fails, returns the steps up to the failure."""
+        began, done = time.monotonic(), list[Step]()
+
+        def log(text: str) -> None:
+            print(f"{title}, {time.monotonic() - began:3.0f} s: {text}")
+
+        if self.is_used:
+            self.rig.replace_cloud()
+        self.is_used, drill = True, Drill(self.rig, self.image)
+        try:
+            for step in steps:
+                done.append(step)
+                current = str(step)
+                remark = drill.run(step)
+                log(f"{step} ({remark})" if remark else current)
+            current = "the final restart"
+            log(f"passed, with a final restart ({drill.finish()})")
+        except Exception as error:
+            log(f"FAILED in {current}: {error}")
+            with contextlib.suppress(RefusedError):
+                log(self.rig.corral("why", VM).strip())
+            self.rig.print_logs()
+            return done
+        finally:
+            drill.repair_hardware()
+        return None
+
+    def run(self, title: str, steps: list[Step], *, shrinks: bool) -> bool:
+        """Returns whether the drill passed. With `shrinks`, leaves out steps for as long as it still fails."""
+        failure = self.attempt(title, steps)
+        while failure and shrinks:
+            attempts = (self.attempt(f"{title}, shortened", it) for it in simplifications(failure))
+            shorter = next(filter(None, attempts), None)
+            failure, shrinks = shorter or failure, bool(shorter)
+        if failure:
+            print(f"To reproduce {title}: corral/testing/storage/run drills --steps '{spell(failure)}'")
+        return not failure
