@@ -12,7 +12,16 @@ use crate::cloud::Cloud;
 
 /// Response fields whose values depend on the machine or binary that runs the test, rather than on the stored
 /// data.
-const LOCAL_FIELDS: [&str; 4] = [".hostname", ".host[0].name", ".disksizetotal", ".hypervisorversion"];
+const LOCAL_FIELDS: [&str; 8] = [
+    ".hostname",
+    ".gatewayhostname",
+    ".corralhost",
+    ".storage",
+    ".datastorename",
+    ".host[0].name",
+    ".disksizetotal",
+    ".hypervisorversion",
+];
 
 /// Known errors in the recorded responses of earlier releases. Each entry has the suffix of the field's JSON
 /// path, the recorded value and the correct value.
@@ -34,7 +43,11 @@ fn corral_opens_data_directories_written_by_earlier_releases() {
     // No Corral data was recorded for this release.
     releases.retain(|release| !release.ends_with("6a37474"));
     assert!(!releases.is_empty(), "recordings are missing from testing/promises/data");
-    releases.iter().for_each(|release| open_and_change(release));
+    std::thread::scope(|threads| {
+        for release in &releases {
+            threads.spawn(move || open_and_change(release));
+        }
+    });
 }
 
 fn open_and_change(release: &Path) {
@@ -69,6 +82,10 @@ fn open_and_change(release: &Path) {
     {
         cloud.run_ok(command);
     }
+    // That release had neither volumes nor isolated networks.
+    if !release.ends_with("e200f0f") {
+        change_volumes_and_networks(&cloud);
+    }
     assert!(cloud.end("TERM"));
 
     let cloud = Cloud::start(data.path());
@@ -81,11 +98,38 @@ fn open_and_change(release: &Path) {
     }
 }
 
+/// Uses the recorded disks, snapshots, network, public address and security group in new jobs.
+fn change_volumes_and_networks(cloud: &Cloud) {
+    let balancers = cloud.api(&["listLoadBalancerRules"]);
+    for command in [
+        "snapshot to-volume nightly copy --attach new",
+        "volume detach data",
+        "snapshot revert nightly",
+        "volume recover removed",
+        "volume attach detached backend",
+        "run debian --name second --size fast --net app",
+        "lb add site second",
+        &format!(
+            "rule forward {} 2223 second",
+            balancers["loadbalancerrule"][0]["publicip"].as_str().unwrap()
+        ),
+        "sg allow ssh 2222",
+    ] {
+        cloud.run_ok(&command.split(' ').collect::<Vec<_>>());
+    }
+    assert_eq!(cloud.api(&["listVolumes", "name=copy"])["volume"][0]["size"], 2_u64 << 30);
+    let address = |name| {
+        let vms = cloud.api(&["listVirtualMachines", &format!("name={name}")]);
+        vms["virtualmachine"][0]["nic"][0]["ipaddress"].as_str().unwrap().to_owned()
+    };
+    assert_ne!(address("second"), address("backend"), "the recorded address should still be reserved");
+}
+
 /// Asserts that each API query returns the recorded response. Retries, because the host writes its first
 /// report shortly after the API starts.
 fn assert_answers(cloud: &Cloud, answers: &[(&String, &Value)]) {
     assert!(!answers.is_empty(), "the recording is incomplete");
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(60);
     for (query, recorded) in answers {
         loop {
             let found = differences(
